@@ -42,9 +42,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from bench.backups import barman, delta_restore, incremental_peers, wal_archive, wal_peers
-from bench.backups.peers import Bed, files_in, server, warm
+from bench.backups.peers import BackupEnvironment, files_in, server, warm
 from bench.common.commandline import Ended, positive
-from bench.common.timed import GB, HEAD, Run, middle
+from bench.common.timed import GB, HEAD, Run, median_run
 from dev.host import DevError
 from dev.machine.privileges import need_privileges
 from dev.servers import s3
@@ -93,24 +93,26 @@ def parser() -> argparse.ArgumentParser:
     return cli
 
 
-def physical(bed: Bed, rounds: int, *, gzip: bool) -> Iterator[dict[str, tuple[Run, Run]]]:
+def physical(bed: BackupEnvironment, rounds: int, *, gzip: bool) -> Iterator[dict[str, tuple[Run, Run]]]:
     """Back up and restore with each tool. Yield the running medians after each round."""
-    found: dict[str, list[tuple[Run, Run]]] = defaultdict(list)
+    runs: dict[str, list[tuple[Run, Run]]] = defaultdict(list)
     for _ in range(rounds):
-        found[OURS].append(bed.our_physical())
+        runs[OURS].append(bed.our_physical())
         if gzip:
-            found[THEIRS].append(bed.pgbackrest("gz", None))
-        found[THEIRS_ZSTD].append(bed.pgbackrest("zst", bed.level))
-        yield {name: (middle([b for b, _ in pairs]), middle([r for _, r in pairs])) for name, pairs in found.items()}
+            runs[THEIRS].append(bed.pgbackrest("gz", None))
+        runs[THEIRS_ZSTD].append(bed.pgbackrest("zst", bed.level))
+        yield {
+            name: (median_run([b for b, _ in pairs]), median_run([r for _, r in pairs])) for name, pairs in runs.items()
+        }
 
 
-def logical(bed: Bed, rounds: int) -> Iterator[tuple[Run, Run, Run]]:
+def logical(bed: BackupEnvironment, rounds: int) -> Iterator[tuple[Run, Run, Run]]:
     """Run Matriarch, pg_dump alone and the pipeline. Yield the running medians after each round."""
     runs = []
     for _ in range(rounds):
         runs.append((bed.our_logical(), bed.pg_dump(), bed.pipeline()))
         ours, alone, pipeline = ([r[n] for r in runs] for n in range(3))
-        yield middle(ours), middle(alone), middle(pipeline)
+        yield median_run(ours), median_run(alone), median_run(pipeline)
 
 
 def physical_figures(found: dict[str, tuple[Run, Run]]) -> dict[str, float]:
@@ -162,7 +164,7 @@ def measure(args: argparse.Namespace, folder: Path, results: Measured) -> None:
     with s3.temporary(folder / "s3", tls=True) as store:
         if set(args.parts) - {"wal", "incremental"}:
             with server(folder / "pg", round(args.size * GB)) as data:
-                bed = Bed(folder / "pg", data, store, args.jobs, args.level)
+                bed = BackupEnvironment(folder / "pg", data, store, args.jobs, args.level)
                 results.size = files_in(data)
                 warm(folder / "warm", results.size)
                 measure_on_postgresql_15(args, bed, results)
@@ -177,7 +179,7 @@ def measure(args: argparse.Namespace, folder: Path, results: Measured) -> None:
                     results.figures.update(ratios)
 
 
-def measure_on_postgresql_15(args: argparse.Namespace, bed: Bed, results: Measured) -> None:
+def measure_on_postgresql_15(args: argparse.Namespace, bed: BackupEnvironment, results: Measured) -> None:
     """Run the parts that use PostgreSQL 15, which the peers in Debian 12 support."""
     runs = results.runs
     figures = results.figures
@@ -222,10 +224,10 @@ def measure_all(args: argparse.Namespace, results: Measured) -> None:
     if "wal" in args.parts:
         print("Matriarch, WAL: PostgreSQL and its backlog", file=sys.stderr, flush=True)
         with results.part("wal"):
-            found = wal_archive.measure(args.segments, args.level)
-            results.figures["wal_segments_per_s"] = found["wal_segments_per_s"]
-            results.figures["wal_cpu_s_per_segment"] = found["cpu_s_per_segment"]
-            results.archiver = round(found["peak_memory_mib"])
+            wal_results = wal_archive.measure(args.segments, args.level)
+            results.figures["wal_segments_per_s"] = wal_results["wal_segments_per_s"]
+            results.figures["wal_cpu_s_per_segment"] = wal_results["cpu_s_per_segment"]
+            results.archiver = round(wal_results["peak_memory_mib"])
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -27,7 +27,7 @@ CACHE = Path(os.environ.get("MATRIARCH_CACHE") or (_HOME / ".cache/matriarch" if
 STATE = Path(
     os.environ.get("MATRIARCH_STATE") or (_HOME / ".local/state/matriarch" if _HOME else "/var/lib/matriarch-dev")
 )
-_EXCERPT = 2000  # characters kept from each end of a failed command's output
+_EXCERPT_LENGTH = 2000  # characters kept from each end of a failed command's output
 
 # Tool -> Debian package that has it.
 PACKAGES = {
@@ -84,8 +84,8 @@ def run(
         raise DevError(f"`{' '.join(words)}` has not ended after {timeout:.0f} s") from e
     if done.returncode:
         output = done.stderr.strip() or done.stdout.strip()
-        if len(output) > 2 * _EXCERPT:  # Go prints the cause before its stack trace, and Python after it.
-            output = f"{output[:_EXCERPT]}\n[...]\n{output[-_EXCERPT:]}"
+        if len(output) > 2 * _EXCERPT_LENGTH:  # Go prints the cause before its stack trace, and Python after it.
+            output = f"{output[:_EXCERPT_LENGTH]}\n[...]\n{output[-_EXCERPT_LENGTH:]}"
         raise DevError(f"`{' '.join(words)}` ended with {done.returncode}: {output}")
     return done.stdout
 
@@ -167,7 +167,7 @@ def run_parallel(*steps: Callable[[], object]) -> None:
         pool.map(run_step, steps, chunksize=1)
 
 
-def on_end(handler: Callable[[int], object]) -> None:
+def on_termination(handler: Callable[[int], object]) -> None:
     """Call `handler` with the signal number on the first SIGTERM or SIGHUP.
 
     Later signals are ignored, so that they cannot interrupt the cleanup.

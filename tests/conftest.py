@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import HealthCheck, settings
 
-from dev.host import on_end
+from dev.host import on_termination
 
 if TYPE_CHECKING:
     from xdist.workermanage import WorkerController
@@ -54,7 +54,7 @@ class GracefulTermination:
         self._listen()
 
     def _listen(self) -> None:
-        on_end(self._end)
+        on_termination(self._end)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:

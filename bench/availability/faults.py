@@ -17,7 +17,7 @@ from bench.availability.full_disk import FullDisk
 from bench.availability.placement import holds_ready, place_primary
 from bench.common import processes as pods
 from bench.history.hang import hang
-from bench.history.scene import locate
+from bench.history.snapshot import locate
 from dev.clients.kubectl import wait
 from dev.host import DevError
 

@@ -18,13 +18,13 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
-    from bench.backups.peers import Bed
+    from bench.backups.peers import BackupEnvironment
 
 _PREFIX = "c"
 _SERVER = "bench"
 
 
-def _environment(bed: Bed) -> dict[str, str]:
+def _environment(bed: BackupEnvironment) -> dict[str, str]:
     return {
         "AWS_ACCESS_KEY_ID": bed.store.access_key,
         "AWS_SECRET_ACCESS_KEY": bed.store.secret_key,
@@ -34,13 +34,22 @@ def _environment(bed: Bed) -> dict[str, str]:
     }
 
 
-def physical(bed: Bed) -> tuple[Run, Run]:
+def physical(bed: BackupEnvironment) -> tuple[Run, Run]:
     """A base backup with gzip, and its restore."""
     folder = bed.bucket("barman")
     store = ["--cloud-provider", "aws-s3", "--endpoint-url", bed.store.endpoint]
     place = [f"s3://barman/{_PREFIX}", _SERVER]
-    how = ["--gzip", "--immediate-checkpoint", "--jobs", str(bed.jobs), "--host", str(bed.place), "--user", "postgres"]
-    backup = timed("barman-cloud gzip, physical", ["barman-cloud-backup", *store, *how, *place], _environment(bed))
+    flags = [
+        "--gzip",
+        "--immediate-checkpoint",
+        "--jobs",
+        str(bed.jobs),
+        "--host",
+        str(bed.place),
+        "--user",
+        "postgres",
+    ]
+    backup = timed("barman-cloud gzip, physical", ["barman-cloud-backup", *store, *flags, *place], _environment(bed))
     backup = replace(backup, stored=bytes_in(folder))
     (made,) = (folder / _PREFIX / _SERVER / "base").iterdir()  # named by a timestamp that only the store has
     restored = bed.place / "restored"
@@ -52,7 +61,7 @@ def physical(bed: Bed) -> tuple[Run, Run]:
     return backup, restore
 
 
-def wal(bed: Bed, segments: Sequence[Path]) -> Run:
+def wal(bed: BackupEnvironment, segments: Sequence[Path]) -> Run:
     """Archive the segments sequentially with one process each, as archive_command would."""
     bed.bucket("barmanwal")
     send = "barman-cloud-wal-archive --cloud-provider aws-s3 --gzip --endpoint-url"

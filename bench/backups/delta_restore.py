@@ -13,11 +13,11 @@ import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from bench.backups.peers import BIN, DATABASE, Bed, check
+from bench.backups.peers import BIN, DATABASE, BackupEnvironment, check
 from bench.common.timed import Run, timed
 
 SHARE = 0.02  # of the rows that change
-_STRETCH = 200  # consecutive rows per scattered change
+_ROWS_PER_CHANGE = 200  # consecutive rows per scattered change
 CHANGES = {  # which rows
     "newest": "{key} > (SELECT max({key}) FROM {table}) * (1 - {share})",
     "scattered": "{key} % {every} < {stretch}",
@@ -25,7 +25,7 @@ CHANGES = {  # which rows
 _TABLES = (("orders", "id", "customer"), ("pgbench_accounts", "aid", "abalance"))
 
 
-def measure(bed: Bed) -> Iterator[tuple[list[Run], dict[str, float]]]:
+def measure(bed: BackupEnvironment) -> Iterator[tuple[list[Run], dict[str, float]]]:
     """Yield the runs and their ratios for each kind of change."""
     _back_up(bed)
     for name, rows in CHANGES.items():
@@ -45,20 +45,22 @@ def ratios(name: str, runs: Mapping[str, Run]) -> dict[str, float]:
     }
 
 
-def _back_up(bed: Bed) -> None:
+def _back_up(bed: BackupEnvironment) -> None:
     bed.bucket("ours")
     bed.bucket("theirs")
-    how = ["--method", "physical", "--pgdata", str(bed.data), "--level", str(bed.level), "--url", bed.url]
-    bed.ours("Matriarch, physical", "ours", "backup", *how, "--jobs", str(bed.jobs))
+    flags = ["--method", "physical", "--pgdata", str(bed.data), "--level", str(bed.level), "--url", bed.url]
+    bed.ours("Matriarch, physical", "ours", "backup", *flags, "--jobs", str(bed.jobs))
     bed.pgbackrest_stanza("theirs")
     speed = ["--compress-type=zst", f"--compress-level={bed.level}", f"--process-max={bed.jobs}"]
     bed.pgbackrest_backup("pgBackRest zst, physical", "theirs", "--type=full", *speed)
 
 
-def _change(bed: Bed, rows: str) -> None:
+def _change(bed: BackupEnvironment, rows: str) -> None:
     texts = [
         f"UPDATE {table} SET {column} = {column} + 1 WHERE "
-        + rows.format(table=table, key=key, share=SHARE, every=round(_STRETCH / SHARE), stretch=_STRETCH)
+        + rows.format(
+            table=table, key=key, share=SHARE, every=round(_ROWS_PER_CHANGE / SHARE), stretch=_ROWS_PER_CHANGE
+        )
         for table, key, column in _TABLES
     ]
     words = [str(BIN / "psql"), "-h", str(bed.place), "-U", "postgres", "-q", "-v", "ON_ERROR_STOP=1"]
@@ -66,7 +68,7 @@ def _change(bed: Bed, rows: str) -> None:
         subprocess.run([*words, "-c", text, DATABASE], check=True)
 
 
-def _restores(bed: Bed, name: str) -> dict[str, Run]:
+def _restores(bed: BackupEnvironment, name: str) -> dict[str, Run]:
     """Run all four restores. `present` is a copy of the data directory, as a crashed server would leave it."""
     present = bed.place / "present"
     restored = bed.place / "restored"

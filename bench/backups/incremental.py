@@ -47,7 +47,7 @@ from tests.postgres.pgbox import _ENTER
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_ROW = 200  # bytes of a row and its index entry
+_ROW_BYTES = 200  # bytes of a row and its index entry
 _FILL = """CREATE TABLE orders AS SELECT i AS id, i % 10000 AS customer,
     'customer-' || i % 50000 || '@example.org' AS email,
     'Order number ' || i || ' of the ' || (ARRAY['red', 'green', 'blue', 'yellow'])[i % 4 + 1]
@@ -116,16 +116,16 @@ class Ours:
 
     def backup(self, name: str) -> Run:
         data = str(self._server.folder / "data")
-        how = ["--method", "physical", "--incremental", "--pgdata", data, "--url", self._server.url()]
-        return self._run(name, "backup", *how, *self._jobs, *self._level)
+        flags = ["--method", "physical", "--incremental", "--pgdata", data, "--url", self._server.url()]
+        return self._run(name, "backup", *flags, *self._jobs, *self._level)
 
     def restore(self, name: str, to: Path) -> Run:
         return self._run(name, "restore", "--to-directory", str(to), *self._jobs)
 
 
 def theirs(server: Postgres, name: str, to: Path, parent: Path | None) -> Run:
-    how = [] if parent is None else [f"--incremental={parent}/backup_manifest"]
-    words = ["pg_basebackup", "-D", str(to), "-d", f"host={server.folder} user=postgres", "-c", "fast", *how]
+    flags = [] if parent is None else [f"--incremental={parent}/backup_manifest"]
+    words = ["pg_basebackup", "-D", str(to), "-d", f"host={server.folder} user=postgres", "-c", "fast", *flags]
     run = timed(name, ["sh", "-c", 'exec "$@" && sync', "sh", *words])
     return replace(run, stored=bytes_in(to))
 
@@ -140,13 +140,13 @@ class Measured:
 
 
 @contextmanager
-def filled(folder: Path, size: float) -> Iterator[tuple[Postgres, int]]:
+def populated_server(folder: Path, size: float) -> Iterator[tuple[Postgres, int]]:
     """Yield a server with WAL summarization and a table of `size` GB, and the table's row count."""
     server = Postgres(folder).create()
     try:
         server.sql("ALTER SYSTEM SET summarize_wal = on", "ALTER SYSTEM SET max_wal_size = '2GB'",
                    "SELECT pg_reload_conf()", "CHECKPOINT")  # fmt: skip
-        rows = max(1000, round(size * GB / _ROW))
+        rows = max(1000, round(size * GB / _ROW_BYTES))
         server.sql(_FILL.format(rows=rows), "CREATE INDEX ON orders (id)", "VACUUM ANALYZE orders", "CHECKPOINT")
         recycle_wal(server)
         yield server, rows
@@ -168,7 +168,7 @@ def recycle_wal(server: Postgres) -> None:
 def measure(args: argparse.Namespace, folder: Path, results: Measured) -> None:
     """Run the benchmark, adding to `results` after each step."""
     tools(folder / "bin")
-    with s3.temporary(folder / "s3", tls=True) as store, filled(folder / "p", args.size) as (server, rows):
+    with s3.temporary(folder / "s3", tls=True) as store, populated_server(folder / "p", args.size) as (server, rows):
         results.size = files_in(server.folder / "data")
         ours = Ours(store, server, args.jobs)
         results.runs.append(full := ours.backup("Matriarch, full"))

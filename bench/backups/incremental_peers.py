@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.backups import incremental
-from bench.backups.peers import Bed, check, files_in, warm
+from bench.backups.peers import BackupEnvironment, check, files_in, warm
 from dev.containers import base, rootfs
 from dev.host import CACHE, DevError, lock, run
 from dev.machine.hostconfig import debian_archives
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from bench.common.timed import Run
     from dev.servers.s3 import S3Server
 
-LARGEST = 2.0  # GB; caps the six backups and two restores, whatever size the other parts use
-TOUCHED = 2.0  # percentage of rows to change
+MAX_SIZE_GB = 2.0  # GB; caps the six backups and two restores, whatever size the other parts use
+CHANGED_PERCENT = 2.0  # percentage of rows to change
 
 
-def fetched() -> Path:
+def ensure_pgbackrest() -> Path:
     """Return pgBackRest from the image's Debian release. It runs only with that release's libraries."""
     folder = CACHE / "peers" / base.SUITE
     with lock(CACHE / "peers.lock"):
@@ -78,18 +78,19 @@ def measure(
 ) -> Iterator[tuple[int, list[Run], dict[str, float]]]:
     """Yield the data size in bytes, the runs and their ratios: first for the backups, then for the restores."""
     incremental.tools(folder / "bin")  # prepended to PATH, so it shadows Debian 12's pgBackRest
-    install(fetched(), rootfs.ensure().path, folder / "bin" / "pgbackrest")
+    install(ensure_pgbackrest(), rootfs.ensure().path, folder / "bin" / "pgbackrest")
     print("barman-cloud: not measured, since Debian's 3.4 has no incremental backups", file=sys.stderr, flush=True)
     zstd = ["--compress-type=zst", f"--compress-level={level}", "--repo1-bundle", "--repo1-block"]
+    # By their buckets.
     peers = {
         "their-gz": ("pgBackRest gz default", ["--compress-type=gz"]),
         "their-zst": (f"pgBackRest zst {level} with blocks", zstd),
-    }  # by their buckets
+    }
     if blocks_only or zstd_only:
         del peers["their-gz"]
-    with incremental.filled(folder / "p", min(size, LARGEST)) as (server, rows):
+    with incremental.populated_server(folder / "p", min(size, MAX_SIZE_GB)) as (server, rows):
         data_bytes = files_in(server.folder / "data")
-        bed = Bed(server.folder, server.folder / "data", store, jobs, level)
+        bed = BackupEnvironment(server.folder, server.folder / "data", store, jobs, level)
         ours = incremental.Ours(store, server, jobs, level)
 
         def back_up_with_all(kind: str, option: str) -> dict[str, Run]:
@@ -105,16 +106,16 @@ def measure(
             bed.pgbackrest_stanza(bucket)
         warm(folder / "warm", data_bytes)
         full = back_up_with_all("full", "full")
-        incremental.change(server, rows, TOUCHED)
+        incremental.change(server, rows, CHANGED_PERCENT)
         increments = back_up_with_all("incremental", "incr")
         yield data_bytes, [*full.values(), *increments.values()], figures(full, increments)
         if not blocks_only:
             restore = ours.restore("Matriarch, restore of the chain", restored := folder / "restored")
             check(restored)
             shutil.rmtree(restored)
-            theirs = bed.pgbackrest_restore(f"{peers['their-zst'][0]}, restore of the chain", "their-zst")
-            ratio = round(theirs.seconds / restore.seconds, 2)
-            yield data_bytes, [restore, theirs], {"incremental_restore_vs_pgbackrest": ratio}
+            peer_restore = bed.pgbackrest_restore(f"{peers['their-zst'][0]}, restore of the chain", "their-zst")
+            ratio = round(peer_restore.seconds / restore.seconds, 2)
+            yield data_bytes, [restore, peer_restore], {"incremental_restore_vs_pgbackrest": ratio}
     for bucket in ("ours", *peers):
         bed.emptied(bucket)
 

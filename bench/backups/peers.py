@@ -24,7 +24,7 @@ BIN = Path("/usr/lib/postgresql/15/bin")
 KEY = "00" * 32
 DATABASE = "bench"  # a logical restore never replaces the database postgres
 
-_ROW = 235  # bytes of a row in its page, at most
+_ROW_BYTES = 235  # bytes of a row in its page, at most
 _ORDERS = """CREATE TABLE orders (id bigint, customer int, email text, note text, at timestamptz,
     total numeric(12, 2), h text)"""
 _FILL = """INSERT INTO orders SELECT i, i % 10000, 'customer-' || i % 50000 || '@example.org',
@@ -32,7 +32,7 @@ _FILL = """INSERT INTO orders SELECT i, i % 10000, 'customer-' || i % 50000 || '
     || ' widgets, to be delivered to street ' || i % 997,
     timestamptz '2024-01-01' + i * interval '1 second', (i::bigint * 7919 % 1000000) / 100.0, md5(i::text)
     FROM generate_series({first}, {last}) i"""
-_PGBENCH = 15_500_000  # bytes of a scale of 1
+_PGBENCH_SCALE_BYTES = 15_500_000  # bytes of a scale of 1
 
 
 @contextmanager
@@ -64,7 +64,7 @@ def server(place: Path, size: int) -> Iterator[Path]:
     )  # fmt: skip
     try:
         run(str(BIN / "createdb"), "-h", str(place), DATABASE)
-        scale = str(max(1, size // 2 // _PGBENCH))
+        scale = str(max(1, size // 2 // _PGBENCH_SCALE_BYTES))
 
         def sql(statement: str) -> None:
             run(str(BIN / "psql"), "-h", str(place), "-q", "-v", "ON_ERROR_STOP=1", "-c", statement, DATABASE)
@@ -76,14 +76,14 @@ def server(place: Path, size: int) -> Iterator[Path]:
 
         set_durability("off")
         sql(_ORDERS)
-        rows = max(1000, size // 2 // _ROW)
+        rows = max(1000, size // 2 // _ROW_BYTES)
         with ThreadPoolExecutor(1) as pool:
             orders = pool.submit(sql, _FILL.format(first=1, last=rows))
             run(str(BIN / "pgbench"), "-h", str(place), "-i", "-q", "-s", scale, DATABASE)
             orders.result()
         missing = size - files_in(data)
-        while missing > 0:  # measure again, because _ROW overestimates the row size
-            more = max(1000, missing // _ROW)
+        while missing > 0:  # measure again, because _ROW_BYTES overestimates the row size
+            more = max(1000, missing // _ROW_BYTES)
             sql(_FILL.format(first=rows + 1, last=rows + more))
             rows, missing = rows + more, size - files_in(data)
         sql("VACUUM ANALYZE orders")
@@ -95,7 +95,7 @@ def server(place: Path, size: int) -> Iterator[Path]:
 
 
 @dataclass(frozen=True, slots=True)
-class Bed:
+class BackupEnvironment:
     place: Path
     data: Path
     store: S3Server

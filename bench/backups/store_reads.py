@@ -32,7 +32,7 @@ from urllib3.connection import HTTPConnection
 
 from bench.common.commandline import Ended, positive
 from dev.servers import azurite, gcs, s3
-from matriarch.backup.postgresql.basebackup.objects import FRAME
+from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES
 from matriarch.repository.crypto.format import Opener, seal
 from matriarch.repository.crypto.keys import Dek
 from matriarch.repository.stores.base import Store
@@ -77,7 +77,7 @@ def encode(frames: int) -> bytes:
     """Return an encrypted object of rows that compress to about a fifth."""
     numbers = random.Random(0)
     rows = "".join(f"{n} customer-{n % 997}@example.org {numbers.getrandbits(128):x}".ljust(128) for n in range(8192))
-    return seal(KEY, {}, "zstd", zstandard.compress(rows.encode()[:FRAME], 1) * frames, ())
+    return seal(KEY, {}, "zstd", zstandard.compress(rows.encode()[:FRAME_BYTES], 1) * frames, ())
 
 
 def decode(pieces: Iterable[bytes]) -> None:

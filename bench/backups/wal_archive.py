@@ -41,9 +41,9 @@ def fill(server: Postgres, segments: int) -> set[str]:
     # The WAL of the initial load is archived first and not counted.
     server.sql("SELECT pg_switch_wal()", "CHECKPOINT")
     before = ready(server)
-    while len(found := {n for n in ready(server) - before if len(n) == 24}) < segments:
+    while len(new_segments := {n for n in ready(server) - before if len(n) == 24}) < segments:
         subprocess.run(["pgbench", "-n", "-c", "8", "-j", "2", "-T", "10", *where], check=True, capture_output=True)
-        print(f"{len(found)} of {segments} segments", file=sys.stderr)
+        print(f"{len(new_segments)} of {segments} segments", file=sys.stderr)
     return before
 
 
@@ -116,12 +116,12 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     args = parser.parse_args()
     load = os.getloadavg()[0]
-    found = measure(args.segments, args.level)
+    results = measure(args.segments, args.level)
     print(f"zstd level {args.level}, {os.cpu_count()} CPUs, {platform.machine()}, load before it {load:.1f}")
-    for name, value in found.items():
+    for name, value in results.items():
         print(f"{name:30} {value}")
     if args.json:
-        print(json.dumps(found))
+        print(json.dumps(results))
 
 
 if __name__ == "__main__":

@@ -22,12 +22,12 @@ from bench.common.timed import Run, timed
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from bench.backups.peers import Bed
+    from bench.backups.peers import BackupEnvironment
 
-_SLOW = 20  # fewer segments for barman-cloud, which takes about a second for each
+_BARMAN_SEGMENTS = 20  # fewer segments for barman-cloud, which takes about a second for each
 
 
-def backlog(bed: Bed, segments: int) -> list[Path]:
+def backlog(bed: BackupEnvironment, segments: int) -> list[Path]:
     """Fill `segments` WAL segments with pgbench without archiving them, and return them in order."""
     where = ["-h", str(bed.place), "-U", "postgres"]
 
@@ -41,14 +41,14 @@ def backlog(bed: Bed, segments: int) -> list[Path]:
     sql("ALTER SYSTEM SET max_wal_size = '96MB'", "ALTER SYSTEM SET synchronous_commit = off", "SELECT pg_switch_wal()")
     sql("ALTER SYSTEM SET archive_command = 'false'", "SELECT pg_reload_conf()", "SELECT pg_sleep(1)")
     before = {f.stem for f in status.glob("*.ready")}
-    while len(found := sorted({f.stem for f in status.glob("*.ready")} - before)) < segments:
+    while len(pending := sorted({f.stem for f in status.glob("*.ready")} - before)) < segments:
         words = [str(BIN / "pgbench"), *where, "-n", "-c", "8", "-j", "2", "-T", "10", "bench"]
         subprocess.run(words, check=True, capture_output=True)
-        print(f"{len(found)} of {segments} segments for the peers", file=sys.stderr, flush=True)
-    return [bed.data / "pg_wal" / name for name in found[:segments]]
+        print(f"{len(pending)} of {segments} segments for the peers", file=sys.stderr, flush=True)
+    return [bed.data / "pg_wal" / name for name in pending[:segments]]
 
 
-def pgbackrest(bed: Bed, segments: list[Path], codec: str, level: int | None) -> Run:
+def pgbackrest(bed: BackupEnvironment, segments: list[Path], codec: str, level: int | None) -> Run:
     folder = bed.bucket("theirwal")
     spool = bed.place / f"spool-{codec}"  # pgBackRest skips segments that its spool lists as stored
     spool.mkdir()
@@ -89,10 +89,10 @@ def _wait_for_unlock(lock: Path, seconds: float = 120.0) -> None:
     sys.exit(f"pgBackRest still pushes after {seconds:.0f} s")
 
 
-def measure(bed: Bed, segments: int) -> Iterator[tuple[str, float]]:
+def measure(bed: BackupEnvironment, segments: int) -> Iterator[tuple[str, float]]:
     """Yield each peer's rate in segments per second as soon as it is measured."""
     files = backlog(bed, segments)
-    few = files[:_SLOW]
+    few = files[:_BARMAN_SEGMENTS]
     yield "wal_pgbackrest_segments_per_s", _rate(pgbackrest(bed, files, "gz", None), files)
     yield "wal_pgbackrest_zstd_segments_per_s", _rate(pgbackrest(bed, files, "zst", bed.level), files)
     yield "wal_barman_segments_per_s", _rate(barman.wal(bed, few), few)

@@ -75,13 +75,13 @@ class CloudNativePG:
             pods = self._pods()
             if not pods or not all(map(holds_ready, pods)):
                 return None
-            found = self.kubectl.need(KIND, self.name, self.namespace)
-            status = found["status"]
+            resource = self.kubectl.need(KIND, self.name, self.namespace)
+            status = resource["status"]
             switching = status.get("currentPrimary") != status.get("targetPrimary")
-            if switching or status.get("phase") != _HEALTHY or len(pods) != found["spec"]["instances"]:
+            if switching or status.get("phase") != _HEALTHY or len(pods) != resource["spec"]["instances"]:
                 return None
             # A replica is ready before it streams.
-            return found if int(self.as_superuser(_STREAMING)) == len(pods) - 1 else None
+            return resource if int(self.as_superuser(_STREAMING)) == len(pods) - 1 else None
 
         return wait("CloudNativePG with all replicas streaming", healthy, timeout=timeout, poll=1.0, show=self.describe)
 

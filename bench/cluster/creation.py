@@ -26,7 +26,7 @@ from dev.clusters import install
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-TARGET = 25.0
+TARGET_SECONDS = 25.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ def report(seen: Sequence[Creation], instances: int) -> str:
         (
             "| instances | runs | ready: min | median | max | first write: median | target |",
             "|---:|---:|---:|---:|---:|---:|---:|",
-            f"| {instances} | {' | '.join(cells)} | {statistics.median(written):.1f} | {TARGET:.0f} |",
+            f"| {instances} | {' | '.join(cells)} | {statistics.median(written):.1f} | {TARGET_SECONDS:.0f} |",
         )
     )
 

@@ -26,7 +26,7 @@ import os
 import time
 from typing import Any
 
-from bench.cluster.throughput import MEBIBYTE, companions, usage
+from bench.cluster.throughput import MEBIBYTE, operator_processes, usage
 from bench.common.commandline import Ended, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.processes import pod_processes
@@ -47,7 +47,7 @@ SELECT count(pg_logical_emit_message(true, 'burst', noise)) FROM generate_series
 def memory(cluster: Cluster) -> dict[str, float]:
     """Return the PSS in MiB of the primary's processes by module, and their total."""
     found: dict[str, float] = {}
-    for process in companions(pod_processes(cluster.pod(cluster.primary)["metadata"]["uid"])):
+    for process in operator_processes(pod_processes(cluster.pod(cluster.primary)["metadata"]["uid"])):
         module = process.command.partition("matriarch.")[2].split()[0]
         with contextlib.suppress(OSError):  # a short-lived process has exited
             found[module] = found.get(module, 0) + usage(process.pid).pss / MEBIBYTE

@@ -67,8 +67,10 @@ def _wait_for_schedule(cluster: Cluster, status_field: str) -> Object:
     def status() -> Object:
         return dict(cluster.kubectl.need("backupschedule", SCHEDULE, cluster.namespace).get("status", {}))
 
-    what = f"{status_field} of the schedule"
-    record: Object = wait(what, lambda: status().get(status_field), timeout=TIMEOUT, poll=1, show=lambda: str(status()))
+    description = f"{status_field} of the schedule"
+    record: Object = wait(
+        description, lambda: status().get(status_field), timeout=TIMEOUT, poll=1, show=lambda: str(status())
+    )
     return record
 
 
@@ -119,10 +121,10 @@ def _apply_migration(cluster: Cluster, files: dict[str, str], settings: Object) 
 
 def _read_migration(cluster: Cluster) -> Object:
     """Return the Migration, or raise DevError if it has failed."""
-    found = cluster.kubectl.need("migration", APPLICATION, cluster.namespace)
-    if holds(found, "Stalled"):
-        raise DevError(f"the Migration failed: {found['status']}")
-    return found
+    migration = cluster.kubectl.need("migration", APPLICATION, cluster.namespace)
+    if holds(migration, "Stalled"):
+        raise DevError(f"the Migration failed: {migration['status']}")
+    return migration
 
 
 def _wait_for_migration(cluster: Cluster) -> None:

@@ -165,13 +165,13 @@ class Plain:
         self.remove()
         primary = self.of.primary
         order = [primary, *(name for name in self.of.instances() if name != primary)]
-        found = self._kubectl.need("databasecluster", self.of.name, self.of.namespace)
+        resource = self._kubectl.need("databasecluster", self.of.name, self.of.namespace)
         manifests = objects(
             image=image,
             nodes=[self.of.node_of(name) for name in order],
             settings=self._settings(primary),
             tls=f"{primary}-tls",
-            spec=found["spec"],
+            spec=resource["spec"],
         )
         self._kubectl.apply(*manifests, namespace=self.of.namespace)
         wait("plain PostgreSQL with two standbys", self._streaming, timeout=180, poll=1)
@@ -199,8 +199,8 @@ class Plain:
         statement = (
             "SELECT json_object_agg(name, current_setting(name)) FROM pg_settings WHERE source = 'configuration file'"
         )
-        found: dict[str, str] = json.loads(self._psql(instance, "/run/matriarch/pg", statement))
-        return found
+        settings: dict[str, str] = json.loads(self._psql(instance, "/run/matriarch/pg", statement))
+        return settings
 
     def _streaming(self) -> bool | None:
         pods = [self._kubectl.get("pod", f"{NAME}-{n}", self.of.namespace) for n in range(3)]

@@ -47,10 +47,10 @@ MEBIBYTE = 1 << 20
 
 def transactions(output: str) -> float:
     """Parse the TPS, excluding connection time, from pgbench's output. Raises DevError if it is missing."""
-    found = re.search(r"^tps = ([0-9.]+)", output, re.MULTILINE)
-    if not found:
+    match = re.search(r"^tps = ([0-9.]+)", output, re.MULTILINE)
+    if not match:
         raise DevError(f"pgbench reported no tps: {output[-1000:]}")
-    return float(found.group(1))
+    return float(match.group(1))
 
 
 def order(number: int) -> tuple[str, str]:
@@ -80,14 +80,16 @@ def usage(pid: int, proc: Path = Path("/proc")) -> Usage:
     return Usage(pss << 10, ticks / os.sysconf("SC_CLK_TCK"))
 
 
-def companions(processes: Sequence[Process]) -> list[Process]:
+def operator_processes(processes: Sequence[Process]) -> list[Process]:
     """Return Matriarch's processes in a database Pod: supervisor, heartbeat, agent, archiver and monitor."""
     return [p for p in processes if "matriarch." in p.command and p.name != "postgres"]
 
 
 def idle(cluster: Cluster, seconds: float) -> dict[str, dict[str, float]]:
     """Measure each instance's PSS in MiB and CPU in percent of one core, over `seconds` without load."""
-    found = {name: companions(pod_processes(cluster.pod(name)["metadata"]["uid"])) for name in cluster.instances()}
+    found = {
+        name: operator_processes(pod_processes(cluster.pod(name)["metadata"]["uid"])) for name in cluster.instances()
+    }
     before = {name: sum(usage(p.pid).cpu for p in processes) for name, processes in found.items()}
     started = time.monotonic()
     time.sleep(seconds)
@@ -183,11 +185,11 @@ def summarize_pairs(pairs: Sequence[tuple[float, float]]) -> dict[str, Any]:
     """Return the medians and ratios, or only the count if there are no pairs."""
     if not pairs:
         return {"pairs": 0}
-    found = ratios(pairs)
+    pair_ratios = ratios(pairs)
     return {
         "pairs": len(pairs),
-        "median_ratio": round(statistics.median(found), 4),
-        "ratios": [round(one, 3) for one in found],
+        "median_ratio": round(statistics.median(pair_ratios), 4),
+        "ratios": [round(one, 3) for one in pair_ratios],
         "ours_tps": round(statistics.median(one for one, _ in pairs), 1),
         "plain_tps": round(statistics.median(one for _, one in pairs), 1),
     }

@@ -41,7 +41,8 @@ CONNECT_TIMEOUT = 1.0
 STATEMENT_TIMEOUT = 2.0
 INTERVAL = 0.010
 BACK_OFF = (0.0, 0.01, 0.02, 0.05)  # seconds before each further try to connect; the last one repeats
-CROWDED = 0.5  # back-off after "too many connections", because each attempt costs both sides a password hash
+# The back-off after "too many connections", because each attempt costs both sides a password hash.
+CONNECTION_LIMIT_BACK_OFF = 0.5
 FIRST_RECONNECTING = 8  # client number; it keeps the ids apart from those of an ordinary load in the same second
 
 TABLE = "CREATE TABLE IF NOT EXISTS outage_writes (id bigint PRIMARY KEY, written timestamptz NOT NULL DEFAULT now())"
@@ -113,7 +114,9 @@ class Writer:
                 if error is not None:
                     self._record(started, 0, "failed", error)
                     crowded = error.startswith(asyncpg.TooManyConnectionsError.__name__)
-                    await asyncio.sleep(CROWDED if crowded else BACK_OFF[min(failures, len(BACK_OFF) - 1)])
+                    await asyncio.sleep(
+                        CONNECTION_LIMIT_BACK_OFF if crowded else BACK_OFF[min(failures, len(BACK_OFF) - 1)]
+                    )
                     failures += 1
                     continue
             failures = 0

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.environment import CALLED_FROM
-from dev.host import DevError, on_end
+from dev.host import DevError, on_termination
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -51,7 +51,7 @@ class Ended:
         self._killed = 0
 
     def __enter__(self) -> Ended:
-        on_end(self._kill)
+        on_termination(self._kill)
         return self
 
     def _kill(self, number: int) -> None:

@@ -13,7 +13,7 @@ from bench.availability.runs import WHOLE
 from bench.cloudnative_pg.cluster import CloudNativePG
 from bench.cloudnative_pg.manifests import benchmark_spec
 from bench.history import archiving
-from bench.history.scene import revive
+from bench.history.snapshot import clear_faults
 from bench.patroni.cluster import Patroni
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, Database, cluster_manifest
@@ -48,13 +48,13 @@ def kubernetes(given: str | None) -> KubeCluster:
 
     Faults left by a killed run are removed, such as a stopped API server, a partition or a full volume.
     """
-    revive(given or DEMO)
+    clear_faults(given or DEMO)
     demo = names.registered().get(DEMO)
     name = cluster_name(given, demo_is_up=demo is not None and lifecycle.healthy(demo))
     if name == DEMO and demo is not None and not given:
         return kube_clusters.find(DEMO)  # `up` could replace the user's demo cluster if it responds slowly
     if not given:
-        revive(name)
+        clear_faults(name)
     kube_cluster = kube_clusters.up(name)
     if name != DEMO:
         say(f"Kubernetes `{name}` stays up for the next run; `make cluster-down NAME={name}` deletes it")
@@ -65,9 +65,9 @@ def revision() -> str:
     """Return the last commit that changed the product, with "+" for uncommitted changes, or "" without Git."""
     if not succeeds("git", "-C", PROJECT, "rev-parse"):
         return ""
-    what = ("--", "operator", "images")
-    dirty = "" if succeeds("git", "-C", PROJECT, "diff", "--quiet", "HEAD", *what) else "+"
-    return run("git", "-C", PROJECT, "log", "-1", "--format=%h", *what).strip() + dirty
+    paths = ("--", "operator", "images")
+    dirty = "" if succeeds("git", "-C", PROJECT, "diff", "--quiet", "HEAD", *paths) else "+"
+    return run("git", "-C", PROJECT, "log", "-1", "--format=%h", *paths).strip() + dirty
 
 
 def machine() -> str:
@@ -163,8 +163,8 @@ class Matriarch:
         """Return the clients' connection, from the Secret's `uri` or `pooler-uri`."""
         if not self.pooler:
             return self.cluster.database()
-        what = f"`pooler-uri` in the Secret of {self.name}"
-        uri = wait(what, lambda: self.cluster.credentials().get("pooler-uri"), timeout=60)
+        description = f"`pooler-uri` in the Secret of {self.name}"
+        uri = wait(description, lambda: self.cluster.credentials().get("pooler-uri"), timeout=60)
         return Database(uri, self.kubectl.resolve(uri))
 
 

@@ -43,7 +43,7 @@ def _children(pid: int) -> list[int]:
 
 
 def _descendants(pid: int) -> list[int]:
-    return [found for child in _children(pid) for found in (child, *_descendants(child))]
+    return [descendant for child in _children(pid) for descendant in (child, *_descendants(child))]
 
 
 def _proportional_bytes(pid: int) -> int:

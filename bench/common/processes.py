@@ -25,7 +25,7 @@ class Process:
 def pod_processes(uid: str, proc: Path = Path("/proc")) -> list[Process]:
     """Every process of the pod's containers, found by its cgroup; empty when the pod runs on another machine."""
     marks = (f"pod{uid}", f"pod{uid.replace('-', '_')}")
-    found = []
+    processes = []
     for folder in proc.iterdir():
         if not folder.name.isdigit():
             continue
@@ -36,8 +36,8 @@ def pod_processes(uid: str, proc: Path = Path("/proc")) -> list[Process]:
                 )
                 inner = int(fields["NSpid"].split()[-1])
                 command = (folder / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace").strip()
-                found.append(Process(int(folder.name), inner, int(fields["PPid"]), fields["Name"].strip(), command))
-    return found
+                processes.append(Process(int(folder.name), inner, int(fields["PPid"]), fields["Name"].strip(), command))
+    return processes
 
 
 def servers(processes: list[Process]) -> list[Process]:

@@ -62,7 +62,7 @@ def timed(
     return run
 
 
-def middle(runs: Sequence[Run]) -> Run:
+def median_run(runs: Sequence[Run]) -> Run:
     """Combine repeated runs into their median times and their highest peak memory."""
     return Run(
         runs[0].name,

@@ -26,12 +26,12 @@ from typing import Any
 from bench.common.commandline import Ended, place, positive
 from bench.history import directed, schedule
 from bench.history.faults import FAULTS
-from bench.history.ground import Ground
 from bench.history.piece import Piece, PieceResult, say
 from bench.history.report import summary, table
+from bench.history.testbed import ClusterUnderTest
 from dev.host import PROJECT, DevError
 
-FIRST_GUESS = 240.0  # seconds that a piece takes, until one was measured
+INITIAL_ESTIMATE_SECONDS = 240.0  # seconds that a piece takes, until one was measured
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -83,20 +83,20 @@ class Run:
         self.file: Path = args.state / (f"{seed}-named.jsonl" if args.fault else f"{seed}.jsonl")
         self.results = read(self.file)
 
-    def piece(self, ground: Ground, rounds: Sequence[schedule.Round]) -> PieceResult:
+    def piece(self, testbed: ClusterUnderTest, rounds: Sequence[schedule.Round]) -> PieceResult:
         """Run the next piece, and save its result before returning."""
         index = len(self.results)
         say(f"piece {self.seed}/{index}: {'; '.join(r.name for r in rounds)}")
         folder = self.args.state / f"piece-{self.seed}-{index}"
         rng = random.Random(f"{self.seed}/{index}/places")
-        result = Piece(ground.cluster, ground.nodes, folder, rng, ground.archive).run(self.seed, index, rounds)
+        result = Piece(testbed.cluster, testbed.nodes, folder, rng, testbed.archive).run(self.seed, index, rounds)
         self.results.append(json.loads(json.dumps(asdict(result))))
         with self.file.open("a") as file:
             file.write(json.dumps(asdict(result)) + "\n")
         word = "good" if result.good else "WRONG"
         say(f"piece {self.seed}/{index}: {word} after {result.seconds:.0f} s {result.notes}")
         if result.stuck:
-            ground.renew()
+            testbed.renew()
         return result
 
     def all_done(self) -> bool:
@@ -105,7 +105,7 @@ class Run:
         return len(self.results) >= int(self.args.pieces or 1)
 
     def fits(self, deadline: float | None) -> bool:
-        longest = max((r["seconds"] for r in self.results), default=FIRST_GUESS)
+        longest = max((r["seconds"] for r in self.results), default=INITIAL_ESTIMATE_SECONDS)
         return deadline is None or time.monotonic() + longest < deadline
 
 
@@ -116,21 +116,21 @@ def read(file: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in file.read_text().splitlines(keepends=True) if line.endswith("\n")]
 
 
-def _random(run: Run, ground: Ground, deadline: float | None) -> None:
+def _run_random_faults(run: Run, testbed: ClusterUnderTest, deadline: float | None) -> None:
     args = run.args
     print(f"seed {run.seed}, {len(run.results)} pieces done before; state in {run.file}", flush=True)
     before = len(run.results)
     chosen = {n: f for n, f in FAULTS.items() if (f.by_default or n in args.also) and n not in args.without}
     while not run.all_done() and run.fits(deadline):
         plan = schedule.piece(run.seed, len(run.results), chosen, rounds=args.rounds, pairs=args.pairs)
-        run.piece(ground, plan)
+        run.piece(testbed, plan)
     if not run.all_done() and len(run.results) == before:
         raise DevError("no piece fits into the time that was left after the set-up: give it more --minutes")
     if not run.all_done():
         say("time limit reached; run with the same seed to continue")
 
 
-def _named(run: Run, ground: Ground, deadline: float | None) -> None:
+def _run_named_faults(run: Run, testbed: ClusterUnderTest, deadline: float | None) -> None:
     args = run.args
     print(f"seed {run.seed}; state in {run.file}", flush=True)
     rng = random.Random(run.seed)
@@ -139,7 +139,7 @@ def _named(run: Run, ground: Ground, deadline: float | None) -> None:
         if not run.fits(deadline):
             say("no time is left for the rest")
             break
-        run.piece(ground, rounds[first : first + args.rounds])
+        run.piece(testbed, rounds[first : first + args.rounds])
 
 
 def _report(folder: Path) -> int:
@@ -157,12 +157,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args.state.mkdir(parents=True, exist_ok=True)
     run = Run(args, args.seed if args.seed is not None else random.randrange(1 << 31))
     with Ended("history", failed=2) as ended:
-        ground = Ground.up(args.name, args.cluster)
+        testbed = ClusterUnderTest.up(args.name, args.cluster)
         if args.mutant or args.control:
-            return directed.main(ground, args.mutant, args.control, args.state)
-        ground.archiving()
-        ground.ready()
-        (_named if args.fault else _random)(run, ground, deadline)
+            return directed.main(testbed, args.mutant, args.control, args.state)
+        testbed.archiving()
+        testbed.ready()
+        (_run_named_faults if args.fault else _run_random_faults)(run, testbed, deadline)
     if args.mutant or args.control:
         return ended.code
     if run.results or not ended.code:

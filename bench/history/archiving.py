@@ -72,7 +72,7 @@ class Archive:
         until = time.monotonic() + ARCHIVE_TIMEOUT
         problem = "the archive was not checked"
         while time.monotonic() < until:
-            problem = _lacks(self._reaches(), self.base["status"]["id"], written)
+            problem = _describe_missing_wal(self._reaches(), self.base["status"]["id"], written)
             if not problem:
                 return ""
             time.sleep(2.0)
@@ -93,13 +93,13 @@ class Archive:
         command = (sys.executable, "-m", "matriarch.cli.main", "verify", "--recovery", *where, "-o", "json")
         done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
         try:
-            found: list[Object] = json.loads(done.stdout)["reaches"]
+            ranges: list[Object] = json.loads(done.stdout)["reaches"]
         except (ValueError, KeyError) as e:
             raise DevError(f"matriarch verify --recovery printed no `reaches`: {done.stderr[-500:]}") from e
-        return found
+        return ranges
 
 
-def _lacks(reaches: list[Object], backup: str, written: str) -> str:
+def _describe_missing_wal(reaches: list[Object], backup: str, written: str) -> str:
     """Describe the WAL that is missing up to `written`, or return "".
 
     `reaches` comes from `matriarch verify --recovery`. Timeline IDs only increase, so the highest has the write.

@@ -17,23 +17,23 @@ import asyncpg
 from bench.history.session import ERRORS, uri_from_environment
 from bench.history.workloads import (
     SCHEMA,
-    Adder,
     Appender,
+    BankClient,
+    CancellingClient,
     Client,
-    Impatient,
+    InsertClient,
     Log,
     LongReader,
     RegisterReader,
     RegisterWriter,
     SerialAppender,
-    Sleeper,
-    Teller,
+    SlowReader,
 )
 
 CLIENTS: tuple[tuple[type[Client], int], ...] = (
     # Writers of registers come first: a register is its writer's number.
-    *((RegisterWriter, 2), (RegisterReader, 2), (Sleeper, 6)),
-    *((Adder, 3), (Impatient, 2), (Teller, 2), (Appender, 2), (SerialAppender, 2)),
+    *((RegisterWriter, 2), (RegisterReader, 2), (SlowReader, 6)),
+    *((InsertClient, 3), (CancellingClient, 2), (BankClient, 2), (Appender, 2), (SerialAppender, 2)),
 )
 LONG_READERS = 2
 

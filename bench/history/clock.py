@@ -63,7 +63,7 @@ def move(rootfs: Path, seconds: int) -> None:
         _write(rootfs, seconds)
 
 
-def right(state: Path) -> None:
+def reset_offsets(state: Path) -> None:
     """Reset all clock offsets that an interrupted run left behind."""
     for path in state.glob(f"*/containerd/*/k8s.io/*/rootfs/{AHEAD}"):
         move(path.parent.parent, 0)

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from bench.common.processes import Process
-from bench.history.scene import Place, send
+from bench.history.snapshot import InstanceLocation, send
 from dev.host import say
 from matriarch.decide.ha.transitions import LoggedTransition
 from model.replay import entry_of
@@ -22,10 +22,10 @@ STEPS = ("promise", "take")
 """A candidate promises last, so an aborted election does not disturb a live primary (L2). Then it takes the Lease."""
 
 
-class Hunt:
+class CoordinatorKiller:
     """Watches for a coordinator to kill, from construction until `end`. `agents` are the replicas' agent processes."""
 
-    def __init__(self, logs: Path, agents: Sequence[tuple[Place, list[Process]]], step: str) -> None:
+    def __init__(self, logs: Path, agents: Sequence[tuple[InstanceLocation, list[Process]]], step: str) -> None:
         self._tails = {place.instance: _Tail(logs, place) for place, _ in agents}
         self._agents = {place.instance: found for place, found in agents}
         self._step = step
@@ -62,7 +62,7 @@ class Hunt:
 class _Tail:
     """Follows a container's log. It yields the agent's own timestamps, because the last to promise is the candidate."""
 
-    def __init__(self, logs: Path, place: Place) -> None:
+    def __init__(self, logs: Path, place: InstanceLocation) -> None:
         self._files = {path: path.stat().st_size for path in logs.glob(f"*/podlogs/*_{place.uid}/*/*.log")}
 
     def new(self) -> Iterator[tuple[str, LoggedTransition]]:

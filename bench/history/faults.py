@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 
 from bench.common.processes import Process, servers
 from bench.history import clock
-from bench.history import scene as on
+from bench.history import snapshot as snapshots
 from bench.history.archiving import archives
-from bench.history.coordinator import STEPS, Hunt
+from bench.history.coordinator import STEPS, CoordinatorKiller
 from bench.history.hang import hang
-from bench.history.scene import Pick, Place, Scene
+from bench.history.snapshot import ClusterSnapshot, InstanceLocation, ProcessSelector
 from dev.host import DevError, say
 from dev.kubebox import slow_api, slowness
 
@@ -26,8 +26,8 @@ STALL_TIMEOUT = 5  # seconds; below the default, so that freezes of up to 15 s e
 SILENCE_TIMEOUTS = (2, 3, 6)  # seconds
 
 Undo = Callable[[], None]
-Strike = Callable[[Scene, Place, random.Random], Undo | None]
-Prepare = Callable[[Scene, Place], bool]
+Strike = Callable[[ClusterSnapshot, InstanceLocation, random.Random], Undo | None]
+Prepare = Callable[[ClusterSnapshot, InstanceLocation], bool]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,33 +49,38 @@ class Fault:
     takes_api: bool = False
     stale_reads: bool = False
     by_default: bool = True
-    settled: Callable[[Scene], bool] | None = field(default=None, compare=False)
+    settled: Callable[[ClusterSnapshot], bool] | None = field(default=None, compare=False)
     prepare: Prepare | None = None
     apart: tuple[str, ...] = ()
 
 
-def _signal(pick: Pick, signum: signal.Signals, what: str) -> Strike:
-    def strike(_: Scene, place: Place, rng: random.Random) -> Undo | None:
-        found = pick(place.processes())
-        if not found:
+def _signal(pick: ProcessSelector, signum: signal.Signals, what: str) -> Strike:
+    def strike(_: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo | None:
+        targets = pick(place.processes())
+        if not targets:
             raise DevError(f"{place.instance} has no {what} now")
-        on.send(found, signum)
-        return (lambda: on.send(found, signal.SIGCONT)) if signum == signal.SIGSTOP else None
+        snapshots.send(targets, signum)
+        return (lambda: snapshots.send(targets, signal.SIGCONT)) if signum == signal.SIGSTOP else None
 
     return strike
 
 
-def _one(pick: Pick) -> Pick:
+def _first_match(pick: ProcessSelector) -> ProcessSelector:
     """Narrow `pick` to its first match, such as one of several walsenders."""
     return lambda found: pick(found)[:1]
 
 
-def _kill(name: str, what: str, pick: Pick, roles: tuple[str, ...] = ("primary", "replica")) -> Fault:
+def _kill(name: str, what: str, pick: ProcessSelector, roles: tuple[str, ...] = ("primary", "replica")) -> Fault:
     return Fault(f"{name}-kill", f"{what} is killed with -9", _signal(pick, signal.SIGKILL, what), roles)
 
 
 def _freeze(
-    name: str, what: str, pick: Pick, roles: tuple[str, ...] = ("primary", "replica"), *, stale_reads: bool = False
+    name: str,
+    what: str,
+    pick: ProcessSelector,
+    roles: tuple[str, ...] = ("primary", "replica"),
+    *,
+    stale_reads: bool = False,
 ) -> Fault:
     about = f"{what} is stopped by SIGSTOP for up to 15 s, then resumed"
     strike = _signal(pick, signal.SIGSTOP, what)
@@ -83,55 +88,55 @@ def _freeze(
 
 
 def _delete(*flags: str) -> Strike:
-    def strike(scene: Scene, place: Place, rng: random.Random) -> None:
-        cluster = scene.cluster
+    def strike(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:
+        cluster = snapshot.cluster
         cluster.kubectl.run("delete", "pod", place.instance, "-n", cluster.namespace, "--wait=false", *flags)
 
     return strike
 
 
 def _cut(direction: str) -> Strike:
-    def strike(scene: Scene, place: Place, rng: random.Random) -> Undo:
-        scene.nodes.cut(place.node, direction)  # type: ignore[arg-type]  # one of the three, below
-        return lambda: scene.nodes.heal(place.node)
+    def strike(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+        snapshot.nodes.cut(place.node, direction)  # type: ignore[arg-type]  # one of the three, below
+        return lambda: snapshot.nodes.heal(place.node)
 
     return strike
 
 
-def _refuse(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    scene.nodes.refuse(place.node)
-    return lambda: scene.nodes.heal(place.node)
+def _refuse(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    snapshot.nodes.refuse(place.node)
+    return lambda: snapshot.nodes.heal(place.node)
 
 
-def _kill_node(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    scene.nodes.kill_node(place.node)
-    return lambda: scene.nodes.start_node(place.node)
+def _kill_node(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    snapshot.nodes.kill_node(place.node)
+    return lambda: snapshot.nodes.start_node(place.node)
 
 
-def _stop_api(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    scene.nodes.stop_api()
-    return scene.nodes.start_api
+def _stop_api(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    snapshot.nodes.stop_api()
+    return snapshot.nodes.start_api
 
 
-def _freeze_store(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    if not archives(scene.cluster):
+def _freeze_store(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    if not archives(snapshot.cluster):
         raise DevError("the cluster archives nothing")
-    server = scene.nodes.s3()
+    server = snapshot.nodes.s3()
     server.freeze()
     return server.thaw
 
 
-def _freeze_api(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    scene.nodes.freeze_api()
-    return scene.nodes.start_api
+def _freeze_api(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    snapshot.nodes.freeze_api()
+    return snapshot.nodes.start_api
 
 
-def _fill(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    path = on.fill(place.volume)
+def _fill(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    path = snapshots.fill(place.volume)
     return lambda: path.unlink(missing_ok=True)
 
 
-def _hang(scene: Scene, place: Place, rng: random.Random) -> Undo:
+def _hang(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
     return hang(place.volume)
 
 
@@ -141,132 +146,138 @@ def _begin(fault: contextlib.AbstractContextManager[object]) -> Undo:
     return stack.close
 
 
-def _starve_cpu(scene: Scene, place: Place, rng: random.Random) -> Undo:
+def _starve_cpu(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
     millicores = rng.choice((10, 30, 100))
     say(f"{place.instance}: the CPU limit is {millicores}m")
-    return _begin(slowness.cpu_starved(scene.nodes.cluster, place.first_pid(), millicores))
+    return _begin(slowness.cpu_starved(snapshot.nodes.cluster, place.first_pid(), millicores))
 
 
-def _throttle_volume(scene: Scene, place: Place, rng: random.Random) -> Undo:
+def _throttle_volume(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
     kilobytes = rng.choice((50, 200, 1000))
     say(f"{place.instance}: the volume writes {kilobytes} kB/s")
-    return _begin(slowness.volume_throttled(scene.nodes.cluster, place.mount(), kilobytes * 1000))
+    return _begin(slowness.volume_throttled(snapshot.nodes.cluster, place.mount(), kilobytes * 1000))
 
 
-def _slow_api(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    return _begin(slow_api.responses_delayed(scene.nodes.cluster))
+def _slow_api(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    return _begin(slow_api.responses_delayed(snapshot.nodes.cluster))
 
 
-def _change_silence_timeout(scene: Scene, place: Place, rng: random.Random) -> None:
+def _change_silence_timeout(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:
     """The new value stays, so that later faults run with it."""
-    failover = (scene.cluster.get() or {})["spec"].get("failover", {})
+    failover = (snapshot.cluster.get() or {})["spec"].get("failover", {})
     value = rng.choice([f"{n}s" for n in SILENCE_TIMEOUTS if f"{n}s" != failover.get("silenceTimeout", "2s")])
     say(f"silenceTimeout becomes {value}")
-    scene.cluster.patch({"failover": {"silenceTimeout": value}})
+    snapshot.cluster.patch({"failover": {"silenceTimeout": value}})
 
 
-def _change_silence_timeout_and_cut(scene: Scene, place: Place, rng: random.Random) -> Undo | None:
-    _change_silence_timeout(scene, place, rng)
+def _change_silence_timeout_and_cut(
+    snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random
+) -> Undo | None:
+    _change_silence_timeout(snapshot, place, rng)
     time.sleep(rng.random() * rng.choice((0.2, 2.0)))  # only some instances may have the new value
-    return _cut("both")(scene, place, rng)
+    return _cut("both")(snapshot, place, rng)
 
 
-def _delete_volume(scene: Scene, place: Place, rng: random.Random) -> None:
+def _delete_volume(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:
     """Delete the claim and its Pod, because Kubernetes keeps a claim while a Pod uses it."""
-    cluster = scene.cluster
-    what = (f"persistentvolumeclaim/{place.instance}", f"pod/{place.instance}")
-    cluster.kubectl.run("delete", *what, "-n", cluster.namespace, "--wait=false")
+    cluster = snapshot.cluster
+    resources = (f"persistentvolumeclaim/{place.instance}", f"pod/{place.instance}")
+    cluster.kubectl.run("delete", *resources, "-n", cluster.namespace, "--wait=false")
 
 
-def _volumes_exist(scene: Scene) -> bool:
+def _volumes_exist(snapshot: ClusterSnapshot) -> bool:
     """Return whether every instance has a claim that is not terminating."""
-    claims = scene.cluster.kubectl.list("persistentvolumeclaim", scene.cluster.namespace)
-    return set(scene.places) <= {c["metadata"]["name"] for c in claims if "deletionTimestamp" not in c["metadata"]}
+    claims = snapshot.cluster.kubectl.list("persistentvolumeclaim", snapshot.cluster.namespace)
+    return set(snapshot.places) <= {c["metadata"]["name"] for c in claims if "deletionTimestamp" not in c["metadata"]}
 
 
-def _kill_coordinator(scene: Scene, place: Place, rng: random.Random) -> Undo:
+def _kill_coordinator(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
     """Partition the primary to force an election, and kill the election's coordinator."""
-    agents = [(replica, AGENT(replica.processes())) for replica in scene.named("replica")]
-    hunt = Hunt(scene.nodes.cluster.folder, agents, rng.choice(STEPS))
-    scene.nodes.cut(place.node)
+    agents = [(replica, AGENT(replica.processes())) for replica in snapshot.named("replica")]
+    hunt = CoordinatorKiller(snapshot.nodes.cluster.folder, agents, rng.choice(STEPS))
+    snapshot.nodes.cut(place.node)
 
     def end() -> None:
         hunt.end()
-        scene.nodes.heal(place.node)
+        snapshot.nodes.heal(place.node)
 
     return end
 
 
-def _with_clock(place: Place) -> list[Process]:
+def _with_clock(place: InstanceLocation) -> list[Process]:
     """Return the processes that read the wall clock."""
-    found = place.processes()
-    return [*on.postmaster(found), *AGENT(found), *HEARTBEAT(found)]
+    running = place.processes()
+    return [*snapshots.postmaster(running), *AGENT(running), *HEARTBEAT(running)]
 
 
-def _load_clock(scene: Scene, place: Place) -> bool:
+def _load_clock(snapshot: ClusterSnapshot, place: InstanceLocation) -> bool:
     if clock.loaded(_with_clock(place)):
         return False
     first = SUPERVISOR(place.processes())
-    clock.load(clock.root(scene.nodes.cluster.run, first))
-    on.send([p for p in place.processes() if p not in first], signal.SIGKILL)
+    clock.load(clock.root(snapshot.nodes.cluster.run, first))
+    snapshots.send([p for p in place.processes() if p not in first], signal.SIGKILL)
     return True
 
 
-def _step_clock(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    found = place.processes()
+def _step_clock(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    running = place.processes()
     seconds = rng.choice(JUMPS)
     if not clock.loaded(_with_clock(place)):
         raise DevError(f"{place.instance} has restarted, with the machine's clock")
-    rootfs = clock.root(scene.nodes.cluster.run, SUPERVISOR(found))
+    rootfs = clock.root(snapshot.nodes.cluster.run, SUPERVISOR(running))
     say(f"{place.instance}: the clock jumps by {seconds:+} s")
     clock.move(rootfs, seconds)
     return lambda: clock.move(rootfs, 0)
 
 
-def _restore_etcd(scene: Scene, place: Place, rng: random.Random) -> Undo:
+def _restore_etcd(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
     """Take a snapshot of etcd. The undo function restores it."""
-    scene.nodes.copy_etcd()
-    return scene.nodes.restore_etcd
+    snapshot.nodes.copy_etcd()
+    return snapshot.nodes.restore_etcd
 
 
-def _restore_etcd_after_failover(scene: Scene, place: Place, rng: random.Random) -> Undo:
-    undo = _restore_etcd(scene, place, rng)
-    on.send(SUPERVISOR(place.processes()), signal.SIGKILL)
+def _restore_etcd_after_failover(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
+    undo = _restore_etcd(snapshot, place, rng)
+    snapshots.send(SUPERVISOR(place.processes()), signal.SIGKILL)
     return undo
 
 
-def _annotate(scene: Scene, key: str, value: str) -> None:
-    cluster = scene.cluster
+def _annotate(snapshot: ClusterSnapshot, key: str, value: str) -> None:
+    cluster = snapshot.cluster
     where = ("databasecluster", cluster.name, "-n", cluster.namespace)
     cluster.kubectl.run("annotate", *where, f"matriarch.dev/{key}={value}", "--overwrite")
 
 
-def _switchover(scene: Scene, place: Place, rng: random.Random) -> None:
-    _annotate(scene, "switchover", f"{place.instance}@{int(time.time())}")
+def _switchover(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:
+    _annotate(snapshot, "switchover", f"{place.instance}@{int(time.time())}")
 
 
-def _restart(scene: Scene, place: Place, rng: random.Random) -> None:
-    _annotate(scene, "restart", f"{int(time.time())}")
+def _restart(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:
+    _annotate(snapshot, "restart", f"{int(time.time())}")
 
 
-def _restarted(scene: Scene) -> bool:
+def _restarted(snapshot: ClusterSnapshot) -> bool:
     """Return whether every Pod was created for the latest restart request."""
-    found = scene.cluster.get() or {}
-    request = found["metadata"].get("annotations", {}).get("matriarch.dev/restart")
-    pods = [scene.cluster.pod(name) for name in scene.places]
+    resource = snapshot.cluster.get() or {}
+    request = resource["metadata"].get("annotations", {}).get("matriarch.dev/restart")
+    pods = [snapshot.cluster.pod(name) for name in snapshot.places]
     return all(p["metadata"].get("annotations", {}).get("matriarch.dev/restart") == request for p in pods)
 
 
-def _kill_operator(scene: Scene, place: Place, rng: random.Random) -> None:
-    for uid in scene.operators:
-        on.send([p for p in on.processes(uid) if p.inner == 1], signal.SIGKILL)
+def _kill_operator(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:
+    for uid in snapshot.operators:
+        snapshots.send([p for p in snapshots.processes(uid) if p.inner == 1], signal.SIGKILL)
 
 
-def _delete_lease(scene: Scene, place: Place, rng: random.Random) -> None:
-    scene.cluster.kubectl.run("delete", "lease", scene.cluster.name, "-n", scene.cluster.namespace, "--wait=false")
+def _delete_lease(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:
+    snapshot.cluster.kubectl.run(
+        "delete", "lease", snapshot.cluster.name, "-n", snapshot.cluster.namespace, "--wait=false"
+    )
 
 
-SUPERVISOR, AGENT, HEARTBEAT = (on.titled(f"matriarch.agent.{name}") for name in ("supervisor", "main", "heartbeat"))
+SUPERVISOR, AGENT, HEARTBEAT = (
+    snapshots.by_title(f"matriarch.agent.{name}") for name in ("supervisor", "main", "heartbeat")
+)
 PRIMARY = ("primary",)
 REPLICA = ("replica",)
 CUT = (2.0, 20.0)
@@ -279,18 +290,18 @@ JUMPS = (3600, 30, -30, -600)
 FAULTS: Mapping[str, Fault] = {
     fault.name: fault
     for fault in (
-        _kill("postmaster", "the postmaster", on.postmaster),
-        _kill("backend", "a client's backend", _one(on.backends), PRIMARY),
+        _kill("postmaster", "the postmaster", snapshots.postmaster),
+        _kill("backend", "a client's backend", _first_match(snapshots.backends), PRIMARY),
         _kill("agent", "the agent", AGENT),
         _kill("heartbeat", "the heartbeat process", HEARTBEAT),
         _kill("pid1", "PID 1 of the pod", SUPERVISOR),
-        _freeze("postmaster", "the postmaster", on.postmaster),
+        _freeze("postmaster", "the postmaster", snapshots.postmaster),
         _freeze("postgres", "every process of PostgreSQL", servers),
-        _freeze("checkpointer", "the checkpointer", on.titled("checkpointer"), PRIMARY),
-        _freeze("walsender", "one walsender", _one(on.titled("walsender")), PRIMARY),
-        _freeze("walreceiver", "the walreceiver", on.titled("walreceiver"), REPLICA),
-        _freeze("startup", "the process that replays", on.titled("startup recovering"), REPLICA),
-        _freeze("backend", "a client's backend", _one(on.backends), PRIMARY),
+        _freeze("checkpointer", "the checkpointer", snapshots.by_title("checkpointer"), PRIMARY),
+        _freeze("walsender", "one walsender", _first_match(snapshots.by_title("walsender")), PRIMARY),
+        _freeze("walreceiver", "the walreceiver", snapshots.by_title("walreceiver"), REPLICA),
+        _freeze("startup", "the process that replays", snapshots.by_title("startup recovering"), REPLICA),
+        _freeze("backend", "a client's backend", _first_match(snapshots.backends), PRIMARY),
         _freeze("pid1", "PID 1 of the pod, which ends what is past its deadline,", SUPERVISOR, stale_reads=True),
         _freeze("agent", "the agent", AGENT),
         _freeze("heartbeat", "the heartbeat process", HEARTBEAT),

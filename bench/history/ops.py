@@ -95,10 +95,10 @@ def parse(lines: Iterable[str]) -> list[Op]:
         if line.endswith("\n"):
             entry = json.loads(line)
             (begun if "w" in entry else ended)[entry["op"]] = entry
-    found = []
+    parsed = []
     for number, start in begun.items():
         end = ended.get(number, {})
-        found.append(
+        parsed.append(
             Op(
                 id=number,
                 client=start["c"],
@@ -111,4 +111,4 @@ def parse(lines: Iterable[str]) -> list[Op]:
                 error=end.get("e", ""),
             )
         )
-    return sorted(found, key=lambda o: o.invoked)
+    return sorted(parsed, key=lambda o: o.invoked)

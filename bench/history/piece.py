@@ -14,22 +14,22 @@ from pathlib import Path
 
 from bench.history.archiving import Archive
 from bench.history.checks import check
+from bench.history.evidence import PodLogs, save_evidence
 from bench.history.faults import FAULTS, Undo
-from bench.history.keep import PodLogs, evidence
 from bench.history.load import Load, final, outage
 from bench.history.ops import SECOND, Op, Verdict
-from bench.history.scene import Scene, replicas
 from bench.history.schedule import Round
 from bench.history.session import boottime
+from bench.history.snapshot import ClusterSnapshot, replicas
 from dev.clients.kubectl import KubectlError, holds, wait
 from dev.clients.product import Cluster
 from dev.clusters.cluster import Nodes
 from dev.host import DevError
 
-WHOLE = 420.0
+RECOVERY_TIMEOUT = 420.0
 """Seconds allowed for automatic recovery. The kubelet's crash-loop back-off alone can take 5 minutes."""
 STALE_AFTER = 3 * SECOND  # T_fence, kill and a margin
-CALM = 3.0  # seconds of load before the first fault, and between the last undo and the first health check
+SETTLE_SECONDS = 3.0  # seconds of load before the first fault, and between the last undo and the first health check
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,7 @@ class Piece:
         shutil.rmtree(self.folder, ignore_errors=True)
         self.folder.mkdir(parents=True)
         with PodLogs(self.nodes.cluster.folder, self.cluster.namespace, self.folder / "podlogs") as logs:
-            whole(self.cluster)
+            wait_until_healthy(self.cluster)
             with Load(
                 self.cluster.database(),
                 self.folder / "history.jsonl",
@@ -119,7 +119,7 @@ class Piece:
                 replicas=replicas(self.cluster),
             ) as load:
                 load.flowing()
-                time.sleep(CALM)
+                time.sleep(SETTLE_SECONDS)
                 for plan in rounds:
                     if not self.stuck:
                         self._round(plan, load)
@@ -127,22 +127,22 @@ class Piece:
             ended = boottime()
             verdict = self._verdict(ops)
             replay = logs.replayed()
-            found = [f"{v.workload}/{v.rule}: {v.text} {list(v.ops)}" for v in verdict.violations]
+            problems = [f"{v.workload}/{v.rule}: {v.text} {list(v.ops)}" for v in verdict.violations]
             if not self.stuck and (hole := self._hole()):
-                found.append(f"archive: {hole}")
+                problems.append(f"archive: {hole}")
             result = PieceResult(
                 seed=seed,
                 index=index,
                 seconds=round(time.monotonic() - started, 1),
                 rounds=tuple(self._results(ops, ended)),
                 lost=verdict.lost,
-                violations=(*(f"protocol: {text}" for text in replay.broken), *found),
+                violations=(*(f"protocol: {text}" for text in replay.broken), *problems),
                 stuck=self.stuck,
                 notes={**verdict.notes, "transitions": replay.transitions},
                 missing=replay.missing,
             )
             if not result.good:
-                evidence(self.cluster, self.folder)
+                save_evidence(self.cluster, self.folder)
         return self._keep(result)
 
     def _round(self, plan: Round, load: Load) -> None:
@@ -153,13 +153,13 @@ class Piece:
         try:
             self._prepare(plan, load)
             span.began = boottime()
-            scene = Scene.look(self.cluster, self.nodes)
+            snapshot = ClusterSnapshot.take(self.cluster, self.nodes)
             epoch = self._epoch()
-            self._strike(scene, span)
+            self._strike(snapshot, span)
             span.undone = boottime()
-            time.sleep(CALM)
+            time.sleep(SETTLE_SECONDS)
             settled = [f for b in plan.injections if (f := FAULTS[b.fault].settled) is not None]
-            whole(self.cluster, settled=lambda: all(done(scene) for done in settled))
+            wait_until_healthy(self.cluster, settled=lambda: all(done(snapshot) for done in settled))
             load.flowing(more=100, timeout=60)
             span.whole, span.epochs = boottime(), self._epoch() - epoch
             say(f"{plan.name}: {', '.join(span.injected)}; whole {(span.whole - span.undone) / SECOND:.1f} s after")
@@ -170,14 +170,14 @@ class Piece:
     def _prepare(self, plan: Round, load: Load) -> None:
         """Prepare each instance for the round's faults, the primary last, and wait for recovery after each."""
         for prepare in {p for b in plan.injections if (p := FAULTS[b.fault].prepare) is not None}:
-            scene = Scene.look(self.cluster, self.nodes)
-            for place in (*scene.named("replica"), *scene.named("primary")):
-                if prepare(scene, place):
-                    time.sleep(CALM)
-                    whole(self.cluster)
+            snapshot = ClusterSnapshot.take(self.cluster, self.nodes)
+            for place in (*snapshot.named("replica"), *snapshot.named("primary")):
+                if prepare(snapshot, place):
+                    time.sleep(SETTLE_SECONDS)
+                    wait_until_healthy(self.cluster)
                     load.flowing(more=100, timeout=60)
 
-    def _strike(self, scene: Scene, span: _Span) -> None:
+    def _strike(self, snapshot: ClusterSnapshot, span: _Span) -> None:
         """Inject and undo the faults on schedule. All of them are undone even after an error."""
         agenda: list[tuple[float, Callable[[], None]]] = []
         pending_undos: list[Undo] = []
@@ -186,10 +186,10 @@ class Piece:
         def strike(number: int) -> None:
             injection = span.plan.injections[number]
             fault = FAULTS[injection.fault]
-            place = self.rng.choice(scene.named(injection.role))
+            place = self.rng.choice(snapshot.named(injection.role))
             at = boottime()
             try:
-                undo = fault.strike(scene, place, self.rng)
+                undo = fault.strike(snapshot, place, self.rng)
             except DevError as e:
                 span.injected.append(f"{injection.fault} not struck: {str(e)[:100]}")
                 return
@@ -236,29 +236,29 @@ class Piece:
             return f"{type(e).__name__}: {e}"
 
     def _results(self, ops: Sequence[Op], ended: int) -> list[RoundResult]:
-        found = []
+        results = []
         for span, until in zip(self.spans, [*(s.began for s in self.spans[1:]), ended], strict=True):
             round_ops = [op for op in ops if span.began <= op.invoked < until]
-            found.append(
+            results.append(
                 RoundResult(
                     faults=span.plan.name,
                     struck=tuple(span.injected),
                     outage=round(outage(ops, after=span.began, until=span.whole or until), 2),
-                    whole_after=round((span.whole - span.undone) / SECOND, 1) if span.whole else WHOLE,
+                    whole_after=round((span.whole - span.undone) / SECOND, 1) if span.whole else RECOVERY_TIMEOUT,
                     operations=len(round_ops),
                     acknowledged=sum(op.ok for op in round_ops),
                     unknown=sum(op.outcome == "info" for op in round_ops),
                     epochs=span.epochs,
                 )
             )
-        return found
+        return results
 
     def _epoch(self) -> int:
         try:
-            found = self.cluster.lease_state()
+            lease = self.cluster.lease_state()
         except KubectlError:
             return 0
-        return int(found.get("epoch", 0))
+        return int(lease.get("epoch", 0))
 
     def _keep(self, result: PieceResult) -> PieceResult:
         if result.good:
@@ -269,7 +269,9 @@ class Piece:
         return kept
 
 
-def whole(cluster: Cluster, *, settled: Callable[[], bool] = lambda: True, timeout: float = WHOLE) -> None:
+def wait_until_healthy(
+    cluster: Cluster, *, settled: Callable[[], bool] = lambda: True, timeout: float = RECOVERY_TIMEOUT
+) -> None:
     """Wait until two consecutive polls find every instance ready and every replica a voter.
 
     Raises DevError with the cluster's status on timeout.
@@ -278,12 +280,14 @@ def whole(cluster: Cluster, *, settled: Callable[[], bool] = lambda: True, timeo
 
     def is_stable() -> bool | None:
         nonlocal healthy_polls
-        found = cluster.get()
-        good = found is not None and holds(found, "Ready") and settled()
-        if good and found is not None:
-            instances = found["spec"]["instances"]
+        resource = cluster.get()
+        good = resource is not None and holds(resource, "Ready") and settled()
+        if good and resource is not None:
+            instances = resource["spec"]["instances"]
             state = cluster.lease_state()
-            good = found["status"].get("readyInstances") == instances and len(state.get("voters", ())) == instances - 1
+            good = (
+                resource["status"].get("readyInstances") == instances and len(state.get("voters", ())) == instances - 1
+            )
         healthy_polls = healthy_polls + 1 if good else 0
         return healthy_polls > 1 or None
 

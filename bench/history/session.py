@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 CONNECT_TIMEOUT = 1.0
 BACK_OFF = (0.0, 0.02, 0.05, 0.1)  # seconds before each further try to connect; the last one repeats
-SCATTERED = 0.5
+TIMEOUT_JITTER = 0.5
 """Seconds of jitter added per consecutive timeout from the third on, up to four times this value.
 
 On a starved machine, clients that all retry together can keep each other from ever connecting.
@@ -33,7 +33,7 @@ def boottime() -> int:
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
-def words(error: BaseException) -> str:
+def describe_error(error: BaseException) -> str:
     """An error in one short line."""
     text = str(error).strip().splitlines()
     return f"{type(error).__name__}: {text[0] if text else ''}"[:160]
@@ -67,7 +67,7 @@ class Session:
         """Return an open connection, reconnecting with back-off if necessary. Return None if the attempt fails."""
         if self._connection is not None and not self._connection.is_closed():
             return self._connection
-        scattered = random.uniform(0, SCATTERED * min(max(self._timeouts - 2, 0), 4))
+        scattered = random.uniform(0, TIMEOUT_JITTER * min(max(self._timeouts - 2, 0), 4))
         await asyncio.sleep(BACK_OFF[min(self._failures, len(BACK_OFF) - 1)] + scattered)
         # On an overloaded machine a TLS handshake can always take longer than the first timeout.
         timeout = CONNECT_TIMEOUT * min(max(self._timeouts - 3, 1), 8)
@@ -100,7 +100,7 @@ class Session:
             raise SlowError(f"no answer within {self._timeout:g} s")
         return task.result()
 
-    async def heard_warning(self) -> bool:
+    async def received_warning(self) -> bool:
         """Return whether the server warned since `warned` was reset. The driver reports it one loop iteration later."""
         await asyncio.sleep(0)
         return self.warned
@@ -114,10 +114,10 @@ class Session:
 
 async def unless_stopped(stop: asyncio.Event, seconds: float) -> None:
     """Sleeps, but no longer than until `stop`."""
-    await quietly(asyncio.wait_for(stop.wait(), seconds)) if seconds > 0 else await asyncio.sleep(0)
+    await ignore_timeout(asyncio.wait_for(stop.wait(), seconds)) if seconds > 0 else await asyncio.sleep(0)
 
 
-async def quietly(work: Awaitable[Any]) -> None:
+async def ignore_timeout(work: Awaitable[Any]) -> None:
     """Await `work`, ignoring a timeout."""
     try:
         await work

@@ -11,18 +11,18 @@ from typing import Any, ClassVar, TextIO
 
 from bench.history.checks import bank
 from bench.history.ops import Outcome, completion, invocation
-from bench.history.session import ERRORS, Session, SlowError, boottime, outcome_of, unless_stopped, words
+from bench.history.session import ERRORS, Session, SlowError, boottime, describe_error, outcome_of, unless_stopped
 
 TABLES = 3  # of lists
-ACTIVE = 3  # lists that are appended to at a time, in each table
-FULL = 60  # elements after which a list is left alone, so that reads stay short
+ACTIVE_LISTS = 3  # lists that are appended to at a time, in each table
+MAX_LIST_LENGTH = 60  # elements after which a list is left alone, so that reads stay short
 
 SCHEMA = f"""
 DROP TABLE IF EXISTS history_set, history_cancel, history_account, history_transfer, history_register;
 CREATE TABLE history_set (id bigint PRIMARY KEY);
 CREATE TABLE history_cancel (id bigint PRIMARY KEY);
 CREATE TABLE history_account (id int PRIMARY KEY, balance int NOT NULL CHECK (balance >= 0));
-INSERT INTO history_account SELECT i, {bank.START} FROM generate_series(0, {bank.ACCOUNTS - 1}) i;
+INSERT INTO history_account SELECT i, {bank.INITIAL_BALANCE} FROM generate_series(0, {bank.ACCOUNTS - 1}) i;
 CREATE TABLE history_transfer (id bigint PRIMARY KEY, source int, target int, amount int);
 CREATE TABLE history_register (id int PRIMARY KEY, value bigint NOT NULL);
 INSERT INTO history_register SELECT i, 0 FROM generate_series(0, 9) i;
@@ -97,18 +97,18 @@ class Client(ABC):
 
     async def succeeded(self, number: int, value: Any = None) -> None:
         """Log a success, or an indeterminate outcome if a warning shows that the commit may not be replicated."""
-        if await self.session.heard_warning():
+        if await self.session.received_warning():
             self.log.end(number, "info", error="WARNING: the wait for replication was cancelled")
         else:
             self.log.end(number, "ok", value)
 
     def failed(self, number: int, error: BaseException, *, sent: bool) -> None:
         """Log the error and drop the connection, whose state is unknown."""
-        self.log.end(number, outcome_of(error, sent=sent), error=words(error))
+        self.log.end(number, outcome_of(error, sent=sent), error=describe_error(error))
         self.session.drop()
 
 
-class Adder(Client):
+class InsertClient(Client):
     """Unique inserts."""
 
     workload = "set"
@@ -119,7 +119,7 @@ class Adder(Client):
         await self.change("add", value, "INSERT INTO history_set VALUES ($1)", value)
 
 
-class Impatient(Client):
+class CancellingClient(Client):
     """Unique inserts that are given up while they wait for replication.
 
     In turn by the driver's time-out, which sends a cancel, and by a second session's pg_cancel_backend(), after which
@@ -145,7 +145,7 @@ class Impatient(Client):
                 await self._cancelled_after(limit, connection, self.session.within(connection.execute(sql, value)))
         except ERRORS as e:
             if isinstance(e, TimeoutError) and not isinstance(e, SlowError):
-                self.log.end(number, "info", error=words(e))  # the driver cancels and keeps the connection
+                self.log.end(number, "info", error=describe_error(e))  # the driver cancels and keeps the connection
             else:
                 self.failed(number, e, sent=True)
         else:
@@ -163,7 +163,7 @@ class Impatient(Client):
         await task
 
 
-class Teller(Client):
+class BankClient(Client):
     """Makes transfers, each with a ledger entry, and sometimes reads all accounts."""
 
     workload = "bank"
@@ -259,7 +259,7 @@ class Appender(Client):
             element = next(self.elements) if self.rng.random() < 0.5 else None
             # Lists fill up one after the other, so the newest elements say which are in use.
             era = self._era(element)
-            name = f"{self.rng.randrange(TABLES)}/{era * ACTIVE + self.rng.randrange(ACTIVE)}"
+            name = f"{self.rng.randrange(TABLES)}/{era * ACTIVE_LISTS + self.rng.randrange(ACTIVE_LISTS)}"
             steps.append(["r", name, None] if element is None else ["a", name, element])
         return steps
 
@@ -268,7 +268,7 @@ class Appender(Client):
     def _era(self, element: int | None) -> int:
         if element is not None:
             type(self).newest = element
-        return self.newest // (FULL * ACTIVE * TABLES)
+        return self.newest // (MAX_LIST_LENGTH * ACTIVE_LISTS * TABLES)
 
     async def _step(self, connection: Any, what: str, name: str, value: int | None) -> Any:
         number, _, key = name.partition("/")
@@ -330,7 +330,7 @@ class RegisterReader(Client):
             self.log.end(number, "ok", [register, value])
 
 
-class Sleeper(RegisterReader):
+class SlowReader(RegisterReader):
     """Pauses for seconds between reads, so that a read may reach a primary that was deposed meanwhile.
 
     Its timeout is long enough to get the answer of a primary that was frozen.

@@ -27,7 +27,7 @@ from matriarch.insights.forecast.series import STEP_SECONDS, Series
 from matriarch.insights.history import DAY, HOUR, RETENTION_SECONDS
 from matriarch.reports.forecast import Resource
 
-FORECAST_EVERY = {"connections": 11, "disk": 35}  # steps, so that the forecasts start at all times of day
+FORECAST_INTERVAL = {"connections": 11, "disk": 35}  # steps, so that the forecasts start at all times of day
 HEADROOM = 1.25  # The limit is this far above the highest value up to four days ahead, so every warning is false.
 TYPICAL_MS = 20
 
@@ -74,7 +74,7 @@ def score_forecasts(recording: Recording, resource: Resource) -> ForecastScore:
     steps = (recording.times // STEP_SECONDS - recording.times[0] // STEP_SECONDS).astype(int)
     peaks = np.full(steps[-1] + 1, np.nan)
     np.fmax.at(peaks, steps, values)
-    for end in range(MIN_HISTORY_SECONDS // STEP_SECONDS, len(peaks) - STEPS_PER_DAY + 1, FORECAST_EVERY[resource]):
+    for end in range(MIN_HISTORY_SECONDS // STEP_SECONDS, len(peaks) - STEPS_PER_DAY + 1, FORECAST_INTERVAL[resource]):
         start = max(0, end - RETENTION_SECONDS // STEP_SECONDS)
         past = {step: peaks[step] for step in range(start, end) if not np.isnan(peaks[step])}
         if end - 1 not in past or len(past) * STEP_SECONDS < MIN_HISTORY_SECONDS:

@@ -57,8 +57,8 @@ class Patroni:
 
     def _leader(self) -> str:
         """Return the holder of the leader key, or "" if there is none, as during a switchover."""
-        found = self.kubectl.get("endpoints", NAME, self.namespace) or {}
-        return str(found.get("metadata", {}).get("annotations", {}).get("leader") or "")
+        endpoints = self.kubectl.get("endpoints", NAME, self.namespace) or {}
+        return str(endpoints.get("metadata", {}).get("annotations", {}).get("leader") or "")
 
     def instances(self) -> Sequence[str]:
         return [f"{NAME}-{number}" for number in range(3)]
@@ -117,10 +117,10 @@ class Patroni:
         address = wait("Patroni's Service", self.address, timeout=timeout, poll=1.0)
 
         def seen() -> Object | None:
-            found = members(address)
-            if not whole(found) or sum(holds_ready(pod) for pod in self.pods()) != len(self.instances()):
+            reported = members(address)
+            if not is_healthy(reported) or sum(holds_ready(pod) for pod in self.pods()) != len(self.instances()):
                 return None
-            return {"members": found}
+            return {"members": reported}
 
         return wait("Patroni with all members streaming", seen, timeout=timeout, poll=1.0, show=self.describe)
 
@@ -138,9 +138,8 @@ class Patroni:
         request = {"leader": self.primary, "candidate": instance}
         with contextlib.closing(HTTPConnection(self.address(), REST_PORT, timeout=5)) as leader:
             try:
-                leader.request(
-                    "POST", "/switchover", json.dumps(request)
-                )  # the response comes only after the switchover
+                # The response comes only after the switchover.
+                leader.request("POST", "/switchover", json.dumps(request))
             except OSError as e:
                 raise DevError(f"Patroni's leader can't be asked to hand over to {instance}: {e}") from e
 
@@ -156,13 +155,13 @@ def members(address: str) -> list[dict[str, Any]]:
     try:
         with contextlib.closing(HTTPConnection(address, REST_PORT, timeout=2)) as leader:
             leader.request("GET", "/cluster")
-            found: list[dict[str, Any]] = json.load(leader.getresponse())["members"]
+            members: list[dict[str, Any]] = json.load(leader.getresponse())["members"]
     except (OSError, HTTPException, ValueError, KeyError):
         return []
-    return found
+    return members
 
 
-def whole(members: Sequence[dict[str, Any]]) -> bool:
+def is_healthy(members: Sequence[dict[str, Any]]) -> bool:
     """Whether there is one running leader, and two standbys that stream on its timeline and count for commits."""
     leaders = [m for m in members if m.get("role") == "leader" and m.get("state") == "running"]
     standbys = [

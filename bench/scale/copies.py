@@ -27,7 +27,7 @@ from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.pod import pod_hash
 
-_TRANSACTION = 100  # objects; etcd allows 128 operations
+_OBJECTS_PER_TRANSACTION = 100  # objects; etcd allows 128 operations
 _REFERRED_TO = ("DatabaseCluster", "Lease", "PersistentVolumeClaim")  # their UIDs also appear in other fields
 _FOLDERS = {"Service": "services/specs", "DatabaseCluster": f"{GROUP}/databaseclusters"}
 
@@ -77,8 +77,8 @@ def _reissue(secret: Object, instance: str, authority: Object, source: str, name
 
 
 async def store_objects(etcd_url: str, objects: list[Object]) -> None:
-    for start in range(0, len(objects), _TRANSACTION):
-        body = {"success": [_put(obj) for obj in objects[start : start + _TRANSACTION]]}
+    for start in range(0, len(objects), _OBJECTS_PER_TRANSACTION):
+        body = {"success": [_put(obj) for obj in objects[start : start + _OBJECTS_PER_TRANSACTION]]}
         timeout = aiohttp.ClientTimeout(total=60)
         async with aiohttp.request("POST", f"{etcd_url}/v3/kv/txn", json=body, timeout=timeout, raise_for_status=True):
             pass

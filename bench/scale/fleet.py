@@ -211,9 +211,9 @@ class Fleet:
 
     async def _wait_for(self, kind: str, namespace: str, name: str) -> Object:
         async with asyncio.timeout(CREATION_TIMEOUT):
-            while (found := await self.kube.get(kind, namespace, name)) is None:  # noqa: ASYNC110 - another process
+            while (resource := await self.kube.get(kind, namespace, name)) is None:  # noqa: ASYNC110 - another process
                 await asyncio.sleep(0.5)
-        return found
+        return resource
 
     async def _listen(self, cluster: SimulatedCluster, member: Member, secret: Object, address: str) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

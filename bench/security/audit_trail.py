@@ -73,10 +73,10 @@ def _updates_per_second(database: Managed, table: str, seconds: int) -> float:
     options = ["-n", "-M", "prepared", f"-c{CLIENTS}", f"-T{seconds}", f"-f{script}"]
     command = ["pgbench", *options, database.server.url(database.name, "app")]
     result = subprocess.run(command, capture_output=True, text=True, timeout=seconds + 120, check=False)
-    if result.returncode or not (found := re.search(r"^tps = ([\d.]+)", result.stdout, re.MULTILINE)):
+    if result.returncode or not (match := re.search(r"^tps = ([\d.]+)", result.stdout, re.MULTILINE)):
         raise DevError(f"pgbench failed: {result.stderr.strip()}")
-    say(f"{table}: {float(found[1]):.0f} updates/s")
-    return float(found[1])
+    say(f"{table}: {float(match[1]):.0f} updates/s")
+    return float(match[1])
 
 
 def measure(pairs: int = 3, seconds: int = 10) -> dict[str, Any]:

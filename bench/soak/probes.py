@@ -71,15 +71,15 @@ class Probes:
         return values
 
     def objects(self) -> Values:
-        found = {kind: self._kubectl.list(kind, NAMESPACE) for kind in (*map(str.lower, OWNED), "backup", "event")}
+        by_kind = {kind: self._kubectl.list(kind, NAMESPACE) for kind in (*map(str.lower, OWNED), "backup", "event")}
         for kind in ("job", "pod"):
-            found[f"drill-{kind}"] = [obj for obj in found[kind] if _is_drill(obj)]
-            found[kind] = [obj for obj in found[kind] if not _is_drill(obj)]
+            by_kind[f"drill-{kind}"] = [obj for obj in by_kind[kind] if _is_drill(obj)]
+            by_kind[kind] = [obj for obj in by_kind[kind] if not _is_drill(obj)]
         return {
-            **{f"objects/{kind}": len(objects) for kind, objects in found.items()},
-            "failures/backups": sum(holds(backup, "Failed") for backup in found["backup"]),
-            "age_minutes/oldest-job": _oldest(job["status"].get("completionTime") for job in found["job"]),
-            "age_minutes/oldest-event": _oldest(event.get("lastTimestamp") for event in found["event"]),
+            **{f"objects/{kind}": len(objects) for kind, objects in by_kind.items()},
+            "failures/backups": sum(holds(backup, "Failed") for backup in by_kind["backup"]),
+            "age_minutes/oldest-job": _oldest(job["status"].get("completionTime") for job in by_kind["job"]),
+            "age_minutes/oldest-event": _oldest(event.get("lastTimestamp") for event in by_kind["event"]),
             "age_minutes/newest-backup": _oldest([self._workload.status("backupschedule", SCHEDULE)["lastSuccess"]]),
         }
 

@@ -26,7 +26,7 @@ from pathlib import Path
 
 from bench.common.commandline import Ended, place, positive
 from bench.common.contenders import Matriarch, Peer, kubernetes, revision
-from bench.history.keep import PodLogs, evidence
+from bench.history.evidence import PodLogs, save_evidence
 from bench.patroni.cluster import load_image
 from bench.stability.cases import CASES
 from bench.stability.result import Result, table
@@ -71,7 +71,7 @@ def _run(case: Case, product: Matriarch | Peer, nodes: Nodes, args: argparse.Nam
     if result.held and not result.new_epochs:
         shutil.rmtree(folder)
     else:
-        evidence(product.cluster, folder)
+        save_evidence(product.cluster, folder)
         say(f"the logs are in {folder}")
     return result
 

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from bench.history.hang import hang
-from bench.history.scene import Place, postmaster, send
+from bench.history.snapshot import InstanceLocation, postmaster, send
 from bench.stability.clients import CONNECTION_ERRORS, pgbench
 from bench.stability.slow_api import slow_api
 from bench.stability.trial import Case, Trial
@@ -64,7 +64,7 @@ def _kill_under_load(trial: Trial) -> None:
     trial.result.check(f"a replica took over: {address in replicas}", ok=address in replicas)
 
 
-def _stall(trial: Trial, places: Sequence[Place]) -> None:
+def _stall(trial: Trial, places: Sequence[InstanceLocation]) -> None:
     with contextlib.ExitStack() as stack:
         for place in places:
             stack.callback(hang(place.volume, limit=trial.seconds + 30))

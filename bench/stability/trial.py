@@ -10,7 +10,7 @@ from pathlib import Path
 from bench.availability.runs import SETTLE, WHOLE
 from bench.common.contender import Contender
 from bench.common.load import Load
-from bench.history.scene import Place, locate
+from bench.history.snapshot import InstanceLocation, locate
 from bench.stability.clients import CONNECTION_ERRORS, idle_session
 from bench.stability.result import Result
 from dev.clients.product import Database
@@ -27,8 +27,8 @@ class Trial:
     cluster: Contender
     nodes: Nodes
     database: Database
-    primary: Place
-    replicas: list[Place]
+    primary: InstanceLocation
+    replicas: list[InstanceLocation]
     writers: Load
     seconds: int
     result: Result

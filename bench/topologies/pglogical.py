@@ -110,7 +110,7 @@ async def run(servers: Servers, rounds: int, seconds: float) -> dict[str, Any]:
         for schema in sorted(rates, reverse=bool(number % 2)):
             rates[schema].append(await throughput(servers, schema, seconds))
             say(f"pglogical, round {number + 1}: {rates[schema][-1]:.0f} transactions/s in schema {schema}")
-    ours, by_hand = (statistics.median(found) for found in rates.values())
+    ours, by_hand = (statistics.median(samples) for samples in rates.values())
     say(f"pglogical: lag at {RATE} transactions/s on each writer")
     results = {"tps": round(ours), "tps_by_hand": round(by_hand), "ratio": round(ours / by_hand, 3)}
     return results | await lag(servers, rounds * seconds)

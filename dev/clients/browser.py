@@ -36,10 +36,10 @@ def ensure_chromium() -> Path:
     name = os.environ.get("MATRIARCH_CHROMIUM", "chromium")
     if name == "chromium" and shutil.which(name) is None:
         _install_package("chromium")
-    found = shutil.which(name)
-    if found is None:
+    executable = shutil.which(name)
+    if executable is None:
         raise DevError(f"There is no program {name}. Set MATRIARCH_CHROMIUM to the path of Chromium or Chrome.")
-    return Path(found)
+    return Path(executable)
 
 
 def ensure_axe() -> Path:

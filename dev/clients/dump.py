@@ -37,10 +37,10 @@ def dump(kubectl: Kubectl, namespaces: list[str], folder: Path) -> None:
 
 def _pods(kubectl: Kubectl, namespace: str) -> list[str]:
     try:
-        found = json.loads(kubectl.run("get", "pod", "-n", namespace, "-o", "json"))["items"]
+        pods = json.loads(kubectl.run("get", "pod", "-n", namespace, "-o", "json"))["items"]
     except KubectlError:
         return []
-    return [pod["metadata"]["name"] for pod in found]
+    return [pod["metadata"]["name"] for pod in pods]
 
 
 def _write(path: Path, kubectl: Kubectl, *arguments: str) -> None:

@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 class KubectlError(DevError):
-    """kubectl failed. `said` holds its stderr."""
+    """kubectl failed. `stderr` holds its stderr."""
 
     def __init__(self, message: str, stderr: str) -> None:
         super().__init__(message)
@@ -36,8 +36,8 @@ class KubectlError(DevError):
 
 def kubectl_command() -> list[str]:
     """The machine's kubectl, else the one inside the local Kubernetes' binary."""
-    found = shutil.which("kubectl")
-    return [found] if found else [str(CACHE / "bin" / "kubebox"), "kubectl"]
+    executable = shutil.which("kubectl")
+    return [executable] if executable else [str(CACHE / "bin" / "kubebox"), "kubectl"]
 
 
 def exports(kubeconfig: Path) -> list[str]:
@@ -68,22 +68,22 @@ class Kubectl:
 
     def get(self, kind: str, name: str, namespace: str | None = None) -> Object | None:
         """Return the object, or None if it does not exist."""
-        with contextlib.suppress(reads.NotPlain):
+        with contextlib.suppress(reads.NeedsKubectl):
             return reads.of(self.kubeconfig).get(kind, name, namespace)
         text = self.run("get", kind, name, *_scope(namespace), "--ignore-not-found", "-o", "json")
-        found: Object | None = json.loads(text) if text.strip() else None
-        return found
+        resource: Object | None = json.loads(text) if text.strip() else None
+        return resource
 
     def need(self, kind: str, name: str, namespace: str | None = None) -> Object:
         """Return the object. Raises DevError if it does not exist."""
-        found = self.get(kind, name, namespace)
-        if found is None:
+        resource = self.get(kind, name, namespace)
+        if resource is None:
             raise DevError(f"{kind}/{name} is not there{f' in namespace {namespace}' if namespace else ''}")
-        return found
+        return resource
 
     def list(self, kind: str, namespace: str | None = None, labels: str = "") -> list[Object]:
         """All objects of a kind, in one namespace or in all."""
-        with contextlib.suppress(reads.NotPlain):
+        with contextlib.suppress(reads.NeedsKubectl):
             return reads.of(self.kubeconfig).list(kind, namespace, labels)
         where = _scope(namespace) or ["--all-namespaces"]
         chosen = ["-l", labels] if labels else []
@@ -136,8 +136,8 @@ class Kubectl:
         host = urlsplit(uri).hostname or ""
         service, _, rest = host.partition(".")
         namespace = rest.partition(".")[0]
-        found = self.need("service", service, namespace)
-        return {host: found["spec"]["clusterIP"]}
+        resource = self.need("service", service, namespace)
+        return {host: resource["spec"]["clusterIP"]}
 
 
 def _scope(namespace: str | None) -> list[str]:
@@ -163,13 +163,13 @@ def wait(
     last = ""
     while True:
         try:
-            found = seen()
+            result = seen()
             last = ""
         except KubectlError as e:
-            found = None
+            result = None
             last = f"; last error: {e}"
-        if found:
-            return found
+        if result:
+            return result
         waited = time.monotonic() - started
         if waited > timeout:
             raise error(f"{what}: not after {timeout:.0f} s{last}{_shown(show)}")

@@ -65,10 +65,10 @@ class Cluster:
     @property
     def primary(self) -> str:
         """The primary's name, according to the status."""
-        found = self.status().get("primary")
-        if not found:
+        primary = self.status().get("primary")
+        if not primary:
             raise DevError(f"DatabaseCluster {self.name} has no primary in its status")
-        return str(found)
+        return str(primary)
 
     def lease_state(self) -> Object:
         """Return the leadership state in the cluster's Lease, or {} if there is none. The status may lag behind it."""
@@ -90,14 +90,14 @@ class Cluster:
         """Wait until `Ready` is True for the current generation and all instances are ready. Return the object."""
 
         def seen() -> Object | None:
-            found = self.get()
-            if not found or not holds(found, "Ready"):
+            resource = self.get()
+            if not resource or not holds(resource, "Ready"):
                 return None
-            expected = total_instances(found)
-            return found if found["status"].get("readyInstances") == expected else None
+            expected = total_instances(resource)
+            return resource if resource["status"].get("readyInstances") == expected else None
 
-        what = f"DatabaseCluster {self.name} with all instances ready"
-        return wait(what, seen, timeout=timeout, tick=tick, show=self.describe, error=NotReadyError)
+        description = f"DatabaseCluster {self.name} with all instances ready"
+        return wait(description, seen, timeout=timeout, tick=tick, show=self.describe, error=NotReadyError)
 
     @property
     def agent(self) -> str:
@@ -125,16 +125,16 @@ class Cluster:
 
     def wait_primary(self, instance: str, *, timeout: float = 60) -> None:
         """Wait until the status names this instance as primary."""
-        what = f"{instance} as primary of {self.name}"
-        wait(what, lambda: self.status().get("primary") == instance or None, timeout=timeout, show=self.describe)
+        description = f"{instance} as primary of {self.name}"
+        wait(description, lambda: self.status().get("primary") == instance or None, timeout=timeout, show=self.describe)
 
     def describe(self) -> str:
         """Summarize the cluster's state for an error message."""
-        found = self.get()
-        if not found:
+        resource = self.get()
+        if not resource:
             return f"DatabaseCluster {self.name} is not there"
-        status = found.get("status", {})
-        ready = condition(found, "Ready")
+        status = resource.get("status", {})
+        ready = condition(resource, "Ready")
         lines = [f"{self.name}: phase {status.get('phase')}, Ready {ready.get('status')}: {ready.get('message', '')}"]
         for instance in status.get("instanceStatuses", []):
             fields = ("role", "state", "ready", "timeline", "lsn", "lagBytes", "node", "message")

@@ -1,8 +1,8 @@
 """An in-process `kubectl get` for the local Kubernetes.
 
 A wait polls four times a second, and each start of kubectl costs up to 0.2 CPU seconds. That takes a fifth of a
-two-core machine from the system under test. Only simple cases are handled here. The others raise `NotPlain`, and the
-caller falls back to kubectl, which also gives the usual error messages.
+two-core machine from the system under test. Only simple cases are handled here. The others raise `NeedsKubectl`, and
+the caller falls back to kubectl, which also gives the usual error messages.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TIMEOUT = 5.0  # seconds before falling back to kubectl
 _DISCOVERY = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 
 
-class NotPlain(Exception):  # noqa: N818 - not an error, but a fallback to kubectl
+class NeedsKubectl(Exception):  # noqa: N818 - not an error, but a fallback to kubectl
     """The read needs kubectl: the cluster is not local, the kind is unknown, or the request failed."""
 
 
@@ -79,14 +79,14 @@ class Reads:
             return resource.shown(found)
         if status == 404 and found.get("details", {}).get("name") == name:  # else the kind is gone
             return None
-        raise NotPlain
+        raise NeedsKubectl
 
     def list(self, kind: str, namespace: str | None, labels: str) -> list[Object]:
         """All of a kind that have these labels, in one namespace or in all. Raises NotPlain."""
         resource = self._resource(kind)
         status, found = self._request(f"{resource.path(namespace)}?labelSelector={quote(labels, safe='')}")
         if status != 200:
-            raise NotPlain
+            raise NeedsKubectl
         return [resource.shown(item) for item in found["items"]]
 
     def _resource(self, kind: str) -> Resource:
@@ -94,7 +94,7 @@ class Reads:
             responses = [self._request(path, _DISCOVERY)[1] for path in ("/api", "/apis")]
             self._known = resources([group for response in responses for group in response.get("items", ())])
         if (resource := self._known.get(kind.lower())) is None:
-            raise NotPlain
+            raise NeedsKubectl
         return resource
 
     def _request(self, path: str, accept: str = "application/json") -> tuple[int, Object]:
@@ -104,7 +104,7 @@ class Reads:
             response = connection.getresponse()
             return response.status, json.loads(response.read())
         except (OSError, http.client.HTTPException, ValueError) as e:
-            raise NotPlain from e
+            raise NeedsKubectl from e
         finally:
             connection.close()
 
@@ -112,11 +112,11 @@ class Reads:
 def of(kubeconfig: Path) -> Reads:
     """Return the reader for a local cluster's admin kubeconfig, using the keys next to it. Raises NotPlain."""
     if kubeconfig.name != "admin.kubeconfig":
-        raise NotPlain
+        raise NeedsKubectl
     try:
         return _of(kubeconfig, kubeconfig.read_text())
     except (OSError, ValueError, LookupError) as e:
-        raise NotPlain from e
+        raise NeedsKubectl from e
 
 
 @functools.lru_cache(maxsize=8)

@@ -83,7 +83,7 @@ class Nodes:
 
     def restore_etcd(self) -> None:
         """Restore the latest snapshot, as an administrator restores an etcd backup."""
-        snapshot.put_back(self.cluster)
+        snapshot.restore(self.cluster)
 
     def s3(self) -> s3.S3Server:
         """The S3 server beside the cluster, started if there is none; pods and this machine reach it at one address."""
@@ -161,7 +161,7 @@ def _address_for_pods(cluster_type: Kind) -> str:
     raise DevError("set HOST_ADDRESS to the address of this machine that the cluster's pods can reach")
 
 
-def chosen(environment: Mapping[str, str], *, engine: bool) -> Kind:
+def choose_kind(environment: Mapping[str, str], *, engine: bool) -> Kind:
     """Choose the cluster type. `engine` is whether a container engine is running and kind is installed."""
     requested = environment.get("CLUSTER", "")
     if requested in {"existing", "kind", "kubebox"}:
@@ -173,7 +173,7 @@ def chosen(environment: Mapping[str, str], *, engine: bool) -> Kind:
 
 def selected() -> Kind:
     """The kind of cluster that `up` uses on this machine."""
-    return chosen(os.environ, engine=not os.environ.get("CLUSTER") and kind.available())
+    return choose_kind(os.environ, engine=not os.environ.get("CLUSTER") and kind.available())
 
 
 def unavailable_reason() -> str:

@@ -46,13 +46,13 @@ def _platforms(nodes: Sequence[Object]) -> list[str]:
 
 def platform_of(nodes: Sequence[Object]) -> str:
     """Return the one platform of the schedulable nodes, such as linux/amd64."""
-    found = _platforms(nodes)
-    if len(found) != 1:
+    platforms = _platforms(nodes)
+    if len(platforms) != 1:
         raise DevError(
-            f"cannot choose the images' platform, because the schedulable nodes have {' and '.join(found) or 'none'};"
-            " set it, as in PLATFORM=linux/amd64"
+            "cannot choose the images' platform, because the schedulable nodes have "
+            f"{' and '.join(platforms) or 'none'}; set it, as in PLATFORM=linux/amd64"
         )
-    return found[0]
+    return platforms[0]
 
 
 def default_platform(kubectl: Kubectl) -> None:

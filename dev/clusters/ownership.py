@@ -20,9 +20,9 @@ def own_namespace(kubectl: Kubectl, name: str, *, empty: bool = False, **labels:
 
     Raises DevError if it exists and these tools did not create it.
     """
-    found = kubectl.get("namespace", name)
-    if found is not None:
-        _refuse_foreign(name, found)
+    existing = kubectl.get("namespace", name)
+    if existing is not None:
+        _refuse_foreign(name, existing)
         if not empty:
             return name
         delete_namespace(kubectl, name)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class Compared:
+class TableComparison:
     """A table's row count and hash in the manifest, and in the database (None if the table is missing)."""
 
     table: str
@@ -37,8 +37,8 @@ class Compared:
         return self.found == (self.rows, self.hash)
 
     def __str__(self) -> str:
-        found = "is missing" if self.found is None else f"has {self.found[0]} rows, hash {self.found[1]}"
-        return f"{self.table} {found}; the manifest has {self.rows} rows, hash {self.hash}"
+        actual = "is missing" if self.found is None else f"has {self.found[0]} rows, hash {self.found[1]}"
+        return f"{self.table} {actual}; the manifest has {self.rows} rows, hash {self.hash}"
 
 
 def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> FullManifest:
@@ -55,7 +55,7 @@ def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> F
     raise DevError(f"no manifest in bucket {bucket} has the SHA-256 that the Backup's status names; seen: {seen}")
 
 
-def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, uri: str) -> list[Compared]:
+def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, uri: str) -> list[TableComparison]:
     """Compare every table of the backup's only application database, in the manifest's order."""
     opened: OpenedManifest = find_manifest(client, bucket, status).open(
         [Kek.parse(key.encode(), origin="the Secret with the backup's key")]
@@ -67,17 +67,17 @@ def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, 
     return asyncio.run(_compare(database.tables, uri))
 
 
-async def _compare(expected: tuple[Wanted, ...], uri: str) -> list[Compared]:
+async def _compare(expected: tuple[Wanted, ...], uri: str) -> list[TableComparison]:
     # Use the backup engine's session settings, because the hash depends on the text format of values.
     session = await Server.from_url(uri).connect()
     try:
-        found = {(t.schema, t.name): t for t in await fingerprint.find_tables(session)}
+        tables = {(t.schema, t.name): t for t in await fingerprint.find_tables(session)}
         seen = []
         for table in expected:
-            restored = found.get((table.schema, table.name))
+            restored = tables.get((table.schema, table.name))
             actual = await fingerprint.measure_table(session, table, restored) if restored else None
             label = f"{table.schema}.{table.name}"
-            seen.append(Compared(label, table.rows, table.hash, (actual.rows, actual.hash) if actual else None))
+            seen.append(TableComparison(label, table.rows, table.hash, (actual.rows, actual.hash) if actual else None))
         return seen
     finally:
         await session.close(timeout=5)

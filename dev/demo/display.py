@@ -17,8 +17,8 @@ from typing import TextIO
 
 from dev.host import listen
 
-QUIET = 2.0  # seconds before the first progress line
-EVERY = 5.0  # seconds between progress lines without a terminal
+FIRST_PROGRESS_DELAY = 2.0  # seconds before the first progress line
+PROGRESS_INTERVAL = 5.0  # seconds between progress lines without a terminal
 SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 
 
@@ -99,7 +99,7 @@ class Display:
 
     def _show_progress(self, step: Step, number: str, started: float, done: threading.Event) -> None:
         frame = 0
-        while not done.wait(0.1 if self.live else QUIET if frame == 0 else EVERY):
+        while not done.wait(0.1 if self.live else FIRST_PROGRESS_DELAY if frame == 0 else PROGRESS_INTERVAL):
             seconds = time.monotonic() - started
             note = f": {step.note}" if step.note else ""
             if self.live:

@@ -113,8 +113,8 @@ class Demo:
         store = s3_store(STORE, BUCKET, self.s3.endpoint, SECRET)
         started = time.monotonic()
         self.orders.apply(backup={"stores": [store], "walArchive": {"enabled": True}})
-        found = self.orders.wait_ready(timeout=240, tick=lambda _: self._note_instances(step))
-        status = found["status"]
+        ready_cluster = self.orders.wait_ready(timeout=240, tick=lambda _: self._note_instances(step))
+        status = ready_cluster["status"]
         step.result = (
             f"{status['readyInstances']} instances of PostgreSQL {status['postgresVersion']} ready after"
             f" {time.monotonic() - started:.1f} s; primary {status['primary']}"
@@ -148,14 +148,14 @@ class Demo:
         self.kubectl.apply(config_map, resource("Migration", MIGRATION, spec), namespace=NAMESPACE)
 
         def finished() -> Object | None:
-            found = self.kubectl.need("migration", MIGRATION, NAMESPACE)
-            step.note = condition(found, "Ready").get("reason", "")
-            return found if holds(found, "Ready") or holds(found, "Stalled") else None
+            migration = self.kubectl.need("migration", MIGRATION, NAMESPACE)
+            step.note = condition(migration, "Ready").get("reason", "")
+            return migration if holds(migration, "Ready") or holds(migration, "Stalled") else None
 
-        found = wait(f"the end of Migration {MIGRATION}", finished, timeout=300)
-        if not holds(found, "Ready"):
-            raise DevError(f"Migration {MIGRATION} failed: {condition(found, 'Ready').get('message')}")
-        status = found["status"]
+        migration = wait(f"the end of Migration {MIGRATION}", finished, timeout=300)
+        if not holds(migration, "Ready"):
+            raise DevError(f"Migration {MIGRATION} failed: {condition(migration, 'Ready').get('message')}")
+        status = migration["status"]
         (rehearsed,) = status["rehearsal"]
         (deployed,) = status["deployed"]
         step.result = (
@@ -171,8 +171,8 @@ class Demo:
         kubectl.apply(resource("BackupSchedule", "nightly", spec | {"immediate": False}), namespace=NAMESPACE)
 
         def next_run() -> str | None:
-            found = kubectl.get("backupschedule", "nightly", NAMESPACE) or {}
-            due: str | None = found.get("status", {}).get("nextRun")
+            schedule = kubectl.get("backupschedule", "nightly", NAMESPACE) or {}
+            due: str | None = schedule.get("status", {}).get("nextRun")
             return due
 
         step.result = f"nightly, next at {wait('the next run', next_run, timeout=30)}"
@@ -187,8 +187,8 @@ class Demo:
         """A backup while the clients write."""
         before = load.acknowledged()
         manifest = resource("Backup", BACKUP, {"cluster": CLUSTER})
-        found = one_shot(self.kubectl, manifest, NAMESPACE, timeout=240, tick=lambda _: self._note(step, manifest))
-        status = found["status"]
+        backup = one_shot(self.kubectl, manifest, NAMESPACE, timeout=240, tick=lambda _: self._note(step, manifest))
+        status = backup["status"]
         step.result = (
             f"{status['backupName']}\n"
             f"{_size(status.get('sizeBytes'))} as {_size(status.get('storedBytes'))} compressed and encrypted,"
@@ -198,8 +198,8 @@ class Demo:
 
     def _note(self, step: Step, manifest: Object) -> None:
         if int(time.monotonic() * 2) % 4 == 0:
-            found = self.kubectl.get(manifest["kind"], manifest["metadata"]["name"], NAMESPACE) or {}
-            status = found.get("status", {})
+            current = self.kubectl.get(manifest["kind"], manifest["metadata"]["name"], NAMESPACE) or {}
+            status = current.get("status", {})
             progress = status.get("progress", {})
             details = (status.get("step"), progress.get("step"), progress.get("message"))
             step.note = ", ".join(dict.fromkeys(str(word) for word in details if word))
@@ -235,9 +235,9 @@ class Demo:
             "target": {"cluster": COPY, "overrides": {"instances": 1}},
         }
         manifest = resource("Restore", COPY, spec)
-        found = one_shot(self.kubectl, manifest, NAMESPACE, timeout=300, tick=lambda _: self._note(step, manifest))
+        restore = one_shot(self.kubectl, manifest, NAMESPACE, timeout=300, tick=lambda _: self._note(step, manifest))
         self.copy.wait_ready(timeout=120)
-        verification = found["status"].get("verification", {})
+        verification = restore["status"].get("verification", {})
         step.result = (
             f"into {COPY}: {verification.get('tables')} tables,"
             f" {verification.get('rows', 0):,} rows, amcheck {verification.get('amcheck')}"

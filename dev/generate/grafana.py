@@ -204,11 +204,11 @@ def _dashboard(name: str, rows: Mapping[str, Sequence[Panel]], label_filter: str
         "time": {"from": "now-6h", "to": "now"},
         "links": [{"type": "dashboards", "tags": ["matriarch"], "keepTime": True}],
         "templating": {"list": [{"name": "datasource", "type": "datasource", "query": "prometheus"}, *variables]},
-        "panels": [{"id": number, **panel} for number, panel in enumerate(_lay_out(rows, label_filter), 1)],
+        "panels": [{"id": number, **panel} for number, panel in enumerate(_position_panels(rows, label_filter), 1)],
     }
 
 
-def _lay_out(rows: Mapping[str, Sequence[Panel]], label_filter: str) -> Iterator[Object]:
+def _position_panels(rows: Mapping[str, Sequence[Panel]], label_filter: str) -> Iterator[Object]:
     bottom = 0
     for title, panels in rows.items():
         yield {"type": "row", "title": title, "gridPos": {"x": 0, "y": bottom, "w": _GRID_WIDTH, "h": 1}}

@@ -95,7 +95,7 @@ def _parser() -> argparse.ArgumentParser:
         return sub
 
     up = verb("up", "make a cluster, or use the one that is up; prints the kubeconfig's path", _up)
-    up.add_argument("--nodes", type=int, default=3, help=f"1 to {names.NODES} (default: 3)")
+    up.add_argument("--nodes", type=int, default=3, help=f"1 to {names.MAX_NODES} (default: 3)")
     up.add_argument("--replace", action="store_true", help="recreate the cluster even if it is healthy")
     verb("down", "delete a cluster and all its data", _down)
     verb("status", "print the cluster's status as JSON", _status)

@@ -76,5 +76,5 @@ class Api:
 
     def items(self, path: str) -> list[Object]:
         """List objects from the API server's watch cache."""
-        found: list[Object] = self.call("GET", f"{path}?resourceVersion=0")["items"]
-        return found
+        items: list[Object] = self.call("GET", f"{path}?resourceVersion=0")["items"]
+        return items

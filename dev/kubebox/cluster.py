@@ -29,7 +29,7 @@ from dev.kubebox import (
 )
 from dev.kubebox.api import Api, ApiError
 from dev.kubebox.names import Cluster
-from dev.kubebox.processes import Processes, gone, in_namespace_or_cgroup, kill
+from dev.kubebox.processes import Processes, in_namespace_or_cgroup, kill, wait_for_exit
 from dev.machine.privileges import need_privileges
 from dev.toolchain import programs
 
@@ -49,7 +49,7 @@ TOOLS = (
     "sysctl",
 )
 PROVISIONER = "provisioner"
-LAYOUT = 1  # increase this when the code becomes incompatible with running clusters
+LAYOUT_VERSION = 1  # increase this when the code becomes incompatible with running clusters
 _INOTIFY = {"max_user_instances": 8192, "max_user_watches": 524288}
 GATEWAY = "gateway-proxy"
 
@@ -75,7 +75,7 @@ def _lock(name: str) -> contextlib.AbstractContextManager[None]:
 
 def identity() -> str:
     """Return a digest of the layout and binaries. Any checkout with the same digest can reuse a running cluster."""
-    return programs.digest(str(LAYOUT), *(programs.PROGRAMS[p].key() for p in ("kubebox", "coredns", "pause")))
+    return programs.digest(str(LAYOUT_VERSION), *(programs.PROGRAMS[p].key() for p in ("kubebox", "coredns", "pause")))
 
 
 def healthy(cluster: Cluster) -> bool:
@@ -94,7 +94,7 @@ def healthy(cluster: Cluster) -> bool:
 
 
 @contextlib.contextmanager
-def whole(name: str) -> Iterator[Cluster | None]:
+def running_cluster(name: str) -> Iterator[Cluster | None]:
     """Yield the named cluster, locked against replacement, or None if it is absent or did not finish starting."""
     if name not in names.registered():
         yield None
@@ -107,7 +107,7 @@ def whole(name: str) -> Iterator[Cluster | None]:
 def up(name: str, *, nodes: int = 3, replace: bool = False) -> Cluster:
     """Return the named cluster if it is healthy and matches the request. Otherwise create or replace it."""
     need_machine()
-    names.checked(name)
+    names.validate_name(name)
     _raise_limits()
     with _lock(name):
         existing = names.registered().get(name)
@@ -197,7 +197,7 @@ def _start_node(
     cluster_node = cluster.nodes[number]
     network.plug(cluster_node)
     cluster_node.run.mkdir(parents=True, exist_ok=True)
-    seed.plant(cluster_node.folder / "containerd")
+    seed.populate_root(cluster_node.folder / "containerd")
     node.start_containerd(cluster_node, processes)
     nodeimages.load_into(cluster_node.containerd, pause)
     node.start(cluster_node, processes, binary)
@@ -257,7 +257,7 @@ def _wait_default_account(api: Api, timeout: float = 30.0) -> None:
 def down(name: str) -> bool:
     """Remove a cluster and all its resources. Return False if it did not exist."""
     need_privileges("taking a local Kubernetes down")
-    names.checked(name)
+    names.validate_name(name)
     with _lock(name):
         cluster = names.registered().get(name)
         if cluster is None:
@@ -272,19 +272,19 @@ def _down(cluster: Cluster) -> None:
     owners = [Processes(p.parent) for pattern in ("processes", "*/processes") for p in cluster.folder.glob(pattern)]
     recorded = [pid for o in owners for pid in map(o.pid, o.names()) if pid is not None]
     kill(recorded, signal.SIGKILL)
-    gone(recorded, 10)
+    wait_for_exit(recorded, 10)
     slowness.reset(cluster)  # a write limit would stay on the loop device
     for cluster_node in cluster.nodes:
         node.kill_all(cluster_node)
     remaining = in_namespace_or_cgroup(Path("/run/netns") / cluster.gateway_netns, cluster.cgroup)
     kill(remaining, signal.SIGKILL)
-    gone(remaining, 10)
+    wait_for_exit(remaining, 10)
     for cluster_node in cluster.nodes:
         node.forget(cluster_node)
     unmount_below(cluster.run)
     for cluster_node in cluster.nodes:
         unmount_below(cluster_node.folder)
-    for volume in volumes.all_below(cluster.folder / "volumes"):
+    for volume in volumes.list_volumes(cluster.folder / "volumes"):
         volume.remove()
     unmount_below(cluster.folder)
     network.remove(cluster)

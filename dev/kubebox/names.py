@@ -24,8 +24,8 @@ from pathlib import Path
 from dev.host import STATE, DevError, lock
 
 RUN = Path("/run/matriarch-dev")
-CLUSTERS = 16
-NODES = 9
+MAX_CLUSTERS = 16
+MAX_NODES = 9
 DOMAIN = "cluster.local"
 
 
@@ -195,7 +195,7 @@ class Cluster:
         return f"matriarch-{self.name}"
 
 
-def checked(name: str) -> str:
+def validate_name(name: str) -> str:
     """Return the name if it is a valid cluster name, or raise DevError."""
     if not re.fullmatch(r"[a-z][a-z0-9-]{0,19}", name):
         raise DevError(f"`{name}` cannot be a cluster's name: 1 to 20 of a-z, 0-9 and -, beginning with a letter")
@@ -206,10 +206,10 @@ def lowest_free(taken: Mapping[str, int], name: str) -> int:
     """Return the index that `name` already has, or else the lowest free one."""
     if name in taken:
         return taken[name]
-    for index in range(CLUSTERS):
+    for index in range(MAX_CLUSTERS):
         if index not in taken.values():
             return index
-    raise DevError(f"all {CLUSTERS} local clusters are in use ({', '.join(sorted(taken))}); take one down first")
+    raise DevError(f"all {MAX_CLUSTERS} local clusters are in use ({', '.join(sorted(taken))}); take one down first")
 
 
 def _register() -> Path:
@@ -218,10 +218,10 @@ def _register() -> Path:
 
 def _read() -> dict[str, dict[str, object]]:
     try:
-        found = json.loads(_register().read_text())
+        entries = json.loads(_register().read_text())
     except (FileNotFoundError, ValueError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return entries if isinstance(entries, dict) else {}
 
 
 def _write(clusters: Mapping[str, Mapping[str, object]]) -> None:
@@ -232,25 +232,25 @@ def _write(clusters: Mapping[str, Mapping[str, object]]) -> None:
 
 def registered() -> dict[str, Cluster]:
     """Return all registered clusters by name, including starting and abandoned ones."""
-    found = {}
+    clusters = {}
     for name, entry in _read().items():
         base = entry["base"]
         assert isinstance(base, list)
-        found[name] = Cluster(
+        clusters[name] = Cluster(
             name=name,
             index=int(str(entry["index"])),
             size=int(str(entry["size"])),
             base=(int(base[0]), int(base[1])),
             state=Path(str(entry["state"])),
         )
-    return found
+    return clusters
 
 
 def allocate(name: str, size: int) -> Cluster:
     """Reserve an index, and thus names and addresses, for a new cluster."""
-    checked(name)
-    if not 1 <= size <= NODES:
-        raise DevError(f"a local cluster has 1 to {NODES} nodes, not {size}")
+    validate_name(name)
+    if not 1 <= size <= MAX_NODES:
+        raise DevError(f"a local cluster has 1 to {MAX_NODES} nodes, not {size}")
     with lock(RUN / "lock", timeout=60):
         entries = _read()
         index = lowest_free({n: int(str(e["index"])) for n, e in entries.items()}, name)
@@ -271,7 +271,7 @@ def release(name: str) -> None:
 def find(name: str) -> Cluster:
     """The cluster of this name. Raises DevError when there is none."""
     clusters = registered()
-    if checked(name) not in clusters:
+    if validate_name(name) not in clusters:
         others = f"; there are {', '.join(sorted(clusters))}" if clusters else ""
         raise DevError(f"there is no cluster `{name}`{others}; `make cluster NAME={name}` makes it")
     return clusters[name]

@@ -14,7 +14,7 @@ from pathlib import Path
 from dev.host import DevError, succeeds, unmount_below
 from dev.kubebox import cgroups, network, pki
 from dev.kubebox.names import DOMAIN, Cluster, Node
-from dev.kubebox.processes import Processes, gone, in_namespace_or_cgroup, kill, started_at
+from dev.kubebox.processes import Processes, in_namespace_or_cgroup, kill, started_at, wait_for_exit
 
 PAUSE = "localhost/matriarch/pause:1"
 
@@ -170,12 +170,12 @@ def running(node: Node) -> list[int]:
 def kill_all(node: Node) -> None:
     """Send SIGKILL to every process on the node, and repeat until none is left."""
     for _ in range(20):
-        found = [pid for pid in running(node) if started_at(pid) is not None]
-        if not found:
+        pids = [pid for pid in running(node) if started_at(pid) is not None]
+        if not pids:
             return
-        kill(found, signal.SIGKILL)
-        gone(found, 5)
-    raise DevError(f"processes of {node.netns} did not exit: {found}")
+        kill(pids, signal.SIGKILL)
+        wait_for_exit(pids, 5)
+    raise DevError(f"processes of {node.netns} did not exit: {pids}")
 
 
 def forget(node: Node) -> None:

@@ -50,7 +50,7 @@ class Packed:
         return json.dumps(document, separators=(",", ":")).encode()
 
     def write(self, out: IO[bytes], present: set[str]) -> None:
-        """Write an OCI archive without the layers whose digests are `present`. A compressed one is copied whole."""
+        """Write an OCI archive without the layers whose digests are `list_images`. A compressed one is copied whole."""
         if self.is_compressed:
             with self.archive.open("rb") as whole:
                 shutil.copyfileobj(whole, out)
@@ -95,7 +95,7 @@ def _add(tar: tarfile.TarFile, name: str, content: IO[bytes], size: int, mode: i
 
 def unpack(archive: Path) -> list[Packed]:
     """Return the images of an archive."""
-    found = []
+    unpacked = []
     with tarfile.open(archive) as tar:
 
         def read(member: str) -> bytes:
@@ -117,20 +117,22 @@ def unpack(archive: Path) -> list[Packed]:
                 assert content is not None
                 is_compressed |= content.read(4).startswith(_GZIP_AND_ZSTD)
                 layers.append((info.name, digest, info.size))
-            found += [Packed(archive, name, config, tuple(layers), is_compressed) for name in entry["RepoTags"] or []]
-    return found
+            unpacked += [
+                Packed(archive, name, config, tuple(layers), is_compressed) for name in entry["RepoTags"] or []
+            ]
+    return unpacked
 
 
 def _ctr(socket: Path) -> list[str]:
     return ["ctr", "--address", str(socket), "--namespace", "k8s.io"]
 
 
-def answers(socket: Path) -> bool:
+def is_responding(socket: Path) -> bool:
     """Return whether containerd responds on this socket."""
     return succeeds(*_ctr(socket), "version")
 
 
-def present(socket: Path) -> set[str]:
+def list_images(socket: Path) -> set[str]:
     """The names of the images that a containerd has."""
     return set(run(*_ctr(socket), "images", "list", "--quiet").split())
 
@@ -145,7 +147,7 @@ def load(cluster: Cluster, archives: Sequence[Path]) -> int:
 
 def load_into(socket: Path, images: Sequence[Packed]) -> int:
     """Import the images that a containerd lacks, and return their number."""
-    existing = present(socket)
+    existing = list_images(socket)
     missing = [i for i in images if i.name not in existing]
     for image in missing:
         # A listed layer may belong to an image that is being removed. If so, retry with all layers.

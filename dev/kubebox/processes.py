@@ -90,10 +90,10 @@ class Processes:
 
     def _entry(self, name: str) -> dict[str, object] | None:
         try:
-            found = json.loads(self._file(name).read_text())
+            entry = json.loads(self._file(name).read_text())
         except (FileNotFoundError, ValueError):
             return None
-        return found if isinstance(found, dict) else None
+        return entry if isinstance(entry, dict) else None
 
     def names(self) -> list[str]:
         """Return the names of all recorded programs, running or not."""
@@ -113,9 +113,9 @@ class Processes:
         if pid is None:
             return
         kill([pid], number)
-        if not gone([pid], timeout):
+        if not wait_for_exit([pid], timeout):
             kill([pid], signal.SIGKILL)
-            if not gone([pid], timeout):
+            if not wait_for_exit([pid], timeout):
                 raise DevError(f"{name} (process {pid}) does not end, not even by SIGKILL")
 
     def tail(self, name: str, lines: int = 5) -> str:
@@ -147,7 +147,7 @@ def kill(pids: Iterable[int], number: signal.Signals) -> None:
             os.kill(pid, number)
 
 
-def gone(pids: Sequence[int], timeout: float) -> bool:
+def wait_for_exit(pids: Sequence[int], timeout: float) -> bool:
     """Wait for these processes to exit, and return whether they did in time."""
     deadline = time.monotonic() + timeout
     while any(started_at(pid) is not None for pid in pids):
@@ -170,14 +170,14 @@ def in_namespace_or_cgroup(netns: Path, cgroup: str) -> list[int]:
         inode = netns.stat().st_ino
     except FileNotFoundError:
         inode = -1
-    found = []
+    pids = []
     for entry in Path("/proc").iterdir():
         if not entry.name.isdigit():
             continue
         with contextlib.suppress(OSError):
             if inode in {(entry / "ns" / "net").stat().st_ino} or _in_cgroup(entry, cgroup):
-                found.append(int(entry.name))
-    return found
+                pids.append(int(entry.name))
+    return pids
 
 
 def _in_cgroup(entry: Path, cgroup: str) -> bool:

@@ -42,7 +42,7 @@ def directory_class() -> Object:
 
 
 @dataclass(frozen=True, slots=True)
-class Work:
+class PendingActions:
     """The actions that one reconcile round must take."""
 
     make: list[Object]  # claims
@@ -50,10 +50,10 @@ class Work:
     remove: list[Object]  # volumes
 
 
-def work(claims: list[Object], volumes: list[Object]) -> Work:
+def work(claims: list[Object], volumes: list[Object]) -> PendingActions:
     """Decide which volumes to create, expand and delete. Pure."""
     by_name = {v["metadata"]["name"]: v for v in volumes}
-    found = Work([], [], [])
+    actions = PendingActions([], [], [])
     for claim in claims:
         spec = claim["spec"]
         meta = claim["metadata"]
@@ -62,11 +62,11 @@ def work(claims: list[Object], volumes: list[Object]) -> Work:
         volume = by_name.get(spec.get("volumeName") or volume_name(claim))
         if volume is None:
             if not spec.get("volumeName") and selected_node(claim):
-                found.make.append(claim)
+                actions.make.append(claim)
         elif claim.get("status", {}).get("phase") == "Bound" and _requested_bytes(claim) > bytes_of(
             min(volume["spec"]["capacity"]["storage"], claim["status"]["capacity"]["storage"], key=bytes_of)
         ):
-            found.grow.append((claim, volume))
+            actions.grow.append((claim, volume))
     for volume in volumes:
         spec = volume["spec"]
         if (
@@ -74,8 +74,8 @@ def work(claims: list[Object], volumes: list[Object]) -> Work:
             and spec.get("persistentVolumeReclaimPolicy") == "Delete"
             and volume.get("status", {}).get("phase") == "Released"
         ):
-            found.remove.append(volume)
-    return found
+            actions.remove.append(volume)
+    return actions
 
 
 def volume_name(claim: Object) -> str:
@@ -169,7 +169,7 @@ def remove(api: Api, volume: Object) -> None:
     api.call("DELETE", f"/api/v1/persistentvolumes/{volume['metadata']['name']}")
 
 
-def one_round(cluster: Cluster, api: Api) -> None:
+def reconcile_once(cluster: Cluster, api: Api) -> None:
     """Reconcile once. A failed action does not prevent the others."""
     todo = work(api.items("/api/v1/persistentvolumeclaims"), api.items("/api/v1/persistentvolumes"))
     steps = [
@@ -193,7 +193,7 @@ def main() -> None:
     api = Api(cluster, "provisioner")
     while True:
         try:
-            one_round(cluster, api)
+            reconcile_once(cluster, api)
         except (OSError, DevError) as e:
             print(e, flush=True)
             time.sleep(1)

@@ -19,7 +19,7 @@ from dev.kubebox.names import RUN
 from dev.kubebox.processes import Processes
 
 FOLDER = CACHE / "seeds"
-_KEPT = 2
+_MAX_SEEDS = 2
 _SHARED = ("io.containerd.content.v1.content/blobs", "io.containerd.snapshotter.v1.overlayfs/snapshots")
 _COPIED = ("io.containerd.metadata.v1.bolt/meta.db", "io.containerd.snapshotter.v1.overlayfs/metadata.db")
 
@@ -49,12 +49,12 @@ def ensure(key: str, archives: Iterable[Path]) -> None:
         staging.mkdir(parents=True)
         _fill(staging, archives)
         staging.rename(path)
-        newest = sorted(_all(), key=lambda p: p.stat().st_mtime, reverse=True)
-        for old in newest[_KEPT:]:
+        newest = sorted(_list_seeds(), key=lambda p: p.stat().st_mtime, reverse=True)
+        for old in newest[_MAX_SEEDS:]:
             shutil.rmtree(old, ignore_errors=True)
 
 
-def _all() -> list[Path]:
+def _list_seeds() -> list[Path]:
     return [p for p in FOLDER.glob("*") if not p.name.startswith(".")]
 
 
@@ -67,7 +67,7 @@ def _fill(root: Path, archives: Iterable[Path]) -> None:
     processes = Processes(folder)
     try:
         processes.start("containerd", ["containerd", "--config", settings])
-        processes.wait("containerd", lambda: nodeimages.answers(socket), 60, "containerd's answer")
+        processes.wait("containerd", lambda: nodeimages.is_responding(socket), 60, "containerd's answer")
         for archive in archives:
             nodeimages.load_into(socket, nodeimages.unpack(archive))
     finally:
@@ -75,9 +75,9 @@ def _fill(root: Path, archives: Iterable[Path]) -> None:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def plant(root: Path) -> bool:
+def populate_root(root: Path) -> bool:
     """Populate a new containerd root from the newest seed. Return False if no seed can be used."""
-    seeds = sorted(_all(), key=lambda p: p.stat().st_mtime)
+    seeds = sorted(_list_seeds(), key=lambda p: p.stat().st_mtime)
     if not seeds or root.exists():
         return False
     staging = root.with_name(f"{root.name}.half")

@@ -19,7 +19,7 @@ from dev.kubebox.faults import start_api_server
 from dev.kubebox.names import Cluster
 from dev.kubebox.processes import Processes
 
-SETTLED = 3.0  # seconds
+SETTLE_SECONDS = 3.0  # seconds
 
 
 def _copy(cluster: Cluster) -> Path:
@@ -51,7 +51,7 @@ def _wait_stopped(pid: int) -> None:
     raise DevError("etcd does not stand still")
 
 
-def put_back(cluster: Cluster) -> None:
+def restore(cluster: Cluster) -> None:
     """Restore the snapshot from `take`, and wait until the API server is ready."""
     processes = Processes(cluster.folder)
     data = cluster.folder / "etcd"
@@ -72,7 +72,7 @@ def put_back(cluster: Cluster) -> None:
 
 def _keep_running(processes: Processes, names: list[str]) -> None:
     """Restart programs that exit early, as one of several kubelets that start together may (see `cluster.py`)."""
-    until = time.monotonic() + SETTLED
+    until = time.monotonic() + SETTLE_SECONDS
     while time.monotonic() < until:
         for name in names:
             processes.restart(name)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from dev.host import DevError, run, succeeds
 
-SMALLEST = 300 * 1024 * 1024  # what mkfs.xfs accepts
+MIN_VOLUME_BYTES = 300 * 1024 * 1024  # what mkfs.xfs accepts
 _UNITS = {"": 1, "k": 10**3, "M": 10**6, "G": 10**9, "T": 10**12, "Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40}
 _BLOCK = 4096
 
@@ -41,7 +41,7 @@ def quantity(size: int) -> str:
 
 def size_for(requested: int) -> int:
     """Round a request in bytes up to whole blocks, and to the minimum size of XFS."""
-    return max(SMALLEST, -(-requested // _BLOCK) * _BLOCK)
+    return max(MIN_VOLUME_BYTES, -(-requested // _BLOCK) * _BLOCK)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +59,8 @@ class Volume:
         return self.folder / "mount"
 
     def _device(self) -> str | None:
-        found = run("losetup", "--noheadings", "--output", "NAME", "--associated", self.image).split()
-        return found[0] if found else None
+        devices = run("losetup", "--noheadings", "--output", "NAME", "--associated", self.image).split()
+        return devices[0] if devices else None
 
     def make(self, size: int) -> None:
         """Create and mount the volume; its size in bytes."""
@@ -110,6 +110,6 @@ class Volume:
             self.folder.rmdir()
 
 
-def all_below(folder: Path) -> list[Volume]:
+def list_volumes(folder: Path) -> list[Volume]:
     """Every volume that was made below a folder."""
     return [Volume(p.parent) for p in sorted(folder.glob("*/*/image"))]

@@ -120,14 +120,14 @@ def _ca_bundle() -> Path | None:
 def _pip_settings() -> dict[str, str]:
     pip = shutil.which("pip") or shutil.which("pip3")
     text = run(pip, "config", "list") if pip else ""
-    found = {}
+    settings = {}
     for line in text.splitlines():
         match = re.match(r"(?:global|install|user|site|:env:)\.([a-z-]+)='(.*)'$", line)
         if match and match.group(1) in _PIP:
-            found[match.group(1).removeprefix("default-") if "timeout" in match.group(1) else match.group(1)] = (
+            settings[match.group(1).removeprefix("default-") if "timeout" in match.group(1) else match.group(1)] = (
                 match.group(2)
             )
-    return found
+    return settings
 
 
 def apt_settings() -> list[str]:

@@ -24,9 +24,8 @@ def free_port(address: str) -> int:
         port = random.randrange(*RANGE)
         reservation = socket.socket()
         try:
-            reservation.bind(
-                (address, port)
-            )  # before SO_REUSEADDR, so that only one of two concurrent callers succeeds
+            # Before SO_REUSEADDR, so that only one of two concurrent callers succeeds.
+            reservation.bind((address, port))
         except OSError:
             reservation.close()
             continue

@@ -89,13 +89,13 @@ class OpenSearch(StoreServer):
         """Return all documents by ID. A missing index has none."""
         self.request("POST", f"/{index}/_refresh?ignore_unavailable=true")
         page = self.request("POST", f"/{index}/_search?scroll=1m&ignore_unavailable=true", {"size": 5000})
-        found: dict[str, Any] = {}
+        documents: dict[str, Any] = {}
         while hits := page["hits"]["hits"]:
-            found |= {hit["_id"]: hit["_source"] for hit in hits}
+            documents |= {hit["_id"]: hit["_source"] for hit in hits}
             page = self.request("POST", "/_search/scroll", {"scroll": "1m", "scroll_id": page["_scroll_id"]})
         if "_scroll_id" in page:
             self.request("DELETE", "/_search/scroll", {"scroll_id": page["_scroll_id"]})
-        return found
+        return documents
 
     def _is_available(self) -> bool:
         try:

@@ -26,7 +26,7 @@ from dataclasses import asdict, replace
 
 from dev.clusters import cluster
 from dev.clusters.install import helm_command
-from dev.host import DevError, on_end
+from dev.host import DevError, on_termination
 from dev.machine import privileges
 from dev.testing import ci, stages
 from dev.testing.areas import CORE, MAP_FILE, Area, find_problems, list_files, load_areas, select_areas
@@ -148,7 +148,7 @@ def main() -> None:
     pytest_args = sys.argv[split + 1 :]
     if args.command != "area" and (args.names or pytest_args):
         parser.error("only `area` takes names and pytest arguments")
-    on_end(lambda number: sys.exit(128 + number))  # so that the `finally` blocks clean up
+    on_termination(lambda number: sys.exit(128 + number))  # so that the `finally` blocks clean up
     started = time.monotonic()
     try:
         if args.command == "check-map":

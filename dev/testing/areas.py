@@ -93,8 +93,8 @@ def find_problems(areas: Sequence[Area], files: Sequence[str]) -> list[str]:
 
 def list_files(project: Path = PROJECT) -> list[str]:
     """Return the files that the map may name, relative to the project. It works without git."""
-    found = [*project.glob("*"), *(path for name in (*MAPPED_FOLDERS, "docs") for path in (project / name).rglob("*"))]
-    relative = (path.relative_to(project) for path in found if path.is_file())
+    paths = [*project.glob("*"), *(path for name in (*MAPPED_FOLDERS, "docs") for path in (project / name).rglob("*"))]
+    relative = (path.relative_to(project) for path in paths if path.is_file())
     return sorted(p.as_posix() for p in relative if not any(part.startswith((".", "__pycache__")) for part in p.parts))
 
 

@@ -23,14 +23,14 @@ _ONE_DOWNLOAD = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
-class Ready:
+class PinnedPrograms:
     """`packages`: with version and build, for Linux on x86-64. `files`: names in `bin` and their SHA-256."""
 
     packages: tuple[str, ...]
     files: Mapping[str, str] = field(default_factory=dict)
 
 
-KUBERNETES = Ready(
+KUBERNETES = PinnedPrograms(
     tuple(f"kubernetes-{part}=1.34.3=h6950dcc_0" for part in ("server", "node", "client")),
     {
         "kube-apiserver": "05062aeefc3ba1cd7cf8cbd5c8a69f03655f3b034c35a61f3e2fddc20993e5bb",
@@ -41,19 +41,19 @@ KUBERNETES = Ready(
         "kubectl": "2b517868691cbf8eb1d628969c6233f8d82ea30397e9ccac92d5cf680e8ea83a",
     },
 )
-HELM = Ready(
+HELM = PinnedPrograms(
     ("kubernetes-helm=3.19.0=h519d9b9_0",),
     {"helm": "b39f2235d3b0d09db7252269044796d8d0400655b23808538688261e46671eb7"},
 )
-COREDNS = Ready(
+COREDNS = PinnedPrograms(
     ("coredns=1.8.4=ha8f183a_0",),  # the first release that reads EndpointSlices of discovery.k8s.io/v1
     {"coredns": "c14c6f4a6aeabacd6fd5e4c29fd0047b008a87aa81bab68f952d202e0ba04ea7"},
 )
-GARAGE = Ready(
+GARAGE = PinnedPrograms(
     ("garage=2.2.0=he16cf4b_0",),
     {"garage": "4998866a20d29a10003544bf564917b01327928a7dc05704e19ec22cc09a06e2"},
 )
-SEAWEEDFS = Ready(
+SEAWEEDFS = PinnedPrograms(
     ("seaweedfs=4.18=hfc2019e_0",),
     {"weed": "a2493e2560472d9ff5db5b1f46f6ce1ebbd3ac6fd9341a4e541b5da903ca4817"},
 )
@@ -64,7 +64,7 @@ def at_hand() -> bool:
     return shutil.which("micromamba") is not None and (platform.system(), platform.machine()) == ("Linux", "x86_64")
 
 
-def fetch(ready: Ready, folder: Path) -> None:
+def fetch(ready: PinnedPrograms, folder: Path) -> None:
     """Download the pinned files into `folder`. Raises DevError if they are unavailable."""
     work = folder / "conda"  # includes the package cache, which is not reused
     prefix = work / "env"

@@ -39,8 +39,8 @@ def fetch(package: str, path: str, folder: Path, *, suite: str = "") -> None:
     work = folder / "debian"
     work.mkdir()
     try:
-        for found in download([package], work, suite=suite):
-            done = _run("dpkg-deb", "--extract", str(found), "all", cwd=work)
+        for archive in download([package], work, suite=suite):
+            done = _run("dpkg-deb", "--extract", str(archive), "all", cwd=work)
             if done.returncode:
                 raise DevError(f"dpkg-deb: {done.stderr.strip()[-300:]}")
         (work / "all" / path).rename(folder / Path(path).name)

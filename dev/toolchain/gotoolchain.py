@@ -21,16 +21,16 @@ INSTALLED = Path("/usr/local/go/bin")  # the official installer's location, as i
 def put_on_path() -> None:
     """Put a Go that can build all programs on PATH. Raises DevError if no Go is installed."""
     if (INSTALLED / "go").exists():
-        _prefer(INSTALLED)
+        _prepend_to_path(INSTALLED)
     if shutil.which("go") is None:
         raise MissingPrerequisiteError("Go is not installed; install it (Debian: golang-go)", "Go")
     match = re.search(r"go1\.(\d+)", run("go", "version"))
     if match and int(match.group(1)) < 21:
-        _prefer(_newer() / "bin")
+        _prepend_to_path(_newer() / "bin")
         os.environ.pop("GOROOT", None)  # it points to the old toolchain
 
 
-def _prefer(folder: Path) -> None:
+def _prepend_to_path(folder: Path) -> None:
     os.environ["PATH"] = f"{folder}{os.pathsep}{os.environ['PATH']}"
 
 

@@ -65,7 +65,7 @@ class Program:
     ldflags: str = "-s -w"
     tags: str = ""
     tests: bool = False  # only for tests or the demo
-    ready: conda.Ready | None = None
+    ready: conda.PinnedPrograms | None = None
     companion: Program | None = None  # a component that `ready` lacks
     package: str = ""  # the Debian package that contains it
     suite: str = ""  # the Debian release to take the package from; default: the machine's
@@ -88,11 +88,11 @@ class Program:
 
 def digest(*parts: str) -> str:
     """12 hex digits over texts in their order."""
-    h = hashlib.sha256()
+    hasher = hashlib.sha256()
     for part in parts:
         raw = part.encode()
-        h.update(f"{len(raw)}:".encode() + raw)
-    return h.hexdigest()[:12]
+        hasher.update(f"{len(raw)}:".encode() + raw)
+    return hasher.hexdigest()[:12]
 
 
 GO = PROJECT / "dev" / "go"

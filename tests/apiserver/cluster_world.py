@@ -87,9 +87,9 @@ class ClusterWorld:
         return await self.kube.patch("DatabaseCluster", self.namespace, self.name, {"spec": spec})
 
     async def resource(self) -> Object:
-        found = await self.kube.get("DatabaseCluster", self.namespace, self.name)
-        assert found is not None
-        return found
+        cluster = await self.kube.get("DatabaseCluster", self.namespace, self.name)
+        assert cluster is not None
+        return cluster
 
     async def status(self) -> Object:
         return (await self.resource()).get("status") or {}

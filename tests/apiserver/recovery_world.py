@@ -55,7 +55,7 @@ def restore_of(source: Object, target: str = "again", **more: Any) -> Object:
 
 async def hold(world: World, name: str, uid: str, *, policy: str = "Delete") -> None:
     """Act as the new cluster's reconciler: create the Lease with a restore hold, and the volume that it names."""
-    made = lease_codec.to_manifest(
+    lease = lease_codec.to_manifest(
         lease_changes.initial(f"{name}-1", uid),
         cluster=name,
         namespace=world.namespace,
@@ -63,8 +63,8 @@ async def hold(world: World, name: str, uid: str, *, policy: str = "Delete") -> 
         labels=names.labels(name),
         resource_version="",
     )
-    made["metadata"]["annotations"][names.DELETION_POLICY] = policy
-    await world.kube.create(made)
+    lease["metadata"]["annotations"][names.DELETION_POLICY] = policy
+    await world.kube.create(lease)
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     await world.make("PersistentVolumeClaim", f"{name}-1", spec, metadata={"labels": names.labels(name, f"{name}-1")})
     await world.kube.create(
@@ -104,6 +104,6 @@ def checked(file: str) -> Result:
 
 
 async def lease_of(world: World, name: str) -> LeaseState:
-    found = await world.kube.get("Lease", world.namespace, name)
-    assert found is not None
-    return lease_codec.from_manifest(found).state
+    lease = await world.kube.get("Lease", world.namespace, name)
+    assert lease is not None
+    return lease_codec.from_manifest(lease).state

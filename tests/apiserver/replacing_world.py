@@ -88,9 +88,9 @@ class Orders:
         return sorted(p["metadata"]["name"] for p in found if names.INSTANCE_LABEL in p["metadata"]["labels"])
 
     async def lease_object(self) -> Object:
-        found = await self.world.kube.get("Lease", self.world.namespace, "orders")
-        assert found is not None
-        return found
+        lease = await self.world.kube.get("Lease", self.world.namespace, "orders")
+        assert lease is not None
+        return lease
 
     async def lease(self) -> LeaseState:
         return lease_codec.from_manifest(await self.lease_object()).state
@@ -104,9 +104,9 @@ class Orders:
         await self.world.kube.replace(found)
 
     async def condition(self, kind: str) -> tuple[str, str, str] | None:
-        found = await self.world.kube.get("DatabaseCluster", self.world.namespace, "orders")
-        assert found is not None
-        condition = next((c for c in (found.get("status") or {}).get("conditions") or () if c["type"] == kind), None)
+        cluster = await self.world.kube.get("DatabaseCluster", self.world.namespace, "orders")
+        assert cluster is not None
+        condition = next((c for c in (cluster.get("status") or {}).get("conditions") or () if c["type"] == kind), None)
         return (condition["status"], condition["reason"], condition["message"]) if condition is not None else None
 
     async def policies(self) -> dict[str, str | None]:

@@ -164,13 +164,13 @@ class Application:
 
 @pytest.fixture
 async def application(box):
-    made = Application(await box.primary(parameters={"shared_preload_libraries": "pg_stat_statements"}))
-    await run(made.server, "CREATE EXTENSION pg_stat_statements", database="postgres")
-    await run(made.server, SCHEMA)
-    for made.login in ("app_login_a", "app_login_b"):
-        await made.reconcile_role()
-    yield made
-    for session in made.sessions:
+    application = Application(await box.primary(parameters={"shared_preload_libraries": "pg_stat_statements"}))
+    await run(application.server, "CREATE EXTENSION pg_stat_statements", database="postgres")
+    await run(application.server, SCHEMA)
+    for application.login in ("app_login_a", "app_login_b"):
+        await application.reconcile_role()
+    yield application
+    for session in application.sessions:
         session.terminate()
 
 

@@ -19,7 +19,7 @@ from dev.clients.kubectl import Object, wait
 from dev.clients.product import Cluster, one_shot, resource
 from dev.host import PROJECT
 from dev.servers.s3 import S3Server
-from tests.e2e.inside import Inside
+from tests.e2e.inside import PodShell
 
 TIMEOUT = 600.0  # seconds for each step, on a busy machine
 
@@ -34,7 +34,7 @@ WHERE length(name) = 24
 
 
 @dataclass(frozen=True)
-class Aged:
+class AgedCluster:
     backup: Object  # the physical Backup `base`, which is older than the current timeline and the current key
     key: str
 
@@ -62,7 +62,7 @@ class _Folder:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-def age(cluster: Cluster, server: S3Server) -> Aged:
+def age(cluster: Cluster, server: S3Server) -> AgedCluster:
     cluster.wait_ready(timeout=TIMEOUT)
     _switch_over(cluster)
     expired = _run(cluster, "Backup", "expired", {"cluster": cluster.name, "target": "primary"})
@@ -77,19 +77,19 @@ def age(cluster: Cluster, server: S3Server) -> Aged:
     folder = _Folder(server, f"s3://{path}", cluster.kubectl.secret(secret, cluster.namespace)["key"])
     cluster.kubectl.delete("backup", "expired", cluster.namespace)
     folder.run("delete-backup", expired["status"]["backupName"], "--yes", "--last-good")
-    return Aged(base, _rotate_key(cluster, folder, secret))
+    return AgedCluster(base, _rotate_key(cluster, folder, secret))
 
 
 def recycle_wal(cluster: Cluster) -> None:
     """Close segments and run checkpoints until each instance has a recycled file, which is named for future WAL."""
-    primary = Inside(cluster, cluster.primary)
+    primary = PodShell(cluster, cluster.primary)
     waiting = set(cluster.instances())
 
     def all_have_recycled() -> bool | None:
         primary.sql("SELECT pg_logical_emit_message(false, 'age', ''), pg_switch_wal() FROM generate_series(1, 2)")
         primary.sql("CHECKPOINT")
         for name in sorted(waiting):
-            if int(Inside(cluster, name).sql(f"CHECKPOINT; {_RECYCLED_FILES}")):
+            if int(PodShell(cluster, name).sql(f"CHECKPOINT; {_RECYCLED_FILES}")):
                 waiting.remove(name)
         return not waiting or None
 
@@ -128,7 +128,7 @@ def _rotate_key(cluster: Cluster, folder: _Folder, secret: str) -> str:
 
     def all_see_the_key() -> bool | None:
         read = ("sh", "-c", "cat /etc/matriarch/archive-key/*")
-        return all(key in Inside(cluster, name).run(*read) for name in cluster.instances()) or None
+        return all(key in PodShell(cluster, name).run(*read) for name in cluster.instances()) or None
 
     wait("the new key in every Pod", all_see_the_key, timeout=TIMEOUT, poll=1)
     with tempfile.TemporaryDirectory() as scratch:

@@ -15,7 +15,7 @@ from dev.host import CACHE, PROJECT, lock
 from dev.toolchain import conda
 
 NAMESPACE = "argocd"
-PACKAGES = conda.Ready(
+PACKAGES = conda.PinnedPrograms(
     ("argocd-cli=3.4.3=ha770c72_0", "valkey-server=9.1.0=h519b1b1_0"),
     {
         "argocd": "55a27a53b611dc3af0fb39e6feb20862635e0d2d6f08ea84f516e8598739ef9c",

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.availability.faults import Nodes
-from bench.history.keep import PodLogs
+from bench.history.evidence import PodLogs
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster
 from dev.clusters import cluster, install

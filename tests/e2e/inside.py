@@ -18,7 +18,7 @@ PSQL = ("psql", "-h", "/run/matriarch/pg", "-U", "postgres", "-XAtq")
 
 
 @dataclass(frozen=True, slots=True)
-class Inside:
+class PodShell:
     """One instance of a cluster."""
 
     cluster: Cluster
@@ -43,10 +43,10 @@ class Inside:
 
     def signal(self, word: str, number: signal.Signals) -> None:
         """Signal each PostgreSQL process whose title contains `word`. Fail if there is none."""
-        found = self.processes(word)
-        if not found:
+        processes = self.processes(word)
+        if not processes:
             raise DevError(f"no process of {self.instance} is called {word}")
-        for process in found:
+        for process in processes:
             os.kill(process.pid, number)
 
     def free(self) -> int:

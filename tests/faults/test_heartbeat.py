@@ -93,9 +93,9 @@ class Trio:
 
 @pytest.fixture
 def trio(tmp_path: Path) -> Iterator[Trio]:
-    made = Trio(tmp_path)
-    yield made
-    made.close()
+    trio = Trio(tmp_path)
+    yield trio
+    trio.close()
 
 
 def test_peers_hear_each_other_and_voters_extend_the_deadline(trio: Trio) -> None:

@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 from bench.history.faults import STALL_TIMEOUT
-from bench.history.ground import Ground
 from bench.history.piece import SECOND, Piece, PieceResult
 from bench.history.report import table
 from bench.history.schedule import Injection, Round
+from bench.history.testbed import ClusterUnderTest
 from tests.faults.histories import histories
 
 __all__ = ["histories"]
@@ -34,7 +34,7 @@ QUICK = (
 
 
 @pytest.mark.timeout(840)  # takes four minutes; the rest is a margin for a busy machine
-def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path) -> None:
+def test_nothing_is_lost_and_no_read_is_wrong(histories: ClusterUnderTest, artifacts: Path) -> None:
     piece = Piece(histories.cluster, histories.nodes, artifacts / "history", random.Random(1))
     result: PieceResult = piece.run(1, 0, QUICK)
     (artifacts / "history.md").write_text(f"{table([json.loads(json.dumps(asdict(result)))])}\n")
@@ -49,7 +49,7 @@ def test_nothing_is_lost_and_no_read_is_wrong(histories: Ground, artifacts: Path
 
 
 @pytest.mark.timeout(840)
-def test_bounded_reads_are_at_most_two_seconds_old(histories: Ground, artifacts: Path) -> None:
+def test_bounded_reads_are_at_most_two_seconds_old(histories: ClusterUnderTest, artifacts: Path) -> None:
     """The old primary fails silently, so failover is delayed only by the wait that bounded reads skip."""
     rounds = [Round((Injection(fault, "primary", 0.0, 6.0),)) for fault in ("node-cut", "node-cut-out", "node-kill")]
     bounded = replace(histories, spec={"replication": {"reads": "bounded"}})

@@ -24,8 +24,8 @@ RUNS = int(os.environ.get("RUNS", "1"))
 
 @pytest.fixture(scope="module")
 def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Iterator[Bench]:
-    made = Bench(orders, nodes, artifacts / "load")
-    yield made
+    bench = Bench(orders, nodes, artifacts / "load")
+    yield bench
     metadata = {
         "product": "matriarch",
         "settings": "",
@@ -35,7 +35,7 @@ def bench(orders: Cluster, nodes: Nodes, artifacts: Path) -> Iterator[Bench]:
         "revision": revision(),
         "load": 0.0,
     }
-    records = [record(outcome, fault=fault, **metadata) for fault, runs in made.results.items() for outcome in runs]
+    records = [record(outcome, fault=fault, **metadata) for fault, runs in bench.results.items() for outcome in runs]
     (artifacts / "outages.txt").write_text(f"{readable(records)}\n")
 
 

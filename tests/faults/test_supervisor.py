@@ -34,9 +34,9 @@ POSTMASTER = ["/bin/sh", "-c", "setsid sleep 1001 & exec sleep 1000"]
 
 @pytest.fixture
 def pod(tmp_path: Path) -> Iterator[Pod]:
-    made = Pod(tmp_path / "pod")
-    yield made
-    made.close()
+    pod = Pod(tmp_path / "pod")
+    yield pod
+    pod.close()
 
 
 def start_postmaster(pod: Pod) -> tuple[int, int]:

@@ -293,11 +293,11 @@ def _body(kind: Any, name: str, sequence: int, encryption: Encryption | None, da
 
 
 def _finish(store: Memory, body: Body, details: Details, dek: Dek | None, plain: dict[str, bytes]) -> None:
-    made = manifest.write(body, details, dek)
-    store.put(made.key, made.raw)
-    plain[f"body-{body.id}"] = canonical(json.loads(made.raw)["body"])
+    written = manifest.write(body, details, dek)
+    store.put(written.key, written.raw)
+    plain[f"body-{body.id}"] = canonical(json.loads(written.raw)["body"])
     if dek is not None:
-        opened = FullManifest.parse(made.raw, where=made.key).open([KEK])
+        opened = FullManifest.parse(written.raw, where=written.key).open([KEK])
         plain[f"details-{body.id}"] = canonical(manifest.encode(opened.details))
 
 

@@ -188,7 +188,7 @@ async def test_an_index_that_is_safe_only_with_another_names_it(pg: Postgres) ->
 @pytest.mark.parametrize(("column", "kind"), [("customer", "index-not-advised"), ("at", "missing-index")])
 async def test_writes_can_outweigh_an_index(pg: Postgres, column: str, kind: str) -> None:
     report = await report_on(pg, BY_CUSTOMER, *[f"UPDATE jobs SET {column} = {column} WHERE id < 200"] * 5)
-    assert [one.id for one in report.findings if one.subject == "public.jobs (customer)"] == [kind]
+    assert [finding.id for finding in report.findings if finding.subject == "public.jobs (customer)"] == [kind]
 
 
 @pytest.mark.parametrize("kind", ["partitioned", "hypertable"])
@@ -236,7 +236,7 @@ async def test_an_ambiguous_name_is_a_skipped_check(pg: Postgres) -> None:
     (skipped,) = report.skipped
     assert (found(report), doctor(report, "indexes")) == ([], {"skip"})
     assert "public.jobs, tenant.jobs" in skipped.cause
-    assert next(one.id for one in report.queries if "customer" in one.query) in skipped.check
+    assert next(query.id for query in report.queries if "customer" in query.query) in skipped.check
 
 
 @pytest.mark.parametrize("setting", ["current_setting('app.tenant')", "current_setting('app.tenant', true)"])

@@ -18,7 +18,7 @@ from dev.servers import apiserver
 from dev.toolchain import conda, conda_environment, programs
 
 OLDEST = "1.30.3"
-OLDEST_SERVER = conda.Ready(
+OLDEST_SERVER = conda.PinnedPrograms(
     (f"kubernetes-server={OLDEST}=haa56f51_0",),
     {"kube-apiserver": "d2b5a528c2684bc324dc13004c295e1d6995b49bf71ec1bbce0b524327984dfc"},
 )

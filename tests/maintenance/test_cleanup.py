@@ -36,7 +36,7 @@ class Engine:
 
 @pytest.fixture(params=["sqlite", "postgresql"])
 def engine(request, tmp_path, monkeypatch):
-    monkeypatch.setattr(pace, "REST_FACTOR", 0)
+    monkeypatch.setattr(pace, "PAUSE_FACTOR", 0)
     for module in (postgresql_cleanup, sqlite_cleanup):
         monkeypatch.setattr(module, "ROWS_PER_SCAN", 300)
     if request.param == "postgresql":

@@ -25,7 +25,7 @@ def back_up_and_rehearse(project: Project) -> Rehearsal:
     async def run() -> Rehearsal:
         name = ""
         if project.engine == "sqlite":
-            made = sqlite_backup.backup(
+            backup = sqlite_backup.backup(
                 sqlite_backup.BackupRequest(store=store, path=sqlite_path(project.url), key=KEY)
             )
         else:
@@ -34,8 +34,10 @@ def back_up_and_rehearse(project: Project) -> Rehearsal:
             request = postgresql_backup.BackupRequest(
                 store=store, servers=[server], prefer="any", key=KEY, task=BackupTask(databases=(name,))
             )
-            made, _ = await postgresql_backup.backup(request)
-        restored = restored_copy(store, (KEY,), made.body.name, CopyOptions(database=name, role="app", scratch=scratch))
+            backup, _ = await postgresql_backup.backup(request)
+        restored = restored_copy(
+            store, (KEY,), backup.body.name, CopyOptions(database=name, role="app", scratch=scratch)
+        )
         async with restored as copy, open_database(copy.url) as database:
             return await rehearse(database, read_migrations(project.migrations), original_url=copy.original_url)
 

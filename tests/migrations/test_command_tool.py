@@ -65,7 +65,7 @@ def tls_server(tools, short_folder):
     port = free_port()
     try:
         settings = (f"port = {port}", "ssl = on", "listen_addresses = '127.0.0.1'")
-        server.sql("CREATE ROLE app LOGIN PASSWORD 'test'", *(f"ALTER SYSTEM SET {each}" for each in settings))
+        server.sql("CREATE ROLE app LOGIN PASSWORD 'test'", *(f"ALTER SYSTEM SET {setting}" for setting in settings))
         server.stop()
         authority = pki.create_ca("shop", "test", now)
         pair = pki.issue(authority, "shop", ["localhost", IPv4Address("127.0.0.1")], now, server=True)

@@ -222,5 +222,5 @@ def test_dropped_objects_without_data_are_named(project: Project) -> None:
         REBUILD.format("id integer PRIMARY KEY, f text", "id, e"),
         "DROP TABLE later; CREATE TABLE kept AS SELECT * FROM keyless; DROP TABLE keyless",
     )
-    named = [{loss.object_name for loss in each.dropped_empty} for each in project.call(rehearse).migrations]
+    named = [{loss.object_name for loss in migration.dropped_empty} for migration in project.call(rehearse).migrations]
     assert named == [{"t.blank", "unused"}, {"late.b"}, {"t.late"}, {"later"}]

@@ -17,7 +17,7 @@ DROP TABLE t; ALTER TABLE n RENAME TO t;"""
 
 
 def dynamic(*statements: str) -> str:
-    return "DO $do$ BEGIN " + "".join(f"EXECUTE $sql${each}$sql$;" for each in statements) + " END $do$;"
+    return "DO $do$ BEGIN " + "".join(f"EXECUTE $sql${statement}$sql$;" for statement in statements) + " END $do$;"
 
 
 @pytest.mark.parametrize(

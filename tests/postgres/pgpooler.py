@@ -124,10 +124,10 @@ def write_settings(
 
 @pytest.fixture
 async def service() -> AsyncIterator[Service]:
-    made = Service()
-    await made.start()
-    yield made
-    await made.close()
+    service = Service()
+    await service.start()
+    yield service
+    await service.close()
 
 
 @pytest.fixture
@@ -157,17 +157,17 @@ async def pooler(
         program = subprocess.Popen([box.bin / "pgbouncer", settings], stdout=log, stderr=log)  # noqa: ASYNC220 - ended below
     path = folder / f".s.PGSQL.{port}"
     gate = Gate(path, lambda seconds: connect_to_primary("127.0.0.1", folder, seconds, port=service.port))
-    made = Pooler(folder, port, program, gate, Console(path))
+    pooler = Pooler(folder, port, program, gate, Console(path))
     await eventually(path.exists, "PgBouncer listens")
-    made.keeper = asyncio.create_task(gate.run())
+    pooler.keeper = asyncio.create_task(gate.run())
     await eventually(lambda: gate.connected_instance is not None, "the primary is known")
-    yield made
-    made.keeper.cancel()
-    await asyncio.gather(made.keeper, return_exceptions=True)
-    for client in made.clients:
+    yield pooler
+    pooler.keeper.cancel()
+    await asyncio.gather(pooler.keeper, return_exceptions=True)
+    for client in pooler.clients:
         client.terminate()
     await gate.close()
-    made.console.close()
-    made.program.kill()
-    made.program.wait()
+    pooler.console.close()
+    pooler.program.kill()
+    pooler.program.wait()
     print((folder / "log").read_text()[-4000:])

@@ -50,15 +50,15 @@ def manifest(kind: str, change: Object | None = None, name: str = "orders") -> O
 
 def merged(base: Object, change: Object) -> Object:
     """JSON merge patch."""
-    made = copy.deepcopy(base)
+    result = copy.deepcopy(base)
     for key, value in change.items():
         if value is None:
-            made.pop(key, None)
-        elif isinstance(value, dict) and isinstance(made.get(key), dict):
-            made[key] = merged(made[key], value)
+            result.pop(key, None)
+        elif isinstance(value, dict) and isinstance(result.get(key), dict):
+            result[key] = merged(result[key], value)
         else:
-            made[key] = copy.deepcopy(value)
-    return made
+            result[key] = copy.deepcopy(value)
+    return result
 
 
 @dataclass(frozen=True)

@@ -114,12 +114,12 @@ def exercise_every_command(project: Project) -> None:
     url = "file:./dev.db?connection_limit=1"
     # Random bytes do not compress, so the upload to a bucket has several parts.
     execute(project.database, f"{NOTES} CREATE TABLE ballast AS SELECT randomblob(12000000) AS b;")
-    made = [project.json("backup", "--url", url)]
+    backups = [project.json("backup", "--url", url)]
     execute(project.database, "DROP TABLE ballast; VACUUM; INSERT INTO note (body) VALUES ('third')")
-    made += [project.json("backup", "--url", url) for _ in range(2)]
-    assert made[0]["name"].endswith(".db.gz.enc")
+    backups += [project.json("backup", "--url", url) for _ in range(2)]
+    assert backups[0]["name"].endswith(".db.gz.enc")
     assert [(b["id"], b["engine"]) for b in project.json("backups")["backups"]] == [
-        (b["id"], "sqlite") for b in reversed(made)
+        (b["id"], "sqlite") for b in reversed(backups)
     ]
     assert project.json("verify")["whole"]
     assert project.json("verify", "--against", url)["differences"] == {}
@@ -130,13 +130,13 @@ def exercise_every_command(project: Project) -> None:
     assert len(project.json("keys", "rotate", "--new-key", str(new_key))["opened"]) == 3
     project.key_file = new_key
 
-    restored = project.json("restore", "--to", url, "--backup", made[0]["name"], "--yes")
+    restored = project.json("restore", "--to", url, "--backup", backups[0]["name"], "--yes")
     assert query(project.database, "SELECT body FROM note") == ["first", "second"]
     assert query(Path(restored["kept"][0]), "SELECT count(*) FROM note") == [3]
 
     assert project.json("expire")["deleted"] == []
-    assert project.json("expire", "--keep-count", "2")["deleted"] == [made[0]["name"]]
-    assert project.json("delete-backup", made[1]["id"], "--yes")["deleted"] == [made[1]["name"]]
+    assert project.json("expire", "--keep-count", "2")["deleted"] == [backups[0]["name"]]
+    assert project.json("delete-backup", backups[1]["id"], "--yes")["deleted"] == [backups[1]["name"]]
     assert "[LastGoodBackup]" in project.run("delete-backup", "latest", "--yes").stderr
-    assert [b["id"] for b in project.json("backups")["backups"]] == [made[2]["id"]]
+    assert [b["id"] for b in project.json("backups")["backups"]] == [backups[2]["id"]]
     assert list(project.temporary.iterdir()) == []

@@ -256,15 +256,15 @@ def test_store_of_postgresql_is_refused(project: Project) -> None:
 
 def test_only_the_owning_cluster_applies_retention(project: Project) -> None:
     execute(project.database, NOTES)
-    made = [project.backup(cluster=CLUSTER).body.id for _ in range(2)]
+    backup_ids = [project.backup(cluster=CLUSTER).body.id for _ in range(2)]
     with pytest.raises(Refused) as caught:
         expire.retain(project.store, [project.key], Retention(count=1), None, "uid-2")
     assert caught.value.reason == Reason.PREFIX_OWNED_BY_ANOTHER
     store = StoreSpec(local=LocalStore(path=project.store.address))
     job = Job(JobSpec(task="retain", cluster=CLUSTER, store=store, retain=Retention(count=1)))
     job.keys = (project.key,)
-    assert job_handlers.apply_retention(job, Retention(count=1)).deleted == (made[0],)
-    assert [m.body.id for m in catalog.read_catalog(project.store).manifests] == made[1:]
+    assert job_handlers.apply_retention(job, Retention(count=1)).deleted == (backup_ids[0],)
+    assert [m.body.id for m in catalog.read_catalog(project.store).manifests] == backup_ids[1:]
     verified = job_handlers.verify_backup(job, VerifyTask()).backup
     assert verified is not None
-    assert (verified.id, verified.rows) == (made[1], 2)
+    assert (verified.id, verified.rows) == (backup_ids[1], 2)

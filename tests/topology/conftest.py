@@ -17,8 +17,8 @@ __all__ = ["pg_rootfs", "pg_template"]
 @pytest.fixture
 async def servers(pg_rootfs: Rootfs, pg_template: Path) -> AsyncIterator[Servers]:
     """No member runs until the test calls `start`."""
-    made = Servers(pg_rootfs.path, pg_template)
+    servers = Servers(pg_rootfs.path, pg_template)
     try:
-        yield made
+        yield servers
     finally:
-        await made.close()
+        await servers.close()

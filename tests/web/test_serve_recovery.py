@@ -119,7 +119,7 @@ async def test_an_unreachable_bucket_is_unhealthy_and_the_directory_still_works(
 
 async def test_a_failed_store_is_retried_and_each_run_is_reported(tmp_path, monkeypatch):
     monkeypatch.setenv("BACKUP_STORE", "backups,unmounted")
-    monkeypatch.setattr(schedule, "FIRST_RETRY", timedelta(seconds=1))
+    monkeypatch.setattr(schedule, "FIRST_RETRY_DELAY", timedelta(seconds=1))
     reports = asyncio.Queue()
     receiver = web.Application()
 

@@ -18,7 +18,7 @@ from bench.history.ops import Op, Verdict, Violation
 
 Element = tuple[str, int]
 Edges = dict[int, set[int]]
-SHOWN = 10  # violations reported per rule
+MAX_VIOLATIONS = 10  # violations reported per rule
 
 
 @dataclass(slots=True)
@@ -35,7 +35,7 @@ class _Analysis:
 
     def report(self, rule: str, text: str, *ops: int) -> None:
         self.counts[rule] = self.counts.get(rule, 0) + 1
-        if self.counts[rule] <= SHOWN:
+        if self.counts[rule] <= MAX_VIOLATIONS:
             self.found.append(Violation(self.workload, rule, text, ops))
 
 
@@ -72,9 +72,9 @@ def _index_history(analysis: _Analysis) -> None:
                 analysis.writer[name, value] = op.id
                 analysis.last[op.id, name] = value
             elif op.ok:
-                mine = own.get(name, [])
-                before = list(value[: len(value) - len(mine)])
-                if list(value[len(before) :]) != mine or seen.setdefault(name, before) != before:
+                own_appends = own.get(name, [])
+                before = list(value[: len(value) - len(own_appends)])
+                if list(value[len(before) :]) != own_appends or seen.setdefault(name, before) != before:
                     analysis.report(
                         "internal", f"list {name}: {value} does not fit what the transaction did before", op.id
                     )
@@ -96,7 +96,7 @@ def _elements(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> int:
     for reader, name, values in everywhere:
         ops = () if reader is None else (reader,)
         if len(set(values)) != len(values):
-            analysis.report("duplicate", f"list {name} has an element twice: {list(values)[-SHOWN:]}", *ops)
+            analysis.report("duplicate", f"list {name} has an element twice: {list(values)[-MAX_VIOLATIONS:]}", *ops)
         for value in values:
             writer_of = analysis.writer.get((name, value))
             if writer_of is None:
@@ -123,14 +123,20 @@ def _orders(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> dict[str
         if order.get(name, [])[: len(values)] == values:
             kept.append((reader, name, values))
         else:
-            analysis.report("order", f"list {name}: {values[-SHOWN:]} is not a prefix of what was seen later", reader)
+            analysis.report(
+                "order", f"list {name}: {values[-MAX_VIOLATIONS:]} is not a prefix of what was seen later", reader
+            )
     for name, end in final.items():
         if order[name][: len(end)] != list(end):
-            analysis.report("order", f"list {name}: the end, {list(end)[-SHOWN:]}, is not a prefix of what was read")
+            analysis.report(
+                "order", f"list {name}: the end, {list(end)[-MAX_VIOLATIONS:]}, is not a prefix of what was read"
+            )
         elif len(order[name]) > len(end):
             gone = order[name][len(end) :]
             analysis.report(
-                "undone", f"list {name}: {gone[:SHOWN]} were read and are gone", analysis.writer.get((name, gone[0]), 0)
+                "undone",
+                f"list {name}: {gone[:MAX_VIOLATIONS]} were read and are gone",
+                analysis.writer.get((name, gone[0]), 0),
             )
     analysis.reads = kept
     return order

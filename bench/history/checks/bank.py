@@ -10,8 +10,8 @@ from bench.history.checks import sets
 from bench.history.ops import Op, Verdict, Violation
 
 ACCOUNTS = 8
-START = 100
-TOTAL = ACCOUNTS * START
+INITIAL_BALANCE = 100
+TOTAL = ACCOUNTS * INITIAL_BALANCE
 WORKLOAD = "bank"
 
 
@@ -43,7 +43,7 @@ def _as_add(op: Op) -> Op:
 
 
 def _final(final: Final) -> list[Violation]:
-    expected = Counter(dict.fromkeys(range(ACCOUNTS), START))
+    expected = Counter(dict.fromkeys(range(ACCOUNTS), INITIAL_BALANCE))
     for _, source, target, amount in final.ledger:
         expected[source] -= amount
         expected[target] += amount

@@ -16,7 +16,7 @@ def components(graph: Graph[N]) -> list[list[N]]:
     low: dict[N, int] = {}
     stack: list[N] = []
     on_stack: set[N] = set()
-    found: list[list[N]] = []
+    result: list[list[N]] = []
     for root in graph:
         if root in index:
             continue
@@ -49,8 +49,8 @@ def components(graph: Graph[N]) -> list[list[N]]:
                         if member == node:
                             break
                     if len(group) > 1 or node in graph.get(node, frozenset()):
-                        found.append(group)
-    return found
+                        result.append(group)
+    return result
 
 
 def path(graph: Graph[N], start: N, end: N) -> list[N] | None:

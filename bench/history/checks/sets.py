@@ -9,7 +9,7 @@ from collections.abc import Collection, Sequence
 
 from bench.history.ops import Op, Verdict, Violation
 
-SHOWN = 20
+MAX_VIOLATIONS = 20
 
 
 def check(ops: Sequence[Op], final: Collection[int], *, workload: str) -> Verdict:
@@ -34,10 +34,10 @@ def check(ops: Sequence[Op], final: Collection[int], *, workload: str) -> Verdic
 
 
 def _violation(workload: str, rule: str, what: str, values: Sequence[int], adds: dict[int, Op]) -> Violation:
-    shown = ", ".join(map(str, values[:SHOWN])) + (" …" if len(values) > SHOWN else "")
+    shown = ", ".join(map(str, values[:MAX_VIOLATIONS])) + (" …" if len(values) > MAX_VIOLATIONS else "")
     return Violation(
         workload,
         rule,
         f"{len(values)} elements: {what}: {shown}",
-        tuple(adds[v].id for v in values[:SHOWN] if v in adds),
+        tuple(adds[v].id for v in values[:MAX_VIOLATIONS] if v in adds),
     )

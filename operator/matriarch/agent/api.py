@@ -131,10 +131,10 @@ class Api:
     # --- handlers -----------------------------------------------------------------------------------------------
 
     async def status(self, request: web.Request, _: dict[str, Any]) -> dict[str, Any]:
-        found = await instance_status(self._instance)
-        if _caller(request) == CONTROLLER and found["role"] != "none":
-            found["summaries_behind_bytes"] = self._summaries.behind()
-        return found
+        status = await instance_status(self._instance)
+        if _caller(request) == CONTROLLER and status["role"] != "none":
+            status["summaries_behind_bytes"] = self._summaries.behind()
+        return status
 
     async def prevote(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
         if body.get("test_health"):  # sent to this route, because older agents answer it too
@@ -207,9 +207,8 @@ class Api:
             )
         if instance.busy or instance.server_role in ("stopped", "starting"):
             raise Refused(f"{instance.env.instance} is {instance.busy or instance.server_role}", reason="Busy")
-        if (
-            not instance.postgres.restart_pending
-        ):  # otherwise a restart is in progress and the caller's next poll repeated the request
+        # Otherwise a restart is in progress and the caller's next poll repeated the request.
+        if not instance.postgres.restart_pending:
             self._restart()
         return {}
 
@@ -228,10 +227,11 @@ class Api:
             raise Refused(f"{instance.env.instance} is not the primary", reason="NotPrimary")
         if not instance.volume.archive or instance.volume.archive.get("error"):
             raise Refused(f"{instance.env.instance} is not archiving WAL", reason="NotArchiving")
+        # Read the clock first; commit timestamps use the same one.
         at, status = (
             time.time(),
             await instance.poll_postgres(),
-        )  # read the clock first; commit timestamps use the same one
+        )
         if status is None or status.in_recovery:
             raise Unavailable(f"{instance.env.instance} does not accept writes yet")
         return {"at": at, "timeline": status.timeline, "lsn": format_lsn(await instance.server.quorum.end_segment())}

@@ -24,7 +24,7 @@ from matriarch.postgres.config.preload import GateMode
 
 log = logging.getLogger(__name__)
 
-CHECK_EVERY = 5 * SECOND
+CHECK_INTERVAL = 5 * SECOND
 RETRY_AFTER = 30 * SECOND
 _SCAN_TIMEOUT = 300.0  # seconds
 _REBUILD_TIMEOUT = 48 * 3600.0  # seconds
@@ -88,7 +88,7 @@ async def guard_standby(instance: Instance, gate: GateMode) -> GateMode:
     if boottime() >= state.check_at and (state.scan is None or state.scan.done()):
         with contextlib.suppress(Unavailable):  # The last result stands, and the next poll tries again.
             await _check_standby(instance)
-            state.check_at = boottime() + CHECK_EVERY
+            state.check_at = boottime() + CHECK_INTERVAL
     restoring = instance.config is not None and instance.config.closed_by  # `apply_config` then closes the gate
     return gate if restoring or state.indexes in ("current", "unaffected") else "refuses"
 

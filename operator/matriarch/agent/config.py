@@ -23,6 +23,7 @@ from matriarch.postgres.source_conninfo import SOURCE_ROLE
 from matriarch.postgres.version import MAJOR_VERSIONS, VERSIONS, MajorVersion, major_version
 from matriarch.repository.stores.credentials import SecretEntry
 
+_MAX_APPLICATION_NAME = 63  # PostgreSQL truncates a longer application_name
 CONFIG_KEY = "cluster.json"
 
 
@@ -142,7 +143,7 @@ class ReplicaConfig:
             slot="",
             # This must not look like a member's name. A source cluster with the same name as this one would mistake it
             # for a stray voter.
-            application_name=f"replica {env.namespace}/{env.instance}"[:63],
+            application_name=f"replica {env.namespace}/{env.instance}"[:_MAX_APPLICATION_NAME],
             role=self.user,
             port=self.port,
             outside=True,

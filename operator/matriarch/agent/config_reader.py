@@ -19,7 +19,7 @@ from matriarch.common.errors import MatriarchError
 
 log = logging.getLogger(__name__)
 
-AGAIN = 0.1  # seconds between retries
+RETRY_INTERVAL = 0.1  # seconds between retries
 
 
 def adopt_config(instance: Instance, manifest: Mapping[str, Any]) -> None:
@@ -46,12 +46,12 @@ async def fetch_config(instance: Instance) -> None:
     while instance.is_holder:
         before = instance.config_read.version
         try:
-            found = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config", timeout=1.0)
+            config_map = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config", timeout=1.0)
         except (MatriarchError, OSError) as e:
             log.info("cannot read the cluster configuration, retrying: %s", e)
-            await asyncio.sleep(AGAIN)
+            await asyncio.sleep(RETRY_INTERVAL)
             continue
         # If the watch delivered a version in the meantime, that one may be newer than this response.
-        if found is not None and instance.config_read.version == before:
-            adopt_config(instance, found)
+        if config_map is not None and instance.config_read.version == before:
+            adopt_config(instance, config_map)
         return

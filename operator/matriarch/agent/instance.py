@@ -46,7 +46,7 @@ from matriarch.decide.ha.guard import guard_of, should_yield
 from matriarch.decide.ha.lease import LeaseState, without_renewal_fields
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.timeouts import FailoverTimeouts
-from matriarch.decide.instance.frozen import BELIEVED_FOR
+from matriarch.decide.instance.frozen import REPORT_TTL
 from matriarch.decide.instance.lost_poolers import PoolerEndpoint
 from matriarch.kube.client import Kube
 from matriarch.postgres.timeline import WalPosition
@@ -138,7 +138,7 @@ class Instance:
     def is_frozen(self, replica: str) -> bool:
         """On the primary, return whether `replica` recently reported that PostgreSQL accepts no connections."""
         reported_at = self.primary.frozen_replicas.get(replica)
-        return reported_at is not None and boottime() - reported_at < BELIEVED_FOR
+        return reported_at is not None and boottime() - reported_at < REPORT_TTL
 
     @property
     def other_instances(self) -> list[str]:
@@ -303,9 +303,8 @@ class Instance:
         if status is not None:
             self.postgres.status, self.postgres.status_at = status, boottime()
             self.postgres.system_identifier = status.system_identifier
-            before_promotion = (
-                status.in_recovery and self.server.handle.is_primary
-            )  # the query raced with the promotion
+            # The query raced with the promotion.
+            before_promotion = status.in_recovery and self.server.handle.is_primary
             if self.server_role in ("starting", "primary", "standby") and not before_promotion:
                 self.server_role = "standby" if status.in_recovery else "primary"
         return status
@@ -363,7 +362,7 @@ class Instance:
             no_voters=lease.no_voters,
             flush_lsn=self.postgres.status.position.lsn if self.postgres.status else 0,
         )
-        if self._sent is not None and _same(wanted, self._sent):
+        if self._sent is not None and _is_same_state(wanted, self._sent):
             return self._sent.sequence
         self._sequence += 1
         self._sent = replace(wanted, sequence=self._sequence)
@@ -393,8 +392,8 @@ class Instance:
     def voters_heard_since(self, start: int) -> int:
         """Count the voters heard from after `start`. If the Lease names no voters, count all peers."""
         voters = {v.instance for v in self.lease.voters} if self.lease is not None else set()
-        heard = [p.instance for p in self.view.peers if p.heard is not None and p.heard > start]
-        return sum(not voters or name in voters for name in heard)
+        responsive = [p.instance for p in self.view.peers if p.heard is not None and p.heard > start]
+        return sum(not voters or name in voters for name in responsive)
 
     def responsive_voters(self, within: int) -> int:
         """On the primary, count the voters that answered a heartbeat sent within the last `within` ns."""
@@ -406,6 +405,6 @@ class Instance:
         return sum(p is not None and p.answered is not None and now - p.answered <= within for p in peers)
 
 
-def _same(a: HeartbeatState, b: HeartbeatState) -> bool:
+def _is_same_state(a: HeartbeatState, b: HeartbeatState) -> bool:
     """Compare two states, ignoring the sequence and the ever-changing LSN, which is sent with the next change."""
     return replace(a, sequence=b.sequence, flush_lsn=b.flush_lsn) == b

@@ -36,7 +36,7 @@ HALT_WAIT = 60.0
 MAX_PAUSE = 10.0
 
 
-def _in_step(pause: float) -> float:
+def _align_with_ticks(pause: float) -> float:
     """Align a pause of two or more ticks with the shared ticks. Leave a shorter pause unchanged."""
     return (
         until_tick(asyncio.get_running_loop().time(), round(pause / TICK_INTERVAL))
@@ -79,7 +79,7 @@ class Loop:
                 log.exception("unexpected error in the main loop")
                 pause = self._pause_after(repr(e))
             try:
-                async with asyncio.timeout(_in_step(pause)):
+                async with asyncio.timeout(_align_with_ticks(pause)):
                     await instance.wake.wait()
             except TimeoutError:
                 pass
@@ -193,7 +193,7 @@ class Loop:
         """
         instance = self._instance
         lease = self._instance.lease
-        found = ""
+        reason = ""
         role_now = instance.server_role
         is_idle = role_now in ("stopped", "standby") and data in ("primary", "standby")
         if lease is not None and instance.is_holder and stale_volume.check_applies(lease) and is_idle:
@@ -203,10 +203,10 @@ class Loop:
             # WAL before the last checkpoint may have been removed normally.
             past = lease.wal is None or lease.wal.lsn <= control.checkpoint
             reaches = past or (lease.wal is not None and await instance.server.following.contains_lsn(lease.wal.lsn))
-            found = stale_volume.stale_reason(stale_volume.VolumeFacts(lease, timeline, reaches))
-        if found != instance.fencing.stale_reason:
-            instance.fencing.stale_reason = found
-            log.warning("%s", found or "the volume is no longer considered stale")
+            reason = stale_volume.stale_reason(stale_volume.VolumeFacts(lease, timeline, reaches))
+        if reason != instance.fencing.stale_reason:
+            instance.fencing.stale_reason = reason
+            log.warning("%s", reason or "the volume is no longer considered stale")
             await instance.sync_heartbeat()  # stop the heartbeats, so that the voters start an election
 
     async def _current_restore(self) -> str:
@@ -240,8 +240,8 @@ class Loop:
         assert instance.config is not None
         instance.busy = instance.report.state = "initializing"
         try:
-            made = instance.files.renew_incarnation(instance.env.claim_uid)
-            instance.me = Member(instance.env.instance, made.id)
+            incarnation = instance.files.renew_incarnation(instance.env.claim_uid)
+            instance.me = Member(instance.env.instance, incarnation.id)
             instance.postgres.system_identifier = await instance.server.datadir.initdb(instance.config.locale)
         finally:
             instance.busy = ""
@@ -253,10 +253,10 @@ class Loop:
         identifier = instance.postgres.system_identifier
         assert me is not None
         line = await instance.server.datadir.history()
-        heard = [instance.election.promised, instance.promise_heard]
+        promises = [instance.election.promised, instance.promise_heard]
         async with instance.control:
             state = await instance.leases.change(
-                lambda s: lease_changes.bootstrapped(s, me, identifier, new_nonce(), line, heard)
+                lambda s: lease_changes.bootstrapped(s, me, identifier, new_nonce(), line, promises)
             )
             if state.epoch > 1:
                 await persist_promise(instance, state.epoch)
@@ -282,8 +282,8 @@ class Loop:
         assert lease is not None
         assert lease.filling is not None
         async with instance.control:
-            made = instance.files.renew_incarnation(instance.env.claim_uid)
-            instance.me = Member(instance.env.instance, made.id)
+            incarnation = instance.files.renew_incarnation(instance.env.claim_uid)
+            instance.me = Member(instance.env.instance, incarnation.id)
             instance.standby.following = None
             await instance.server.restored.swap_in(lease.filling.restore)
         log.warning("switched to the data of Restore %s; the previous data directory is kept", lease.filling.restore)

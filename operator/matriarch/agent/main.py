@@ -56,7 +56,7 @@ from matriarch.decide.ha.member import Member
 
 log = logging.getLogger("matriarch.agent")
 
-SAME_EXIT = 10 * SECOND  # a crash that was recorded this recently is the exit that the supervisor reports
+SAME_EXIT_WINDOW = 10 * SECOND  # a crash that was recorded this recently is the exit that the supervisor reports
 
 
 async def _list_replaced_data(instance: Instance) -> tuple[str, ...]:
@@ -81,7 +81,7 @@ class Agent:
             instance,
             tls,
             elect=self.elect_now.set,
-            won=self._won,
+            won=self._on_election_won,
             switchover=lambda target: self._spawn(self._switchover(target)),
             restart=lambda: self._spawn(self._restart()),
         )
@@ -91,7 +91,7 @@ class Agent:
         self.work.add(task)
         task.add_done_callback(self.work.discard)
 
-    def _won(self, won: candidate.ElectionResult) -> None:
+    def _on_election_won(self, won: candidate.ElectionResult) -> None:
         self.loop.holder.won = won
         self.instance.wake_loop()
 
@@ -168,7 +168,9 @@ class Agent:
         """Keep the cause if a primary has crashed. The main loop may have noticed the crash before this event."""
         postgres = self.instance.postgres
         if postgres.started_as_primary:
-            has_crashed = any(was_primary and boottime() - at < SAME_EXIT for at, was_primary in postgres.crashes)
+            has_crashed = any(
+                was_primary and boottime() - at < SAME_EXIT_WINDOW for at, was_primary in postgres.crashes
+            )
             postgres.crash_cause = cause if has_crashed else ""
 
     async def _guard(self) -> None:
@@ -199,16 +201,16 @@ class Agent:
         while True:
             await instance.heartbeat.next_view(wait)
             self.elect_now.clear()
-            answer = candidate.should_start_election(instance, others_answering=1)
-            wait = candidate.next_check_delay(answer, leads=instance.is_holder)
+            response = candidate.should_start_election(instance, others_answering=1)
+            wait = candidate.next_check_delay(response, leads=instance.is_holder)
             if (
                 instance.is_holder
                 and instance.lease
                 and instance.responsive_voters(MISSED) < len(instance.lease.voters)
             ):
                 instance.wake_loop()  # a voter missed a heartbeat, so its stream may have ended
-            if instance.terminating or not answer.yes:
-                instance.election.refusal = candidate.refusal(instance, answer)
+            if instance.terminating or not response.yes:
+                instance.election.refusal = candidate.refusal(instance, response)
                 instance.election.requested_candidate = None
                 failures = 0
                 if not instance.election.refusal:  # heartbeats from the primary are arriving
@@ -224,7 +226,7 @@ class Agent:
                     continue
                 won = await candidate.run_election(instance)
                 if won is not None:
-                    self._won(won)
+                    self._on_election_won(won)
                     failures = 0
                     continue
                 pause = 0.3

@@ -27,7 +27,7 @@ from matriarch.postgres.member_address import ADDRESS_FILE
 
 log = logging.getLogger(__name__)
 
-FIRST_PAUSE, LONGEST_PAUSE = 1.0, 30.0  # seconds
+FIRST_PAUSE, MAX_PAUSE = 1.0, 30.0  # seconds
 
 
 class BackgroundFileWriter:
@@ -66,7 +66,7 @@ class BackgroundFileWriter:
                 with self._changed:
                     if self._wanted is content:
                         self._changed.wait(pause)
-                pause = min(2 * pause, LONGEST_PAUSE)
+                pause = min(2 * pause, MAX_PAUSE)
                 continue
             pause = FIRST_PAUSE
             with self._changed:
@@ -149,9 +149,9 @@ class MemberFiles:
         if not claim_uid:
             raise Refused("The PVC's UID is empty, so a copied volume could not be detected: set MATRIARCH_CLAIM_UID.")
         # Only 48 bits, because "instance-incarnation" must fit the 63 characters of application_name.
-        made = Incarnation(secrets.token_hex(6), claim_uid)
-        self._write(INCARNATION, {"id": made.id, "claim_uid": made.claim_uid})
-        return made
+        incarnation = Incarnation(secrets.token_hex(6), claim_uid)
+        self._write(INCARNATION, {"id": incarnation.id, "claim_uid": incarnation.claim_uid})
+        return incarnation
 
     def lease(self) -> dict[str, Any] | None:
         """Return the stored copy of the newest Lease seen, or None if there is none."""
@@ -269,9 +269,9 @@ class MemberFiles:
         temporary.replace(self.folder / name)
         _fsync_folder(self.folder)
 
-    def _corrupt(self, name: str, why: str) -> Corrupt:
+    def _corrupt(self, name: str, reason: str) -> Corrupt:
         return Corrupt(
-            f"{self.folder / name} cannot be read ({why}), and this instance cannot run safely without its "
+            f"{self.folder / name} cannot be read ({reason}), and this instance cannot run safely without its "
             "recorded state: delete its Pod and PersistentVolumeClaim to re-clone it."
         )
 

@@ -54,14 +54,16 @@ class Peers:
                     json=None if body is None else dict(body),
                     server_hostname=self._hostname(instance),
                     timeout=aiohttp.ClientTimeout(total=None),
-                ) as answer,
+                ) as response,
             ):
-                doc = await answer.json(content_type=None)
-                if answer.status < 300:
+                doc = await response.json(content_type=None)
+                if response.status < 300:
                     return dict(doc)
-                if answer.status in (400, 403, 404, 409):
-                    raise Refused(str(doc.get("message") or answer.reason), reason=str(doc.get("reason") or "Refused"))
-                raise Unavailable(f"{instance}: {doc.get('message') or answer.reason}")
+                if response.status in (400, 403, 404, 409):
+                    raise Refused(
+                        str(doc.get("message") or response.reason), reason=str(doc.get("reason") or "Refused")
+                    )
+                raise Unavailable(f"{instance}: {doc.get('message') or response.reason}")
         except TimeoutError:
             raise Unavailable(f"{instance} did not respond to {path} within {timeout:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError, AttributeError) as e:

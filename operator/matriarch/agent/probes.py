@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable, Mapping
 
 PORT = 7080
-_MOST = 4096  # maximum request size in bytes; the kubelet sends about 120
+_MAX_REQUEST_BYTES = 4096  # maximum request size in bytes; the kubelet sends about 120
 
 Answer = Callable[[], tuple[bool, str]]
 """A check that returns whether the probe succeeds, and a message."""
@@ -39,13 +39,16 @@ class Probes:
             connection, _ = self._listener.accept()
             with connection:
                 connection.settimeout(0)
-                connection.send(self._answer(connection.recv(_MOST)))
+                connection.send(self._answer(connection.recv(_MAX_REQUEST_BYTES)))
 
     def _answer(self, request: bytes) -> bytes:
         method, _, rest = request.partition(b" ")
-        answer = self._answers.get(rest.partition(b" ")[0].decode(errors="replace")) if method == b"GET" else None
-        good, text = answer() if answer is not None else (False, "")
-        status = "404 Not Found" if answer is None else "200 OK" if good else "503 Service Unavailable"
+        response = self._answers.get(rest.partition(b" ")[0].decode(errors="replace")) if method == b"GET" else None
+        if response is None:
+            status, text = "404 Not Found", ""
+        else:
+            is_ok, text = response()
+            status = "200 OK" if is_ok else "503 Service Unavailable"
         body = text.encode()
         head = f"HTTP/1.1 {status}\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: {len(body)}\r\n"
         return f"{head}Connection: close\r\n\r\n".encode() + body

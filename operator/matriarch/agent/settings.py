@@ -12,7 +12,14 @@ from typing import get_args
 from matriarch.agent.instance import Instance
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.logical_slots import synchronized_voters
-from matriarch.postgres.config.preload import DOOR, JSON_LOG, SPACE_GUARD, SYNC_WAIT, GateMode, split_by_presence
+from matriarch.postgres.config.preload import (
+    GATE_LIBRARY,
+    JSON_LOG,
+    SPACE_GUARD,
+    SYNC_WAIT,
+    GateMode,
+    split_by_presence,
+)
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import slot_name
 
@@ -21,7 +28,7 @@ log = logging.getLogger(__name__)
 VOLUME = "/var/lib/matriarch"
 LIMITS = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
 NO_LIMIT = 1 << 50
-STORE_AWAY = 60.0  # seconds
+STORE_OUTAGE_SECONDS = 60.0  # seconds
 
 
 def server_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
@@ -118,10 +125,9 @@ def may_switch_segments(instance: Instance) -> bool:
     if instance.volume.space.writes_stopped:
         return False
     archive_status = instance.volume.archive or {}
-    failing = (
-        archive_status.get("failing_since") if archive_status.get("pending") else None
-    )  # an error stays set until a file is stored
-    return failing is None or time.time() - float(failing) < STORE_AWAY
+    # An error stays set until a file is stored.
+    failing = archive_status.get("failing_since") if archive_status.get("pending") else None
+    return failing is None or time.time() - float(failing) < STORE_OUTAGE_SECONDS
 
 
 def _libraries(folder: Path) -> list[str]:
@@ -134,7 +140,7 @@ def _missing_libraries_warning(missing: tuple[str, ...]) -> str:
     text = f"the image lacks {', '.join(missing)}, so PostgreSQL runs without that support"
     if SYNC_WAIT in missing:
         text += "; a commit whose wait for replication is cancelled reports success with a warning"
-    if DOOR in missing:
+    if GATE_LIBRARY in missing:
         text += "; clients are rejected instead of held while a new primary gets ready"
     return text
 
@@ -150,6 +156,6 @@ def _memory_limit() -> int:
 
 def _volume_size() -> int:
     with contextlib.suppress(OSError):
-        found = os.statvfs(VOLUME)
-        return found.f_blocks * found.f_frsize
+        stat = os.statvfs(VOLUME)
+        return stat.f_blocks * stat.f_frsize
     return 0

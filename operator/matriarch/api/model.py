@@ -64,10 +64,12 @@ class Model(BaseModel):
 
     @classmethod
     def __get_pydantic_json_schema__(cls, schema: CoreSchema, handler: GetJsonSchemaHandler) -> JsonSchemaValue:
-        made = handler(schema)
+        json_schema = handler(schema)
         if cls.rules:
-            handler.resolve_ref_schema(made)["x-kubernetes-validations"] = [rule.as_schema() for rule in cls.rules]
-        return made
+            handler.resolve_ref_schema(json_schema)["x-kubernetes-validations"] = [
+                rule.as_schema() for rule in cls.rules
+            ]
+        return json_schema
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,15 +128,15 @@ class Resource(Model):
 
 def refusals(part: Model, path: str = "") -> list[str]:
     """Run the Python checks of `part` and its children. Return violations as `field: message`, outermost first."""
-    found = []
+    problems = []
     for rule in part.rules:
         verdict = rule.broken(part) if rule.broken else None
         if verdict:
             where = f"{path}{rule.field or ''}".lstrip(".")
-            found.append(f"{where}: {verdict if isinstance(verdict, str) else rule.message}")
+            problems.append(f"{where}: {verdict if isinstance(verdict, str) else rule.message}")
     for name, child in _children(part):
-        found.extend(refusals(child, f"{path}.{name}" if path else name))
-    return found
+        problems.extend(refusals(child, f"{path}.{name}" if path else name))
+    return problems
 
 
 def _children(part: Model) -> Iterator[tuple[str, Model]]:
@@ -154,9 +156,9 @@ class Expected:
     message: str
 
     def __get_pydantic_json_schema__(self, schema: CoreSchema, handler: GetJsonSchemaHandler) -> JsonSchemaValue:
-        made = handler(schema)
-        rule = Rule(cel=f"self.matches(r'{made.pop('pattern')}')", message=self.message)
-        return {**made, "x-kubernetes-validations": [rule.as_schema()]}
+        json_schema = handler(schema)
+        rule = Rule(cel=f"self.matches(r'{json_schema.pop('pattern')}')", message=self.message)
+        return {**json_schema, "x-kubernetes-validations": [rule.as_schema()]}
 
 
 def at_least(field: str, minimum: str) -> str:

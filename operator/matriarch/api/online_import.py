@@ -28,7 +28,7 @@ from matriarch.api.status import AGE, MESSAGE, READY, Status
 from matriarch.common.units import quantity
 
 DEFAULT_WAL_CAP = "10Gi"
-_LEAST_WAL_CAP = "64Mi"
+_MIN_WAL_CAP = "64Mi"
 
 # The name becomes a key in pgbouncer.ini.
 DatabaseName = Annotated[str, Field(max_length=63, pattern=r"^[_a-zA-Z0-9][-._a-zA-Z0-9]*$")]
@@ -129,11 +129,11 @@ class ImportSpec(Model):
             broken=lambda s: s.source.cluster == s.cluster,
         ),
         Rule(
-            cel=at_least("maxRetainedWal", _LEAST_WAL_CAP),
-            message=f"maxRetainedWal must be {_LEAST_WAL_CAP} or more, because the slot retains WAL during the whole "
+            cel=at_least("maxRetainedWal", _MIN_WAL_CAP),
+            message=f"maxRetainedWal must be {_MIN_WAL_CAP} or more, because the slot retains WAL during the whole "
             "copy: include a unit, as in 10Gi",
             field=".maxRetainedWal",
-            broken=lambda s: s.max_retained_wal and quantity(s.max_retained_wal) < quantity(_LEAST_WAL_CAP),
+            broken=lambda s: s.max_retained_wal and quantity(s.max_retained_wal) < quantity(_MIN_WAL_CAP),
         ),
         Rule(
             cel="has(self.database) == has(oldSelf.database) && "

@@ -64,20 +64,20 @@ RESOURCES: tuple[Rule, ...] = (
     ),
 )
 
-_LEAST_MEMORY = "128Mi"
+_MIN_MEMORY = "128Mi"
 
 
 def _little_memory(resources: Any) -> bool:
     limit = (resources.limits or {}).get("memory")
-    return limit is not None and _is_above(_LEAST_MEMORY, limit)
+    return limit is not None and _is_above(_MIN_MEMORY, limit)
 
 
 MEMBER_RESOURCES: tuple[Rule, ...] = (
     *RESOURCES,
     Rule(
         cel="!has(self.limits) || !('memory' in self.limits) || !isQuantity(string(self.limits['memory'])) ||"
-        f" quantity(string(self.limits['memory'])).compareTo(quantity('{_LEAST_MEMORY}')) >= 0",
-        message=f"limits.memory is below {_LEAST_MEMORY}, too little for an instance to start; the suffix m means "
+        f" quantity(string(self.limits['memory'])).compareTo(quantity('{_MIN_MEMORY}')) >= 0",
+        message=f"limits.memory is below {_MIN_MEMORY}, too little for an instance to start; the suffix m means "
         "thousandths of a byte: use a value such as 512Mi",
         broken=_little_memory,
     ),

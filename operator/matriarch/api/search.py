@@ -29,7 +29,7 @@ from matriarch.common.units import quantity
 RECOPY = "matriarch.dev/recopy"
 """The annotation that copies the table again. Each new value causes one copy."""
 DEFAULT_WAL_CAP = "1Gi"
-_LEAST_WAL_CAP = "64Mi"
+_MIN_WAL_CAP = "64Mi"
 
 _URL = r"^https?://[^/@?# ]+(/[^?# ]*)?$"
 _INDEX = r"^[a-z0-9][-._a-z0-9]*$"
@@ -114,11 +114,11 @@ class SearchIndexSpec(Model):
             message="cluster and database cannot change: delete this SearchIndex and create it again",
         ),
         Rule(
-            cel=at_least("maxRetainedWal", _LEAST_WAL_CAP),
-            message=f"maxRetainedWal must be {_LEAST_WAL_CAP} or more, because a healthy slot also retains WAL: "
+            cel=at_least("maxRetainedWal", _MIN_WAL_CAP),
+            message=f"maxRetainedWal must be {_MIN_WAL_CAP} or more, because a healthy slot also retains WAL: "
             "include a unit, as in 1Gi",
             field=".maxRetainedWal",
-            broken=lambda s: s.max_retained_wal and quantity(s.max_retained_wal) < quantity(_LEAST_WAL_CAP),
+            broken=lambda s: s.max_retained_wal and quantity(s.max_retained_wal) < quantity(_MIN_WAL_CAP),
         ),
     )
 

@@ -18,7 +18,7 @@ from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of, 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.pitr import LATEST, Route, Written, route
+from matriarch.decide.restore.pitr import LATEST, CoveringPosition, Route, route
 from matriarch.decide.restore.predecessor import Candidate, Folder, Position, SearchResult, Succession, find_candidates
 from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.predecessor_spec import PredecessorTask
@@ -71,7 +71,7 @@ def run(job: Job, task: PredecessorTask) -> Result:
         return Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message=message, predecessor=SearchResult())
     lineage = find_candidates(folders, list(_read_records(job)), task.requested)
     shown = sorted(lineage.candidates, key=lambda folder: not folder.has_backup)[:_MAX_CANDIDATES]
-    found = SearchResult(
+    search_result = SearchResult(
         candidates=tuple(
             replace(_describe(job, task, contents[folder.name]), replaced=any(f.replaces(folder) for f in folders))
             for folder in shown
@@ -81,7 +81,7 @@ def run(job: Job, task: PredecessorTask) -> Result:
         request_done=lineage.request_done,
     )
     message = f"Folders of this name: {len(folders)}. Candidates: {len(lineage.candidates)}."
-    return Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message=message, predecessor=found)
+    return Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message=message, predecessor=search_result)
 
 
 def _records_folder(job: Job) -> str:
@@ -203,9 +203,9 @@ def _data_time(manifest: Manifest) -> str:
     return manifest.body.started if manifest.body.physical is None else manifest.body.finished
 
 
-def _data_end(manifest: Manifest) -> Written:
+def _data_end(manifest: Manifest) -> CoveringPosition:
     end = end_of(manifest.body)
-    return Written(end.timeline, end.lsn)
+    return CoveringPosition(end.timeline, end.lsn)
 
 
 def _ended_while_idle(manifest: Manifest, idle: IdleRecord | None) -> bool:

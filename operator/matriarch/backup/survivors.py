@@ -42,16 +42,16 @@ def checked_retention(
 ) -> Retention:
     """Return the rules, with the damaged backups among those that they would keep."""
     expired = expire.plan(store, catalog.read_catalog(store), keys, rules, store.now()).delete
-    found = _read_survivors(store, expired, keys, tracker, stop) if expired else _Survivors()
-    return replace(rules, unrestorable=found.unreadable, pinned=(*rules.pinned, *found.last_consistent))
+    survivors = _read_survivors(store, expired, keys, tracker, stop) if expired else _Survivors()
+    return replace(rules, unrestorable=survivors.unreadable, pinned=(*rules.pinned, *survivors.last_consistent))
 
 
 def find_damaged_survivors(
     store: Store, to_delete: Collection[str], keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
 ) -> tuple[str, ...]:
     """Return the IDs of the remaining backups that are no substitute for the deleted ones."""
-    found = _read_survivors(store, to_delete, keys, tracker, stop)
-    return found.unreadable + (found.inconsistent if found.last_consistent else ())
+    survivors = _read_survivors(store, to_delete, keys, tracker, stop)
+    return survivors.unreadable + (survivors.inconsistent if survivors.last_consistent else ())
 
 
 def _read_survivors(
@@ -60,21 +60,21 @@ def _read_survivors(
     """Read full backups until one is intact: first those that remain, and those of an empty database last."""
     inventory = read_inventory(store, keys)
     known = inventory.catalog
-    found = _Survivors()
+    survivors = _Survivors()
     good = [backup.manifest for backup in inventory.backups if backup.is_good]
     for manifest in sorted(good, key=lambda m: (m.body.physical is None and not m.body.tables, m.body.id in to_delete)):
         body = manifest.body
         is_deleted = manifest.body.id in to_delete
-        if body.parent is not None or (is_deleted and not found.inconsistent):
+        if body.parent is not None or (is_deleted and not survivors.inconsistent):
             continue
         read = verify_backup(store, known, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop)
         if read.fault is not None:
-            found.unreadable += (body.id,)
+            survivors.unreadable += (body.id,)
         elif read.whole and body.sqlite is not None and _fails_integrity_check(store, manifest, keys, stop):
-            found.inconsistent += (body.id,)
+            survivors.inconsistent += (body.id,)
         else:
-            return replace(found, last_consistent=(body.id,) if is_deleted else ())
-    return found
+            return replace(survivors, last_consistent=(body.id,) if is_deleted else ())
+    return survivors
 
 
 def _fails_integrity_check(store: Store, manifest: Manifest, keys: tuple[Kek, ...], stop: StopFlag) -> bool:

@@ -26,9 +26,9 @@ _FLAGS = {
 """The flags that are not spelled like their parameter."""
 
 
-def rejected(why: str, *names: str) -> dict[str, str]:
-    """Return a table in which each message is the parameter's flag, followed by `why`."""
-    return {name: f"{_FLAGS.get(name, '--' + name.replace('_', '-'))} {why}" for name in names}
+def rejected(reason: str, *names: str) -> dict[str, str]:
+    """Return a table in which each message is the parameter's flag, followed by `reason`."""
+    return {name: f"{_FLAGS.get(name, '--' + name.replace('_', '-'))} {reason}" for name in names}
 
 
 _LOAD_OPTIONS = ("exclude_schema", "exclude_extension", "locale_fallback")
@@ -122,8 +122,8 @@ DRILL: Mapping[str, str] = {
 """Options that `matriarch drill SCHEDULE` rejects."""
 
 
-def _not_for_sqlite(why: str, *names: str) -> dict[str, str]:
-    return rejected(f"does not apply to SQLite: {why}.", *names)
+def _not_for_sqlite(reason: str, *names: str) -> dict[str, str]:
+    return rejected(f"does not apply to SQLite: {reason}.", *names)
 
 
 _ONE_DATABASE = _not_for_sqlite("a file holds one database", "database")
@@ -203,6 +203,6 @@ def given(context: typer.Context, name: str) -> bool:
 
 def refuse(context: typer.Context, refused: Mapping[str, str]) -> None:
     """Raise Refused (Usage) if any of these options is on the command line."""
-    for name, why in refused.items():
+    for name, cause in refused.items():
         if given(context, name):
-            raise Refused(why, reason="Usage")
+            raise Refused(cause, reason="Usage")

@@ -48,7 +48,7 @@ def project_models(start: Path) -> list[PrismaModel]:
 
 def parse_models(schema: str) -> list[PrismaModel]:
     without_comments = re.sub(r'("(?:[^"\\\n]|\\.)*")|//.*', r"\1", schema)
-    return [_model(*found) for found in re.findall(r"(?ms)^\s*model\s+(\w+)\s*\{(.*?)^\s*\}", without_comments)]
+    return [_model(*groups) for groups in re.findall(r"(?ms)^\s*model\s+(\w+)\s*\{(.*?)^\s*\}", without_comments)]
 
 
 def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
@@ -92,5 +92,5 @@ def _model(name: str, body: str) -> PrismaModel:
 
 
 def _argument(attribute: str, text: str) -> str | None:
-    found = re.search(rf'{attribute}\(\s*(?:name:\s*)?"(.*?)"', text)
-    return found[1] if found else None
+    match = re.search(rf'{attribute}\(\s*(?:name:\s*)?"(.*?)"', text)
+    return match[1] if match else None

@@ -188,12 +188,12 @@ async def _run_interruptible(
 async def _progress(line: Callable[[], str]) -> None:
     """Show progress: one line updated in place on a terminal, otherwise a new line every 10 s."""
     moving = sys.stderr.isatty()
-    began = time.monotonic()
+    started = time.monotonic()
     await asyncio.sleep(2)
     try:
         while True:
             text = printable(line())
-            seconds = int(time.monotonic() - began)
+            seconds = int(time.monotonic() - started)
             if moving:
                 width = os.get_terminal_size(sys.stderr.fileno()).columns
                 sys.stderr.write("\r\x1b[K" + f"{text} ({seconds} s)"[: width - 1])

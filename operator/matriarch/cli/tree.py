@@ -154,7 +154,9 @@ def _position(parameter: Any) -> int:
         return -2
     order = (*_LISTED_FIRST, "own", *_LISTED_LAST)
     flag = parameter.opts[0]
-    return order.index(flag) if flag in order else -1 if parameter.required else order.index("own")
+    if flag in order:
+        return order.index(flag)
+    return -1 if parameter.required else order.index("own")
 
 
 class _Option(TyperOption):

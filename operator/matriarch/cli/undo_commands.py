@@ -18,19 +18,21 @@ def undo_command(entry: ListedTransaction, options: UndoOptions) -> str | None:
     if (tables := _tables(entry)) is None:
         return None
     is_span = entry.commits > 1 or entry.removals or entry.drops_files
-    what = f"--since {entry.committed} --until {entry.until} {tables} --all" if is_span else f"--transaction {entry.id}"
-    return f"matriarch undo {_where(options, '--url')} {what}"
+    arguments = (
+        f"--since {entry.committed} --until {entry.until} {tables} --all" if is_span else f"--transaction {entry.id}"
+    )
+    return f"matriarch undo {_where(options, '--url')} {arguments}"
 
 
 def restore_command(entry: ListedTransaction, options: UndoOptions) -> str:
     """Return the command that restores the entry's tables, or else everything, as they were just before it."""
     if tables := _tables(entry):
-        what = f"{_where(options, '--to')} {tables} --into-schema before_{entry.id}"
+        arguments = f"{_where(options, '--to')} {tables} --into-schema before_{entry.id}"
     elif options.name:
-        what = f"{_where(options, None)} --from latest --as {options.name}-restored"
+        arguments = f"{_where(options, None)} --from latest --as {options.name}-restored"
     else:
-        what = f"{_where(options, None)} --to-directory before_{entry.id}"
-    return f"matriarch restore {what} --target-lsn {entry.lsn}"
+        arguments = f"{_where(options, None)} --to-directory before_{entry.id}"
+    return f"matriarch restore {arguments} --target-lsn {entry.lsn}"
 
 
 def _tables(entry: ListedTransaction) -> str | None:

@@ -54,7 +54,10 @@ def _show_commands(entries: Sequence[ListedTransaction], options: UndoOptions) -
     """Print the commands for the first removal, the first run and the first single commit."""
     examples: dict[str, ListedTransaction] = {}
     for entry in entries:
-        examples.setdefault("removal" if entry.removals else "run" if entry.commits > 1 else "commit", entry)
+        if entry.removals:
+            examples.setdefault("removal", entry)
+        else:
+            examples.setdefault("run" if entry.commits > 1 else "commit", entry)
     for entry in examples.values():
         show(
             f"\nFor the {entry.commits} commits from {entry.committed}:" if entry.commits > 1 else f"\nFor {entry.id}:"

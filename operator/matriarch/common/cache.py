@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-_LONGEST_AGE = 300.0  # seconds
+_MAX_AGE = 300.0  # seconds
 
 
 class Cached(Generic[T]):
@@ -50,6 +50,6 @@ class Cached(Generic[T]):
         succeeded = not task.cancelled() and task.exception() is None  # retrieved even if no caller waits
         if task is self._task:
             now = time.monotonic()
-            self._expires = now + max(self._max_age, min(self._idle_factor * (now - started), _LONGEST_AGE))
+            self._expires = now + max(self._max_age, min(self._idle_factor * (now - started), _MAX_AGE))
             if succeeded:
                 self._latest = task.result()

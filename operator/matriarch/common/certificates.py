@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-AUTHORITY_LIFE = timedelta(days=3650)
-LEAF_LIFE = timedelta(days=730)
+CA_LIFETIME = timedelta(days=3650)
+LEAF_LIFETIME = timedelta(days=730)
 RENEWED_AFTER = timedelta(days=60)
 
 

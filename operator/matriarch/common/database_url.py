@@ -65,14 +65,14 @@ def _in_project(text: str, migrations: Path | None) -> Path:
     here = _locate(Path(), text)
     project = _find_project(migrations)
     if project is not None:
-        there = Path(os.path.normpath(_locate(project.url_base, text)))
+        project_path = Path(os.path.normpath(_locate(project.url_base, text)))
         is_declared = Path(text) in project.declared_paths
-        if existing := _only_existing(here, there):
+        if existing := _only_existing(here, project_path):
             return existing
         # Other URLs, such as the target of a trial restore or file:./prisma/dev.db, mean what they say.
         leads_to_base = here.parent != Path.cwd() and here.is_relative_to(project.url_base)
         if is_declared or (_is_project_url(text, project, migrations) and not leads_to_base):
-            here = there
+            here = project_path
     older = _locate(project.schema_folder if project else Path.cwd() / "prisma", text)
     if _is_file(older) and not _is_file(here):
         raise Refused(
@@ -100,15 +100,15 @@ def _is_project_url(text: str, project: PrismaProject, migrations: Path | None) 
 
 def _only_existing(first: Path, second: Path) -> Path | None:
     """Return the one of two readings of a URL that exists. Raises Refused (BadSpec) if both are databases."""
-    found = [path for path in (first, second) if _is_file(path)]
-    found = [path for path in found if path.stat().st_size] or found[-1:]
-    if len(found) == 2 and not first.samefile(second):
+    existing = [path for path in (first, second) if _is_file(path)]
+    existing = [path for path in existing if path.stat().st_size] or existing[-1:]
+    if len(existing) == 2 and not first.samefile(second):
         raise Refused(
             f"The relative URL can mean {first} or {second}, and both exist. The application probably uses the second. "
             f"Give the absolute path, as in file:{second}, or move the other file away.",
             reason=Reason.BAD_SPEC,
         )
-    return found[0] if found else None
+    return existing[0] if existing else None
 
 
 def _is_file(path: Path) -> bool:

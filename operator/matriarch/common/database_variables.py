@@ -61,8 +61,8 @@ def find_settings(variables: Mapping[str, str]) -> list[DatabaseSetting]:
         url = standard_url(value)
         if url and (names_database or not value.startswith("file:") or _SQLITE_FILE.fullmatch(value)):
             settings.append(DatabaseSetting({"url": name}, url))
-        elif found := _split_name(name, value):
-            stem, piece = found
+        elif parts := _split_name(name, value):
+            stem, piece = parts
             groups.setdefault(stem, {}).setdefault(piece, name)
         elif names_database and _SQLITE_FILE.fullmatch(value):
             settings.append(DatabaseSetting({"path": name}, f"sqlite:{value}"))
@@ -108,14 +108,14 @@ def engine_named(text: str) -> Engine | None:
 
 def is_main_setting(name: str) -> bool:
     """Return whether the variable is about the application's own database, like DB_HOST and unlike TEST_DB_HOST."""
-    found = _split_name(re.sub("_(URL|URI|DSN)$", "_HOST", name), "")
-    return found is not None and not _scope(found[0])
+    parts = _split_name(re.sub("_(URL|URI|DSN)$", "_HOST", name), "")
+    return parts is not None and not _scope(parts[0])
 
 
 def names_other_engine(name: str, value: str) -> bool:
     """Return whether a database's variable selects an engine such as MySQL."""
-    found = _split_name(name, value)
-    if "://" in value or (found and found[1] == "engine"):
+    parts = _split_name(name, value)
+    if "://" in value or (parts and parts[1] == "engine"):
         return engine_named(value.partition("://")[0]) == "other"
     return False
 
@@ -150,13 +150,13 @@ def _split_name(name: str, value: str) -> tuple[tuple[str, ...], Piece] | None:
         return (name,), "engine" if engine_named(value) else "name"
     name = re.sub(r"(^|_)(PG|DB)(?=HOST|PORT|USER|PASS|NAME|DATABASE|SSLMODE)", r"\1\2_", name)
     # In SHOP_DB_NAME the stem is SHOP_DB, and in POSTGRES_DB_NAME it is POSTGRES_DB, like that of POSTGRES_DB_HOST.
-    found = _PIECE_NAME.fullmatch(re.sub("_(DB|DATABASE)_NAME", r"_\1__NAME", name))
-    if found is None:
+    match = _PIECE_NAME.fullmatch(re.sub("_(DB|DATABASE)_NAME", r"_\1__NAME", name))
+    if match is None:
         return None
-    stem = tuple(filter(None, (found["stem"] + (found["stage"] or "")).split("_")))
+    stem = tuple(filter(None, (match["stem"] + (match["stage"] or "")).split("_")))
     if _DATABASE_WORDS.isdisjoint(stem):
         return None
-    return stem, next(piece for piece in _PIECES if found[piece])
+    return stem, next(piece for piece in _PIECES if match[piece])
 
 
 def _scope(stem: tuple[str, ...]) -> set[str]:

@@ -66,4 +66,6 @@ def _escape(text: str) -> str:
 def _render_value(value: float) -> str:
     if math.isfinite(value):
         return repr(value).removesuffix(".0")
-    return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
+    if math.isnan(value):
+        return "NaN"
+    return "+Inf" if value > 0 else "-Inf"

@@ -37,10 +37,10 @@ def members(value: Any) -> dict[str, Any]:
 
     This suits the `default` hook of `json`, which converts one object at a time.
     """
-    return {f.name: getattr(value, f.name) for f in dataclasses.fields(value) if _written(f, value)}
+    return {f.name: getattr(value, f.name) for f in dataclasses.fields(value) if _is_serialized(f, value)}
 
 
-def _written(field: dataclasses.Field[Any], value: Any) -> bool:
+def _is_serialized(field: dataclasses.Field[Any], value: Any) -> bool:
     return not field.metadata.get("left out") or getattr(value, field.name) != field.default
 
 

@@ -19,9 +19,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from matriarch.common.certificates import AUTHORITY_LIFE, LEAF_LIFE, Certificate
+from matriarch.common.certificates import CA_LIFETIME, LEAF_LIFETIME, Certificate
 from matriarch.common.errors import Corrupt
 
+_MAX_COMMON_NAME = 64  # the limit of RFC 5280
 _BACKDATED = timedelta(minutes=10)  # allows for clock skew between nodes
 
 
@@ -39,9 +40,9 @@ class Pair:
 def create_ca(cluster: str, namespace: str, now: datetime) -> Pair:
     """Create a self-signed CA for one cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"matriarch {namespace}/{cluster}"[:64])])
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"matriarch {namespace}/{cluster}"[:_MAX_COMMON_NAME])])
     builder = (
-        _builder(name, name, key.public_key(), now, AUTHORITY_LIFE)
+        _builder(name, name, key.public_key(), now, CA_LIFETIME)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(ca=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -54,7 +55,7 @@ def issue(
     common_name: str,
     hosts: Iterable[str | IPv4Address],
     now: datetime,
-    life: timedelta = LEAF_LIFE,
+    life: timedelta = LEAF_LIFETIME,
     *,
     server: bool,
 ) -> Pair:
@@ -100,25 +101,25 @@ def new_password() -> str:
 def describe(pem: str) -> Certificate | None:
     """Describe the first certificate in `pem`, or return None if it cannot be parsed."""
     try:
-        found = x509.load_pem_x509_certificate(pem.encode())
+        certificate = x509.load_pem_x509_certificate(pem.encode())
     except ValueError:
         return None
     try:
-        names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         hosts = frozenset(names.get_values_for_type(x509.DNSName))
     except x509.ExtensionNotFound:
         hosts = frozenset()
     try:
-        issuer = found.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier or b""
+        issuer = certificate.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value.key_identifier or b""
     except x509.ExtensionNotFound:
         issuer = b""
     return Certificate(
-        fingerprint=found.fingerprint(hashes.SHA256()).hex(),
-        key_id=x509.SubjectKeyIdentifier.from_public_key(found.public_key()).digest.hex(),
+        fingerprint=certificate.fingerprint(hashes.SHA256()).hex(),
+        key_id=x509.SubjectKeyIdentifier.from_public_key(certificate.public_key()).digest.hex(),
         issuer_key_id=issuer.hex(),
         hosts=hosts,
-        not_before=found.not_valid_before_utc,
-        not_after=found.not_valid_after_utc,
+        not_before=certificate.not_valid_before_utc,
+        not_after=certificate.not_valid_after_utc,
     )
 
 
@@ -143,21 +144,21 @@ def signer(certificate: str, bundle: str) -> str:
     """Return the PEM of the CA in `bundle` that issued `certificate`, matched by key ID, or "" if there is none."""
     signed = describe(certificate)
     try:
-        found = x509.load_pem_x509_certificates(bundle.encode())
+        certificates = x509.load_pem_x509_certificates(bundle.encode())
     except ValueError:
         return ""
-    texts = (c.public_bytes(serialization.Encoding.PEM).decode() for c in found)
-    return next((t for t in texts if signed and (c := describe(t)) and c.key_id == signed.issuer_key_id), "")
+    texts = (issuer.public_bytes(serialization.Encoding.PEM).decode() for issuer in certificates)
+    return next((t for t in texts if signed and (issuer := describe(t)) and issuer.key_id == signed.issuer_key_id), "")
 
 
 def additional_certificates(bundle: str, known: str) -> tuple[str, ...]:
     """Return the certificates in `bundle` that are not in `known`, as PEM. There are none if it cannot be parsed."""
     try:
-        found = x509.load_pem_x509_certificates(bundle.encode())
+        certificates = x509.load_pem_x509_certificates(bundle.encode())
     except ValueError:
         return ()
     excluded = fingerprints(known)
-    others = (c for c in found if c.fingerprint(hashes.SHA256()).hex() not in excluded)
+    others = (c for c in certificates if c.fingerprint(hashes.SHA256()).hex() not in excluded)
     return tuple(dict.fromkeys(c.public_bytes(serialization.Encoding.PEM).decode() for c in others))
 
 

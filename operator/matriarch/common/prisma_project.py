@@ -36,7 +36,7 @@ def prisma_major(package: Path) -> int | None:
         or _json_value(package / "package.json", "devDependencies", "prisma")
         or _json_value(package / "package.json", "dependencies", "prisma")
     )
-    return int(found[1]) if (found := re.match(r"[\^~>=v ]*(\d+)", version)) else None
+    return int(match[1]) if (match := re.match(r"[\^~>=v ]*(\d+)", version)) else None
 
 
 def find_project(start: Path) -> PrismaProject | None:
@@ -53,7 +53,7 @@ def find_project(start: Path) -> PrismaProject | None:
             if datasource := _DATASOURCE.search(re.sub(r"(?m)^\s*//.*", "", _read(path))):
                 folder = Path(os.path.normpath(path.parent))
                 texts = [datasource[1], config, _read(folder / ".env"), *(_read(package / name) for name in _ENV_FILES)]
-                declared = frozenset(Path(found.strip()) for found in _FILE_URL.findall("\n".join(texts)))
+                declared = frozenset(Path(url.strip()) for url in _FILE_URL.findall("\n".join(texts)))
                 # A driver adapter in the configuration opens the file itself.
                 uses_schema = re.search(r"\burl\s*=", datasource[1]) and not re.search(r"\badapter\s*[(:]", config)
                 return PrismaProject(folder, folder if uses_schema else package, declared)

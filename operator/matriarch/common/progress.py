@@ -11,8 +11,8 @@ from typing import Any
 
 from matriarch.common.throttle import Throttle
 
-_WINDOW = 10.0  # seconds over which the rate is averaged
-_LONGEST = 365 * 86_400  # seconds; a longer estimate is meaningless and is not reported
+_RATE_WINDOW = 10.0  # seconds over which the rate is averaged
+_MAX_ESTIMATE = 365 * 86_400  # seconds; a longer estimate is meaningless and is not reported
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,7 +44,7 @@ class Progress:
         snapshots regardless of time.
         """
         end = None
-        if updated_at and self.eta_seconds is not None and self.eta_seconds < _LONGEST:
+        if updated_at and self.eta_seconds is not None and self.eta_seconds < _MAX_ESTIMATE:
             end = datetime.fromisoformat(updated_at) + timedelta(seconds=self.eta_seconds)
         status = {
             "step": self.step,
@@ -102,7 +102,7 @@ class ProgressTracker:
     def read(self) -> Progress:
         now = time.monotonic()
         self._samples.append((now, self.bytes_done))
-        while now - self._samples[0][0] > _WINDOW:
+        while now - self._samples[0][0] > _RATE_WINDOW:
             self._samples.popleft()
         then, done = self._samples[0]
         rate = max(0, int((self.bytes_done - done) / (now - then))) if now > then else 0

@@ -18,7 +18,7 @@ from matriarch.common.progress import ProgressTracker, duration
 
 STALL_VARIABLE = "MATRIARCH_STALL_SECONDS"  # not in a Job's task, because an older image rejects unknown fields
 DAY = 86_400
-LONGEST = 30 * DAY  # seconds; ends a Job that cannot notice its own stall
+MAX_RUN_SECONDS = 30 * DAY  # seconds; ends a Job that cannot notice its own stall
 _POLL = 60.0  # seconds
 _IDLE_BYTES = 1 << 20  # per poll; waiting loops and an idle server also read and write a little
 

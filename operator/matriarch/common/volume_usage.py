@@ -15,7 +15,7 @@ from pathlib import Path
 _ROUNDING = 1.1  # a provider may make a file system slightly larger than the PVC reports
 _FIRST_SCAN_TIMEOUT = 0.5  # seconds
 _PAUSE_FACTOR = 200  # scans take at most this fraction of the time,
-_LONGEST_PAUSE = 900.0  # unless that would delay the next one by more than these seconds
+_MAX_PAUSE = 900.0  # unless that would delay the next one by more than these seconds
 
 
 class VolumeMeter:
@@ -66,7 +66,7 @@ class VolumeMeter:
         started = time.monotonic()
         self._bytes = _allocated_bytes(self._path)
         now = time.monotonic()
-        self._next_scan = now + max(self._interval, min((now - started) * _PAUSE_FACTOR, _LONGEST_PAUSE))
+        self._next_scan = now + max(self._interval, min((now - started) * _PAUSE_FACTOR, _MAX_PAUSE))
 
 
 def is_shared_mount(mountinfo: str, path: str) -> bool:

@@ -29,10 +29,10 @@ from matriarch.resources import names
 
 COMMON_NAME = "matriarch-controller"
 PORT = 7443
-_LIFE = timedelta(hours=24)
-_CLUSTERS = 2000  # maximum number of cached TLS contexts
-_MOST = 1 << 20  # maximum size of a response, in bytes
-_IDLE = 60.0  # seconds after which an unused connection of `poll` is closed
+_CERTIFICATE_LIFETIME = timedelta(hours=24)
+_MAX_CONTEXTS = 2000  # maximum number of cached TLS contexts
+_MAX_RESPONSE_BYTES = 1 << 20  # maximum size of a response, in bytes
+_IDLE_TIMEOUT = 60.0  # seconds after which an unused connection of `poll` is closed
 _USUAL_POLL = 0.1  # seconds within which most agents answer
 
 
@@ -98,7 +98,7 @@ class AgentClient:
             for instance, connection in list(waiting.items()):
                 if connection is not None:
                     with suppress(OSError, ValueError):
-                        body = connection.response_nowait(_MOST)
+                        body = connection.response_nowait(_MAX_RESPONSE_BYTES)
                         answers[instance] = self._keep(credentials.host(instance), connection, body)
                         del waiting[instance]
             if waiting:
@@ -128,12 +128,12 @@ class AgentClient:
             async with asyncio.timeout(limit):
                 if connection is not None:
                     with suppress(OSError):  # the agent may have restarted
-                        return self._keep(host, connection, await connection.response(_MOST))
+                        return self._keep(host, connection, await connection.response(_MAX_RESPONSE_BYTES))
                     connection.close()
                 connection = AgentConnection((ip, PORT), host, await self._context(credentials))
                 await connection.connect()
                 connection.request_status()
-                return self._keep(host, connection, await connection.response(_MOST))
+                return self._keep(host, connection, await connection.response(_MAX_RESPONSE_BYTES))
         except (OSError, ValueError) as e:
             raise Unavailable(f"{instance}: /v1/status: {type(e).__name__} {e}".strip()) from e
         finally:
@@ -146,7 +146,7 @@ class AgentClient:
         if (concurrent := self._kept.pop(host, None)) is not None:
             concurrent.close()
         self._kept[host] = connection
-        idle_since = time.monotonic() - _IDLE
+        idle_since = time.monotonic() - _IDLE_TIMEOUT
         while self._kept and (len(self._kept) > self._max_kept or next(iter(self._kept.values())).used_at < idle_since):
             self._kept.popitem(last=False)[1].close()
         return parsed if isinstance(parsed, dict) else {}
@@ -225,12 +225,12 @@ class AgentClient:
                     ssl=await self._context(credentials),
                     server_hostname=credentials.host(instance),
                     allow_redirects=False,
-                ) as answer,
+                ) as response,
             ):
-                parsed = json.loads(await read_body(answer))
-                if answer.status >= 500:
-                    raise Unavailable(f"{instance}: {path} returned {answer.status}: {_message(parsed)}")
-                if answer.status >= 400:
+                parsed = json.loads(await read_body(response))
+                if response.status >= 500:
+                    raise Unavailable(f"{instance}: {path} returned {response.status}: {_message(parsed)}")
+                if response.status >= 400:
                     reason = parsed.get("reason") if isinstance(parsed, dict) else None
                     raise Refused(_message(parsed), reason=str(reason or "RefusedByAgent"))
                 return parsed if isinstance(parsed, dict) else {}
@@ -250,11 +250,11 @@ class AgentClient:
             return known
         key = (credentials.namespace, credentials.cluster)
         material = _material(credentials)
-        made = await asyncio.to_thread(_make_context, credentials)  # key generation would block the event loop
-        while len(self._contexts) >= _CLUSTERS:
+        context = await asyncio.to_thread(_make_context, credentials)  # key generation would block the event loop
+        while len(self._contexts) >= _MAX_CONTEXTS:
             self._contexts.pop(next(iter(self._contexts)))
-        self._contexts[key] = (material, time.monotonic() + _LIFE.total_seconds() / 2, made)
-        return made
+        self._contexts[key] = (material, time.monotonic() + _CERTIFICATE_LIFETIME.total_seconds() / 2, context)
+        return context
 
 
 def _material(credentials: AgentCredentials) -> str:
@@ -262,21 +262,21 @@ def _material(credentials: AgentCredentials) -> str:
 
 
 def _make_context(credentials: AgentCredentials) -> ssl.SSLContext:
-    mine = credentials.borrowed or pki.issue(
-        credentials.authority, COMMON_NAME, (), datetime.now(UTC), _LIFE, server=False
+    pair = credentials.borrowed or pki.issue(
+        credentials.authority, COMMON_NAME, (), datetime.now(UTC), _CERTIFICATE_LIFETIME, server=False
     )
     context = relax_x509_checks(ssl.create_default_context(cadata=credentials.bundle))
-    load_pair(context, mine)
+    load_pair(context, pair)
     return context
 
 
-async def read_body(answer: aiohttp.ClientResponse, limit: int = _MOST) -> bytes:
+async def read_body(response: aiohttp.ClientResponse, limit: int = _MAX_RESPONSE_BYTES) -> bytes:
     """Read a response body. Raises ValueError if it exceeds the size limit.
 
     A Pod is controlled by the users of its namespace, whereas the controller's memory is shared by all namespaces.
     """
     body = bytearray()
-    async for piece in answer.content.iter_any():
+    async for piece in response.content.iter_any():
         body += piece
         if len(body) > limit:
             raise ValueError(f"the response is longer than {limit} bytes")

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 _REQUEST = b"GET /v1/status HTTP/1.1\r\nHost: agent\r\n\r\n"
 _CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *(\d{1,9})\r\n", re.IGNORECASE)
-_RECORD = 16 << 10  # bytes; the largest TLS record
+_TLS_RECORD_BYTES = 16 << 10  # bytes; the largest TLS record
 
 
 class AgentConnection:
@@ -53,7 +53,7 @@ class AgentConnection:
         """Like `response`, but raise SSLWantReadError if more has to arrive. A later call continues from there."""
         received = self._received
         while (end := received.find(b"\r\n\r\n")) < 0:
-            if len(received) > _RECORD:
+            if len(received) > _TLS_RECORD_BYTES:
                 raise ValueError("the response's header is too long")
             received += self._receive()
         length = _CONTENT_LENGTH.search(received, 0, end + 2)
@@ -68,7 +68,7 @@ class AgentConnection:
         self._socket.close()
 
     def _receive(self) -> bytes:
-        if data := self._socket.recv(_RECORD):
+        if data := self._socket.recv(_TLS_RECORD_BYTES):
             return data
         raise ConnectionResetError("the agent closed the connection")
 

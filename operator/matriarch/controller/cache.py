@@ -9,7 +9,7 @@ from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common import pki
 from matriarch.common.errors import Refused
-from matriarch.controller.cluster.objects.drift import comparable, is_there, with_running_probes
+from matriarch.controller.cluster.objects.drift import comparable, is_subset, with_running_probes
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
@@ -26,7 +26,7 @@ KIND = "Cache"
 STATUS_MANAGER = "matriarch-cache"
 CONDITION = "CacheAvailable"
 INTERVAL = 30.0  # seconds
-WHILE_STARTING = 2.0
+STARTING_POLL = 2.0
 RENEW_AFTER = timedelta(days=540)  # of the certificate's two years; a renewal restarts the cache
 
 
@@ -62,23 +62,25 @@ async def reconcile_cache(key: Key, env: Env) -> float | None:
             CONDITION, "False", error.reason if type(error) is Refused else "ObjectRefused", str(error)
         )
     await report_part(env, resource, STATUS_MANAGER, [CONDITION], [] if cluster.spec.hibernate else [condition])
-    return WHILE_STARTING if condition.reason == "NoPod" and not cluster.spec.hibernate else INTERVAL
+    return STARTING_POLL if condition.reason == "NoPod" and not cluster.spec.hibernate else INTERVAL
 
 
 async def _write_objects(cluster: DatabaseCluster, existing: dict[Ref, Object], env: Env) -> Condition:
     assert cluster.spec.cache is not None
     name = cache.name(cluster.name)
     images = env.settings.postgres_images
-    b = Blueprint(cluster, fill(cluster.name, cluster.spec), images[min(images)])
-    server = existing.get(Ref("Secret", cache.server_secret_name(b.name)))
+    blueprint = Blueprint(cluster, fill(cluster.name, cluster.spec), images[min(images)])
+    server = existing.get(Ref("Secret", cache.server_secret_name(blueprint.name)))
     password = pki.text(existing.get(Ref("Secret", name)), "password").strip() or pki.text(server, "password")
-    for wanted in cache.objects(b, cluster.spec.cache, password or pki.new_password(), _keys(b, server, env.now())):
-        ref = Ref(wanted["kind"], wanted["metadata"]["name"])
-        if ref not in existing and await env.kube.get(ref.kind, b.namespace, ref.name) is not None:
+    for requested in cache.objects(
+        blueprint, cluster.spec.cache, password or pki.new_password(), _keys(blueprint, server, env.now())
+    ):
+        ref = Ref(requested["kind"], requested["metadata"]["name"])
+        if ref not in existing and await env.kube.get(ref.kind, blueprint.namespace, ref.name) is not None:
             message = f"{ref.kind} {ref.name} does not belong to this cluster, and its cache needs the name. Rename it."
             raise Refused(message, reason="NameTaken")
-        desired = with_running_probes(wanted, existing.get(ref))
-        if not is_there(comparable(desired), existing.get(ref)):
+        desired = with_running_probes(requested, existing.get(ref))
+        if not is_subset(comparable(desired), existing.get(ref)):
             existing[ref] = await env.kube.apply(desired, manager=MANAGER)
     deployment = existing[Ref("Deployment", name)]
     status = status_of(deployment)
@@ -90,14 +92,14 @@ async def _write_objects(cluster: DatabaseCluster, existing: dict[Ref, Object], 
     return Condition(CONDITION, "False", "NoPod", f"No Pod is ready yet; see `kubectl describe deployment {name}`.")
 
 
-def _keys(b: Blueprint, secret: Object | None, now: datetime) -> dict[str, str]:
+def _keys(blueprint: Blueprint, secret: Object | None, now: datetime) -> dict[str, str]:
     """Return the stored CA and certificate, after creating or renewing what is due."""
     authority = pki.Pair(pki.text(secret, "ca.crt"), pki.text(secret, "ca.key"))
     server = pki.pair_in(secret)
     issued = pki.describe(server.certificate) if authority.key else None
-    authority = authority if authority.key else pki.create_ca(cache.name(b.name), b.namespace, now)
+    authority = authority if authority.key else pki.create_ca(cache.name(blueprint.name), blueprint.namespace, now)
     if issued is None or now - issued.not_before > RENEW_AFTER:
-        server = pki.issue(authority, cache.name(b.name), cache.hosts(b), now, server=True)
+        server = pki.issue(authority, cache.name(blueprint.name), cache.hosts(blueprint), now, server=True)
     return {
         "ca.crt": authority.certificate,
         "ca.key": authority.key,

@@ -36,11 +36,11 @@ OWNED = (*LISTED, "Lease", "Job")
 
 log = logging.getLogger(__name__)
 
-_PAGE = 25  # resources per page of a watch's initial list; a parsed DatabaseCluster takes about 100 KiB
+_PAGE_SIZE = 25  # resources per page of a watch's initial list; a parsed DatabaseCluster takes about 100 KiB
 _READ_BY_CLUSTER = ("Database", "MaintenanceSchedule")  # for its preloaded libraries and its restart windows
 
 
-CLIENTS_FIRST = 0.75
+EVENT_DELAY = 0.75
 """Seconds by which a Lease or Pod event delays the reconcile of its cluster.
 
 The agents perform a failover themselves, and it produces many such events within half a second. A reconcile for each
@@ -75,7 +75,7 @@ class EventHandlers:
 
     def register(self, registry: kopf.OperatorRegistry, settings: kopf.OperatorSettings) -> None:
         """Register Kopf's watches: on the custom resources, and on the controller's own Lease."""
-        settings.watching.chunk_size = _PAGE
+        settings.watching.chunk_size = _PAGE_SIZE
         for kind in sorted(self.roots):
             _on_event(registry, kind, self._resource)
         row = KINDS["Lease"]
@@ -104,7 +104,9 @@ class EventHandlers:
         if kind == "DatabaseCluster":
             _show(event, body)
         # The controller's own status updates also cause events. They need no reconcile.
-        if self._news(event_type, body, "generation", "labels", "annotations", "deletionTimestamp", "finalizers"):
+        if self._has_changed(
+            event_type, body, "generation", "labels", "annotations", "deletionTimestamp", "finalizers"
+        ):
             self._put(Key(kind, metadata["namespace"], metadata["name"]), None if event_type == "LISTED" else 0)
             if kind == "DatabaseCluster" and requests_of(body):
                 self._put(Key(cancel.KIND, metadata["namespace"], metadata["name"]), 0)
@@ -123,19 +125,21 @@ class EventHandlers:
         listed = event_type == "LISTED"
         METRICS.events[kind] += 1
         # The holder renews the Lease every few seconds. Only a new epoch or a state change needs a reconcile.
-        if kind == "Lease" and not self._news(event_type, _without_renewal(body), "annotations", "deletionTimestamp"):
+        if kind == "Lease" and not self._has_changed(
+            event_type, _without_renewal(body), "annotations", "deletionTimestamp"
+        ):
             return
-        if kind == "EndpointSlice" and not self._news(event_type, body, "labels", "ownerReferences"):
+        if kind == "EndpointSlice" and not self._has_changed(event_type, body, "labels", "ownerReferences"):
             return  # the agents manage the endpoints
         if kind == "Pod" and (cluster := (metadata.get("labels") or {}).get(CLUSTER_LABEL)):
             # An election cannot wait for the routine work of a new leader.
             is_routine = listed and is_ready(status_of(body))
             self._put(Key("Election", metadata["namespace"], cluster), None if is_routine else 0)
         for key in owners(body, self.roots):
-            delay = CLIENTS_FIRST if kind in ("Lease", "Pod") and key.kind == "DatabaseCluster" else 0
+            delay = EVENT_DELAY if kind in ("Lease", "Pod") and key.kind == "DatabaseCluster" else 0
             self._put(key, None if listed else delay)
 
-    def _news(self, event_type: str, body: Mapping[str, Any], *fields: str) -> bool:
+    def _has_changed(self, event_type: str, body: Mapping[str, Any], *fields: str) -> bool:
         metadata = body["metadata"]
         key = (body["kind"], metadata.get("namespace", ""), metadata["name"])
         if event_type == "DELETED":
@@ -178,7 +182,7 @@ def owners(body: Mapping[str, Any], roots: Iterable[str]) -> set[Key]:
     """
     metadata = body["metadata"]
     namespace = metadata.get("namespace", "")
-    found = {
+    keys = {
         Key(ref["kind"], namespace, ref["name"])
         for ref in metadata.get("ownerReferences") or ()
         if ref.get("kind") in roots
@@ -187,5 +191,5 @@ def owners(body: Mapping[str, Any], roots: Iterable[str]) -> set[Key]:
     }
     cluster = (metadata.get("labels") or {}).get(CLUSTER_LABEL)
     if cluster:
-        found.add(Key("DatabaseCluster", namespace, cluster))
-    return found
+        keys.add(Key("DatabaseCluster", namespace, cluster))
+    return keys

@@ -18,8 +18,8 @@ from matriarch.controller.metrics.registry import FORMAT, METRICS
 from matriarch.controller.queue import WorkQueue
 from matriarch.controller.reconcile import DEADLINE
 
-STALLED_WATCH = 60.0  # seconds
-LAG = 10.0  # seconds that the event loop may lag
+WATCH_STALL_TIMEOUT = 60.0  # seconds
+MAX_LOOP_LAG = 10.0  # seconds that the event loop may lag
 
 
 @dataclass(slots=True)
@@ -41,16 +41,16 @@ class Health:
 
     def problems(self) -> list[str]:
         """Return the reasons to restart this process, or an empty list if it is healthy."""
-        found = []
+        problems = []
         lag = time.monotonic() - self._beat
-        if lag > LAG:
-            found.append(f"the event loop is {lag:.0f} s late")
+        if lag > MAX_LOOP_LAG:
+            problems.append(f"the event loop is {lag:.0f} s late")
         run = self.queue.oldest_run()
         if run > DEADLINE + 60:
-            found.append(f"a reconcile has been running for {run:.0f} s")
-        if self.active and self.echo is not None and (silence := self.echo()) > STALLED_WATCH:
-            found.append(f"the controller's own Lease was not seen on the watch for {silence:.0f} s")
-        return found
+            problems.append(f"a reconcile has been running for {run:.0f} s")
+        if self.active and self.echo is not None and (silence := self.echo()) > WATCH_STALL_TIMEOUT:
+            problems.append(f"the controller's own Lease was not seen on the watch for {silence:.0f} s")
+        return problems
 
     async def serve(self, port: int) -> None:
         """Start the HTTP server, which runs until `close` is called."""
@@ -61,7 +61,7 @@ class Health:
         self._runner = web.AppRunner(app, access_log=None)
         await self._runner.setup()
         await web.TCPSite(self._runner, None, port).start()
-        self._pulse = asyncio.create_task(self._beat_for_ever(), name="loop-lag")
+        self._pulse = asyncio.create_task(self._beat_forever(), name="loop-lag")
 
     async def close(self) -> None:
         """Stop the HTTP server."""
@@ -70,7 +70,7 @@ class Health:
         if self._runner is not None:
             await self._runner.cleanup()
 
-    async def _beat_for_ever(self) -> None:
+    async def _beat_forever(self) -> None:
         while True:
             self._beat = time.monotonic()
             await asyncio.sleep(1.0)
@@ -83,8 +83,8 @@ class Health:
         """Report readiness. A standby controller is also ready, provided that it could become the leader."""
         if self.active:
             return web.Response(text="active")
-        trouble = self.trouble() if self.trouble is not None else ""
-        return web.Response(status=503 if trouble else 200, text=trouble or "standing by")
+        problem = self.trouble() if self.trouble is not None else ""
+        return web.Response(status=503 if problem else 200, text=problem or "standing by")
 
     async def _metrics(self, _: web.Request) -> web.Response:
         gauges = {

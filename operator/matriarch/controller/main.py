@@ -82,7 +82,7 @@ async def run(
         give_up=give_up,
     )
     health.trouble = lambda: leadership.trouble
-    acting = asyncio.create_task(_act(env, leadership, stop, health), name="acting")
+    acting = asyncio.create_task(_run_as_leader(env, leadership, stop, health), name="acting")
     stopping = asyncio.create_task(stop.wait(), name="stopping")
     try:
         await asyncio.wait({stopping, acting}, return_when=asyncio.FIRST_COMPLETED)
@@ -95,7 +95,7 @@ async def run(
         acting.cancel()
 
 
-async def _act(env: Env, leadership: Leadership, stop: asyncio.Event, health: Health) -> None:
+async def _run_as_leader(env: Env, leadership: Leadership, stop: asyncio.Event, health: Health) -> None:
     async with leadership.held():
         loop = asyncio.get_running_loop()
         roots = [k for k in RECONCILERS if k in KINDS]

@@ -10,6 +10,7 @@ import aiohttp
 
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Unavailable
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.controller.agent_client import read_body
 from matriarch.controller.env import Env
 from matriarch.kube.client import Object
@@ -46,7 +47,7 @@ class Monitor:
         except ValueError as error:
             raise Unavailable(f"The monitor of {self.pod} sent an oversized response.") from error
         if response.status != 200:
-            raise Unavailable(f"The monitor of {self.pod} failed: {body[:300].decode(errors='replace')}")
+            raise Unavailable(f"The monitor of {self.pod} failed: {body[:MAX_ERROR_EXCERPT].decode(errors='replace')}")
         return body
 
 

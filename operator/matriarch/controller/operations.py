@@ -33,13 +33,13 @@ async def admission(
     async with AsyncExitStack() as stack:
         for family in sorted({parent or name for name, parent in parents.items()}):
             await stack.enter_async_context(_locks.setdefault((namespace, family), asyncio.Lock()))
-        found: tuple[Operation, ...] = ()
+        operations: tuple[Operation, ...] = ()
         for name, parent in parents.items():
             resources = [*await _with_instances(env, namespace, name), *await _working_on(env, namespace, name)]
-            found += operations_of(resources, env.now())
+            operations += operations_of(resources, env.now())
             if parent is not None:
-                found += inherited(operations_of(await _working_on(env, namespace, parent), env.now()))
-        yield found
+                operations += inherited(operations_of(await _working_on(env, namespace, parent), env.now()))
+        yield operations
 
 
 async def import_hold(env: Env, namespace: str, cluster: str, kind: OperationKind) -> Verdict | None:
@@ -56,25 +56,29 @@ async def database_hold(env: Env, namespace: str, cluster: str, database: str) -
 
 async def list_for_cluster(env: Env, kind: str, namespace: str, cluster: str) -> list[Object]:
     """Return the resources of one kind that work on the cluster."""
-    found = await list_if_installed(env.kube, kind, namespace)
+    resources = await list_if_installed(env.kube, kind, namespace)
     if kind == "Import":
-        return [each for each in found if side_of(each, cluster)]
-    return [each for each in found if each["spec"].get("target", each["spec"])["cluster"] == cluster]
+        return [each for each in resources if side_of(each, cluster)]
+    return [each for each in resources if each["spec"].get("target", each["spec"])["cluster"] == cluster]
 
 
 async def _working_on(env: Env, namespace: str, cluster: str) -> list[Object]:
     others = (list_for_cluster(env, kind, namespace, cluster) for kind in ("Restore", "Migration", "Import"))
     lists = await asyncio.gather(*others, backups_of(env.kube, namespace, cluster))
-    return [each for found in lists for each in found]
+    return [each for resources in lists for each in resources]
 
 
 async def _parent(env: Env, namespace: str, cluster: str) -> str | None:
-    found = await env.kube.get("DatabaseCluster", namespace, cluster)
-    return (found["metadata"].get("labels") or {}).get(PARENT_LABEL) if found is not None else None
+    resource = await env.kube.get("DatabaseCluster", namespace, cluster)
+    return (resource["metadata"].get("labels") or {}).get(PARENT_LABEL) if resource is not None else None
 
 
 async def _with_instances(env: Env, namespace: str, cluster: str) -> list[Object]:
     """Return the cluster itself, or its members."""
-    if (found := await env.kube.get("DatabaseCluster", namespace, cluster)) is None:
+    if (resource := await env.kube.get("DatabaseCluster", namespace, cluster)) is None:
         return []
-    return await env.kube.list("DatabaseCluster", namespace, {PARENT_LABEL: cluster}) if has_members(found) else [found]
+    return (
+        await env.kube.list("DatabaseCluster", namespace, {PARENT_LABEL: cluster})
+        if has_members(resource)
+        else [resource]
+    )

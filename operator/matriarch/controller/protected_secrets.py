@@ -32,11 +32,11 @@ class SecretGuard:
     async def check(self, field: str, name: str, secret: Object | None, entries: Collection[str]) -> None:
         """Raise Refused if the spec's `field` may not use these entries of the Secret, which need not exist."""
         resources = await self._list("DatabaseCluster")
-        clusters = [each["name"] for each in resources]
-        is_superusers = any(each["superuser"] == (name, entry) for each in resources for entry in entries)
+        clusters = [resource["name"] for resource in resources]
+        is_superusers = any(resource["superuser"] == (name, entry) for resource in resources for entry in entries)
         if any(read_key(secret, entry) for entry in entries):  # Only Backups and Restores name the earlier keys.
             resources = [*resources, *await self._list("Backup"), *await self._list("Restore")]
-        key_entries = {entry for each in resources for holder, entry in each["keys"] if holder == name}
+        key_entries = {entry for resource in resources for holder, entry in resource["keys"] if holder == name}
         content = _SUPERUSER if is_superusers else protected_content(name, secret, entries, clusters, key_entries)
         if content:
             message = f"{field} cannot name Secret {name}, which is for {content}. Use a Secret of your own."

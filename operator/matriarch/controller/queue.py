@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from matriarch.common.backoff import backoff
 
-FIRST_RETRY, LAST_RETRY = 0.5, 300.0  # seconds
+MIN_RETRY_DELAY, MAX_RETRY_DELAY = 0.5, 300.0  # seconds
 
 
 class Key(NamedTuple):
@@ -84,7 +84,7 @@ class WorkQueue:
         """Schedule the key again after a failure, with backoff. Return the delay in seconds."""
         failures = self._failures[key] = self._failures.get(key, 0) + 1
         self._failing.setdefault(key, time.monotonic())
-        seconds = backoff(failures, FIRST_RETRY, LAST_RETRY) * random.uniform(0.75, 1.0)  # noqa: S311 - jitter, not a secret
+        seconds = backoff(failures, MIN_RETRY_DELAY, MAX_RETRY_DELAY) * random.uniform(0.75, 1.0)  # noqa: S311 - jitter, not a secret
         self.add_after(key, seconds)
         return seconds
 

@@ -104,20 +104,20 @@ async def resync(env: Env) -> None:
     for cycle in count():
         for kind in (k for k in RECONCILERS if k in KINDS):  # the other keys are not Kubernetes kinds
             seen = METRICS.seen.copy()
-            keep = _open_place if kind == "Backup" else _place
+            keep = _unfinished_backup_identity if kind == "Backup" else _place
             paced = cycle > 0 and kind == "DatabaseCluster"  # the first list is urgent: it gives the size of the fleet
             try:
-                found = await env.kube.list(kind, env.settings.watch_namespace or None, keep=keep, paced=paced)
+                resources = await env.kube.list(kind, env.settings.watch_namespace or None, keep=keep, paced=paced)
             except (ApiError, Unavailable) as e:
                 log.warning("resync of %s failed: %s", kind, e)
                 continue
-            for obj in found:
+            for obj in resources:
                 key = Key(kind, obj["metadata"]["namespace"], obj["metadata"]["name"])
                 if kind == "DatabaseCluster" and env.settled.setdefault(key, None) is not None:
                     continue  # a settled cluster has scheduled its next full reconcile
                 env.queue.add_after(key, random.uniform(0, env.settings.resync))  # noqa: S311 - jitter, not a secret
             if kind == "DatabaseCluster":
-                METRICS.forget_missing(seen, {(o["metadata"]["namespace"], o["metadata"]["name"]) for o in found})
+                METRICS.forget_missing(seen, {(o["metadata"]["namespace"], o["metadata"]["name"]) for o in resources})
         try:  # restart the workloads of Restores that were deleted while no controller was watching
             await application.restart_workloads(env, env.settings.watch_namespace or None)
         except (ApiError, Unavailable) as e:
@@ -129,7 +129,7 @@ def _place(obj: Object) -> Object:
     return {"metadata": {k: obj["metadata"][k] for k in ("namespace", "name")}}
 
 
-def _open_place(backup: Object) -> Object | None:
+def _unfinished_backup_identity(backup: Object) -> Object | None:
     """Return the Backup's identity for the resync, or None if it has finished and is not being deleted.
 
     A finished Backup never changes, and each queued Backup triggers a reconcile of all Backups of its cluster.

@@ -24,7 +24,7 @@ from matriarch.sql.sessions import Connection, ResponseTooLargeError, open_sessi
 
 SUPERUSER = "postgres"
 MAX_RESPONSE = 16 << 20  # bytes
-_CERTIFICATE_LIFE = timedelta(hours=1)
+_CERTIFICATE_LIFETIME = timedelta(hours=1)
 
 
 @asynccontextmanager
@@ -79,12 +79,12 @@ async def writable_clusters(env: Env, cluster: Object) -> list[Object]:
         for member in topology.get("members") or ()
         if member["role"] == "coordinator" or topology.get("engine") != "citus"
     ]
-    found = await asyncio.gather(
+    clusters = await asyncio.gather(
         *(env.kube.get("DatabaseCluster", cluster["metadata"]["namespace"], m) for m in members)
     )
-    if not found or None in found or not topology.get("engine"):
+    if not clusters or None in clusters or not topology.get("engine"):
         raise Unavailable(f"cluster {cluster['metadata']['name']} has not started yet", reason="ClusterUnavailable")
-    return [member for member in found if member is not None]
+    return [member for member in clusters if member is not None]
 
 
 class _BoundedStream(ssl.SSLObject):
@@ -128,5 +128,5 @@ def verifying_context(bundle: str, host: str) -> ssl.SSLContext:
 
 def _tls_context(signer: pki.Pair, bundle: str, user: str, host: str) -> ssl.SSLContext:
     context = verifying_context(bundle, host)
-    load_pair(context, pki.issue(signer, user, (), datetime.now(UTC), _CERTIFICATE_LIFE, server=False))
+    load_pair(context, pki.issue(signer, user, (), datetime.now(UTC), _CERTIFICATE_LIFETIME, server=False))
     return context

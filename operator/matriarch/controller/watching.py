@@ -133,20 +133,22 @@ async def _operate(feed: EventHandlers, settings: Settings, stop: asyncio.Event)
 
 
 def _kopf_settings() -> kopf.OperatorSettings:
-    s = kopf.OperatorSettings()
-    s.peering.standalone = True  # the controller has its own leader election
-    s.scanning.disabled = True  # avoids the need for permission to watch all namespaces and CRDs
-    s.posting.enabled = False  # events are recorded by kube/events.py
-    s.watching.server_timeout = 290
-    s.watching.client_timeout = 300
-    s.watching.connect_timeout = 10
-    s.watching.inactivity_timeout = 90.0  # bookmarks arrive every 60 s, with up to 25% jitter
-    s.queueing.idle_timeout = 0.1  # an idle worker holds its last object, so the initial list would pile up in memory
-    s.networking.request_timeout = 30
-    s.process.ultimate_exiting_timeout = 25  # below the Deployment's grace period
-    s.persistence.finalizer = "matriarch.dev/operator"  # never set; overridden so that Kopf's default never appears
-    s.persistence.diffbase_storage = _NoDiffs()
-    return s
+    settings = kopf.OperatorSettings()
+    settings.peering.standalone = True  # the controller has its own leader election
+    settings.scanning.disabled = True  # avoids the need for permission to watch all namespaces and CRDs
+    settings.posting.enabled = False  # events are recorded by kube/events.py
+    settings.watching.server_timeout = 290
+    settings.watching.client_timeout = 300
+    settings.watching.connect_timeout = 10
+    settings.watching.inactivity_timeout = 90.0  # bookmarks arrive every 60 s, with up to 25% jitter
+    # An idle worker holds its last object, so the initial list would pile up in memory.
+    settings.queueing.idle_timeout = 0.1
+    settings.networking.request_timeout = 30
+    settings.process.ultimate_exiting_timeout = 25  # below the Deployment's grace period
+    # Never set; overridden so that Kopf's default never appears.
+    settings.persistence.finalizer = "matriarch.dev/operator"
+    settings.persistence.diffbase_storage = _NoDiffs()
+    return settings
 
 
 class _NoDiffs(kopf.DiffBaseStorage):
@@ -168,5 +170,7 @@ class _Login(kopf.ConnectionInfo):
 
 
 async def _login(settings: kopf.OperatorSettings, **_: object) -> kopf.ConnectionInfo | None:
-    found = kopf.login_with_service_account(settings=settings) or kopf.login_with_kubeconfig(settings=settings)
-    return _Login(**{f.name: getattr(found, f.name) for f in fields(found)}) if found is not None else None
+    connection = kopf.login_with_service_account(settings=settings) or kopf.login_with_kubeconfig(settings=settings)
+    return (
+        _Login(**{f.name: getattr(connection, f.name) for f in fields(connection)}) if connection is not None else None
+    )

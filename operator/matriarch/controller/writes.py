@@ -37,12 +37,12 @@ async def report_part(
     cluster: Object,
     manager: str,
     types: Collection[str],
-    wanted: Iterable[Condition],
+    desired: Iterable[Condition],
     **fields: Object | None,
 ) -> bool:
     """Write the conditions of these `types` and the `fields` that `manager` owns. Return whether they have changed."""
-    conditions = next_conditions(cluster, wanted, env.now())
-    by_type = {each["type"]: each for each in conditions}
+    conditions = next_conditions(cluster, desired, env.now())
+    by_type = {condition["type"]: condition for condition in conditions}
     same_conditions = all(condition_of(cluster, kind) == by_type.get(kind, {}) for kind in types)
     if same_conditions and all((status_of(cluster).get(key) or {}) == (fields[key] or {}) for key in fields):
         return False

@@ -126,13 +126,13 @@ class Scrub:
     async def _still_disabled(self, oids: Sequence[int], disabled: Collection[int]) -> list[DisabledTrigger]:
         """The script may have enabled a trigger."""
         tables = {table.oid: table for table in await read_tables(self._session, "c.relkind IN ('r', 'p')")}
-        found = []
+        triggers = []
         for each in await self._session.fetch(_TRIGGERS_AND_RULES, oids):
             if each["oid"] in disabled and each["state"] not in _ENABLE:
                 root = tables[tables[each["table"]].root]
                 words = words_in(_code(each)) | words_in(each["arguments"].decode())
-                found.append(DisabledTrigger(each["name"], root.label, words))
-        return found
+                triggers.append(DisabledTrigger(each["name"], root.label, words))
+        return triggers
 
     async def _oids(self, query: str, *arguments: object) -> list[int]:
         return [oid for (oid,) in await self._session.fetch(query, *arguments)]

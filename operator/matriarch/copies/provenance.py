@@ -43,7 +43,7 @@ class Provenance:
             return cls(identity)
 
     def record(self) -> str:
-        sources = [{**each.identity._asdict(), "generation": each.generation} for each in self.sources]
+        sources = [{**source.identity._asdict(), "generation": source.generation} for source in self.sources]
         return json.dumps({"sources": sources, "generation": self.generation})
 
     def objection_to(self, source: Provenance) -> str | None:

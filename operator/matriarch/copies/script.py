@@ -43,11 +43,11 @@ class ScrubScript:
 
     def names(self) -> set[str]:
         """Return the words and quoted names outside comments and strings, in lower case."""
-        return {_last_part(name) for each in self.statements for name in re.findall(IDENTIFIER, each.code)}
+        return {_last_part(name) for statement in self.statements for name in re.findall(IDENTIFIER, statement.code)}
 
     def may_rewrite(self, table: str, column: str) -> bool:
         """Return whether a statement other than a DELETE mentions both names."""
-        changes = (each.text.lower() for each in self.statements if not each.match(r"DELETE\b"))
+        changes = (statement.text.lower() for statement in self.statements if not statement.match(r"DELETE\b"))
         names = {table.lower(), column.lower()}
         return any(names <= words_in(text) for text in changes if table.lower() in text)
 

@@ -14,6 +14,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from matriarch.common.progress import size
+from matriarch.common.text_limits import MAX_CONDITION_MESSAGE, MAX_STATUS_TEXT
 from matriarch.decide.cluster import terminating_pvcs
 from matriarch.decide.cluster.assessment import (
     describe_unready_poolers,
@@ -61,11 +62,11 @@ def readiness_conditions(verdict: Verdict) -> list[Condition]:
 
 def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> list[Condition]:
     """Return the conditions of a DatabaseCluster, except those that other reconcilers write (BackupHealthy)."""
-    found = [
+    candidates = [
         *readiness_conditions(verdict),
         _available(facts, verdict),
         *_replication(facts, now),
-        _kept(facts),
+        _replaced_data_condition(facts),
         _volume_pressure(facts),
         _volumes_expanded(facts),
         _pooler(facts) if facts.desired.poolers else None,
@@ -73,7 +74,7 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
         _advice(facts),
         _instance_warnings(facts),
     ]
-    return [condition for condition in found if condition is not None]
+    return [condition for condition in candidates if condition is not None]
 
 
 def _available(facts: ClusterSnapshot, verdict: Verdict) -> Condition | None:
@@ -93,15 +94,15 @@ def _replication(facts: ClusterSnapshot, now: datetime) -> list[Condition]:
     lease = facts.lease
     if lease is None:
         return []
-    found = []
+    result = []
     if len(facts.desired.instances) > 1:
         if lease.opened:
-            found.append(_synchronous(facts))
+            result.append(_synchronous(facts))
         if lease.opened or (facts.follows and lease.holder is not None):
-            found.append(_healthy(facts, now))
-    if (lost := _lost(facts, lease)) is not None:
-        found.append(lost)
-    return found
+            result.append(_replicas_healthy_condition(facts, now))
+    if (lost := _possible_loss_condition(facts, lease)) is not None:
+        result.append(lost)
+    return result
 
 
 def _volume_pressure(facts: ClusterSnapshot) -> Condition | None:
@@ -141,7 +142,7 @@ def _instance_warnings(facts: ClusterSnapshot) -> Condition | None:
             warnings += [f"{instance.name}: {warning}" for warning in instance.agent.warnings]
     if not warnings:
         return None
-    return Condition("InstanceWarnings", "True", "SeeMessage", "; ".join(warnings)[:1024])
+    return Condition("InstanceWarnings", "True", "SeeMessage", "; ".join(warnings)[:MAX_STATUS_TEXT])
 
 
 def hibernation_conditions(verdict: Verdict, *, stopped: bool) -> list[Condition]:
@@ -156,7 +157,7 @@ def hibernation_conditions(verdict: Verdict, *, stopped: bool) -> list[Condition
 
 
 def possible_loss(facts: ClusterSnapshot) -> Condition | None:
-    return _lost(facts, facts.lease) if facts.lease is not None else None
+    return _possible_loss_condition(facts, facts.lease) if facts.lease is not None else None
 
 
 def _primary_slow(facts: ClusterSnapshot) -> Condition | None:
@@ -181,28 +182,28 @@ def _primary_slow(facts: ClusterSnapshot) -> Condition | None:
     return Condition("PrimarySlow", "True", reason, f"{primary.name} responds slowly, probably waiting for {cause}.")
 
 
-def _lost(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
+def _possible_loss_condition(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
     """Return the PossibleLoss condition after a takeover that may have lost writes, until a user acknowledges it."""
     loss = lease.loss
     if loss is None or facts.desired.loss_seen == str(loss.epoch):
         return None
-    how = "by force" if loss.forced else "without waiting for its replicas"
+    manner = "by force" if loss.forced else "without waiting for its replicas"
     if loss.wal == UNKNOWN:
-        what = f"The new primary continued from {loss.position}. An unknown amount of later WAL is lost."
+        details = f"The new primary continued from {loss.position}. An unknown amount of later WAL is lost."
     else:
         known = f"at least {size(loss.missing)} of WAL are missing" if loss.missing else "none of that WAL is missing"
-        what = (
+        details = (
             f"Its last reported WAL position was {loss.wal}, and the new primary continued from "
             f"{loss.position}: {known}. Any writes after that report are lost."
         )
     message = (
-        f"{loss.holder.instance} was replaced {how} at epoch {loss.epoch}. {what} After reviewing the loss, "
+        f"{loss.holder.instance} was replaced {manner} at epoch {loss.epoch}. {details} After reviewing the loss, "
         f"annotate the cluster with {LOSS_SEEN}={loss.epoch} to clear this condition."
     )
     return Condition("PossibleLoss", "True", "ForcedTakeover" if loss.forced else "AsyncFailover", message)
 
 
-def _kept(facts: ClusterSnapshot) -> Condition | None:
+def _replaced_data_condition(facts: ClusterSnapshot) -> Condition | None:
     """Return the ReplacedDataKept condition while volumes keep data that an in-place Restore replaced.
 
     The data is kept until a user confirms that it is no longer needed.
@@ -216,10 +217,10 @@ def _kept(facts: ClusterSnapshot) -> Condition | None:
         f"Replaced data is kept and uses disk space ({where}). Annotate the cluster with "
         f"{terminating_pvcs.FORGET_REPLACED}={uids} when it is no longer needed."
     )
-    return Condition("ReplacedDataKept", "True", "NotConfirmed", message[:1024])
+    return Condition("ReplacedDataKept", "True", "NotConfirmed", message[:MAX_STATUS_TEXT])
 
 
-def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
+def _replicas_healthy_condition(facts: ClusterSnapshot, now: datetime) -> Condition:
     """Return the ReplicasHealthy condition from the replicas' own diagnoses and the primary's list of streams.
 
     Both are needed, because a replica that cannot reach the primary diagnoses no fault.
@@ -230,11 +231,11 @@ def _healthy(facts: ClusterSnapshot, now: datetime) -> Condition:
         for name, found in faults
     ]
     named = {facts.holder, *(name for name, _ in faults)}
-    messages += [s for i in facts.instances if i.name not in named and (s := without_stream(facts, i, now))]
+    messages += [problem for i in facts.instances if i.name not in named and (problem := without_stream(facts, i, now))]
     if not messages:
         return Condition("ReplicasHealthy", "True", "NothingFound", "No replica needs repair.")
     return Condition(
-        "ReplicasHealthy", "False", faults[0][1].kind if faults else "NoStream", "; ".join(messages)[:1024]
+        "ReplicasHealthy", "False", faults[0][1].kind if faults else "NoStream", "; ".join(messages)[:MAX_STATUS_TEXT]
     )
 
 
@@ -278,9 +279,11 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
 
 
 def _pooler(facts: ClusterSnapshot) -> Condition:
-    none = [n for n in facts.desired.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
-    if none:
-        return Condition("PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(none)} accepts connections.")
+    unavailable = [n for n in facts.desired.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
+    if unavailable:
+        return Condition(
+            "PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(unavailable)} accepts connections."
+        )
     message = describe_unready_poolers(facts) or f"Connections are accepted by {', '.join(facts.desired.poolers)}."
     readers = [n for n in facts.desired.poolers if n.endswith("-ro")]
     if readers and not any(is_instance_ready(i) and i.name != facts.holder for i in facts.instances):
@@ -296,33 +299,33 @@ def conditions(
     `now` is an RFC 3339 timestamp. A condition whose status is unchanged keeps its `lastTransitionTime`.
     """
     before = {c.get("type"): c for c in previous}
-    made = []
+    stored = []
     for c in wanted:
         old = before.get(c.type)
         since = old["lastTransitionTime"] if old is not None and old.get("status") == c.status else now
-        made.append(
+        stored.append(
             {
                 "type": c.type,
                 "status": c.status,
                 "observedGeneration": generation,
                 "lastTransitionTime": since,
                 "reason": c.reason,
-                "message": c.message[:4096],
+                "message": c.message[:MAX_CONDITION_MESSAGE],
             }
         )
-    return made
+    return stored
 
 
-def next_conditions(resource: Manifest, wanted: Iterable[Condition], now: datetime) -> list[dict[str, Any]]:
+def next_conditions(resource: Manifest, desired: Iterable[Condition], now: datetime) -> list[dict[str, Any]]:
     previous = status_of(resource).get("conditions") or ()
     generation = resource["metadata"].get("generation", 0)
-    return conditions(previous, wanted, generation, rfc3339(now))
+    return conditions(previous, desired, generation, rfc3339(now))
 
 
-def common_status(resource: Manifest, phase: str, wanted: Iterable[Condition], now: datetime) -> dict[str, Any]:
+def common_status(resource: Manifest, phase: str, desired: Iterable[Condition], now: datetime) -> dict[str, Any]:
     """Return the fields that the status of every kind has."""
     return {
         "observedGeneration": resource["metadata"].get("generation", 0),
         "phase": str(phase),
-        "conditions": next_conditions(resource, wanted, now),
+        "conditions": next_conditions(resource, desired, now),
     }

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-LEAST_CATCH_UP = timedelta(minutes=10)
+MIN_CATCH_UP = timedelta(minutes=10)
 """By default a run this late still starts, so that a controller restart loses no run of a frequent schedule."""
 
 CLOCK_SLACK = timedelta(seconds=1)
@@ -18,14 +18,14 @@ CLOCK_SLACK = timedelta(seconds=1)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fires:
+class ScheduledTimes:
     """The scheduled times just before and after `now`. Both are None if the cron line never fires."""
 
     last: datetime | None
     next: datetime | None
 
 
-NEVER = Fires(last=None, next=None)
+NEVER = ScheduledTimes(last=None, next=None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +33,7 @@ class CronFacts:
     """The state of one cron line. The facts of each kind of scheduled work extend this class."""
 
     now: datetime
-    fires: Fires
+    fires: ScheduledTimes
     refusal: str | None
     """Why the cron line or the time zone is invalid."""
     suspended: bool
@@ -61,7 +61,7 @@ def plan_cron(facts: CronFacts, *, after: Iterable[datetime] = (), catch_up: tim
     """Plan one cron line at `facts.now`.
 
     Only a scheduled time later than `since`, `resumed`, `last_run` and all of `after` is due. `catch_up` is how late a
-    run may start; the default is half the interval between runs, and at least LEAST_CATCH_UP.
+    run may start; the default is half the interval between runs, and at least MIN_CATCH_UP.
     """
     if facts.refusal or facts.suspended:
         return CronPlan()
@@ -72,7 +72,7 @@ def plan_cron(facts: CronFacts, *, after: Iterable[datetime] = (), catch_up: tim
     recorded = [t for t in (facts.since, facts.resumed, facts.last_run, *after) if t is not None and t <= now]
     missed = last if last is not None and last > max(recorded, default=now) else None
     if catch_up is None:
-        catch_up = max((following - last) / 2, LEAST_CATCH_UP) if following and last else LEAST_CATCH_UP
+        catch_up = max((following - last) / 2, MIN_CATCH_UP) if following and last else MIN_CATCH_UP
     return CronPlan(
         due=missed if missed is not None and now - missed <= catch_up else None,
         missed=missed is not None,

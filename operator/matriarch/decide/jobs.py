@@ -153,7 +153,7 @@ def out_of_memory_message(what: str) -> str:
     )
 
 
-BEGINS_WITHIN = timedelta(minutes=10)
+START_TIMEOUT = timedelta(minutes=10)
 """How long a Pod may wait to start before its Job is replaced, up to MAX_JOBS Jobs in total.
 
 The Pod of a physical backup must run on the node of the chosen instance. That node may be full or the instance gone, so
@@ -161,7 +161,7 @@ the instance is chosen again. The new Job of a logical backup gets the image, li
 cluster's current spec.
 """
 
-BOUND_WITHIN = timedelta(seconds=30)
+VOLUME_CONFLICT_TIMEOUT = timedelta(seconds=30)
 """The same limit for a Pod that needs an instance's volume and the store's volume, bound to different nodes."""
 
 _BOUND = ("match PersistentVolume's node affinity", "volume node affinity conflict")
@@ -185,7 +185,7 @@ def start_limit(job: JobFacts, *, physical: bool) -> timedelta:
     A logical backup always gets the longer limit. It needs only the store's volume, and a suitable node may still
     appear.
     """
-    return BOUND_WITHIN if physical and _is_bound(job.waiting) else BEGINS_WITHIN
+    return VOLUME_CONFLICT_TIMEOUT if physical and _is_bound(job.waiting) else START_TIMEOUT
 
 
 def _is_bound(waiting: str) -> bool:
@@ -198,7 +198,7 @@ def _is_bound(waiting: str) -> bool:
     return any(bound) and all(b or _ELSEWHERE in reason for b, reason in zip(bound, reasons, strict=True))
 
 
-def _waited(job: JobFacts, *, physical: bool) -> str:
+def _format_start_limit(job: JobFacts, *, physical: bool) -> str:
     return f"{start_limit(job, physical=physical).total_seconds() / 60:g} minutes"
 
 
@@ -207,7 +207,8 @@ def retry_message(job: JobFacts, *, physical: bool) -> str:
     follows = (
         " on the source instance's node; choosing the instance again." if physical else "; retrying with a new Job."
     )
-    return f"The Job's Pod did not start within {_waited(job, physical=physical)}{follows} {job.waiting}".strip()
+    waited = _format_start_limit(job, physical=physical)
+    return f"The Job's Pod did not start within {waited}{follows} {job.waiting}".strip()
 
 
 def give_up_message(job: JobFacts, *, physical: bool) -> str:
@@ -222,6 +223,6 @@ def give_up_message(job: JobFacts, *, physical: bool) -> str:
         )
     else:
         advice = "Free up resources on that node, or take a logical backup."
-    waited = _waited(job, physical=physical)
+    waited = _format_start_limit(job, physical=physical)
     message = f"The Job's Pod did not start within {waited}{where} in {MAX_JOBS} attempts. {job.waiting} {advice}"
     return " ".join(message.split())

@@ -11,7 +11,7 @@ from enum import Enum, auto
 
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import (
-    BEGINS_WITHIN,
+    START_TIMEOUT,
     JobFacts,
     JobState,
     Phase,
@@ -45,7 +45,7 @@ def await_job(
     what: str,
     now: datetime,
     *,
-    start_within: timedelta | None = BEGINS_WITHIN,
+    start_within: timedelta | None = START_TIMEOUT,
     active_at: datetime | None = None,
     needs_result: bool = False,
 ) -> Awaited:

@@ -120,7 +120,7 @@ def _syntactic_numbers(tokens: list[Token]) -> set[int]:
     """Find the small numbers that are syntax and not values: `ORDER BY 2` and `::numeric(10, 2)`."""
     code = [(index, token.text.lower()) for index, token in enumerate(tokens) if token.kind not in ("space", "comment")]
     texts = ["", "", *(text for _, text in code), ""]
-    found = set()
+    positions = set()
     allowed = [False]  # for each open parenthesis, whether its list consists of such numbers
     for position, (index, text) in enumerate(code):
         second_last = texts[position]
@@ -133,5 +133,5 @@ def _syntactic_numbers(tokens: list[Token]) -> set[int]:
         elif text == "by" or text in _ENDS_ORDERING or text in ("returning", "on"):
             allowed[-1] = text == "by" and last in ("order", "group")
         elif allowed[-1] and re.fullmatch("[0-9]{1,4}", text) and last in ("by", ",", "(") and following in _ENDS_ITEM:
-            found.add(index)
-    return found
+            positions.add(index)
+    return positions

@@ -106,5 +106,6 @@ def _with_difference(summary: str, text: str, group: Sequence[str], width: int) 
     last = sorted(places)[-3:]
     length = width // 2 // len(last) - 3
     starts = (max(text.rfind(" ", 0, min(place, len(text) - 1)) + 1, place - length // 2) for place in last)
-    difference = f" [{' … '.join(text[start : start + length] for start in dict.fromkeys(starts))}]"
+    excerpts = " … ".join(text[start : start + length] for start in dict.fromkeys(starts))
+    difference = f" [{excerpts}]"
     return _fit(summary, width - len(difference)) + difference

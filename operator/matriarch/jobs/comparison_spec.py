@@ -7,7 +7,7 @@ from typing import Literal
 
 from matriarch.jobs.topology_spec import Topology
 
-MOST_FINDINGS = 10  # A result must fit in a termination message.
+MAX_FINDINGS = 10  # A result must fit in a termination message.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -34,13 +34,13 @@ async def _run(spec: JobSpec) -> NoReturn:
 
     message = "The Job was stopped while its store or server was not responding; a later Job cleans up after it."
     overdue = Result(ok=False, task=spec.task, reason=Reason.CANCELLED, message=message, retryable=True)
-    signal.signal(signal.SIGALRM, lambda *_: _leave(overdue))
+    signal.signal(signal.SIGALRM, lambda *_: _exit_with_result(overdue))
     result = await Job(spec, os.environ.get("MATRIARCH_KEY_FOLDER", job_spec.KEY_FOLDER)).run(count_down)
     signal.alarm(0)
-    _leave(result)
+    _exit_with_result(result)
 
 
-def _leave(result: Result) -> NoReturn:
+def _exit_with_result(result: Result) -> NoReturn:
     """Write the result and exit at once. A thread may be blocked on the store, and the grace period is short."""
     text = result.to_json()
     print(text, flush=True)
@@ -57,6 +57,6 @@ def main() -> NoReturn:
         spec = JobSpec.from_json(os.environ[job_spec.ENVIRONMENT])
     except (KeyError, ValueError) as error:
         message = f"The task in {job_spec.ENVIRONMENT} is invalid: {error}"
-        _leave(Result(ok=False, task=job_result.UNKNOWN_TASK, reason=Reason.BAD_SPEC, message=message))
+        _exit_with_result(Result(ok=False, task=job_result.UNKNOWN_TASK, reason=Reason.BAD_SPEC, message=message))
     asyncio.run(_run(spec))
     raise AssertionError("unreachable: _run ends the process")

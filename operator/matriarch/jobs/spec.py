@@ -132,7 +132,7 @@ class RecoveryTarget:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WalPoint:
-    """A WAL position that the source's primary reported; see `decide.restore.pitr.Written`."""
+    """A WAL position that the source's primary reported; see `decide.restore.pitr.CoveringPosition`."""
 
     timeline: int
     lsn: str

@@ -26,13 +26,13 @@ _ROUND_TRIPS = 8  # allowed in addition, for the controller's requests and the l
 
 def requests_of(cluster: Mapping[str, Any]) -> dict[str, Object]:
     """Return the requests by annotation. A malformed one is empty."""
-    found: dict[str, Object] = {}
+    requests: dict[str, Object] = {}
     for key, text in (cluster["metadata"].get("annotations") or {}).items():
         if key.startswith(PREFIX):
-            found[key] = {}
+            requests[key] = {}
             with contextlib.suppress(ValueError, TypeError, RecursionError):
-                found[key] = {**json.loads(text)}
-    return found
+                requests[key] = {**json.loads(text)}
+    return requests
 
 
 async def write_request(kube: Kube, cluster: Object, key: str, request: Object | None) -> None:
@@ -48,22 +48,22 @@ async def request_cancel(kube: Kube, cluster: Object, instance: str, statement_i
     """Wait for the controller's answer, and withdraw the request if none comes. Raises MatriarchError."""
     metadata = cluster["metadata"]
     key = PREFIX + secrets.token_hex(8)
-    began = time.monotonic()
+    started = time.monotonic()
     await write_request(kube, cluster, key, {"instance": instance, "id": statement_id})
-    limit = ANSWER_SECONDS + _ROUND_TRIPS * (time.monotonic() - began)
-    answer: Object = {}
+    limit = ANSWER_SECONDS + _ROUND_TRIPS * (time.monotonic() - started)
+    response: Object = {}
     try:
         async with asyncio.timeout(limit):
-            while "answeredAt" not in answer:
+            while "answeredAt" not in response:
                 await asyncio.sleep(0.2)
                 current = await kube.get("DatabaseCluster", metadata["namespace"], metadata["name"])
-                answer = requests_of(current or cluster).get(key, {})
+                response = requests_of(current or cluster).get(key, {})
     except TimeoutError:
         message = f"The operator did not answer within {limit:.0f} s. Check that it is running."
         raise Unavailable(message, reason="Timeout") from None
     finally:
         with contextlib.suppress(MatriarchError):  # The controller removes what is left.
             await write_request(kube, cluster, key, None)
-    if "reason" in answer:
-        raise (Refused if answer["refused"] else Unavailable)(answer["message"], reason=answer["reason"])
-    return from_document(Cancellation, answer)
+    if "reason" in response:
+        raise (Refused if response["refused"] else Unavailable)(response["message"], reason=response["reason"])
+    return from_document(Cancellation, response)

@@ -22,7 +22,7 @@ import aiohttp
 
 from matriarch.common.errors import Unavailable
 from matriarch.kube.config import Connection, connection
-from matriarch.kube.errors import ApiError, Gone, NotFound, WebhookUnavailable, from_answer
+from matriarch.kube.errors import ApiError, Gone, NotFound, WebhookUnavailable, from_response
 from matriarch.kube.kinds import Kind, kind_named
 from matriarch.kube.watch import selectors, watch_objects
 
@@ -32,8 +32,8 @@ Keep = Callable[[Object], Object | None]
 
 CALL_TIMEOUT = 15.0  # seconds; an overloaded API server takes several for each response
 _CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # the CLI also runs on systems other than Linux
-_SOON = 1_000_000_000  # ns; a dropped watch counts as an outage if no response follows within this time
-_PAGE = 100  # objects per page of a list, which bounds the size of a response
+_WATCH_DROP_GRACE = 1_000_000_000  # ns; a dropped watch counts as an outage if no response follows within this time
+_PAGE_SIZE = 100  # objects per page of a list, which bounds the size of a response
 _PACED_PAGE, _PACED_PAUSE = 25, 0.5  # objects, seconds
 MAX_LINE_BYTES = 64 << 10
 _LOG_INACTIVITY = 60.0  # seconds; a dead connection looks like a quiet log
@@ -161,11 +161,11 @@ class Kube:
         selection = selectors(labels, name, fields)
         for attempt in range(3):
             items: _Objects = []
-            query = {**selection, "limit": str(_PACED_PAGE if paced else _PAGE)}
+            query = {**selection, "limit": str(_PACED_PAGE if paced else _PAGE_SIZE)}
             try:
                 while True:
                     page = await self._call("GET", row.path(namespace), query=query, timeout=timeout)
-                    items += _kept(row, page, keep)
+                    items += _page_items(row, page, keep)
                     more = page["metadata"].get("continue")
                     version = page["metadata"]["resourceVersion"]
                     del page  # free this page before fetching the next
@@ -182,10 +182,10 @@ class Kube:
     async def served(self, group: str, version: str) -> frozenset[str]:
         """Return the plural resource names that the server currently serves for this API group and version."""
         try:
-            answer = await self._call("GET", f"/apis/{group}/{version}", timeout=None)
+            response = await self._call("GET", f"/apis/{group}/{version}", timeout=None)
         except NotFound:
             return frozenset()
-        return frozenset(r["name"] for r in answer.get("resources") or ())
+        return frozenset(r["name"] for r in response.get("resources") or ())
 
     async def create(
         self, obj: Object, *, dry_run: bool = False, strict: bool = False, timeout: float | None = None
@@ -201,7 +201,7 @@ class Kube:
             **({"dryRun": "All"} if dry_run else {}),
             **({"fieldValidation": "Strict"} if strict else {}),
         }
-        return await self._call("POST", path, body=_named(row, obj), query=query, timeout=timeout)
+        return await self._call("POST", path, body=_with_kind(row, obj), query=query, timeout=timeout)
 
     async def replace(self, obj: Object, *, timeout: float | None = None) -> Object:
         """Replace an object, as a compare-and-swap on `metadata.resourceVersion`.
@@ -216,7 +216,7 @@ class Kube:
         if not obj["metadata"].get("resourceVersion"):
             raise ValueError(f"cannot replace {row.name} {name} without a resourceVersion")
         path = row.path(_namespace(row, obj), name)
-        return await self._call("PUT", path, body=_named(row, obj), query=self._manager, timeout=timeout)
+        return await self._call("PUT", path, body=_with_kind(row, obj), query=self._manager, timeout=timeout)
 
     async def apply(self, obj: Object, *, manager: str, force: bool = True, timeout: float | None = None) -> Object:
         """Create or update an object by server-side apply. Fields that `manager` no longer sets are removed."""
@@ -301,9 +301,9 @@ class Kube:
         path = kind_named(kind).path(namespace)
         limits = aiohttp.ClientTimeout(total=None, sock_connect=self._timeout, sock_read=inactivity)
         try:
-            async with await self._send("GET", path, query={**query, "watch": "true"}, limits=limits) as answer:
+            async with await self._send("GET", path, query={**query, "watch": "true"}, limits=limits) as response:
                 rest = b""
-                async for chunk in answer.content.iter_any():
+                async for chunk in response.content.iter_any():
                     *lines, rest = (rest + chunk).split(b"\n")
                     for line in lines:
                         yield line
@@ -341,7 +341,9 @@ class Kube:
         row = kind_named(obj["kind"])
         path = row.path(_namespace(row, obj), obj["metadata"]["name"], subresource)
         query = {"fieldManager": manager, "force": "true" if force else "false"}
-        return await self._call("PATCH", path, body=_named(row, obj), content_type=_APPLY, query=query, timeout=timeout)
+        return await self._call(
+            "PATCH", path, body=_with_kind(row, obj), content_type=_APPLY, query=query, timeout=timeout
+        )
 
     async def _call(
         self,
@@ -365,17 +367,17 @@ class Kube:
                     body=body,
                     content_type=content_type,
                     limits=aiohttp.ClientTimeout(total=None),
-                ) as answer:
-                    parsed: Object = json.loads(await answer.read())
+                ) as response:
+                    parsed: Object = json.loads(await response.read())
                     return parsed
         except TimeoutError as e:
             raise self._record_unavailable(f"{method} {path}: no answer within {timeout:g} s") from e
         except (aiohttp.ClientError, OSError, ValueError) as e:
             raise self._record_unavailable(f"{method} {path}: {type(e).__name__} {e}".strip()) from e
 
-    def _record_unavailable(self, why: str) -> Unavailable:
+    def _record_unavailable(self, reason: str) -> Unavailable:
         self._unavailable_at = time.clock_gettime_ns(_CLOCK)
-        return Unavailable(why)
+        return Unavailable(reason)
 
     async def _send(
         self,
@@ -396,10 +398,10 @@ class Kube:
             headers = {"User-Agent": "matriarch", "Accept": "application/json"}
             self._session = aiohttp.ClientSession(connector=connector, headers=headers, proxy=server_connection.proxy)
         data = None if body is None else json.dumps(body, separators=(",", ":")).encode()
-        answer: aiohttp.ClientResponse
+        response: aiohttp.ClientResponse
         for attempt in range(2):
             identity = await server_connection.credentials.headers(fresh=attempt > 0)
-            answer = await self._session.request(
+            response = await self._session.request(
                 method,
                 server_connection.server + path,
                 params=query,
@@ -409,15 +411,15 @@ class Kube:
                 server_hostname=server_connection.server_name,
                 allow_redirects=False,
             )
-            if answer.status < 300:
+            if response.status < 300:
                 self._answered_at = time.clock_gettime_ns(_CLOCK)
-                if self._answered_at - self._cut_at > _SOON:
+                if self._answered_at - self._cut_at > _WATCH_DROP_GRACE:
                     self._unavailable_at = self.unavailable_at
-                self._cut_at, self._date = 0, answer.headers.get("Date", "")
-                return answer
-            async with answer:
-                problem = from_answer(answer.status, await answer.read(), doing=f"{method} {path}")
-            if answer.status != 401 or attempt > 0:  # retry a 401 once, in case the token was rotated
+                self._cut_at, self._date = 0, response.headers.get("Date", "")
+                return response
+            async with response:
+                problem = from_response(response.status, await response.read(), doing=f"{method} {path}")
+            if response.status != 401 or attempt > 0:  # retry a 401 once, in case the token was rotated
                 raise problem
         raise AssertionError("unreachable")
 
@@ -431,12 +433,12 @@ def _namespace(row: Kind, obj: Object) -> str | None:
     return namespace
 
 
-def _kept(row: Kind, page: Object, keep: Keep | None) -> list[Object]:
-    found = page.get("items") or ()
-    return [_named(row, o) for o in (map(keep, found) if keep is not None else found) if o is not None]
+def _page_items(row: Kind, page: Object, keep: Keep | None) -> list[Object]:
+    items = page.get("items") or ()
+    return [_with_kind(row, o) for o in (map(keep, items) if keep is not None else items) if o is not None]
 
 
-def _named(row: Kind, obj: Object) -> Object:
+def _with_kind(row: Kind, obj: Object) -> Object:
     """Add `apiVersion` and `kind`, which list items lack, so that every object from this module has them."""
     return {"apiVersion": row.api_version, "kind": row.name, **{k: v for k, v in obj.items() if k not in _TYPE}}
 

@@ -57,7 +57,7 @@ class Connection:
     by_certificate: bool = False
     """Whether `tls` has a client certificate, which authenticates regardless of `credentials`."""
 
-    def bearing(self, token: str) -> Connection:
+    def with_token(self, token: str) -> Connection:
         """Return a connection to the same API server that authenticates with `token` only.
 
         Raises:
@@ -104,13 +104,15 @@ def _from_kubeconfig(paths: list[Path], context: str | None) -> Connection:
             f"A kubeconfig can't be read without the Python package {error.name}, which Matriarch's images do not"
             " contain. In a Pod, mount the service account's token and unset KUBECONFIG."
         ) from None
-    found = load_context(paths, context)
+    kube_context = load_context(paths, context)
     return Connection(
-        server=found.server,
-        tls=relax_x509_checks(found.tls) if found.tls else None,
-        credentials=Credentials(found.authorization, found.token_file, found.renew, found.impersonation),
-        namespace=found.namespace,
-        server_name=found.server_name,
-        proxy=found.proxy,
-        by_certificate=found.by_certificate,
+        server=kube_context.server,
+        tls=relax_x509_checks(kube_context.tls) if kube_context.tls else None,
+        credentials=Credentials(
+            kube_context.authorization, kube_context.token_file, kube_context.renew, kube_context.impersonation
+        ),
+        namespace=kube_context.namespace,
+        server_name=kube_context.server_name,
+        proxy=kube_context.proxy,
+        by_certificate=kube_context.by_certificate,
     )

@@ -30,15 +30,17 @@ async def with_current_status(kube: Kube, cluster: Object) -> Object:
 
 async def list_leases(kube: Kube, namespace: str | None) -> Leases:
     """Return the Leases for all clusters of a namespace, or of all namespaces."""
-    found: dict[tuple[str, str], ClusterLease] = {}
+    leases: dict[tuple[str, str], ClusterLease] = {}
 
     async def read_clusters() -> None:
         labels = {"app.kubernetes.io/managed-by": "matriarch"}
         with suppress(ApiError, Unavailable):
-            await kube.list("Lease", namespace, labels, keep=lambda lease: found.update(_parse_cluster_leases([lease])))
+            await kube.list(
+                "Lease", namespace, labels, keep=lambda lease: leases.update(_parse_cluster_leases([lease]))
+            )
 
     _, operators = await asyncio.gather(read_clusters(), _read_operator_leases(kube, namespace))
-    return Leases(kube.server_time, found, operators)
+    return Leases(kube.server_time, leases, operators)
 
 
 async def _get_all(kube: Kube, places: list[tuple[str, str]]) -> list[Object]:
@@ -66,13 +68,13 @@ def _parse_cluster_leases(found: list[Object]) -> dict[tuple[str, str], ClusterL
 
 async def _read_operator_leases(kube: Kube, namespace: str | None) -> list[OperatorLease]:
     try:
-        found = await kube.list("Lease", None, fields={"metadata.name": LOCK})
+        leases = await kube.list("Lease", None, fields={"metadata.name": LOCK})
     except ApiError:
-        found = await _get_all(kube, [(each, LOCK) for each in (namespace, _USUAL_NAMESPACE) if each])
+        leases = await _get_all(kube, [(each, LOCK) for each in (namespace, _USUAL_NAMESPACE) if each])
     except Unavailable:
-        found = []
+        leases = []
     parsed = []
-    for lease in found:
+    for lease in leases:
         with suppress(KeyError, ValueError, OverflowError):  # any tenant can create a Lease with this name
             parsed.append(_parse_operator_lease(lease))
     return parsed

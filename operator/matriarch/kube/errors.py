@@ -18,16 +18,17 @@ import json
 from typing import Any
 
 from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 
 
 class ApiError(MatriarchError):
-    """A rejected request. `status` is the HTTP code. `reason` and `said` are the Status object's reason and message."""
+    """A rejected request. `status` is the HTTP code. `reason` and `server_message` come from the Status object."""
 
-    def __init__(self, message: str, *, status: int, reason: str = "", said: str = "") -> None:
+    def __init__(self, message: str, *, status: int, reason: str = "", server_message: str = "") -> None:
         super().__init__(message)
         self.status = status
         self.reason = reason
-        self.said = said or message
+        self.server_message = server_message or message
 
 
 class NotFound(ApiError):  # noqa: N818 - named after the outcome
@@ -74,7 +75,7 @@ _BY_STATUS: dict[int, type[ApiError]] = {
 }
 
 
-def from_answer(status: int, body: bytes | dict[str, Any], *, doing: str) -> ApiError | Unavailable:
+def from_response(status: int, body: bytes | dict[str, Any], *, doing: str) -> ApiError | Unavailable:
     """Convert a non-2xx response, or the Status object of a watch's ERROR event, into an exception."""
     details: dict[str, Any] = {}
     if isinstance(body, dict):
@@ -88,17 +89,17 @@ def from_answer(status: int, body: bytes | dict[str, Any], *, doing: str) -> Api
             details = parsed
     reason = str(details.get("reason") or "")
     message = str(details.get("message") or "") or (
-        body.decode(errors="replace").strip()[:300] if isinstance(body, bytes) else ""
+        body.decode(errors="replace").strip()[:MAX_ERROR_EXCERPT] if isinstance(body, bytes) else ""
     )
     text = f"{doing}: {message or 'no reason given'} ({status})"
     if status == 500 and "not declared in schema" in message:
         # The API server reports a field that is missing from the CRD in this way (kubernetes#139253).
         text += "; apply the CRDs of this version: kubectl apply --server-side -f crds/"
-        return Invalid(text, status=status, reason=reason, said=message)
+        return Invalid(text, status=status, reason=reason, server_message=message)
     if status == 500 and "failed calling webhook" in message:
-        return WebhookUnavailable(text, status=status, reason=reason, said=message)
+        return WebhookUnavailable(text, status=status, reason=reason, server_message=message)
     if status == 429 and "(re)initializing" in message:
         return Initializing(text)
     if status == 429 or status >= 500:
         return Unavailable(text)
-    return _BY_STATUS.get(status, ApiError)(text, status=status, reason=reason, said=message)
+    return _BY_STATUS.get(status, ApiError)(text, status=status, reason=reason, server_message=message)

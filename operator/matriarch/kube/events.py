@@ -9,7 +9,6 @@ that users look for.
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import logging
 import time
 from collections import OrderedDict
@@ -17,6 +16,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Literal
 
+from matriarch.common.digests import short_digest
 from matriarch.common.errors import Unavailable
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, NotFound
@@ -24,8 +24,8 @@ from matriarch.kube.errors import ApiError, Conflict, NotFound
 INTERVAL = 10.0  # seconds
 WRITE_TIMEOUT = 10.0  # seconds per request, so that an unresponsive webhook does not block the caller for long
 RETRY_DELAYS = (1.0, 5.0, 30.0, 120.0, 600.0)  # seconds before each retry
-_LATE = 100  # maximum Events awaiting a retry; any more are dropped until they recur
-_REMEMBERED = 1000  # maximum Events cached; older ones are looked up again
+_MAX_PENDING_RETRIES = 100  # maximum Events awaiting a retry; any more are dropped until they recur
+_MAX_CACHED = 1000  # maximum Events cached; older ones are looked up again
 
 log = logging.getLogger(__name__)
 
@@ -52,24 +52,24 @@ class Recorder:
         key = f"{event['metadata']['namespace']}/{event['metadata']['name']}"
         seen = self._seen.setdefault(key, _Seen(0, 0, float("-inf")))
         self._seen.move_to_end(key)
-        while len(self._seen) > _REMEMBERED:
+        while len(self._seen) > _MAX_CACHED:
             self._seen.popitem(last=False)
         seen.pending += 1
         if time.monotonic() - seen.written < INTERVAL:
             return
-        if not await self._written(event, seen) and key not in self._late and len(self._late) < _LATE:
-            self._late[key] = asyncio.get_running_loop().create_task(self._again(key, event, seen))
+        if not await self._try_write(event, seen) and key not in self._late and len(self._late) < _MAX_PENDING_RETRIES:
+            self._late[key] = asyncio.get_running_loop().create_task(self._retry_write(key, event, seen))
 
-    async def _again(self, key: str, event: Object, seen: _Seen) -> None:
+    async def _retry_write(self, key: str, event: Object, seen: _Seen) -> None:
         try:
             for pause in RETRY_DELAYS:
                 await asyncio.sleep(pause)
-                if not seen.pending or await self._written(event, seen):
+                if not seen.pending or await self._try_write(event, seen):
                     return
         finally:
             self._late.pop(key, None)
 
-    async def _written(self, event: Object, seen: _Seen) -> bool:
+    async def _try_write(self, event: Object, seen: _Seen) -> bool:
         """Try to write the Event. Return False if that should be retried, and True if it was written or rejected."""
         try:
             await self._write(event, seen)
@@ -86,8 +86,8 @@ class Recorder:
             try:
                 await self._kube.create({**event, "count": seen.pending}, timeout=WRITE_TIMEOUT)
             except Conflict:  # written before this process restarted, so continue its count
-                there = await self._kube.get("Event", namespace, name)
-                seen.count = int((there or {}).get("count") or 0)
+                existing = await self._kube.get("Event", namespace, name)
+                seen.count = int((existing or {}).get("count") or 0)
             else:
                 seen.count = seen.pending
                 seen.pending = 0
@@ -112,7 +112,7 @@ def _event(about: Object, kind: str, reason: str, message: str, source: Object) 
     return {
         "kind": "Event",
         "metadata": {
-            "name": f"{metadata['name'][:200]}.{hashlib.sha256(identity.encode()).hexdigest()[:16]}",
+            "name": f"{metadata['name'][:200]}.{short_digest(identity)}",
             "namespace": namespace,
         },
         "involvedObject": {

@@ -83,7 +83,7 @@ class Leadership:
         stopped = threading.Event()
         guard = threading.Thread(target=self._guard, args=(stopped,), name="lease-guard", daemon=True)
         guard.start()
-        renewal = asyncio.create_task(self._renew_for_ever(), name="lease-renewal")
+        renewal = asyncio.create_task(self._renew_forever(), name="lease-renewal")
         try:
             yield
         finally:
@@ -148,8 +148,8 @@ class Leadership:
         try:
             if lease is None:
                 metadata = {"name": self._name, "namespace": self._namespace, "labels": self._labels}
-                made = {"kind": "Lease", "metadata": metadata, "spec": spec}
-                self._lease = await self._kube.create(made, timeout=self._timeout)
+                manifest = {"kind": "Lease", "metadata": metadata, "spec": spec}
+                self._lease = await self._kube.create(manifest, timeout=self._timeout)
             else:
                 labels = {**(lease["metadata"].get("labels") or {}), **self._labels}
                 changed = {**lease, "metadata": {**lease["metadata"], "labels": labels}, "spec": spec}
@@ -160,7 +160,7 @@ class Leadership:
         self.written = now
         return True
 
-    async def _renew_for_ever(self) -> None:
+    async def _renew_forever(self) -> None:
         started = self._renewed
         while True:
             await asyncio.sleep(started + self._duration / _RENEWALS_PER_DURATION - time.monotonic())

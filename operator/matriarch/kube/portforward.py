@@ -14,7 +14,7 @@ import aiohttp
 
 from matriarch.common.errors import Unavailable
 from matriarch.kube.config import Connection
-from matriarch.kube.errors import from_answer
+from matriarch.kube.errors import from_response
 from matriarch.kube.kinds import kind_named
 
 PROTOCOL = "v4.channel.k8s.io"
@@ -89,7 +89,7 @@ async def _upgrade(
     except aiohttp.WSServerHandshakeError as error:
         if error.status == 401 and not fresh:  # the token may have expired
             return await _upgrade(session, server, path, port, fresh=True)
-        raise from_answer(error.status, b"the port-forward was not opened", doing=f"GET {path}") from None
+        raise from_response(error.status, b"the port-forward was not opened", doing=f"GET {path}") from None
     except (aiohttp.ClientError, OSError) as error:
         raise Unavailable(f"GET {path}: {str(error) or 'no response'}") from error
 

@@ -62,7 +62,7 @@ async def gather_security_facts(
         backups=backups,
         databases=databases,
         key_secrets=keys,
-        password_secrets=[each["metadata"] for each in secrets if "password" in (each.get("data") or {})],
+        password_secrets=[secret["metadata"] for secret in secrets if "password" in (secret.get("data") or {})],
         failed_logins={pod["metadata"]["name"]: count for pod, count in zip(instances, counts, strict=True)},
         operator_image=operator_image,
         notes=notes,
@@ -79,17 +79,17 @@ async def _read_key_metadata(kube: Kube, namespace: str, names: set[str], notes:
 
 
 async def _read_storage_classes(kube: Kube, claims: list[Object], notes: list[str]) -> list[Object]:
-    found = []
+    storage_classes = []
     for name in sorted({claim["spec"].get("storageClassName") or "" for claim in claims} or {""}):
         try:
             if storage_class := name and await kube.get("StorageClass", None, name):
-                found.append(storage_class)
+                storage_classes.append(storage_class)
                 continue
             cause = f"StorageClass {name} does not exist" if name else "no StorageClass was found"
         except MatriarchError as error:
             cause = str(error)
         notes.append(f"Not checked: encryption of the volumes ({cause}).")
-    return found
+    return storage_classes
 
 
 async def _read_failed_logins(pod: Object, read_metrics: ReadMetrics, notes: list[str]) -> int:

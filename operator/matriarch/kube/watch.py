@@ -1,8 +1,8 @@
 """A self-healing watch: it lists, watches, reconnects with backoff, and relists when its version expires.
 
 After any gap, the differences from the previously reported state are delivered as events, including missed deletions. A
-connection that delivers nothing for `INACTIVITY` seconds, not even a bookmark, is abandoned, because behind a load
-balancer a dead watch looks like a quiet one.
+connection that delivers nothing for `INACTIVITY_TIMEOUT` seconds, not even a bookmark, is abandoned, because behind a
+load balancer a dead watch looks like a quiet one.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from typing import Any, Protocol
 
 from matriarch.common.backoff import backoff
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.kube.errors import ApiError, Gone, from_answer
+from matriarch.kube.errors import ApiError, Gone, from_response
 
 Object = dict[str, Any]
 
-INACTIVITY = 90.0  # seconds; the API server sends a bookmark every 60 s, with up to 25% jitter
-_LIFE = 290  # seconds after which the server ends a watch; the next one starts with a list
-_FIRST_RETRY, _LAST_RETRY = 0.1, 5.0  # seconds
-_SETTLED = 10.0  # seconds; a connection that lasted this long is retried without backoff
+INACTIVITY_TIMEOUT = 90.0  # seconds; the API server sends a bookmark every 60 s, with up to 25% jitter
+_WATCH_LIFETIME = 290  # seconds after which the server ends a watch; the next one starts with a list
+_MIN_RETRY_DELAY, _MAX_RETRY_DELAY = 0.1, 5.0  # seconds
+_STABLE_AFTER = 10.0  # seconds; a connection that lasted this long is retried without backoff
 _VALUE = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
 
 log = logging.getLogger(__name__)
@@ -118,7 +118,7 @@ async def _events(
                 differences, version = await relist()
                 for difference in differences:
                     yield difference
-            lines = kube.stream(kind, namespace, _query(selection, version), inactivity=INACTIVITY)
+            lines = kube.stream(kind, namespace, _query(selection, version), inactivity=INACTIVITY_TIMEOUT)
             async with aclosing(lines):
                 async for line in lines:
                     event, obj = _parse(line, kind)
@@ -140,7 +140,9 @@ async def _events(
         failures += 1
         if failures >= 3:
             version = None
-        pause = backoff(1 if time.monotonic() - started > _SETTLED else failures, _FIRST_RETRY, _LAST_RETRY)
+        pause = backoff(
+            1 if time.monotonic() - started > _STABLE_AFTER else failures, _MIN_RETRY_DELAY, _MAX_RETRY_DELAY
+        )
         await asyncio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter, not security
 
 
@@ -168,7 +170,7 @@ def _query(selection: Mapping[str, str], version: str) -> dict[str, str]:
         **selection,
         "resourceVersion": version,
         "allowWatchBookmarks": "true",
-        "timeoutSeconds": str(_LIFE + random.randrange(20)),  # noqa: S311 - jitter, not security
+        "timeoutSeconds": str(_WATCH_LIFETIME + random.randrange(20)),  # noqa: S311 - jitter, not security
     }
 
 
@@ -180,7 +182,7 @@ def _parse(line: bytes, kind: str) -> tuple[str, Object]:
     except (ValueError, KeyError, TypeError) as e:
         raise Unavailable(f"watch {kind}: received a line that is not an event") from e
     if event == "ERROR":
-        raise from_answer(int(obj.get("code") or 500), obj, doing=f"watch {kind}")
+        raise from_response(int(obj.get("code") or 500), obj, doing=f"watch {kind}")
     return event, obj
 
 
@@ -203,12 +205,12 @@ def _differences(known: dict[tuple[str, str], Object], items: list[Object]) -> l
     An object whose UID has changed was deleted and recreated, so it produces both events.
     """
     events: list[tuple[str, Object]] = []
-    there = {_key(i): i for i in items}
+    current = {_key(i): i for i in items}
     for key, old in list(known.items()):
-        new = there.get(key)
+        new = current.get(key)
         if new is None or new["metadata"].get("uid") != old["metadata"].get("uid"):
             events.append(("DELETED", known.pop(key)))
-    for key, new in there.items():
+    for key, new in current.items():
         old_version = known[key]["metadata"].get("resourceVersion") if key in known else None
         if old_version == new["metadata"].get("resourceVersion"):
             continue

@@ -57,9 +57,10 @@ async def apply_cleanup(table: ExpiringTable, cleanup: Cleanup, result: TaskResu
         await _delete(table, cleanup, expired, result)
         return
     result.log(f"Would delete {expired:,} rows from {cleanup.label}.")
-    for cascade, rows in await table.count_cascades() if expired else ():
-        if rows != 0 or not cascade.is_complete:
-            result.log(cascade.describe(rows))
+    if expired:
+        for cascade, rows in await table.count_cascades():
+            if rows != 0 or not cascade.is_complete:
+                result.log(cascade.describe(rows))
 
 
 async def _delete(table: ExpiringTable, cleanup: Cleanup, expired: int, result: TaskResult) -> None:

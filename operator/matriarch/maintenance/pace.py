@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-REST_FACTOR = 3  # After a batch, the work rests this many times as long as the batch took.
-LONGEST_REST = 5.0  # seconds
+PAUSE_FACTOR = 3  # After a batch, the work rests this many times as long as the batch took.
+MAX_PAUSE = 5.0  # seconds
 LAG_POLL = 1.0  # seconds
 
 
@@ -55,4 +55,4 @@ class Pace:
         await self.proceed(activity)
         started = time.monotonic()
         yield
-        await asyncio.sleep(min((time.monotonic() - started) * REST_FACTOR * weight, LONGEST_REST))
+        await asyncio.sleep(min((time.monotonic() - started) * PAUSE_FACTOR * weight, MAX_PAUSE))

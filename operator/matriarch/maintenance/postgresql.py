@@ -216,16 +216,16 @@ class PostgresDatabase:
         for index in await health_collectors.read_invalid_indexes(reader):
             if not _LEFTOVER.search(index.name) or index.partitioned:
                 continue
-            what = f"{index.name} in {reader.database}, which an interrupted REINDEX left"
+            subject = f"{index.name} in {reader.database}, which an interrupted REINDEX left"
             if self.task.dry_run:
-                result.log(f"Would drop {what}.")
+                result.log(f"Would drop {subject}.")
                 continue
             try:
                 await _set_timeouts(reader.connection, CLEAN_UP_TIMEOUT, CLEAN_UP_TIMEOUT)
                 await reader.connection.execute(f"DROP INDEX CONCURRENTLY IF EXISTS {index.name}")
-                result.log(f"Dropped {what}.")
+                result.log(f"Dropped {subject}.")
             except (asyncpg.LockNotAvailableError, asyncpg.QueryCanceledError, asyncpg.InsufficientPrivilegeError) as e:
-                result.log(f"Cannot drop {what}: {safe_error_text(e)}.", "unfinished")
+                result.log(f"Cannot drop {subject}: {safe_error_text(e)}.", "unfinished")
 
     async def _databases(self, result: TaskResult) -> list[str]:
         async with self._reader(self.server.statistics_database) as reader:

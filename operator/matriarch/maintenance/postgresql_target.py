@@ -52,31 +52,31 @@ async def find_target(session: Connection, cleanup: Cleanup) -> PostgresTarget:
     """Raises Refused if the table or the column does not fit, and asyncpg's errors."""
     name = quote(*filter(None, (cleanup.schema, cleanup.table)))
     async with session.transaction():  # A pooler keeps a prepared statement only for one transaction.
-        found = await session.fetchrow(_COLUMN, name, cleanup.column, timeout=CATALOG_TIMEOUT)
-    if found is None or not found["is_table"]:
+        column = await session.fetchrow(_COLUMN, name, cleanup.column, timeout=CATALOG_TIMEOUT)
+    if column is None or not column["is_table"]:
         raise Refused(
             f"There is no table {cleanup.label}. Names are case-sensitive, and the schema is a separate field."
         )
-    if found["as_superuser"] and not found["trusted"]:
-        raise Refused(f"The triggers of {cleanup.label} must not run as a superuser. Connect as {found['owner']}.")
-    if found["type"] is None:
+    if column["as_superuser"] and not column["trusted"]:
+        raise Refused(f"The triggers of {cleanup.label} must not run as a superuser. Connect as {column['owner']}.")
+    if column["type"] is None:
         raise Refused(f"The table {cleanup.label} has no column {cleanup.column}. Names are case-sensitive.")
-    expiry = plan_expiry(cleanup, found["now"], known_zones=_known_zones(found))
-    expired, not_live = _conditions(cleanup, found["type"], expiry)
-    placeholder = "false" if found["type"] in _NUMBERS else _is_placeholder(quote(cleanup.column))
-    duration = _is_duration(quote(cleanup.column), expiry) if found["type"] in _NUMBERS else "false"
+    expiry = plan_expiry(cleanup, column["now"], known_zones=_known_zones(column))
+    expired, not_live = _conditions(cleanup, column["type"], expiry)
+    placeholder = "false" if column["type"] in _NUMBERS else _is_placeholder(quote(cleanup.column))
+    duration = _is_duration(quote(cleanup.column), expiry) if column["type"] in _NUMBERS else "false"
     return PostgresTarget(
-        oid=found["oid"],
-        table=quote(found["schema"], cleanup.table),
-        owner=found["owner"],
-        is_owned=found["owned"],
-        is_filtered=found["filtered"],
+        oid=column["oid"],
+        table=quote(column["schema"], cleanup.table),
+        owner=column["owner"],
+        is_owned=column["owned"],
+        is_filtered=column["filtered"],
         expired=f"({expired} AND NOT ({placeholder}) AND NOT ({duration}))",
         has_value=f"{quote(cleanup.column)} IS NOT NULL",
         placeholder=placeholder,
         duration=f"{expired} AND ({duration})",
         not_live=not_live,
-        ambiguity=RowState.UNKNOWN_UNIT if found["type"] in _NUMBERS else RowState.UNKNOWN_ZONE,
+        ambiguity=RowState.UNKNOWN_UNIT if column["type"] in _NUMBERS else RowState.UNKNOWN_ZONE,
     )
 
 

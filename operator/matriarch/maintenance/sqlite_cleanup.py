@@ -139,12 +139,12 @@ def find_target(connection: apsw.Connection, cleanup: Cleanup) -> SqliteTarget:
     """Raises Refused if the rule does not fit the database."""
     if cleanup.database is not None or cleanup.schema not in (None, "main"):
         raise Refused(f"SQLite has no schemas or databases. Remove them from the clean-up of {cleanup.label}.")
-    found = connection.execute(
+    table_row = connection.execute(
         "SELECT name, wr FROM pragma_table_list(?) WHERE schema = 'main' AND type = 'table'", (cleanup.table,)
     ).get
-    if found is None:
+    if table_row is None:
         raise Refused(f"There is no table {cleanup.table}.")
-    table, without_rowid = found
+    table, without_rowid = table_row
     columns = list(connection.execute("SELECT name, type, pk FROM pragma_table_xinfo(?) ORDER BY pk", (table,)))
     # This check matters, because SQLite reads an unknown name in double quotes as a string.
     declared_type = next((kind for name, kind, _ in columns if name.lower() == cleanup.column.lower()), None)

@@ -12,6 +12,7 @@ from matriarch.postgres.minimum_versions import find_outdated
 from matriarch.sql.reindex.databases import CLIENT_NAME, read_databases
 from matriarch.sql.server import Server
 
+_MAX_LISTED = 10  # items that are reported individually
 # pg_upgrade keeps an extension's SQL objects, but these libraries run only with the objects of their own version.
 _SAME_VERSION_ONLY = ("age", "timescaledb")
 
@@ -61,7 +62,7 @@ async def read_contents(server: Server) -> Contents:
         logical_slots=row["slots"],
         superuser=row["superuser"],
         has_attribute_versions=has_attribute_versions,
-        versioned_columns=columns[:10],
+        versioned_columns=columns[:_MAX_LISTED],
     )
 
 

@@ -30,12 +30,12 @@ async def check(job: Job, task: UpgradeTask) -> Result:
         await new.create()
         async with running(new) as server:
             target = await contents.read_capabilities(server)
-    found = await contents.read_contents(Server.from_spec(job.spec.server, job.spec.server.hosts[0]))
-    contents.require_upgradable(found, target)
+    source_contents = await contents.read_contents(Server.from_spec(job.spec.server, job.spec.server.hosts[0]))
+    contents.require_upgradable(source_contents, target)
     await asyncio.to_thread(require_space, Path(task.volume))
     return job.completed(
         f"PostgreSQL {task.target} has every extension, and the volume has enough space.",
-        warnings=tuple(contents.security_warnings(found, target)),
+        warnings=tuple(contents.security_warnings(source_contents, target)),
     )
 
 

@@ -46,32 +46,32 @@ async def upgrade_copy(copy: Path, source: int, result: Path, target: int) -> li
         async with running(old) as server:
             closed = await read_databases(server, closed=True)  # pg_upgrade rejects these
             await _allow_connections(server, closed, allowed=True)
-            found = await contents.read_contents(server)
-            new.superuser = found.superuser
+            source_contents = await contents.read_contents(server)
+            new.superuser = source_contents.superuser
             await new.create(checksums=control.checksums)  # pg_upgrade replaces its locale with the old one.
             async with running(new) as empty:
                 capabilities = await contents.read_capabilities(empty)
-            contents.require_upgradable(found, capabilities)
-            old.overrides |= await _prepare_copy(server, found, capabilities)
+            contents.require_upgradable(source_contents, capabilities)
+            old.overrides |= await _prepare_copy(server, source_contents, capabilities)
 
         libraries = EXTENSION_LIBRARIES | {name: name for name in AT_START}
-        preload = ",".join(library for name, library in libraries.items() if name in found.extensions)
+        preload = ",".join(library for name, library in libraries.items() if name in source_contents.extensions)
         old.overrides["shared_preload_libraries"] = new.overrides["shared_preload_libraries"] = preload
         log.info("running pg_upgrade")
         async with startable_by_pg_upgrade(old), startable_by_pg_upgrade(new):
             warnings = await _run_pg_upgrade(old, new)
 
         async with running(new) as server:
-            for database in found.extensions.get("pgaudit", ()):
+            for database in source_contents.extensions.get("pgaudit", ()):
                 await _recreate_pgaudit(server, database)
             await rebuild_affected_indexes(server)
             warnings = await stored_result_warnings(server, await read_databases(server)) + warnings
             log.info("collecting the statistics that pg_upgrade does not carry over")
-            where = ("-h", new.sockets, "-U", found.superuser)
-            what = ("--all", "--analyze-only", "--missing-stats-only")
-            await run_program(new.program("vacuumdb"), *where, *what, env=_client_options(new))
+            where = ("-h", new.sockets, "-U", source_contents.superuser)
+            flags = ("--all", "--analyze-only", "--missing-stats-only")
+            await run_program(new.program("vacuumdb"), *where, *flags, env=_client_options(new))
             await _allow_connections(server, closed, allowed=False)
-    return contents.security_warnings(found, capabilities) + warnings
+    return contents.security_warnings(source_contents, capabilities) + warnings
 
 
 async def _prepare_copy(server: Server, found: contents.Contents, target: contents.Capabilities) -> dict[str, str]:
@@ -119,9 +119,9 @@ async def _run_pg_upgrade(old: TemporaryServer, new: TemporaryServer) -> list[st
     return [textwrap.shorten(warning, 700, placeholder=" (more in the Job's log)") for warning in warnings]
 
 
-def _client_options(place: TemporaryServer) -> dict[str, str]:
+def _client_options(temporary: TemporaryServer) -> dict[str, str]:
     """Return the variable that overrides a database's own settings, such as its default role and timeouts."""
-    return {"PGOPTIONS": as_options(place.server.parameters)}
+    return {"PGOPTIONS": as_options(temporary.server.parameters)}
 
 
 def _read_reports(folder: Path, *suffixes: str) -> dict[str, str]:

@@ -40,11 +40,11 @@ async def private_server(version: int, data: Path | None = None) -> AsyncIterato
 
 
 @contextlib.asynccontextmanager
-async def running(place: TemporaryServer) -> AsyncIterator[Server]:
+async def running(temporary: TemporaryServer) -> AsyncIterator[Server]:
     """Start the server, yield its connection settings, and shut it down cleanly."""
-    await asyncio.wait_for(place.start(), START_SECONDS)
-    yield place.server
-    await asyncio.wait_for(place.shut_down(), START_SECONDS)
+    await asyncio.wait_for(temporary.start(), START_SECONDS)
+    yield temporary.server
+    await asyncio.wait_for(temporary.shut_down(), START_SECONDS)
 
 
 def disown(copy: Path) -> None:
@@ -55,16 +55,16 @@ def disown(copy: Path) -> None:
 
 
 @contextlib.asynccontextmanager
-async def startable_by_pg_upgrade(place: TemporaryServer) -> AsyncIterator[None]:
+async def startable_by_pg_upgrade(temporary: TemporaryServer) -> AsyncIterator[None]:
     """Put the settings into the data directory for the block. Stop a server that a failure has left running."""
-    settings = await place.configure({})
-    file = place.data / "postgresql.auto.conf"
+    settings = await temporary.configure({})
+    file = temporary.data / "postgresql.auto.conf"
     del settings["config_file"]
     file.write_text("\n".join([*lines(settings), ""]))
     try:
         yield
     finally:
-        if (place.data / "postmaster.pid").exists():
+        if (temporary.data / "postmaster.pid").exists():
             with contextlib.suppress(ProgramFailedError):
-                await place.run_tool("pg_ctl", "--timeout=15", "--mode=immediate", "stop")
+                await temporary.run_tool("pg_ctl", "--timeout=15", "--mode=immediate", "stop")
     file.write_text("")

@@ -156,11 +156,13 @@ async def rehearse(
         if copy.original_url and is_sqlite_url(copy.url):
             untouched = await asyncio.to_thread(untouched_tables, *map(sqlite_path, (copy.original_url, copy.url)))
         async with open_database(copy.url) as database:
-            found = await comparison.compare(database, untouched=untouched)
-    found.losses = [loss for loss in found.losses if loss.table not in TOOL_HISTORIES or loss.kind != "Rows"]
-    found.changed = [rows for rows in found.changed if rows.table not in TOOL_HISTORIES]
+            differences = await comparison.compare(database, untouched=untouched)
+    differences.losses = [
+        loss for loss in differences.losses if loss.table not in TOOL_HISTORIES or loss.kind != "Rows"
+    ]
+    differences.changed = [rows for rows in differences.changed if rows.table not in TOOL_HISTORIES]
     strongest = max(locks, key=Lock.strength, default=None)
-    return Rehearsal((RehearsedMigration.of(name, outcome.milliseconds / 1000, strongest, found),))
+    return Rehearsal((RehearsedMigration.of(name, outcome.milliseconds / 1000, strongest, differences),))
 
 
 async def end_sessions(copy: Copy) -> int:

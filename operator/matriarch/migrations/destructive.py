@@ -104,28 +104,28 @@ class ExistingData:
 
     def _apply(self, statement: Statement, file: Sequence[Statement], *, certain: bool) -> Iterator[Suspicion]:
         """`certain` is False for a statement that may be skipped by a condition."""
-        if found := statement.match(_DROP_TABLES):
-            for table in self._find(found["tables"]):
+        if match := statement.match(_DROP_TABLES):
+            for table in self._find(match["tables"]):
                 if rebuild := self._find_rebuild(table, statement, file):
                     yield from self._rebuild_table(table, rebuild)
                 else:
                     yield from self._drop_table(table, certain=certain)
-        elif found := statement.match(ALTER_TABLE):
-            for table in self._find(found["table"]):
-                self._follow_rename(table, found["actions"], certain=certain)
-                yield from self._drop_columns(table, found["actions"], certain=certain)
-        elif found := statement.match(_TRUNCATE):
-            yield from self._delete_rows("truncate", found["tables"])
-        elif found := statement.match(_DELETE):
-            has_condition = len(split_clauses(found["clauses"], r"\bWHERE\b")) > 1
+        elif match := statement.match(ALTER_TABLE):
+            for table in self._find(match["table"]):
+                self._follow_rename(table, match["actions"], certain=certain)
+                yield from self._drop_columns(table, match["actions"], certain=certain)
+        elif match := statement.match(_TRUNCATE):
+            yield from self._delete_rows("truncate", match["tables"])
+        elif match := statement.match(_DELETE):
+            has_condition = len(split_clauses(match["clauses"], r"\bWHERE\b")) > 1
             if not has_condition:
-                yield from self._delete_rows("delete-without-where", found["table"])
-        elif found := statement.match(_DROP_SCHEMAS):
-            yield from self._drop_schemas(found["schemas"])
-        elif found := statement.match(_CREATE_TYPE):
-            self._new_types.add(self._unqualified(found["type"]))
-        elif found := statement.match(_DROP_TYPES):
-            yield from self._drop_types(found["types"])
+                yield from self._delete_rows("delete-without-where", match["table"])
+        elif match := statement.match(_DROP_SCHEMAS):
+            yield from self._drop_schemas(match["schemas"])
+        elif match := statement.match(_CREATE_TYPE):
+            self._new_types.add(self._unqualified(match["type"]))
+        elif match := statement.match(_DROP_TYPES):
+            yield from self._drop_types(match["types"])
         elif self._tables and statement.match(_DROP_EVERYTHING):
             yield Suspicion("drop-database", "Drops a database, or everything that a role owns.")
 
@@ -150,8 +150,8 @@ class ExistingData:
             self._tables.remove(table)
 
     def _drop_columns(self, table: _Tracked, actions: str, *, certain: bool) -> Iterator[Suspicion]:
-        for found in re.finditer(DROP_COLUMN, actions):
-            column = self._unqualified(found["column"])
+        for match in re.finditer(DROP_COLUMN, actions):
+            column = self._unqualified(match["column"])
             if column in table.columns:
                 loss = Loss("Column", table.label, column)
                 yield Suspicion("drop-column", f"Drops column {column} of {table.label}.", [loss])
@@ -160,18 +160,18 @@ class ExistingData:
 
     def _follow_rename(self, table: _Tracked, actions: str, *, certain: bool) -> None:
         """After a rename that may be skipped, the data can be under either name."""
-        if found := _RENAME_TO.match(actions):
+        if match := _RENAME_TO.match(actions):
             if not certain:
                 self._tables.append(replace(table))
-            table.name = self._unqualified(found["new"])
-        elif found := _SET_SCHEMA.match(actions):
-            table.schema = self._unqualified(found["schema"])
-        elif found := _RENAME_COLUMN.match(actions):
-            old = self._unqualified(found["old"])
+            table.name = self._unqualified(match["new"])
+        elif match := _SET_SCHEMA.match(actions):
+            table.schema = self._unqualified(match["schema"])
+        elif match := _RENAME_COLUMN.match(actions):
+            old = self._unqualified(match["old"])
             if old in table.columns:
                 if certain:
                     table.columns.remove(old)
-                table.columns.add(self._unqualified(found["new"]))
+                table.columns.add(self._unqualified(match["new"]))
 
     def _rebuild_table(self, table: _Tracked, rebuild: _Rebuild) -> Iterator[Suspicion]:
         for column in sorted(table.columns - rebuild.selected):
@@ -189,9 +189,9 @@ class ExistingData:
         if self._engine != "sqlite":
             return None
         renames = [
-            {self._unqualified(found["old"]), self._unqualified(found["new"])}
+            {self._unqualified(match["old"]), self._unqualified(match["new"])}
             for statement in file
-            if (found := statement.match(_RENAME_TABLE))
+            if (match := statement.match(_RENAME_TABLE))
         ]
         earlier = list(takewhile(lambda statement: statement is not drop, file))
         for statement in reversed(earlier):

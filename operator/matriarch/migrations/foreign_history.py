@@ -149,7 +149,9 @@ def _read_flyway(history: ForeignHistory, rows: Rows, files: Files) -> None:
                 continue  # Flyway would run it again too.
             history.changed.append(file.name)
         history.record(script if named or file is None else version, file, None if success else _FAILED)
-    for file in by_version.values() if history.applied else ():
+    if not history.applied:
+        return
+    for file in by_version.values():
         if not VERSIONED.match(file.name) and file.name not in history.applied:
             history.unresolved.setdefault(file.name, f"The Flyway history in {history.table} {_SKIPPED}")
 
@@ -192,8 +194,10 @@ _FORMATS = (
 
 
 def _find_formats(columns: Iterable[str]) -> list[_Format]:
-    found = set(columns)
-    return [f for f in _FORMATS if set(f.columns.split()) <= found <= {*f.columns.split(), *f.other_columns.split()}]
+    column_names = set(columns)
+    return [
+        f for f in _FORMATS if set(f.columns.split()) <= column_names <= {*f.columns.split(), *f.other_columns.split()}
+    ]
 
 
 def history_tool(table_name: str, column_names: Iterable[str]) -> str | None:

@@ -19,6 +19,7 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SOURCE_FOLDER
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.jobs.migration_spec import (
     FindingResult,
     HistoryResult,
@@ -90,7 +91,7 @@ async def _resolve(database: Database, source: MigrationSource, request: str, op
     if resolution is None or not argument:
         raise Refused(
             "The annotation matriarch.dev/resolve must be applied/NAME, rolled-back/NAME, pending/NAME, adopt, "
-            f"adopt/TABLE or up-to/NAME, not {request[:300]!r}.",
+            f"adopt/TABLE or up-to/NAME, not {request[:MAX_ERROR_EXCERPT]!r}.",
             reason=MigrationReason.NOT_RESOLVABLE,
         )
     name = migration_name(source, argument)
@@ -204,7 +205,9 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
                     scratch=scratch,
                     original_url=copy.original_url,
                 )
-    report = MigrationResult(timings=tuple(map(_rehearsed, rehearsal.migrations)), verified_lossless=rehearsal.verified)
+    report = MigrationResult(
+        timings=tuple(map(_timing_result, rehearsal.migrations)), verified_lossless=rehearsal.verified
+    )
     for timing, migration in zip(report.timings, rehearsal.migrations, strict=True):
         lists = (migration.describe_lost(), migration.describe_changed(), migration.not_compared)
         log.info(
@@ -301,12 +304,12 @@ def _report(
     )
 
 
-def _rehearsed(migration: RehearsedMigration) -> TimingResult:
+def _timing_result(migration: RehearsedMigration) -> TimingResult:
     lock = migration.lock
     return TimingResult(
         name=migration.name,
         milliseconds=round(migration.seconds * 1000),
-        lock=None if lock is None else f"{lock.mode} on {lock.table}" if lock.table else lock.mode,
+        lock=None if lock is None else lock.description,
         lost=_first(migration.describe_lost()),
         changed=_first(migration.describe_changed()),
         not_compared=_first(migration.not_compared),
@@ -314,8 +317,8 @@ def _rehearsed(migration: RehearsedMigration) -> TimingResult:
 
 
 def _first(texts: Iterable[str], limit: int = 5) -> tuple[str, ...]:
-    found = tuple(texts)
-    return found if len(found) <= limit else (*found[:limit], f"and {len(found) - limit} more")
+    all_texts = tuple(texts)
+    return all_texts if len(all_texts) <= limit else (*all_texts[:limit], f"and {len(all_texts) - limit} more")
 
 
 def _result(task: str, report: MigrationResult, message: str, failure: str | None = None) -> Result:

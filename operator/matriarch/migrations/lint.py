@@ -68,9 +68,9 @@ def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine
             for column in _new_required_columns(statement, statements, existing, engine):
                 message = f"Adds the required column {column} without a default, which fails if the table has rows."
                 findings.append(_finding(file, statement, "MayFail", "required-column", message))
-            for found in existing.apply(statement, statements):
-                finding = _finding(file, statement, "Destructive", found.rule, found.message)
-                objects = tuple(loss.object_name for loss in found.losses)
+            for suspicion in existing.apply(statement, statements):
+                finding = _finding(file, statement, "Destructive", suspicion.rule, suspicion.message)
+                objects = tuple(loss.object_name for loss in suspicion.losses)
                 findings.append(replace(finding, objects=objects, blocks=not is_atomic(steps)))
     locking = find_locking([statement.code for _, statement in candidates])
     for index, candidate in enumerate(candidates):
@@ -109,9 +109,9 @@ def _new_required_columns(
 
 
 def _may_lock(statement: Statement, existing: ExistingData) -> bool:
-    if found := statement.match(ALTER_TABLE) or statement.match(_CREATE_INDEX):
+    if match := statement.match(ALTER_TABLE) or statement.match(_CREATE_INDEX):
         references = statement.match(rf".* REFERENCES ({QUALIFIED})")
-        return existing.contains(found[1]) or (references is not None and existing.contains(references[1]))
+        return existing.contains(match[1]) or (references is not None and existing.contains(references[1]))
     return statement.match(r"(DROP INDEX|REINDEX)\b") is not None
 
 

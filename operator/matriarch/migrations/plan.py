@@ -184,7 +184,7 @@ def _session_warnings(files: Sequence[MigrationFile], engine: Engine) -> Iterato
         if not re.search(r"search_path|set\s+(session\s+)?role", file.sql.lower()):
             continue
         matches = (statement.match(_SESSION_SETTING) for statement in split_statements(file.sql, engine))
-        last = {found[2].lower(): found[1].upper() for found in matches if found}
+        last = {match[2].lower(): match[1].upper() for match in matches if match}
         for setting in (setting for setting, verb in last.items() if verb == "SET"):
             yield f"SET {setting} in {file.name} ends with that file. Repeat it in later migrations that rely on it."
 

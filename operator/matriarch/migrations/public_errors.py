@@ -56,12 +56,12 @@ def public_error(failure: Failure, sql: str = "") -> str:
 
 
 def _known_part(text: str, sql: str) -> str:
-    if found := _CATALOG_NAMES_ONLY.search(text):
-        return found[0]
+    if match := _CATALOG_NAMES_ONLY.search(text):
+        return match[0]
     if _FOREIGN_SERVER.search(text):
         return "it uses a foreign server, which a copy cannot reach"
-    if found := _QUOTES_STATEMENT.search(text):
-        name = found[found.lastgroup or 0]
+    if match := _QUOTES_STATEMENT.search(text):
+        name = match[match.lastgroup or 0]
         is_public = all(part in sql.lower() for part in name.strip('"').lower().removeprefix("main.").split("."))
-        return found[0] if is_public else found[0].replace(name, "…")
+        return match[0] if is_public else match[0].replace(name, "…")
     return "its message may quote a row, so only --show-errors prints it"

@@ -117,12 +117,14 @@ async def rehearse(
                     failure = outcome
                     break
                 await copy.reset_session()
-                found = await comparison.compare(copy, read_hints(file.sql, copy.engine), outcome.losses)
+                differences = await comparison.compare(copy, read_hints(file.sql, copy.engine), outcome.losses)
                 cascaded[file.name] = [loss for loss in outcome.side_effects if loss.kind != "Rows"]
                 suspected = {f"{file.name}:{loss.object_name}" for loss in outcome.losses}
                 suspected.update(() if outcome.atomic else plan.unallowed(file.name, ()))
-                verified += sorted(suspected - {file.name, *(f"{file.name}:{x.object_name}" for x in found.losses)})
-                rehearsed.append(RehearsedMigration.of(file.name, outcome.seconds, outcome.lock, found))
+                verified += sorted(
+                    suspected - {file.name, *(f"{file.name}:{x.object_name}" for x in differences.losses)}
+                )
+                rehearsed.append(RehearsedMigration.of(file.name, outcome.seconds, outcome.lock, differences))
                 progress(DeployProgress("Applied", file.name, len(rehearsed), len(pending), outcome.seconds))
             # A later migration may have restored what an earlier one lost. A failure may have closed the connection.
             remaining = await copy.read_side_effects() if failure is None else None

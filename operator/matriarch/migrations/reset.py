@@ -26,11 +26,11 @@ async def erase(database: Database, source: MigrationSource, progress: ProgressC
     await require_development(database)
     source.check_engine(database.engine)
     schemas = [
-        parse_name(found[1], database.engine)[0]
+        parse_name(match[1], database.engine)[0]
         for file in source.files
         for step in plan_steps(file, database.engine)
         for statement in step.statements
-        if (found := statement.match(rf"CREATE SCHEMA (?:IF NOT EXISTS )?(?:AUTHORIZATION )?({IDENTIFIER})"))
+        if (match := statement.match(rf"CREATE SCHEMA (?:IF NOT EXISTS )?(?:AUTHORIZATION )?({IDENTIFIER})"))
     ]
     async with database.deploy_lock(DEFAULT_TIMEOUTS, lambda: progress(DeployProgress("Waiting"))):
         await database.erase(schemas)

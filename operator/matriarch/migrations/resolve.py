@@ -41,10 +41,10 @@ def migration_name(source: MigrationSource, text: str) -> str:
     names = [file.name for file in source.files]
     if name in names:
         return name
-    found = [each for each in names if name in (each.rpartition(".")[0], diesel_version(each))]
-    if not found and not name.strip("Vv0123456789.-") and file_number(name):
-        found = [f.name for f in source.files if f.kind == "versioned" and file_number(f.name) == file_number(name)]
-    return found[0] if len(found) == 1 else name
+    matches = [each for each in names if name in (each.rpartition(".")[0], diesel_version(each))]
+    if not matches and not name.strip("Vv0123456789.-") and file_number(name):
+        matches = [f.name for f in source.files if f.kind == "versioned" and file_number(f.name) == file_number(name)]
+    return matches[0] if len(matches) == 1 else name
 
 
 def allowance_entry(source: MigrationSource, text: str) -> str:
@@ -139,9 +139,9 @@ async def adopt(
 
 
 def _choose(histories: Sequence[ForeignHistory], source: MigrationSource, table: str | None) -> ForeignHistory:
-    found = _likeliest(histories if table else _plausible(histories, source), source)
-    if len(found) == 1:
-        (history,) = found
+    candidates = _likeliest(histories if table else _plausible(histories, source), source)
+    if len(candidates) == 1:
+        (history,) = candidates
         if history.error:
             raise Refused(f"Cannot read {history.table}. {history.error}", reason=MigrationReason.DATABASE_REFUSED)
         return history

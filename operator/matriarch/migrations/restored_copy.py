@@ -230,7 +230,9 @@ async def _load_physical(
             await server.start()
             await server.preload_installed()
     except TimeoutError:
-        raise Refused(f"The copy did not finish its recovery: {server.complaint()}", reason=Reason.TIMED_OUT) from None
+        raise Refused(
+            f"The copy did not finish its recovery: {server.error_message()}", reason=Reason.TIMED_OUT
+        ) from None
     return _choose_database(await read_databases(server.server), database)
 
 

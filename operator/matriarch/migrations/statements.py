@@ -74,11 +74,11 @@ def split_clauses(code: str, separator: str) -> list[str]:
     """Split outside parentheses and quoted names. The code ends at a parenthesis that it did not open."""
     parts: list[str] = []
     start = depth = 0
-    for found in re.finditer(rf'"[^"]*"|[()]|(?P<separator>{separator})', code, re.IGNORECASE):
-        depth += {"(": 1, ")": -1}.get(found[0], 0)
+    for match in re.finditer(rf'"[^"]*"|[()]|(?P<separator>{separator})', code, re.IGNORECASE):
+        depth += {"(": 1, ")": -1}.get(match[0], 0)
         if depth < 0:
-            return [*parts, code[start : found.start()]]
-        if found["separator"] and depth == 0:
-            parts.append(code[start : found.start()])
-            start = found.end()
+            return [*parts, code[start : match.start()]]
+        if match["separator"] and depth == 0:
+            parts.append(code[start : match.start()])
+            start = match.end()
     return [*parts, code[start:]]

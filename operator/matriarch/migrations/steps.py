@@ -121,14 +121,16 @@ def plan_steps(
 
 def savepoint(statement: Statement, engine: Engine) -> tuple[str, str]:
     """Return SAVEPOINT or ROLLBACK with the savepoint's name, or empty strings for any other statement."""
-    found = statement.match(r"(SAVEPOINT|ROLLBACK)\b")
-    return (found[1].upper(), parse_name(statement.code, engine)[-1]) if found else ("", "")
+    match = statement.match(r"(SAVEPOINT|ROLLBACK)\b")
+    return (match[1].upper(), parse_name(statement.code, engine)[-1]) if match else ("", "")
 
 
 def block_code(statement: Statement) -> str:
     """Return the body of a DO block or a routine, without comments and strings."""
     body = _BODY.search(statement.text)
-    return "" if body is None else _code(body[2] if body[1] else body[3].replace("''", "'"))
+    if body is None:
+        return ""
+    return _code(body[2] if body[1] else body[3].replace("''", "'"))
 
 
 def _code(body: str) -> str:
@@ -143,13 +145,13 @@ def _committing_blocks(statements: Sequence[Statement], procedures: Sequence[tup
         calls = {parse_name(name, "postgresql")[-1] for name in re.findall(rf"(?i)\bCALL ({QUALIFIED})", code)} - seen
         return bool(_INNER_COMMIT.search(code)) or any(commits(bodies.get(c, ""), seen | calls) for c in calls)
 
-    found = set()
+    blocks = set()
     for index, statement in enumerate(statements):
         if created := statement.match(rf"CREATE (?:OR REPLACE )?PROCEDURE ({QUALIFIED})"):
             bodies[parse_name(created[1], "postgresql")[-1]] = block_code(statement)
         elif statement.match(r"(DO|CALL)\b") and commits(f"{statement.code};{block_code(statement)}", set()):
-            found.add(index)
-    return found
+            blocks.add(index)
+    return blocks
 
 
 def _enum_commit_points(statements: Sequence[Statement]) -> set[int]:

@@ -205,6 +205,6 @@ def _to_real(value: Value, *, rounding: bool) -> str:
         return repr(single)
     # PostgreSQL prints the shortest digits that identify the real, so 0.1 survives although it is not exact.
     candidates = (float(f"{single:.{digits}g}") for digits in range(1, 10))
-    if number != next(each for each in candidates if math.isclose(each, single, rel_tol=2**-24)):
+    if number != next(candidate for candidate in candidates if math.isclose(candidate, single, rel_tol=2**-24)):
         raise ConversionError(Problem.LOST_PRECISION, "a real would round the number")
     return repr(number)

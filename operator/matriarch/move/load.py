@@ -98,7 +98,8 @@ async def prepare_tables(
     steps.insert(0, (adopt_sql(settings), set_sql(TEXT_OUTPUT, local=True)))
     for remove, _ in steps:
         await session.execute(remove)
-    await session.execute(f"TRUNCATE {', '.join(table.own_rows for table in tables)}")
+    table_list = ", ".join(table.own_rows for table in tables)
+    await session.execute(f"TRUNCATE {table_list}")
     return [restore for _, restore in reversed(steps)]
 
 

@@ -98,8 +98,8 @@ def plan_move(
         if options.create_schema and _OTHER_HISTORY.fullmatch(source.name):
             message = "the application may not start on a derived schema; prefer its own migrations to --create-schema"
             findings.add(Notice.HAS_MIGRATIONS, source.name, None, message)
-        if (why := why_left_out(source, options)) is not None:
-            findings.add(Notice.LEFT_OUT, source.name, None, f"left out: {why}")
+        if (reason := why_left_out(source, options)) is not None:
+            findings.add(Notice.LEFT_OUT, source.name, None, f"left out: {reason}")
         elif source.name not in matches:
             _report_missing_table(source, spare, options, findings)
         elif source.kind == "unreadable":

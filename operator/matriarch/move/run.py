@@ -224,17 +224,17 @@ class _Move:
         """Return whether the target's table equals the source's, and report it if not."""
         plan = table.plan
         expected = table.checksum
-        found = await target.read_checksum(self.session, plan.target, plan.columns.values(), table.digests)
-        if found == expected:
+        actual = await target.read_checksum(self.session, plan.target, plan.columns.values(), table.digests)
+        if actual == expected:
             return True
         if plan.replace:
-            self.findings.add(Notice.REPLACED, plan.name, None, f"the move deletes the target's {found.rows:,} rows")
+            self.findings.add(Notice.REPLACED, plan.name, None, f"the move deletes the target's {actual.rows:,} rows")
         elif plan.is_migration_history:
             message = f"the target has its own migration history; to keep it, add --skip {shlex.quote(plan.name)}"
             self.findings.add(Problem.TARGET_NOT_EMPTY, plan.name, None, message)
         else:
             message = (
-                f"the target's {found.rows:,} rows differ from the source's {expected.rows:,}; to delete them, "
+                f"the target's {actual.rows:,} rows differ from the source's {expected.rows:,}; to delete them, "
                 f"for example if a migration inserted them, add --replace {shlex.quote(plan.name)}"
             )
             self.findings.add(Problem.TARGET_NOT_EMPTY, plan.name, None, message)
@@ -322,17 +322,17 @@ class _Move:
         if self.findings.problems:
             raise _ProblemsFoundError
         if rows != table.checksum.rows or not table.checked:
-            raise _differs(plan)
+            raise _mismatch_error(plan)
 
     async def _verify(self, table: TableResult) -> None:
         self.tracker.note = table.plan.name
         stored = await target.read_checksum(self.session, table.plan.target, table.plan.columns.values(), table.digests)
         if stored != table.checksum:
-            raise _differs(table.plan)
+            raise _mismatch_error(table.plan)
         table.verified = True
 
 
-def _differs(plan: TablePlan) -> Corrupt:
+def _mismatch_error(plan: TablePlan) -> Corrupt:
     return Corrupt(
         f"The rows that PostgreSQL stored in {plan.target.name} differ from the source, so the move was rolled back. "
         "If its partitions have triggers, add --disable-triggers.",

@@ -68,11 +68,11 @@ def _compare(kind: ColumnType, sent: str, stored: str) -> bool:
     if kind.name == "tsvector" and set(sent.replace("'", "").split()) == set(stored.replace("'", "").split()):
         return True  # It is a set, so a repeated word adds nothing.
     ours = _tokens(sent)
-    theirs = _tokens(stored)
+    stored_tokens = _tokens(stored)
     if kind.name in _UNORDERED:
         ours = sorted(ours, key=str)
-        theirs = sorted(theirs, key=str)
-    return all(one == other or _is_same_real(one, other) for one, other in zip(ours, theirs, strict=True))
+        stored_tokens = sorted(stored_tokens, key=str)
+    return all(one == other or _is_same_real(one, other) for one, other in zip(ours, stored_tokens, strict=True))
 
 
 def _range_bounds(text: str) -> list[str]:

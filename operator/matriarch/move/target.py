@@ -155,9 +155,9 @@ def _value_or_digest(column: TargetColumn, digests: set[ValueDigest] | None) -> 
         return name
     data = name if column.type.name == "bytea" else f"convert_to({name}::text, 'UTF8')"
     expected = ", ".join(literal(digest.sha256) for digest in digests)
-    found = f"SELECT hash FROM encode(sha256({data}), 'hex') AS hash WHERE hash IN ({expected})"  # noqa: S608
+    digest_query = f"SELECT hash FROM encode(sha256({data}), 'hex') AS hash WHERE hash IN ({expected})"  # noqa: S608
     smallest = min(digest.size for digest in digests)
-    return f"coalesce(CASE WHEN octet_length({data}) >= {smallest} THEN ({found}) END, {name}::text)"
+    return f"coalesce(CASE WHEN octet_length({data}) >= {smallest} THEN ({digest_query}) END, {name}::text)"
 
 
 @asynccontextmanager

@@ -33,8 +33,13 @@ class ConversionError(Exception):
 
 
 def wrong_type(value: Value, expected: str) -> ConversionError:
-    found = "text" if isinstance(value, str | InvalidText) else "a blob" if isinstance(value, bytes) else "a number"
-    return ConversionError(Problem.WRONG_TYPE, f"expected {expected}, found {found}")
+    if isinstance(value, str | InvalidText):
+        actual = "text"
+    elif isinstance(value, bytes):
+        actual = "a blob"
+    else:
+        actual = "a number"
+    return ConversionError(Problem.WRONG_TYPE, f"expected {expected}, found {actual}")
 
 
 def invalid_utf8() -> ConversionError:

@@ -275,16 +275,16 @@ def _is_printed(key: str) -> bool:
 
 
 def differences(source: Description, target: Description, equivalent: Mapping[str, list[str | None]]) -> list[str]:
-    found = []
+    result = []
     for key in sorted(source.keys() | target.keys()):
         pair = [source.get(key), target.get(key)]
         if pair[0] == pair[1] or pair == equivalent.get(key):
             continue
         if not all(pair):
-            found.append(f"{key.replace(':', '', 1)}: only on the {'source' if key in source else 'target'}")
+            result.append(f"{key.replace(':', '', 1)}: only on the {'source' if key in source else 'target'}")
         elif not _is_printed(key) or pair not in equivalent.values():  # 0.4.0 stored functions under other keys.
-            found.append(f"{key.replace(':', '', 1)}: differs")
-    return found
+            result.append(f"{key.replace(':', '', 1)}: differs")
+    return result
 
 
 async def unsupported_objects(session: Session) -> list[str]:

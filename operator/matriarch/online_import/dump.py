@@ -70,7 +70,7 @@ def definitions(dump: bytes, renamed_roles: Mapping[str, str], left_out: Collect
     def rename(match: re.Match[str]) -> str:
         return re.sub(_NAME, lambda name: quoted.get(name[0], name[0]), match[0]) if match[1] else match[0]
 
-    found: list[Definition] = []
+    result: list[Definition] = []
     omitted: dict[str, bool] = {}  # by the number of the entry
     name = ""
     is_omitted = False
@@ -90,10 +90,10 @@ def definitions(dump: bytes, renamed_roles: Mapping[str, str], left_out: Collect
             sql = _ROLE_LIST.sub(rename, sql)
         sql = re.sub("^CREATE SCHEMA ", "CREATE SCHEMA IF NOT EXISTS ", sql)
         kind: Kind = "identity" if b" REPLICA IDENTITY " in statement.outline else "other"
-        if found and found[-1].sql.startswith("SET SESSION ") and "\nRESET SESSION " not in found[-1].sql:
-            sql = found.pop().sql + sql  # No statement of the import may run as that grantor.
-        found.append(Definition("index" if _INDEX.match(statement.outline) else kind, sql, name, is_optional))
-    return found
+        if result and result[-1].sql.startswith("SET SESSION ") and "\nRESET SESSION " not in result[-1].sql:
+            sql = result.pop().sql + sql  # No statement of the import may run as that grantor.
+        result.append(Definition("index" if _INDEX.match(statement.outline) else kind, sql, name, is_optional))
+    return result
 
 
 async def dump_schema(run: ImportRun, *options: str) -> list[list[Definition]]:
@@ -110,10 +110,11 @@ async def dump_schema(run: ImportRun, *options: str) -> list[list[Definition]]:
     dumps = await together(*(_pg_dump(run, f"--section={name}", *options) for name in ("pre-data", "post-data")))
     before_rows, after_rows = (definitions(dump, run.state.renamed_roles, left_out) for dump in dumps)
     # The target's login creates the extensions. An application that has installed one must still reach its rows.
-    for table in await read_tables(session, _EXTENSION_TABLES) if run.target.superuser else ():
-        owner = quote(run.state.renamed_roles.get(table.owner, table.owner))
-        sql = f"GRANT SELECT, INSERT, UPDATE, DELETE ON {table.identifier} TO {owner};"
-        before_rows.append(Definition("other", sql, f"the grants on {table}", is_optional=True))
+    if run.target.superuser:
+        for table in await read_tables(session, _EXTENSION_TABLES):
+            owner = quote(run.state.renamed_roles.get(table.owner, table.owner))
+            sql = f"GRANT SELECT, INSERT, UPDATE, DELETE ON {table.identifier} TO {owner};"
+            before_rows.append(Definition("other", sql, f"the grants on {table}", is_optional=True))
     return [before_rows, after_rows]
 
 
@@ -134,5 +135,5 @@ async def _pg_dump(run: ImportRun, *options: str) -> bytes:
     finally:
         stop.set()
     if code:
-        raise Refused(f"Cannot read the source's schema: {process.complaint}", reason=FAILED)
+        raise Refused(f"Cannot read the source's schema: {process.error_message}", reason=FAILED)
     return output

@@ -92,7 +92,7 @@ class Importer:
         self._confirm_definitions = confirm_definitions or self._confirm
 
     async def check(self) -> CheckReport:
-        async with self._both(lock=False) as (source, target, state):
+        async with self._open_sides(lock=False) as (source, target, state):
             if state and state.live == "target":
                 raise _wrong_phase("check", state.phase)
             planned = state if state and state.phase not in ENDED else await self._new_state(source, target, state)
@@ -103,7 +103,7 @@ class Importer:
         """Copy the database, or continue an interrupted copy. Return once the target follows."""
         watcher = asyncio.create_task(self._watch_wal_cap())
         try:
-            async with self._both() as (source, target, state):
+            async with self._open_sides() as (source, target, state):
                 return await self._start(source, target, state)
         except (Refused, Unavailable) as error:
             if error.reason not in (BUSY, WRONG_PHASE):
@@ -114,7 +114,7 @@ class Importer:
             await asyncio.wait([watcher])
 
     async def status(self) -> ImportStatus:
-        async with self._both(lock=False) as (source, target, state):
+        async with self._open_sides(lock=False) as (source, target, state):
             return (
                 await read_status(self._run(source, target, state)) if state else ImportStatus(phase=Phase.NOT_STARTED)
             )
@@ -170,7 +170,7 @@ class Importer:
 
     async def recover(self) -> ImportStatus:
         """Complete an interrupted cut-over or rollback if it passed its commit point, and undo it otherwise."""
-        async with self._both() as (source, target, state):
+        async with self._open_sides() as (source, target, state):
             if state is None:
                 return ImportStatus(phase=Phase.NOT_STARTED)
             run = self._run(source, target, state)
@@ -191,7 +191,7 @@ class Importer:
             return False
         for name in _SIDES:
             with contextlib.suppress(Unavailable, NoDatabase):
-                async with self._one(name) as side:
+                async with self._open_side(name) as side:
                     state = await read_state(side)
                     slot = await slot_usage(side, link_name(state, name)) if state else None
                     cap = await read_wal_cap(side, self._options) if slot else None
@@ -209,7 +209,7 @@ class Importer:
     async def _record_failure(self, error: MatriarchError) -> None:
         """Use a new connection. If that fails too, the status reports an interruption."""
         with contextlib.suppress(MatriarchError):
-            async with self._one("target") as target:
+            async with self._open_side("target") as target:
                 await target.lock()
                 if (state := await read_state(target)) and state.phase == Phase.COPYING:
                     await write_state(target, replace(state, failure=str(error)))
@@ -297,7 +297,7 @@ class Importer:
             errors = {}
             for name in _SIDES:
                 try:
-                    sides[name] = await stack.enter_async_context(self._one(name))
+                    sides[name] = await stack.enter_async_context(self._open_side(name))
                 except (Unavailable, NoDatabase) as error:
                     errors[name] = error
             if not errors:
@@ -348,7 +348,7 @@ class Importer:
         return ImportRun(source, target, state, self._options_for(state), self._tracker, self._router)
 
     @asynccontextmanager
-    async def _one(self, name: SideName) -> AsyncIterator[Side]:
+    async def _open_side(self, name: SideName) -> AsyncIterator[Side]:
         side = None
         try:
             side = await connect(name, self._servers[name])
@@ -367,8 +367,8 @@ class Importer:
                 side.session.terminate()
 
     @asynccontextmanager
-    async def _both(self, *, lock: bool = True) -> AsyncIterator[tuple[Side, Side, State | None]]:
-        async with self._one("source") as source, self._one("target") as target:
+    async def _open_sides(self, *, lock: bool = True) -> AsyncIterator[tuple[Side, Side, State | None]]:
+        async with self._open_side("source") as source, self._open_side("target") as target:
             await _require_distinct(source, target)
             if lock:
                 await target.lock()
@@ -379,7 +379,7 @@ class Importer:
 
     @asynccontextmanager
     async def _settled(self, action: str, *phases: Phase) -> AsyncIterator[ImportRun]:
-        async with self._both() as (source, target, state):
+        async with self._open_sides() as (source, target, state):
             if state is None or state.phase in (*ENDED, Phase.COPYING):
                 raise _wrong_phase(action, state.phase if state else Phase.NOT_STARTED)
             if not await read_state(source):

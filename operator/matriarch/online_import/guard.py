@@ -61,7 +61,7 @@ _CLIENTS = f"""
       AND NOT starts_with(application_name, '{APPLICATION}') AND rolname !~ '^matriarch_(backup|monitor|insights)$'
       AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid = a.pid)
 """
-_LONGEST_HOLD = 0.8  # seconds
+_MAX_HOLD = 0.8  # seconds
 
 
 async def unguarded_tables(side: Side) -> list[str]:
@@ -109,7 +109,7 @@ async def writes_held(side: Side, timeout: float) -> AsyncIterator[float]:
     limit = 0.05
     while True:
         await wait_for_writers(side, deadline)
-        began = time.monotonic()
+        started = time.monotonic()
         try:
             # The server releases the writers if this process freezes.
             await side.session.execute(f"""
@@ -121,8 +121,8 @@ async def writes_held(side: Side, timeout: float) -> AsyncIterator[float]:
         except asyncpg.LockNotAvailableError:
             await side.session.execute("ROLLBACK")
             await asyncio.sleep(limit)
-            limit = min(1.3 * limit, _LONGEST_HOLD)
-    yield began  # After an error, the command rolls back or disconnects.
+            limit = min(1.3 * limit, _MAX_HOLD)
+    yield started  # After an error, the command rolls back or disconnects.
     await side.session.execute("COMMIT", timeout=timeout)
 
 

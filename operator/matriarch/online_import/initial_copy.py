@@ -125,8 +125,8 @@ async def complete_copy(run: ImportRun) -> None:
             reason=Reason.SOURCE_CHANGED,
         )
     state.equivalent |= description.equivalents(ours, theirs)
-    if found := description.differences(ours, theirs, state.equivalent):
-        raise Refused(f"The copy's schema is not the source's: {format_names(found)}.", reason=DIFFERS)
+    if differences := description.differences(ours, theirs, state.equivalent):
+        raise Refused(f"The copy's schema is not the source's: {format_names(differences)}.", reason=DIFFERS)
     state.agreed = description.fingerprints(ours, theirs) if run.source.major != run.target.major else None
     state.warnings += map(str, await compare_logins(run))
     run.tracker.step("materialized views")

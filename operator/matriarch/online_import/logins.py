@@ -71,7 +71,7 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
     used = await used_roles(run, on_source)
     admitted = on_source.keys() & await names(source.session, _LOGINS)
     privileged = await _privileged_logins(target, on_target)
-    found = []
+    differences = []
     missing = []
     logins = {}
     for name in sorted(admitted):
@@ -90,17 +90,17 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
                 )
             if changes:
                 label = name if name == new.name else f"{name}, as {new.name},"
-                found.append(Finding("warning", "LoginRights", f"On the target, {label} {'; '.join(changes)}."))
+                differences.append(Finding("warning", "LoginRights", f"On the target, {label} {'; '.join(changes)}."))
     fix = "Create those that the application needs."
-    found += about(Finding("warning", "MissingLogins", "These roles can log in only to the source", fix), missing)
+    differences += about(Finding("warning", "MissingLogins", "These roles can log in only to the source", fix), missing)
     extra = sorted(privileged - admitted - {target.login, *renamed.values()})
     message = "These logins have access only on the target"
     fix = "Disable those that should have none."
-    found += about(Finding("warning", "ExtraLogins", message, fix), extra)
+    differences += about(Finding("warning", "ExtraLogins", message, fix), extra)
     message = "These logins have no password on the target"
     fix = "Set one before the cut-over."
-    found += about(Finding("warning", "NoPassword", message, fix), run.state.roles_without_password)
-    return found + await _compare_settings(run, logins)
+    differences += about(Finding("warning", "NoPassword", message, fix), run.state.roles_without_password)
+    return differences + await _compare_settings(run, logins)
 
 
 async def _privileged_logins(side: Side, roles: Mapping[str, ServerRole]) -> set[str]:
@@ -139,19 +139,19 @@ async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[F
     source = run.source
     target = run.target
     ours = await _stored_settings(run, source)
-    theirs = await _stored_settings(run, target)
+    target_settings = await _stored_settings(run, target)
     old_defaults, new_defaults = await together(server_defaults(source), server_defaults(target))
     restricted = await names(target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
     changes = defaultdict(list)
     for login, counterpart in logins.items():
         old = {each.name: each.value for each in ours if each.role in ("", login)}
-        new = {each.name: each.value for each in theirs if each.role in ("", counterpart)}
+        new = {each.name: each.value for each in target_settings if each.role in ("", counterpart)}
         for name in sorted(old.keys() | new.keys() | (old_defaults.keys() & new_defaults.keys())):
             before = (old_defaults | old).get(name, "the default")
             after = (new_defaults | new).get(name, "the default")
             if not same_value(run.state.renamed_roles.get(before, before) if name == "role" else before, after):
                 changes[name, before, after, name in old].append(counterpart)
-    found = []
+    differences = []
     for (name, before, after, was_stored), roles in changes.items():
         message = f"For {', '.join(dict.fromkeys(roles))}, {name} changes"
         fix = ""
@@ -160,8 +160,8 @@ async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[F
             message += f" from {before} to {after}"
             statements = (f"{StoredSetting(role, target.database, name, before).set_sql()};" for role in roles)
             fix = f"To keep it, run on the target: {' '.join(statements)}" if is_lost else ""
-        found.append(Finding("consent" if is_lost else "warning", "LoginSettings", f"{message}.", fix))
-    return found
+        differences.append(Finding("consent" if is_lost else "warning", "LoginSettings", f"{message}.", fix))
+    return differences
 
 
 async def _stored_settings(run: ImportRun, side: Side) -> list[StoredSetting]:
@@ -169,10 +169,10 @@ async def _stored_settings(run: ImportRun, side: Side) -> list[StoredSetting]:
     replaced = {
         (role, name): value for role, name, value in reversed(run.state.copied.get(f"{side.name} defaults", []))
     }
-    found = []
+    settings = []
     for each in await read_stored_settings(side.session, ["", side.database]):
         if each.database and (original := replaced.get((each.role, each.name))) is not None:
-            found += [each._replace(value=original)] if original else []
+            settings += [each._replace(value=original)] if original else []
         elif not is_closing_setting(each):
-            found.append(each)
-    return sorted(found, key=lambda each: (bool(each.role), bool(each.database)))
+            settings.append(each)
+    return sorted(settings, key=lambda each: (bool(each.role), bool(each.database)))

@@ -76,20 +76,20 @@ async def estimate(side: Side, tables: Iterable[Table]) -> tuple[int, float]:
 
 
 async def filled_configuration(side: Side) -> list[PausedRows]:
-    found = await _configuration(side)
-    return [rows for rows in found if await side.session.fetchval(f"SELECT EXISTS (SELECT FROM {rows.sql})")]
+    tables = await _configuration(side)
+    return [rows for rows in tables if await side.session.fetchval(f"SELECT EXISTS (SELECT FROM {rows.sql})")]
 
 
 async def read_paused(run: ImportRun) -> list[PausedRows]:
     """Return what to copy to the follower. Its version of an extension may have other tables and columns."""
     tables = [] if run.state.offline else await read_tables(run.live.session, STORES_ROWS)
-    found = [PausedRows(table) for table in tables if not run.state.replicates(table)]
-    there = {rows.table.identifier: rows.table.copied_columns for rows in await _configuration(run.follower)}
+    paused = [PausedRows(table) for table in tables if not run.state.replicates(table)]
+    target_columns = {rows.table.identifier: rows.table.copied_columns for rows in await _configuration(run.follower)}
     for rows in await _configuration(run.live):
-        shared = tuple(c for c in rows.table.columns if c.name in there.get(rows.table.identifier, ()))
+        shared = tuple(c for c in rows.table.columns if c.name in target_columns.get(rows.table.identifier, ()))
         if shared:
-            found.append(rows._replace(table=replace(rows.table, columns=shared)))
-    return found
+            paused.append(rows._replace(table=replace(rows.table, columns=shared)))
+    return paused
 
 
 async def copy_paused(run: ImportRun, paused: Sequence[PausedRows], *, is_final: bool) -> None:

@@ -136,10 +136,10 @@ class ReplicationLink:
         session = self.subscriber.session
         position = 0
         errors = None
-        began = progressed = inspected = time.monotonic()
+        started = progressed = inspected = time.monotonic()
         while not await session.fetchval(query):
             now = time.monotonic()
-            await asyncio.sleep(min(0.003 + (now - began) / 20, 0.2))
+            await asyncio.sleep(min(0.003 + (now - started) / 20, 0.2))
             if now - inspected < 0.5:
                 continue
             inspected = now

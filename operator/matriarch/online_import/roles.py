@@ -215,14 +215,14 @@ async def _stored_verifiers(side: Side) -> dict[str, str]:
 async def _verifiers(run: ImportRun) -> dict[str, str]:
     """Return the passwords to set. One that the user has set on the target stays: it has another salt."""
     given = {run.source.login: run.source.server.password, **run.options.passwords}
-    found = await _stored_verifiers(run.source)
+    verifiers = await _stored_verifiers(run.source)
     for name, password in given.items():
         if password:  # A pooler's clients need the same password to keep its verifier.
-            found[name] = verifier(password, hashlib.sha256(f"{run.state.id} {name}".encode()).digest()[:16])
+            verifiers[name] = verifier(password, hashlib.sha256(f"{run.state.id} {name}".encode()).digest()[:16])
     salts = run.state.copied.setdefault("salts", [])
-    salts += [entry for name, value in found.items() if (entry := [name, value.split("$")[1]]) not in salts]
+    salts += [entry for name, value in verifiers.items() if (entry := [name, value.split("$")[1]]) not in salts]
     on_target = await _stored_verifiers(run.target)
-    return found | {name: value for name, value in on_target.items() if [name, value.split("$")[1]] not in salts}
+    return verifiers | {name: value for name, value in on_target.items() if [name, value.split("$")[1]] not in salts}
 
 
 async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordinary: dict[str, ServerRole]) -> None:

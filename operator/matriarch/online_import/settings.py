@@ -58,7 +58,7 @@ async def check_server_settings(source: Side, target: Side) -> list[Finding]:
 
 async def check_sender_settings(source: Side, target: Side, options: Options) -> list[Finding]:
     """A WAL sender gets its formats only in the login's `options`. Behind a proxy that drops them, defaults apply."""
-    found = []
+    findings = []
     for side, peer, flag in (
         (source, options.source_conninfo, "--from-peer"),
         (target, options.target_conninfo, "--to-peer"),
@@ -69,8 +69,8 @@ async def check_sender_settings(source: Side, target: Side, options: Options) ->
         defaults = [row for each in (source, side) for row in await login_defaults(each.session, [*_EXACT_OUTPUT])]
         if inexact := sorted({name for name, value, _ in defaults if not re.match(_EXACT_OUTPUT[name], value)}):
             message = f"The {side.name}'s proxy drops settings, so {', '.join(inexact)} could change replicated values."
-            found.append(Finding("obstacle", "ProxySettings", message, f"Give the server's direct URL with {flag}."))
-    return found
+            findings.append(Finding("obstacle", "ProxySettings", message, f"Give the server's direct URL with {flag}."))
+    return findings
 
 
 async def set_apply_defaults(run: ImportRun, side: Side) -> None:

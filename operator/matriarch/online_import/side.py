@@ -132,11 +132,11 @@ class Side:
             SELECT virtualtransaction, pid FROM pg_locks WHERE granted AND pid IS DISTINCT FROM pg_backend_pid()
             AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND {condition}
         """
-        began = time.monotonic()
+        started = time.monotonic()
         holders = set(map(tuple, await self.session.fetch(query, argument)))
         while time.monotonic() < deadline:
             if not holders:
-                return time.monotonic() - began
+                return time.monotonic() - started
             await asyncio.sleep(0.01)
             holders &= set(map(tuple, await self.session.fetch(query, argument)))
         raise self.blocked_by(pid for _, pid in holders)

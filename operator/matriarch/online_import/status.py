@@ -97,8 +97,8 @@ async def read_status(run: ImportRun) -> ImportStatus:
 
 async def abandoned_changes(run: ImportRun) -> tuple[str, ...]:
     """Warn about what a misdirected migration may have created. The guard does not stop DDL."""
-    found = _only_in(await _columns(run.follower), await _columns(run.live))
-    return (f"Only the closed {run.follower.name} has {format_names(found)}.",) if found else ()
+    changes = _only_in(await _columns(run.follower), await _columns(run.live))
+    return (f"Only the closed {run.follower.name} has {format_names(changes)}.",) if changes else ()
 
 
 async def _warnings(run: ImportRun) -> tuple[str, ...]:

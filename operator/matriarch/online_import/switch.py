@@ -34,7 +34,7 @@ from matriarch.sql.sequences import (
 
 _SHORT_LAG = 0.25  # seconds
 _IDENTITY_WAIT = 2.0  # Seconds. After a switch, the application may be waiting for the command to end.
-_LONGEST_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paused pooler resumes after 30.
+_MAX_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paused pooler resumes after 30.
 
 
 async def switch(run: ImportRun) -> None:
@@ -48,7 +48,7 @@ async def switch(run: ImportRun) -> None:
         if state.offline:
             await _copy_offline(run)
             paused = await paused_tables.read_paused(run)
-        async with asyncio.timeout(None if state.offline else _LONGEST_CLOSURE + 10 * copy_seconds):
+        async with asyncio.timeout(None if state.offline else _MAX_CLOSURE + 10 * copy_seconds):
             if not state.offline:
                 await _drain(run, *versions)
             await paused_tables.copy_paused(run, paused, is_final=True)
@@ -58,7 +58,7 @@ async def switch(run: ImportRun) -> None:
     except BaseException:
         # This needs no answer from the other side: the commit point has not been attempted.
         with contextlib.suppress(*DRIVER_ERRORS):
-            async with asyncio.timeout(_LONGEST_CLOSURE):
+            async with asyncio.timeout(_MAX_CLOSURE):
                 await old.session.execute("ROLLBACK")
                 await _open_live_side(run)
         raise
@@ -102,7 +102,7 @@ async def _prepare(run: ImportRun) -> tuple[list[str], list[str]]:
         await paused_tables.copy_paused(run, await paused_tables.read_paused(run), is_final=False)
     await _prepare_for_queries(run)
     if state.rollback and state.live == "source":
-        await _prepare_way_back(run)
+        await _prepare_reverse_replication(run)
     tables = await together(*(description.table_versions(side.session) for side in sides))
     catalogs = await together(*(description.catalog_version(side.session) for side in sides))
     require_equal((await verify(run)).differences)
@@ -118,16 +118,16 @@ async def _prepare_for_queries(run: ImportRun) -> None:
     await schema.refresh_views(run)
 
 
-async def _prepare_way_back(run: ImportRun) -> None:
+async def _prepare_reverse_replication(run: ImportRun) -> None:
     run.tracker.step("reverse replication")
-    back = ReplicationLink(run, "target")
+    reverse_link = ReplicationLink(run, "target")
     await identities.set_identities(run, run.target)
-    await back.publish(t.identifier for t in await read_tables(run.target.session) if run.state.replicates(t))
+    await reverse_link.publish(t.identifier for t in await read_tables(run.target.session) if run.state.replicates(t))
     await identities.watch_keys(run.target)
-    await back.subscribe()
+    await reverse_link.subscribe()
     failover = ", failover => true" if run.target.major >= 17 else ""
     async with run.target.worker() as session:
-        create = f"SELECT pg_create_logical_replication_slot({literal(back.name)}, 'pgoutput'{failover})"
+        create = f"SELECT pg_create_logical_replication_slot({literal(reverse_link.name)}, 'pgoutput'{failover})"
         await create_slot(run, run.target, session, create)
 
 
@@ -137,9 +137,9 @@ async def _catch_up(run: ImportRun, link: ReplicationLink) -> None:
     deadline = time.monotonic() + run.options.timeout
     while time.monotonic() < deadline:
         await guard.wait_for_writers(run.live, time.monotonic() + run.options.timeout)
-        began = time.monotonic()
+        started = time.monotonic()
         await link.drain()
-        if (lag := time.monotonic() - began) < _SHORT_LAG:
+        if (lag := time.monotonic() - started) < _SHORT_LAG:
             return
         if lag < 0.9 * shortest:
             shortest = lag
@@ -235,12 +235,12 @@ async def _open_live_side(run: ImportRun) -> None:
 
 async def _settle_replication(run: ImportRun) -> None:
     forward = ReplicationLink(run, "source")
-    back = ReplicationLink(run, "target")
+    reverse_link = ReplicationLink(run, "target")
     if run.state.should_replicate:
         await identities.try_identities(run, _IDENTITY_WAIT)
     if run.state.phase != Phase.CUT_OVER:
-        await back.drop()
+        await reverse_link.drop()
         return
     await forward.drop()  # first, so that no change can travel in a circle
-    if await back.subscription_oid():
-        await back.enable()
+    if await reverse_link.subscription_oid():
+        await reverse_link.enable()

@@ -63,17 +63,17 @@ async def compare_schemas(run: ImportRun) -> Verification:
     state = run.state
     live = run.live.session
     source, target = await description.describe_both(run)
-    found = description.differences(source, target, state.equivalent)
+    differences = description.differences(source, target, state.equivalent)
     outside = [*await description.unsupported_objects(live), *await description.extension_rows(live)]
     if not state.offline:
         published = await ReplicationLink(run, state.live).published()
         outside += [
             f"table {t}" for t in await read_tables(live) if state.replicates(t) and t.identifier not in published
         ]
-    found = [f"{name}: not replicated" for name in outside] + found
-    if not found and state.agreed is not None:
+    differences = [f"{name}: not replicated" for name in outside] + differences
+    if not differences and state.agreed is not None:
         state.agreed = description.fingerprints(source, target)
-    return Verification(schema_objects=len(source), differences=tuple(found))
+    return Verification(schema_objects=len(source), differences=tuple(differences))
 
 
 async def verify(run: ImportRun) -> Verification:
@@ -96,7 +96,7 @@ async def verify(run: ImportRun) -> Verification:
 async def _compare_rows(run: ImportRun, tables: Sequence[ImportedTable]) -> tuple[int, tuple[str, ...]]:
     run.tracker.step("verify", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
     rows = 0
-    found = []
+    differences = []
     for _ in range(_ROUNDS):
         again = []
         async with run.live.worker() as live, run.follower.worker() as follower:
@@ -109,12 +109,12 @@ async def _compare_rows(run: ImportRun, tables: Sequence[ImportedTable]) -> tupl
                     continue
                 if ours != theirs:
                     counts = f"{ours.rows:,} on the {run.live.name}, {theirs.rows:,} on the {run.follower.name}"
-                    found.append(f"table {table}: the rows differ ({counts})")
+                    differences.append(f"table {table}: the rows differ ({counts})")
                 rows += ours.rows
                 run.tracker.tables_done += 1
                 run.tracker.count(table.size)
         if not (tables := again):
-            return rows, tuple(found)
+            return rows, tuple(differences)
     raise Unavailable(f"{tables[0]} was truncated during every attempt to compare it.", reason=Reason.SOURCE_CHANGED)
 
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+_MAX_APPLICATION_NAME = 63  # PostgreSQL truncates a longer application_name
 STREAM_ROLE = "matriarch_stream"
 CLONE_ROLE = "matriarch_clone"
 PATIENT = {"options": "-c wal_sender_timeout=60s"}
@@ -104,7 +105,7 @@ def tool_conninfo(upstream: Upstream, *, role: str, database: str | None, purpos
 
     It uses the tool's own role, and an application name that never counts towards a quorum (S7).
     """
-    target = _target(upstream, f"{purpose} {upstream.application_name}"[:63])
+    target = _target(upstream, f"{purpose} {upstream.application_name}"[:_MAX_APPLICATION_NAME])
     named = {**target, **_TRANSPORT, **_tls(tls_folder), "user": role, "connect_timeout": "10"}
     if role == CLONE_ROLE:  # Unlike a standby, a clone cannot reconnect, and its disk may stall briefly.
         named |= PATIENT

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import hashlib
+from matriarch.common.digests import short_digest
 
 AUDIT_OWNER = "matriarch_audit"
 """Owns the audit schema and its log. It has no login and no members."""
@@ -18,4 +18,4 @@ INIT_MARK = "matriarch_initialized"
 
 def owner_login(owner: str) -> str:
     """Return the login role that runs SQL from a spec. Its only privilege is its membership in `owner`."""
-    return "matriarch_as_" + hashlib.sha256(owner.encode()).hexdigest()[:16]
+    return "matriarch_as_" + short_digest(owner)

@@ -16,7 +16,7 @@ RESTORED, BEFORE = "restored-", "before-"
 Restore's UID follows the suffix.
 """
 
-ORIGINS = 1000
+MAX_ORIGINS = 1000
 """`max_replication_slots` for a server that only runs recovery. The source has one replication origin per subscription.
 This setting also limits origins, and a copy of the source does not start if it is too low.
 """
@@ -25,12 +25,12 @@ _UNLOGGED = re.compile(r'could not create file "[^"]+": File exists')
 
 
 def origin_limits(major: int | None) -> dict[str, str]:
-    """Return the settings that allow `ORIGINS` replication origins. Since PostgreSQL 18 they have their own limit."""
-    own_limit = {"max_active_replication_origins": str(ORIGINS)} if major is not None and major >= 18 else {}
-    return {"max_replication_slots": str(ORIGINS), **own_limit}
+    """Return settings that allow `MAX_ORIGINS` replication origins. Since PostgreSQL 18 they have their own limit."""
+    own_limit = {"max_active_replication_origins": str(MAX_ORIGINS)} if major is not None and major >= 18 else {}
+    return {"max_replication_slots": str(MAX_ORIGINS), **own_limit}
 
 
-def unlogged_in_the_way(error_output: str) -> bool:
+def failed_on_unlogged_file(error_output: str) -> bool:
     """Return whether the log shows that recovery failed on a leftover file of an unlogged relation.
 
     This happens if the backup was taken while an index on an unlogged table was being built. The index file is in the
@@ -43,8 +43,8 @@ def unlogged_in_the_way(error_output: str) -> bool:
 def restored_by(text: str) -> str:
     """Return the Restore's UID from a marker, or "" if it is invalid and the data must not count as restored."""
     try:
-        found = json.loads(text)
+        marker = json.loads(text)
     except ValueError:
         return ""
-    uid = found.get("restore") if isinstance(found, dict) else None
+    uid = marker.get("restore") if isinstance(marker, dict) else None
     return uid if isinstance(uid, str) else ""

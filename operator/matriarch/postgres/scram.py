@@ -39,7 +39,11 @@ def _prepare(password: str) -> bytes:
         return password.encode()
     mapped = "".join(" " if stringprep.in_table_c12(c) else c for c in password if not stringprep.in_table_b1(c))
     normal = unicodedata.normalize("NFKC", mapped)
-    return password.encode() if not normal or any(map(_forbidden, normal)) or _mixed(normal) else normal.encode()
+    return (
+        password.encode()
+        if not normal or any(map(_forbidden, normal)) or _violates_bidi_rules(normal)
+        else normal.encode()
+    )
 
 
 def _forbidden(c: str) -> bool:
@@ -62,7 +66,7 @@ _FORBIDDEN = (
 )
 
 
-def _mixed(text: str) -> bool:
+def _violates_bidi_rules(text: str) -> bool:
     """Return whether the text violates the bidirectional rules of RFC 3454, section 6."""
     if not any(map(stringprep.in_table_d1, text)):
         return False

@@ -45,13 +45,18 @@ def supported(settings: Mapping[str, str], major: int = 0) -> dict[str, str]:
 
 def set_sql(settings: Mapping[str, str], *, local: bool = False) -> str:
     """Return statements that apply the settings, apart from those that the server is too old for."""
-    return "".join(
-        f"SELECT pg_catalog.set_config('{name}', {literal(value)}, {local}) "
-        f"WHERE pg_catalog.current_setting('{name}', true) IS NOT NULL;"
-        if name in _ADDED_IN
-        else f"SET {'LOCAL' if local else 'SESSION'} {assignment(f'{name}={value}')};"
-        for name, value in settings.items()
-    )
+    scope = "LOCAL" if local else "SESSION"
+    statements = []
+    for name, value in settings.items():
+        if name in _ADDED_IN:
+            statements.append(
+                f"SELECT pg_catalog.set_config('{name}', {literal(value)}, {local}) "
+                f"WHERE pg_catalog.current_setting('{name}', true) IS NOT NULL;"
+            )
+        else:
+            clause = assignment(f"{name}={value}")
+            statements.append(f"SET {scope} {clause};")
+    return "".join(statements)
 
 
 def as_options(settings: Mapping[str, str]) -> str:

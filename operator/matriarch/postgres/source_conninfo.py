@@ -11,6 +11,7 @@ from collections.abc import Collection
 
 from matriarch.postgres.conninfo import PATIENT, Upstream, pgpass_field, primary_conninfo, render_conninfo
 
+_MAX_APPLICATION_NAME = 63  # PostgreSQL truncates a longer application_name
 SOURCE_SERVICE = "matriarch_source"
 SOURCE_ROLE = "matriarch_replica"
 """The role that a replica cluster uses when its source is a Matriarch cluster."""
@@ -47,7 +48,7 @@ def source_tool_conninfo(
 ) -> str:
     """Return a connection string for pg_basebackup, pg_rewind or psql. `present` lists the `FILES` in `folder`."""
     named = {
-        **_target(upstream, f"{purpose} {upstream.application_name}"[:63]),
+        **_target(upstream, f"{purpose} {upstream.application_name}"[:_MAX_APPLICATION_NAME]),
         **_TRANSPORT,
         **_keys(folder, present),
         "connect_timeout": "10",
@@ -81,22 +82,22 @@ def render_pass_file(password: str) -> str:
 
 
 def _target(upstream: Upstream, name: str) -> dict[str, str]:
-    found = {
+    parameters = {
         "host": upstream.hostname,
         "port": str(upstream.port),
         "user": upstream.role,
         "sslmode": upstream.ssl_mode,
         "application_name": name,
     }
-    return {**found, "hostaddr": upstream.address} if upstream.address else found
+    return {**parameters, "hostaddr": upstream.address} if upstream.address else parameters
 
 
 def _keys(folder: str, present: Collection[str]) -> dict[str, str]:
-    found = {"gssencmode": "disable"}
+    parameters = {"gssencmode": "disable"}
     if "ca.crt" in present:
-        found["sslrootcert"] = f"{folder}/ca.crt"
+        parameters["sslrootcert"] = f"{folder}/ca.crt"
     if "tls.crt" in present and "tls.key" in present:
-        found |= {"sslcert": f"{folder}/tls.crt", "sslkey": f"{folder}/tls.key"}
+        parameters |= {"sslcert": f"{folder}/tls.crt", "sslkey": f"{folder}/tls.key"}
     if "password" in present:
-        found["passfile"] = f"{folder}/{PASS_FILE}"
-    return found
+        parameters["passfile"] = f"{folder}/{PASS_FILE}"
+    return parameters

@@ -39,7 +39,8 @@ def render_names(k: int, names: Iterable[str]) -> str:
     if not 0 < k <= len(wanted):
         msg = f"{k} of {len(wanted)} voters can never acknowledge a commit; choose a number from 1 to {len(wanted)}"
         raise Refused(msg, reason="InvalidQuorum")
-    return f"ANY {k} ({', '.join(quote(name) for name in wanted)})"
+    name_list = ", ".join(quote(name) for name in wanted)
+    return f"ANY {k} ({name_list})"
 
 
 def parse_names(value: str) -> Quorum:

@@ -63,12 +63,12 @@ class Activity:
     has_query_text: bool = True
 
     def without_query_text(self) -> Activity:
-        statements = tuple(replace(each, query=None, summary=None) for each in self.statements)
+        statements = tuple(replace(statement, query=None, summary=None) for statement in self.statements)
         return replace(self, statements=statements, has_query_text=False)
 
     def cancellable(self, statement_id: str) -> RunningStatement:
         """Return the statement with this ID. Raises MatriarchError unless it can be cancelled."""
-        found = next((each for each in self.statements if each.id == statement_id), None)
+        found = next((statement for statement in self.statements if statement.id == statement_id), None)
         if found is None and self.skipped:
             message = f"The statement has ended or cannot be seen, so nothing was cancelled. {self.skipped[0].note}"
             raise Refused(message, reason="StatementNotVisible")
@@ -110,7 +110,7 @@ class QueryList:
     has_query_text: bool = True
 
     def without_query_text(self) -> QueryList:
-        queries = tuple(replace(each, query=None, summary=None) for each in self.queries)
+        queries = tuple(replace(query, query=None, summary=None) for query in self.queries)
         return replace(self, queries=queries, has_query_text=False)
 
 

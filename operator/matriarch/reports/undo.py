@@ -90,10 +90,15 @@ class TransactionList:
     def _size(self, entry: ListedTransaction) -> int:
         """A run does not count a commit that has most of its rows, because the rest is probably routine traffic."""
         tables = {each.table for each in entry.tables}
-        for commit in self.transactions if entry.commits > 1 and not entry.removals else ():
-            is_during = commit.database == entry.database and entry.committed <= commit.committed <= entry.until
-            if is_during and entry.rows / 2 < commit.rows < entry.rows and {t.table for t in commit.tables} <= tables:
-                return entry.rows - commit.rows
+        if entry.commits > 1 and not entry.removals:
+            for commit in self.transactions:
+                is_during = commit.database == entry.database and entry.committed <= commit.committed <= entry.until
+                if (
+                    is_during
+                    and entry.rows / 2 < commit.rows < entry.rows
+                    and {t.table for t in commit.tables} <= tables
+                ):
+                    return entry.rows - commit.rows
         return entry.rows
 
 
@@ -172,8 +177,8 @@ def summarize(result: UndoResult) -> str:
         case "Conflicts":
             return f"Conflicts in {conflicts} stopped the undo of {subject}. Nothing was changed."
         case "Previewed":
-            found = f"conflicts in {conflicts}" if result.conflicts else "no conflicts"
-            return f"Undoing {subject} would revert {rows}, with {found}. Nothing was changed."
+            conflict_text = f"conflicts in {conflicts}" if result.conflicts else "no conflicts"
+            return f"Undoing {subject} would revert {rows}, with {conflict_text}. Nothing was changed."
         case "Applied":
             skipped = f" and skipped the conflicts in {conflicts}" if result.conflicts else ""
             return f"Reverted {rows} of {subject}{skipped}. Restore point: {result.restore_point}."

@@ -77,9 +77,10 @@ def load_full_manifest(store: Store, manifest: Manifest) -> FullManifest:
         return manifest
     raw = store.get(manifest.key)
     if raw is None or hashlib.sha256(raw).hexdigest() != manifest.sha256:
-        what = "deleted" if raw is None else "replaced"
+        change = "deleted" if raw is None else "replaced"
         raise Unavailable(
-            f"The manifest {manifest.key} was {what} during this operation; try again.", reason=Reason.STORE_UNAVAILABLE
+            f"The manifest {manifest.key} was {change} during this operation; try again.",
+            reason=Reason.STORE_UNAVAILABLE,
         )
     return FullManifest.parse(raw, where=manifest.key)
 
@@ -132,9 +133,10 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
         raise
     manifest = next(m for m in catalog.manifests if m.name == name)
     if kind not in (None, manifest.body.kind):
-        how = "into an empty directory" if manifest.body.kind == "physical" else "into a running server"
+        destination = "into an empty directory" if manifest.body.kind == "physical" else "into a running server"
         raise Refused(
-            f"{manifest.body.name} is a {manifest.body.kind} backup and must be restored {how}.", reason=Reason.BAD_SPEC
+            f"{manifest.body.name} is a {manifest.body.kind} backup and must be restored {destination}.",
+            reason=Reason.BAD_SPEC,
         )
     return load_full_manifest(store, manifest)
 

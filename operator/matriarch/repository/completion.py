@@ -20,7 +20,7 @@ from matriarch.repository.manifest import FullManifest, OpenedManifest, write
 from matriarch.repository.manifest_body import Body, Details
 from matriarch.repository.stores.base import ObjectExists, Store, delete_all
 
-RENEW = 60.0  # seconds between renewals of the marker
+RENEW_INTERVAL = 60.0  # seconds between renewals of the marker
 
 
 def complete(
@@ -134,12 +134,12 @@ class Marker:
 
     async def _renew(self) -> None:
         while True:
-            await asyncio.sleep(RENEW)
+            await asyncio.sleep(RENEW_INTERVAL)
             with contextlib.suppress(Unavailable):
                 await in_thread(self._renew_once)  # waits on cancellation: a late write would recreate the marker
 
     def _renew_until_ended(self) -> None:
-        while not self._ended.wait(RENEW):
+        while not self._ended.wait(RENEW_INTERVAL):
             with contextlib.suppress(Refused, Unavailable):
                 self._renew_once()
 

@@ -77,8 +77,8 @@ def plan(
 def _plan(
     store: Store, known: Catalog, facts: list[BackupFact], rules: Retention, now: datetime, uid: str
 ) -> RetentionPlan:
-    if (why := _hold_reason(store, known, rules, now, uid)) is not None:
-        return RetentionPlan({m.body.id: (why,) for m in known.manifests}, (), frozen=why)
+    if (cause := _hold_reason(store, known, rules, now, uid)) is not None:
+        return RetentionPlan({m.body.id: (cause,) for m in known.manifests}, (), frozen=cause)
     policy = RetentionPolicy(
         days=rules.days,
         count=rules.count,

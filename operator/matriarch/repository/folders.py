@@ -22,7 +22,7 @@ _BULK = re.compile(
     )""",
     re.VERBOSE,
 )
-_PAGE = 1000  # objects in one response of a bucket
+_PAGE_SIZE = 1000  # objects in one response of a bucket
 
 
 @dataclass(slots=True)
@@ -55,7 +55,7 @@ def skim(store: Store) -> Iterator[Entry]:
         if match := _BULK.search(entry.key):
             folder = entry.key[: entry.key.index("/", match.start(1))]
             seen[folder] += 1
-            if seen[folder] == _PAGE:
+            if seen[folder] == _PAGE_SIZE:
                 entries = store.list("", after=f"{folder}/~")
 
 
@@ -79,8 +79,8 @@ def folders_of_name(store: Store, namespace: str, cluster: str) -> Iterator[str]
 
 
 def _collect(entries: Iterator[tuple[str, Entry]]) -> dict[str, FolderSummary]:
-    found: dict[str, FolderSummary] = {}
+    summaries: dict[str, FolderSummary] = {}
     for folder, entry in entries:
-        summary = found.setdefault(folder, FolderSummary(entry.modified, entry.modified))
+        summary = summaries.setdefault(folder, FolderSummary(entry.modified, entry.modified))
         summary.add(entry.key.removeprefix(f"{folder}/"), entry)
-    return found
+    return summaries

@@ -58,24 +58,24 @@ def locate(spec: StoreSpec, open_folder: OpenStore, backup_id: str) -> str | Non
     """
     if not (later := later_folders(open_folder(spec))):
         return None
-    found: dict[str, Body] = {}
+    bodies: dict[str, Body] = {}
     absent: list[Refused] = []
     for folder in (*later, ""):
         try:
-            found[folder] = catalog.find(open_folder(spec.below(folder)), backup_id).body
+            bodies[folder] = catalog.find(open_folder(spec.below(folder)), backup_id).body
         except Refused as error:
             if error.reason != Reason.BACKUP_NOT_FOUND:
                 raise
             absent.append(error)
         except Corrupt:
-            if not found:  # Damage in an earlier generation must not block the restore of a later one.
+            if not bodies:  # Damage in an earlier generation must not block the restore of a later one.
                 raise
-    if not found:
+    if not bodies:
         raise absent[0]
-    if backup_id != "latest" and len(found) > 1:
-        names = ", ".join(body.name for body in found.values())
+    if backup_id != "latest" and len(bodies) > 1:
+        names = ", ".join(body.name for body in bodies.values())
         raise Refused(
-            f"{backup_id} matches {len(found)} backups ({names}); specify the full name or the ID.",
+            f"{backup_id} matches {len(bodies)} backups ({names}); specify the full name or the ID.",
             reason=Reason.BACKUP_AMBIGUOUS,
         )
-    return max(found, key=lambda folder: found[folder].finished)
+    return max(bodies, key=lambda folder: bodies[folder].finished)

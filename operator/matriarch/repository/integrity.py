@@ -28,14 +28,14 @@ def find_losses(
         backups=tuple(KnownBackup(b.id, b.sha256) for b in expected.backups if b.id not in damaged),
         accepted=known.newest_sequence if damaged else expected.accepted,
     )
-    there = links(known)
+    stored_links = links(known)
     holdings = StoreContents(
         owned=store.get(ownership.OWNER) is not None,
-        there=there,
-        buried=_read_tombstones(store, there, wanted),
+        there=stored_links,
+        buried=_read_tombstones(store, stored_links, wanted),
         wal=None if has_segment is None else frozenset(filter(has_segment, [expected.wal or ""])),
     )
-    return integrity.what_is_lost(wanted, holdings)
+    return integrity.describe_losses(wanted, holdings)
 
 
 def make_loss_check(store: Store, expected: ExpectedStore | None) -> Callable[[Catalog], bool] | None:
@@ -49,8 +49,10 @@ def deleted(store: Store, expected: ExpectedStore | None) -> tuple[str, ...]:
     """Return the IDs of expected backups that were properly deleted, perhaps by a Job killed before it reported."""
     if expected is None or not expected.backups:
         return ()
-    buried, there = ({_number_and_id(e.key)[1] for e in store.list(folder)} for folder in ("tombstones", "manifests"))
-    return tuple(b.id for b in expected.backups if b.id in buried - there)
+    buried, existing = (
+        {_number_and_id(e.key)[1] for e in store.list(folder)} for folder in ("tombstones", "manifests")
+    )
+    return tuple(b.id for b in expected.backups if b.id in buried - existing)
 
 
 def _number_and_id(key: str) -> tuple[str, str]:

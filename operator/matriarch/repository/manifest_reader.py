@@ -23,7 +23,7 @@ from matriarch.repository.manifest import FullManifest, Manifest, OpenedManifest
 from matriarch.repository.stores.base import PARALLEL_REQUESTS, Entry, Store
 
 _KEK_ID = re.compile("[0-9a-f]{16}")
-_RECENT = 4  # manifests to search for a salt
+_MAX_SEARCHED_MANIFESTS = 4  # manifests to search for a salt
 KEY_REASONS = frozenset((Reason.WRONG_KEY, Reason.KEY_MISSING, Reason.VERSION_UNSUPPORTED))
 """Reasons for which `open_manifest` can fail that concern the keys or the format, not the store."""
 
@@ -110,17 +110,17 @@ def added_slots(
     else:
         opened = has_slot((key for key in keys if key.opens), own)
         names = [] if opened else [entry.key for entry in list_folder(f"keys/{dek_id}")]
-    found: list[dict[str, Any]] = []
+    slots: list[dict[str, Any]] = []
     damaged = None
     for name in names:
         if (text := read(name)) is not None:
             try:
-                found.append(dict(json.loads(text)))
+                slots.append(dict(json.loads(text)))
             except (ValueError, TypeError, RecursionError):
                 damaged = name
-    if damaged is not None and not (uses_passphrase(keys) and has_slot(keys, found)):
+    if damaged is not None and not (uses_passphrase(keys) and has_slot(keys, slots)):
         raise Corrupt(f"The key slot {damaged} is damaged.", reason=Reason.MANIFEST_CORRUPT)
-    return found
+    return slots
 
 
 def has_added_slot(store: Store, dek_id: str, keys: tuple[Kek, ...]) -> bool:
@@ -141,7 +141,7 @@ def with_store_salt(store: Store, key: Kek) -> Kek:
     if not isinstance(key, PassphraseKey):
         return key
     slots: list[Mapping[str, Any]] = []
-    for name in sorted((entry.key for entry in store.list("manifests")), reverse=True)[:_RECENT]:
+    for name in sorted((entry.key for entry in store.list("manifests")), reverse=True)[:_MAX_SEARCHED_MANIFESTS]:
         with contextlib.suppress(Corrupt, Refused):
             encryption = FullManifest.parse(store.get(name) or b"", where=name).body.encryption
             slots += encryption.slots if encryption is not None else ()
@@ -167,8 +167,8 @@ def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dic
         own = [slot.get("kek", "") for slot in encryption.slots]
         return own[0] if own and _KEK_ID.fullmatch(own[0]) else "unknown"
 
-    found = Counter(filter(None, map_ahead(missing_key, known.manifests if keys else (), PARALLEL_REQUESTS)))
-    return dict(found.most_common(5))
+    counts = Counter(filter(None, map_ahead(missing_key, known.manifests if keys else (), PARALLEL_REQUESTS)))
+    return dict(counts.most_common(5))
 
 
 def slot_key(dek_id: str, kek_id: str) -> str:

@@ -20,7 +20,7 @@ from matriarch.common.reasons import Reason
 _ALPHABET = "abcdefghijklmnopqrstuvwxyz234567"
 _ID_LENGTH = 10  # 50 bits, so that two attempts of one Job never use the same key
 _ATTEMPT_LENGTH = 6
-_LISTED = 24  # candidates in a message: a day of hourly backups
+_MAX_LISTED = 24  # candidates in a message: a day of hourly backups
 _NAME = re.compile(
     r"backup-(?P<time>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z)-(?P<id>[a-z0-9]{6,32})"
     r"(?P<ends>(?:\.(?:sql|db)(?:\.gz)?(?:\.enc)?)?)"
@@ -119,10 +119,10 @@ def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
         return known[-1].name
 
     exact = parse(wanted)
-    found = [k for k in known if k.name == exact or k.name.id == wanted or k.resource == wanted]
-    if not found and (short := _SHORT.fullmatch(wanted)) is not None:
-        found = [k for k in known if _matches_short(k.name, short["day"], short["rest"] or "")]
-    match [*dict.fromkeys(k.name for k in found)]:
+    matches = [k for k in known if k.name == exact or k.name.id == wanted or k.resource == wanted]
+    if not matches and (short := _SHORT.fullmatch(wanted)) is not None:
+        matches = [k for k in known if _matches_short(k.name, short["day"], short["rest"] or "")]
+    match [*dict.fromkeys(k.name for k in matches)]:
         case [one]:
             return one
         case []:
@@ -131,7 +131,7 @@ def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
                 reason=Reason.BACKUP_NOT_FOUND,
             )
         case several:
-            names = ", ".join(map(str, several[:_LISTED])) + (", …" if len(several) > _LISTED else "")
+            names = ", ".join(map(str, several[:_MAX_LISTED])) + (", …" if len(several) > _MAX_LISTED else "")
             raise Refused(
                 f"{wanted} matches {len(several)} backups ({names}); specify the full name or the ID.",
                 reason=Reason.BACKUP_AMBIGUOUS,

@@ -43,8 +43,8 @@ class FolderOwner:
 
 def folders(store: Store) -> list[str]:
     """Return up to 50 subfolders that have an owner file, to suggest to a user who named their parent."""
-    found = {e.key.removesuffix(f"/{OWNER}") for e in skim(store) if e.key.endswith(f"/{OWNER}")}
-    return sorted(found)[:50]
+    prefixes = {e.key.removesuffix(f"/{OWNER}") for e in skim(store) if e.key.endswith(f"/{OWNER}")}
+    return sorted(prefixes)[:50]
 
 
 _OF_A_CLUSTER = re.compile(r"(?:(.+)/)?(?:owner\.json|manifests/\d{10}-[^/]+\.json|wal/[0-9A-F]{8}/[^/]+)")
@@ -52,8 +52,8 @@ _OF_A_CLUSTER = re.compile(r"(?:(.+)/)?(?:owner\.json|manifests/\d{10}-[^/]+\.js
 
 def clusters(store: Store) -> list[str]:
     """Return every cluster folder, including any that has data but no owner file. The root is the empty string."""
-    found = (_OF_A_CLUSTER.fullmatch(e.key) for e in skim(store))
-    return sorted({match[1] or "" for match in found if match is not None})
+    matches = (_OF_A_CLUSTER.fullmatch(e.key) for e in skim(store))
+    return sorted({match[1] or "" for match in matches if match is not None})
 
 
 _SELECT = "set source.store.cluster to select one of them, or source.store.parent for a cluster with members"
@@ -66,16 +66,18 @@ def only_cluster(store: Store, otherwise: str = _SELECT) -> str:
     """
     if store.get(OWNER) is not None:
         return ""
-    found = clusters(store)
-    if not found:
+    stored_clusters = clusters(store)
+    if not stored_clusters:
         raise Refused(f"{store.address} holds no backup of any cluster.", reason=Reason.BACKUP_NOT_FOUND)
-    if "" not in found and len(found) > 1:
-        named = ", ".join(found[:5]) + (f" and {len(found) - 5} more" if len(found) > 5 else "")
+    if "" not in stored_clusters and len(stored_clusters) > 1:
+        named = ", ".join(stored_clusters[:5]) + (
+            f" and {len(stored_clusters) - 5} more" if len(stored_clusters) > 5 else ""
+        )
         raise Refused(
-            f"{store.address} contains directories of {len(found)} clusters ({named}): {otherwise}.",
+            f"{store.address} contains directories of {len(stored_clusters)} clusters ({named}): {otherwise}.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
-    return found[0]
+    return stored_clusters[0]
 
 
 def require_cluster(store: Store) -> None:
@@ -110,7 +112,7 @@ def claim(
     With `for_wal`, a store without conditional writes is refused too (StoreOverwrites). Backups have random names, but
     two primaries write the same WAL names, and both could check a name before either writes it.
     """
-    mine = {
+    own_claim = {
         "format": 1,
         "system_identifier": system_identifier,
         "cluster": None
@@ -119,20 +121,20 @@ def claim(
         "claimed": now,
         **({"engine": "sqlite"} if sqlite else {}),
     }
-    mine["sha256"] = digest(mine)
-    found = store.get(OWNER)
-    if found is not None:
-        check_owner(store, found, system_identifier)
-    is_conditional = _has_conditional_writes(store, found)
+    own_claim["sha256"] = digest(own_claim)
+    stored = store.get(OWNER)
+    if stored is not None:
+        check_owner(store, stored, system_identifier)
+    is_conditional = _has_conditional_writes(store, stored)
     if for_wal and not is_conditional:
         raise no_conditional_writes(store.address)
-    if found is not None:
+    if stored is not None:
         return
     with contextlib.suppress(ObjectExists):  # another writer was first: check which
         if is_conditional:
-            store.put(OWNER, canonical(mine), if_absent=True)
+            store.put(OWNER, canonical(own_claim), if_absent=True)
         else:
-            _write_owner_exclusively(store, canonical(mine), system_identifier)
+            _write_owner_exclusively(store, canonical(own_claim), system_identifier)
     check_owner(store, store.get(OWNER), system_identifier)
 
 
@@ -171,9 +173,9 @@ def _claimants(store: Store) -> set[str]:
 
 def check_claim(store: Store, system_identifier: str) -> None:
     """Raise what `claim` would, including the errors of a store that cannot be written, but claim nothing."""
-    if (found := store.get(OWNER)) is not None:
-        check_owner(store, found, system_identifier)
-        _has_conditional_writes(store, found)
+    if (stored := store.get(OWNER)) is not None:
+        check_owner(store, stored, system_identifier)
+        _has_conditional_writes(store, stored)
 
 
 def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
@@ -229,8 +231,8 @@ def _refuses_overwrite(store: Store, key: str, data: bytes) -> bool:
 
 def read_owner(store: Store) -> FolderOwner | None:
     """Return None if the folder is unclaimed. Raises Corrupt."""
-    found = store.get(OWNER)
-    return None if found is None else _parse_owner(store, found)
+    stored = store.get(OWNER)
+    return None if stored is None else _parse_owner(store, stored)
 
 
 def _parse_owner(store: Store, content: bytes | None) -> FolderOwner:

@@ -60,9 +60,9 @@ class TextDigest:
 
 
 _LEVEL = 1  # isal level 1 is 5 times as fast as zlib level 1 at a similar ratio (docs/decisions/backup-engine.md)
-_PIECE = 1 << 20
-_SLICE = 256 << 10  # bytes per compression call; 64 KiB was 10% slower and 1 MiB no faster
-_HEADER = 1 << 20  # Bytes to read, enough for any object header.
+_PIECE_BYTES = 1 << 20
+_SLICE_BYTES = 256 << 10  # bytes per compression call; 64 KiB was 10% slower and 1 MiB no faster
+_HEADER_READ_BYTES = 1 << 20  # Bytes to read, enough for any object header.
 _THREADS = 2
 _GZIP_HEADER = b"\x1f\x8b\x08\0\0\0\0\0\0\xff"  # RFC 1952: deflate, without a name or a time
 _LAST_BLOCK = b"\x03\0"  # RFC 1951: an empty final block
@@ -113,8 +113,8 @@ class Packer:
     def write(self, text: bytes | memoryview) -> None:
         view = memoryview(text)
         self._text.update(view)
-        for start in range(0, len(view), _SLICE):
-            part = view[start : start + _SLICE]
+        for start in range(0, len(view), _SLICE_BYTES):
+            part = view[start : start + _SLICE_BYTES]
             self._seal(self._deflate.compress(part) if self._deflate is not None else bytes(part))
         self.text_size += len(view)
 
@@ -197,20 +197,20 @@ def tracked(pieces: Iterable[bytes], tracker: ProgressTracker, stop: StopFlag) -
         tracker.add(len(piece))
 
 
-def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str, object]) -> Iterator[bytes]:
+def unpack(store: Store, expected: DataObject, dek: Dek | None, context: dict[str, object]) -> Iterator[bytes]:
     """Yield the object's SQL text in pieces and check it against the manifest.
 
     Each piece of an encrypted object is authenticated before it is yielded. The text is known to be complete only when
     the iterator ends without an error. Raises Corrupt (ObjectCorrupt, ObjectMissing), naming the object.
     """
     stored = hashlib.sha256()
-    text = TextDigest() if wanted.text_root is not None else hashlib.sha256()
+    text = TextDigest() if expected.text_root is not None else hashlib.sha256()
     stored_size = text_size = 0
 
     def pieces() -> Iterator[bytes]:
         nonlocal stored_size
         opener = Opener(dek, context=context) if dek is not None else None
-        with store.read(wanted.path) as incoming:
+        with store.read(expected.path) as incoming:
             for piece in incoming:
                 stored.update(piece)
                 stored_size += len(piece)
@@ -221,10 +221,10 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
         if opener is not None:
             yield opener.finish()
             assert opener.header is not None
-            if opener.header.object_id != wanted.object_id:
-                raise _corrupt(wanted, "its object ID does not match the manifest")
+            if opener.header.object_id != expected.object_id:
+                raise _corrupt(expected, "its object ID does not match the manifest")
 
-    plain = _inflate(pieces(), wanted) if wanted.codec == "gzip" else pieces()
+    plain = _inflate(pieces(), expected) if expected.codec == "gzip" else pieces()
     try:
         for piece in plain:
             text.update(piece)
@@ -236,60 +236,60 @@ def unpack(store: Store, wanted: DataObject, dek: Dek | None, context: dict[str,
         if isinstance(error, Refused) and error.reason not in (Reason.WRONG_KEY, Reason.VERSION_UNSUPPORTED):
             raise  # an error from the store
         # The manifest is authentic and has the right key and version, so the object must have been altered.
-        raise _corrupt(wanted, str(error)) from error
-    if stored_size != wanted.stored_size:
-        raise _corrupt(wanted, f"it has {stored_size} bytes instead of {wanted.stored_size}")
-    if stored.hexdigest() != wanted.stored_sha256:
-        raise _corrupt(wanted, "its SHA-256 does not match the manifest")
-    if text_size != wanted.text_size or text.hexdigest() != (wanted.text_root or wanted.text_sha256):
-        raise _corrupt(wanted, "its content does not match the manifest")
+        raise _corrupt(expected, str(error)) from error
+    if stored_size != expected.stored_size:
+        raise _corrupt(expected, f"it has {stored_size} bytes instead of {expected.stored_size}")
+    if stored.hexdigest() != expected.stored_sha256:
+        raise _corrupt(expected, "its SHA-256 does not match the manifest")
+    if text_size != expected.text_size or text.hexdigest() != (expected.text_root or expected.text_sha256):
+        raise _corrupt(expected, "its content does not match the manifest")
 
 
-def is_whole(store: Store, wanted: DataObject) -> bool:
+def is_whole(store: Store, expected: DataObject) -> bool:
     """Return whether the stored object has the expected size and object id. Only its start is read."""
-    if store.size(wanted.path) != wanted.stored_size:
+    if store.size(expected.path) != expected.stored_size:
         return False
-    if wanted.object_id is None:
+    if expected.object_id is None:
         return True
-    head = read_head(store, wanted.path, _HEADER)
+    head = read_head(store, expected.path, _HEADER_READ_BYTES)
     length = int.from_bytes(head[16:20], "big")
-    return Header.parse(head[:length]).object_id == wanted.object_id
+    return Header.parse(head[:length]).object_id == expected.object_id
 
 
-def check_stored(store: Store, wanted: DataObject, tracker: ProgressTracker, stop: StopFlag) -> None:
+def check_stored(store: Store, expected: DataObject, tracker: ProgressTracker, stop: StopFlag) -> None:
     """Read the object and compare its SHA-256, without decrypting it. Raises Corrupt (ObjectCorrupt, ObjectMissing)."""
     digest = hashlib.sha256()
-    with store.read(wanted.path) as pieces:
+    with store.read(expected.path) as pieces:
         for piece in tracked(pieces, tracker, stop):
             digest.update(piece)
-    if digest.hexdigest() != wanted.stored_sha256:
-        raise _wrong_digest(wanted.path)
+    if digest.hexdigest() != expected.stored_sha256:
+        raise _wrong_digest(expected.path)
 
 
 def _wrong_digest(path: str) -> Corrupt:
     return Corrupt(f"The SHA-256 of the object {path} does not match the manifest.", reason=Reason.OBJECT_CORRUPT)
 
 
-def _inflate(packed: Iterator[bytes], wanted: DataObject) -> Iterator[bytes]:
+def _inflate(packed: Iterator[bytes], expected: DataObject) -> Iterator[bytes]:
     inflate = isal_zlib.decompressobj(wbits=31)
     try:
         for piece in packed:
             if inflate.eof and piece:
-                raise _corrupt(wanted, "there is extra data after the end of its gzip stream")
+                raise _corrupt(expected, "there is extra data after the end of its gzip stream")
             data = piece
             while data:
-                if out := inflate.decompress(data, _PIECE):
+                if out := inflate.decompress(data, _PIECE_BYTES):
                     yield out
                 data = inflate.unconsumed_tail
             if inflate.unused_data:
-                raise _corrupt(wanted, "there is extra data after the end of its gzip stream")
+                raise _corrupt(expected, "there is extra data after the end of its gzip stream")
         while out := inflate.flush():
             yield out
     except isal_zlib.error as error:  # type: ignore[misc] # the stub does not declare it as a class
-        raise _corrupt(wanted, f"its gzip stream is corrupt ({error})") from None
+        raise _corrupt(expected, f"its gzip stream is corrupt ({error})") from None
     if not inflate.eof:
-        raise _corrupt(wanted, "its gzip stream is truncated")
+        raise _corrupt(expected, "its gzip stream is truncated")
 
 
-def _corrupt(wanted: DataObject, why: str) -> Corrupt:
-    return Corrupt(f"{wanted.path}: {why}", reason=Reason.OBJECT_CORRUPT)
+def _corrupt(expected: DataObject, cause: str) -> Corrupt:
+    return Corrupt(f"{expected.path}: {cause}", reason=Reason.OBJECT_CORRUPT)

@@ -22,8 +22,8 @@ Record = Mapping[str, Any]
 
 def status(record: Record) -> Mapping[str, Any]:
     """Return the status, which is empty until the operator writes it."""
-    found: Mapping[str, Any] = record.get("status") or {}
-    return found
+    status: Mapping[str, Any] = record.get("status") or {}
+    return status
 
 
 def physical_backup(backup: Record, cluster_status: Record) -> PhysicalBackup:
@@ -45,12 +45,12 @@ def find_backup(wanted: str, backups: Iterable[Record]) -> Record:
     A resource name matches in any phase. The other forms of `names.find` match only complete Backups. Raises Refused
     (BackupNotFound, or BackupAmbiguous with the candidates).
     """
-    found = {backup["metadata"]["name"]: backup for backup in backups}
-    if wanted in found:
-        return found[wanted]
+    by_name = {backup["metadata"]["name"]: backup for backup in backups}
+    if wanted in by_name:
+        return by_name[wanted]
     files = {
         name: file
-        for name, backup in found.items()
+        for name, backup in by_name.items()
         if status(backup).get("phase") == Phase.COMPLETE
         and (file := names.parse(status(backup).get("backupName") or "")) is not None
     }
@@ -60,7 +60,7 @@ def find_backup(wanted: str, backups: Iterable[Record]) -> Record:
             reason=Reason.BACKUP_NOT_FOUND,
         )
     chosen = names.find(wanted, [names.BackupCandidate(file, name) for name, file in files.items()])
-    return next(found[name] for name, file in files.items() if file == chosen)
+    return next(by_name[name] for name, file in files.items() if file == chosen)
 
 
 def verified_backup_ids(

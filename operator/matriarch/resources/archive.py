@@ -26,37 +26,37 @@ KEYS_KEPT = 4
 """The number of encryption keys kept for an archive, including the current one."""
 
 
-def keys(b: Blueprint) -> tuple[EncryptionKeyRef, ...]:
+def keys(blueprint: Blueprint) -> tuple[EncryptionKeyRef, ...]:
     """Return the archive's current key, followed by the earlier keys needed to compare and replay older WAL.
 
     The status stores the list. It is read before Pods are created and written afterwards, so a controller that crashes
     in between computes the same list again.
     """
-    wanted = b.defaults.wal_archive
-    had = tuple(b.cluster.status.archive_keys or ())
-    key = b.defaults.backup_keys[wanted.name] if wanted is not None else None
-    return had if key is None else (key, *(old for old in had if old != key))[:KEYS_KEPT]
+    desired = blueprint.defaults.wal_archive
+    previous = tuple(blueprint.cluster.status.archive_keys or ())
+    key = blueprint.defaults.backup_keys[desired.name] if desired is not None else None
+    return previous if key is None else (key, *(old for old in previous if old != key))[:KEYS_KEPT]
 
 
-def document(b: Blueprint) -> Object | None:
+def document(blueprint: Blueprint) -> Object | None:
     """Return the archive section of the agents' `cluster.json`, or None if archiving is not active."""
-    wanted = b.defaults.wal_archive
-    if wanted is None or wanted.waits:
+    desired = blueprint.defaults.wal_archive
+    if desired is None or desired.waits:
         return None
     return {
-        "name": wanted.name,
-        **_place(wanted.store),
-        "keys": [KEY_FILE] if b.defaults.backup_keys[wanted.name] is not None else [],
-        "max_rate": wanted.max_rate,
+        "name": desired.name,
+        **_place(desired.store),
+        "keys": [KEY_FILE] if blueprint.defaults.backup_keys[desired.name] is not None else [],
+        "max_rate": desired.max_rate,
     }
 
 
-def source_document(b: Blueprint) -> Object | None:
+def source_document(blueprint: Blueprint) -> Object | None:
     """Return the same section for the archive that a replica cluster follows.
 
     `prefix` includes the source cluster's own directory in the store.
     """
-    archive = b.defaults.replica.archive if b.defaults.replica is not None else None
+    archive = blueprint.defaults.replica.archive if blueprint.defaults.replica is not None else None
     if archive is None:
         return None
     place = _place(archive.store)
@@ -80,45 +80,52 @@ def _place(store: BackupStore) -> Object:
     return bucket.to_document() | {"credentials": _credentials(store)}
 
 
-def pod_labels(b: Blueprint) -> dict[str, str]:
+def pod_labels(blueprint: Blueprint) -> dict[str, str]:
     """Return the labels for the cloud identity of both archives."""
-    archives = (b.defaults.wal_archive, b.defaults.replica.archive if b.defaults.replica is not None else None)
+    archives = (
+        blueprint.defaults.wal_archive,
+        blueprint.defaults.replica.archive if blueprint.defaults.replica is not None else None,
+    )
     return {key: value for each in archives if each is not None for key, value in identity_labels(each.store).items()}
 
 
-def mounts(b: Blueprint) -> list[Object]:
+def mounts(blueprint: Blueprint) -> list[Object]:
     paths = {
         "archive-store": STORE_PATH,
         "archive-key": KEY_PATH,
         "source-store": SOURCE_STORE_PATH,
         "source-key": SOURCE_KEY_PATH,
     }
-    return [{"name": volume["name"], "mountPath": paths[volume["name"]], "readOnly": True} for volume in volumes(b)]
+    return [
+        {"name": volume["name"], "mountPath": paths[volume["name"]], "readOnly": True} for volume in volumes(blueprint)
+    ]
 
 
-def volumes(b: Blueprint) -> list[Object]:
-    d = b.defaults
-    found = []
-    if d.wal_archive is not None:
-        keyed = keys(b) if d.backup_keys[d.wal_archive.name] is not None else ()
-        found += _of("archive", d.wal_archive.store, keyed)
-    if d.replica is not None and (source := d.replica.archive) is not None:
+def volumes(blueprint: Blueprint) -> list[Object]:
+    defaults = blueprint.defaults
+    result = []
+    if defaults.wal_archive is not None:
+        keyed = keys(blueprint) if defaults.backup_keys[defaults.wal_archive.name] is not None else ()
+        result += _of("archive", defaults.wal_archive.store, keyed)
+    if defaults.replica is not None and (source := defaults.replica.archive) is not None:
         secret = source.key_secret
-        found += _of("source", source.store, () if secret is None else (EncryptionKeyRef(name=secret, key=source.key),))
-    return found
+        result += _of(
+            "source", source.store, () if secret is None else (EncryptionKeyRef(name=secret, key=source.key),)
+        )
+    return result
 
 
-def is_mounted(b: Blueprint, pod: Object) -> bool:
+def is_mounted(blueprint: Blueprint, pod: Object) -> bool:
     """Return whether an existing Pod has the Secrets with which the cluster archives now."""
     mounted = {each["name"]: without_alternatives(each).get("projected") for each in pod["spec"].get("volumes") or ()}
-    desired = [without_alternatives(each) for each in volumes(b) if each["name"].startswith("archive-")]
+    desired = [without_alternatives(each) for each in volumes(blueprint) if each["name"].startswith("archive-")]
     return all(mounted.get(each["name"]) == each["projected"] for each in desired)
 
 
 def _of(name: str, store: BackupStore, keyed: tuple[EncryptionKeyRef, ...]) -> list[Object]:
     files = [each.in_both_spellings() for each in files_of(store)]
-    found = [projected_volume(f"{name}-store", files, optional=True)] if files else []
+    result = [projected_volume(f"{name}-store", files, optional=True)] if files else []
     if keyed:
         present, *earlier = keyed
-        found.append(projected_volume(f"{name}-key", key_files(present, earlier), optional=True))
-    return found
+        result.append(projected_volume(f"{name}-key", key_files(present, earlier), optional=True))
+    return result

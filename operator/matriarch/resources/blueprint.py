@@ -62,13 +62,13 @@ class Blueprint:
 
     def metadata(self, name: str, *, instance: str | None = None, owned: bool = True) -> Object:
         """Build an object's metadata. With `owned=False` it has no owner reference, and outlives the cluster."""
-        found: Object = {
+        metadata: Object = {
             "name": name,
             "namespace": self.namespace,
             "labels": names.labels(self.name, instance),
         }
         if owned:
-            found["ownerReferences"] = self.owners
+            metadata["ownerReferences"] = self.owners
         else:
-            found["annotations"] = dict(names.KEPT)
-        return found
+            metadata["annotations"] = dict(names.KEPT)
+        return metadata

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from urllib.parse import quote
 
 from matriarch.api.cluster.cache import Cache
+from matriarch.common.digests import short_digest
 from matriarch.common.units import quantity
 from matriarch.decide.objects import secret_data
 from matriarch.resources import names
@@ -30,14 +31,14 @@ def server_secret_name(cluster: str) -> str:
     return f"{cluster}-cache-server"
 
 
-def hosts(b: Blueprint) -> list[str]:
-    local = f"{name(b.name)}.{b.namespace}"
-    return [name(b.name), local, f"{local}.svc", f"{local}.svc.cluster.local"]
+def hosts(blueprint: Blueprint) -> list[str]:
+    local = f"{name(blueprint.name)}.{blueprint.namespace}"
+    return [name(blueprint.name), local, f"{local}.svc", f"{local}.svc.cluster.local"]
 
 
-def objects(b: Blueprint, cache: Cache, password: str, keys: Mapping[str, str]) -> list[Object]:
+def objects(blueprint: Blueprint, cache: Cache, password: str, keys: Mapping[str, str]) -> list[Object]:
     """Build all objects, in write order. `keys` has the server's `tls.crt` and `tls.key`, and `ca.crt` and `ca.key`."""
-    host = f"{name(b.name)}.{b.namespace}.svc"
+    host = f"{name(blueprint.name)}.{blueprint.namespace}.svc"
     memory = int(quantity(cache.memory or "128Mi"))
     server = {**keys, "password": password, "valkey.conf": _configuration(memory, cache, password)}
     client = {
@@ -47,15 +48,20 @@ def objects(b: Blueprint, cache: Cache, password: str, keys: Mapping[str, str]) 
         "password": password,
         "ca.crt": keys["ca.crt"],
     }
-    service = {"selector": {CACHE_OF: b.name}, "ports": [{"name": "redis", "port": PORT, "targetPort": PORT}]}
-    digest = hashlib.sha256(repr(sorted(server.items())).encode()).hexdigest()[:16]
-    made = [
-        _secret(b, server_secret_name(b.name), server),
-        _secret(b, name(b.name), client),
-        {"apiVersion": "v1", "kind": "Service", "metadata": _metadata(b, name(b.name)), "spec": service},
-        _deployment(b, memory, digest),
+    service = {"selector": {CACHE_OF: blueprint.name}, "ports": [{"name": "redis", "port": PORT, "targetPort": PORT}]}
+    digest = short_digest(repr(sorted(server.items())))
+    manifests = [
+        _secret(blueprint, server_secret_name(blueprint.name), server),
+        _secret(blueprint, name(blueprint.name), client),
+        {
+            "apiVersion": "v1",
+            "kind": "Service",
+            "metadata": _metadata(blueprint, name(blueprint.name)),
+            "spec": service,
+        },
+        _deployment(blueprint, memory, digest),
     ]
-    return [with_metadata(b.cluster, obj) for obj in made]
+    return [with_metadata(blueprint.cluster, obj) for obj in manifests]
 
 
 def _configuration(memory: int, cache: Cache, password: str) -> str:
@@ -77,40 +83,49 @@ def _configuration(memory: int, cache: Cache, password: str) -> str:
     return "".join(f"{key} {value}\n" for key, value in settings.items())
 
 
-def _labels(b: Blueprint) -> dict[str, str]:
+def _labels(blueprint: Blueprint) -> dict[str, str]:
     return {
         "app.kubernetes.io/name": "valkey",
-        "app.kubernetes.io/instance": b.name,
+        "app.kubernetes.io/instance": blueprint.name,
         "app.kubernetes.io/managed-by": "matriarch",
         "app.kubernetes.io/component": "cache",
-        CACHE_OF: b.name,
+        CACHE_OF: blueprint.name,
     }
 
 
-def _metadata(b: Blueprint, object_name: str) -> Object:
-    return {**b.metadata(object_name), "labels": _labels(b)}
+def _metadata(blueprint: Blueprint, object_name: str) -> Object:
+    return {**blueprint.metadata(object_name), "labels": _labels(blueprint)}
 
 
-def _secret(b: Blueprint, object_name: str, data: Mapping[str, str]) -> Object:
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": _metadata(b, object_name), "data": secret_data(data)}
+def _secret(blueprint: Blueprint, object_name: str, data: Mapping[str, str]) -> Object:
+    return {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": _metadata(blueprint, object_name),
+        "data": secret_data(data),
+    }
 
 
-def _deployment(b: Blueprint, memory: int, digest: str) -> Object:
-    metadata = {"labels": _labels(b), "annotations": {names.POD_HASH: digest}}
+def _deployment(blueprint: Blueprint, memory: int, digest: str) -> Object:
+    metadata = {"labels": _labels(blueprint), "annotations": {names.POD_HASH: digest}}
     spec = deployment_spec(
-        b.cluster, {CACHE_OF: b.name}, metadata, _pod(b, memory), 0 if b.cluster.spec.hibernate else 1
+        blueprint.cluster,
+        {CACHE_OF: blueprint.name},
+        metadata,
+        _pod(blueprint, memory),
+        0 if blueprint.cluster.spec.hibernate else 1,
     )
-    annotations = {names.POD_HASH: hashlib.sha256(repr(spec).encode()).hexdigest()[:16]}
-    metadata = {**_metadata(b, name(b.name)), "annotations": annotations}
+    annotations = {names.POD_HASH: short_digest(repr(spec))}
+    metadata = {**_metadata(blueprint, name(blueprint.name)), "annotations": annotations}
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec}
 
 
-def _pod(b: Blueprint, memory: int) -> Object:
+def _pod(blueprint: Blueprint, memory: int) -> Object:
     limit = f"{memory * 5 // 4 // MIB + 32}Mi"
     resources = {"requests": {"cpu": "50m", "memory": limit}, "limits": {"memory": limit}}
     container = {
         "name": "valkey",
-        "image": b.image,
+        "image": blueprint.image,
         "imagePullPolicy": "IfNotPresent",
         "command": ["valkey-server", f"{FOLDER}/valkey.conf"],
         "ports": [{"name": "redis", "containerPort": PORT, "protocol": "TCP"}],
@@ -120,9 +135,9 @@ def _pod(b: Blueprint, memory: int) -> Object:
             "periodSeconds": 5,
             "timeoutSeconds": 30,  # the command shares the CPU limit of a busy server
         },
-        "resources": with_quota_limits(resources, b.cluster.spec),
+        "resources": with_quota_limits(resources, blueprint.cluster.spec),
         "securityContext": container_security(),
         "volumeMounts": [{"name": "settings", "mountPath": FOLDER, "readOnly": True}],
     }
-    volume = secret_volume("settings", server_secret_name(b.name), ("valkey.conf", "tls.crt", "tls.key"))
-    return worker_pod(b.cluster, container, [volume])
+    volume = secret_volume("settings", server_secret_name(blueprint.name), ("valkey.conf", "tls.crt", "tls.key"))
+    return worker_pod(blueprint.cluster, container, [volume])

@@ -12,19 +12,19 @@ from matriarch.resources.metadata import with_metadata
 VERSION = "matriarch.dev/postgres-version"
 
 
-def claim(b: Blueprint, instance: str, size: str | None = None) -> Object:
+def claim(blueprint: Blueprint, instance: str, size: str | None = None) -> Object:
     """Build the PVC to create. `size` overrides the size in the spec."""
-    storage = b.cluster.spec.storage
+    storage = blueprint.cluster.spec.storage
     requests = {"storage": size or storage.size}
     spec: Object = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": requests}}
     if storage.storage_class_name is not None:
         spec["storageClassName"] = storage.storage_class_name
-    made = {**claim_notes(b, instance), "spec": spec}
-    made["metadata"]["annotations"][names.STORAGE_CLASS] = storage.storage_class_name or ""
-    return with_metadata(b.cluster, made)
+    manifest = {**claim_notes(blueprint, instance), "spec": spec}
+    manifest["metadata"]["annotations"][names.STORAGE_CLASS] = storage.storage_class_name or ""
+    return with_metadata(blueprint.cluster, manifest)
 
 
-def lease_notes(b: Blueprint, uid: str = "") -> dict[str, str]:
+def lease_notes(blueprint: Blueprint, uid: str = "") -> dict[str, str]:
     """Return the annotations for the Lease, which also outlives the DatabaseCluster.
 
     They record the deletion policy and the UID of the Lease that it applies to. A Lease that a backup tool has restored
@@ -33,39 +33,42 @@ def lease_notes(b: Blueprint, uid: str = "") -> dict[str, str]:
     They also record the WAL archive's store, once that is known, so that a recreated resource leaves no gap in the
     archive.
     """
-    notes = {names.DELETION_POLICY: b.defaults.deletion_policy, names.POLICY_OF: uid, **names.KEPT}
-    backup = b.cluster.spec.backup
-    status = b.cluster.status.backup
+    notes = {names.DELETION_POLICY: blueprint.defaults.deletion_policy, names.POLICY_OF: uid, **names.KEPT}
+    backup = blueprint.cluster.spec.backup
+    status = blueprint.cluster.status.backup
     if backup is not None and backup.wal_archive is not None and backup.wal_archive.enabled is False:
         notes[names.ARCHIVES_TO] = ""
     elif status is not None and status.archive is not None and status.archive.proven:
         notes[names.ARCHIVES_TO] = status.archive.store
-    if (bootstrap := b.cluster.status.bootstrap) is not None and bootstrap.method == "logical":
+    if (bootstrap := blueprint.cluster.status.bootstrap) is not None and bootstrap.method == "logical":
         notes[names.AWAITS_DATA] = "true" if bootstrap.phase == "Restoring" else "false"
     return notes
 
 
-def claim_notes(b: Blueprint, instance: str, architecture: str | None = None) -> Object:
+def claim_notes(blueprint: Blueprint, instance: str, architecture: str | None = None) -> Object:
     """Return the PVC metadata that is kept up to date, for the cleanup after the DatabaseCluster is deleted."""
-    metadata = b.metadata(instance, instance=instance, owned=False)
-    metadata["annotations"] |= {names.DELETION_POLICY: b.defaults.deletion_policy, VERSION: b.defaults.version}
+    metadata = blueprint.metadata(instance, instance=instance, owned=False)
+    metadata["annotations"] |= {
+        names.DELETION_POLICY: blueprint.defaults.deletion_policy,
+        VERSION: blueprint.defaults.version,
+    }
     if architecture:
         metadata["annotations"][names.ARCHITECTURE] = architecture
     return {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata}
 
 
-def disruption_budget(b: Blueprint, there: int = 0) -> Object | None:
+def disruption_budget(blueprint: Blueprint, existing: int = 0) -> Object | None:
     """Build a PodDisruptionBudget that lets a drain evict one instance at a time.
 
-    Return None for a single instance, whose node could otherwise never be drained. `there` is the number of existing
+    Return None for a single instance, whose node could otherwise never be drained. `existing` is the number of existing
     Pods, including those that are still being scaled down.
     """
-    count = max(len(b.instances), there)
-    if count < 2 or b.cluster.spec.disruption_budget is False:
+    count = max(len(blueprint.instances), existing)
+    if count < 2 or blueprint.cluster.spec.disruption_budget is False:
         return None
     return {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
-        "metadata": b.metadata(b.name),
-        "spec": {"minAvailable": count - 1, "selector": {"matchLabels": names.selector(b.name)}},
+        "metadata": blueprint.metadata(blueprint.name),
+        "spec": {"minAvailable": count - 1, "selector": {"matchLabels": names.selector(blueprint.name)}},
     }

@@ -10,7 +10,7 @@ from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.api.cluster.failover import timeout_seconds
 from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
 from matriarch.decide.major_upgrade.facts import UPGRADED
-from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
+from matriarch.postgres.config.preload import GATE_LIBRARY, SYNC_WAIT
 from matriarch.postgres.config.reserved_parameters import IN_FORCE
 from matriarch.resources import archive, monitoring, names
 from matriarch.resources.blueprint import Blueprint, Object
@@ -19,7 +19,7 @@ KEY = "cluster.json"
 ACCEPTED = "accepted-spec.json"
 """The key for the latest accepted spec. The controller keeps reconciling with it while a newer spec is rejected."""
 
-PRELOAD = (SYNC_WAIT, DOOR, "pg_stat_statements")
+PRELOAD = (SYNC_WAIT, GATE_LIBRARY, "pg_stat_statements")
 
 
 def config(
@@ -39,48 +39,48 @@ def config(
     The document's generation starts at the DatabaseCluster's, and increases by at least one whenever the content
     changes. Agents can therefore distinguish two documents even if the resource did not change between them.
     """
-    d = b.defaults
+    defaults = b.defaults
     meta = b.cluster.metadata
     document: Object = {
         "cluster": b.name,
         "namespace": b.namespace,
         "uid": meta.uid,
-        "version": d.version,
+        "version": defaults.version,
         "instances": list(b.instances),
-        "sync": {"mode": d.sync.mode, "number": d.sync.number, "durability": d.sync.durability},
-        "priorities": d.priorities,
-        "delays": d.delays,
-        "reads": d.reads,
-        "parameters": {**b.preload.parameters, **{k: v for k, v in d.parameters.items() if k not in IN_FORCE}},
+        "sync": {"mode": defaults.sync.mode, "number": defaults.sync.number, "durability": defaults.sync.durability},
+        "priorities": defaults.priorities,
+        "delays": defaults.delays,
+        "reads": defaults.reads,
+        "parameters": {**b.preload.parameters, **{k: v for k, v in defaults.parameters.items() if k not in IN_FORCE}},
         "extensions_preload": [*PRELOAD, *b.preload.libraries],
-        "database": d.database,
-        "owner": d.owner,
-        "superuser_access": d.superuser_access,
+        "database": defaults.database,
+        "owner": defaults.owner,
+        "superuser_access": defaults.superuser_access,
         "bootstrap": bootstrap,
-        "pooler_pause": _pooler_pause(d.pooler),
+        "pooler_pause": _pooler_pause(defaults.pooler),
         "monitoring": monitoring.settings(b),
     }
     document |= _client_settings(b)
     if b.cluster.spec.failover is not None:
-        document["failover"] = {name: timeout_seconds(text) for name, text in d.failover.items()}
-    if d.cascading:
-        document["cascading"] = d.cascading
+        document["failover"] = {name: timeout_seconds(text) for name, text in defaults.failover.items()}
+    if defaults.cascading:
+        document["cascading"] = defaults.cascading
     if (replication := b.cluster.spec.replication) and replication.replica_cluster_wal_hours:
         document["replica_cluster_wal_hours"] = replication.replica_cluster_wal_hours
     if (wal := archive.document(b)) is not None:
         document["archive"] = wal
-    elif d.wal_archive is not None:
+    elif defaults.wal_archive is not None:
         document["archive_ready"] = True
-    if d.replica is not None:
+    if defaults.replica is not None:
         document["replica"] = {
-            "enabled": d.replica.enabled,
-            "host": d.replica.host,
-            "port": d.replica.port,
-            "user": d.replica.user,
-            "ssl_mode": d.replica.ssl_mode,
-            "secret": d.replica.secret,
-            "promotion_token": d.replica.token,
-            "promotion": "forced" if d.replica.forced else None,
+            "enabled": defaults.replica.enabled,
+            "host": defaults.replica.host,
+            "port": defaults.replica.port,
+            "user": defaults.replica.user,
+            "ssl_mode": defaults.replica.ssl_mode,
+            "secret": defaults.replica.secret,
+            "promotion_token": defaults.replica.token,
+            "promotion": "forced" if defaults.replica.forced else None,
         }
         if (followed := archive.source_document(b)) is not None:
             document["replica"]["archive"] = followed
@@ -111,9 +111,9 @@ def config(
     }
 
 
-def _client_settings(b: Blueprint) -> Object:
+def _client_settings(blueprint: Blueprint) -> Object:
     """Return the entries for the user's pg_hba rules and locale, if the spec has any."""
-    spec = b.cluster.spec
+    spec = blueprint.cluster.spec
     locale = spec.bootstrap and spec.bootstrap.model_dump(
         by_alias=True, include={"locale", "locale_provider", "encoding"}, exclude_none=True
     )

@@ -61,8 +61,9 @@ def customize_instance(pod_spec: Object, spec: DatabaseClusterSpec) -> Object:
 
     Sidecars are ordinary containers. As init containers, one that cannot start would keep the database from starting.
     """
-    for container in pod_spec["containers"] if spec.env else ():
-        container["env"] = [*container.get("env", ()), *environment(spec.env)]
+    if spec.env:
+        for container in pod_spec["containers"]:
+            container["env"] = [*container.get("env", ()), *environment(spec.env)]
     for volume in spec.volumes or ():
         source = volume.model_dump(by_alias=True, exclude_none=True)
         mount_volume(pod_spec, {**source, "name": _PREFIX + volume.name}, f"{MOUNT_ROOT}/{volume.name}")

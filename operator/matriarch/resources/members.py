@@ -32,8 +32,8 @@ def members(cluster: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 def owner_of(cluster: Mapping[str, Any], instance: str | None) -> str:
     """Return the DatabaseCluster that has this instance: one of the members, or else the cluster itself."""
-    found = (member["cluster"] for member in members(cluster) if is_instance(member["cluster"], instance or ""))
-    return str(next(found, cluster["metadata"]["name"]))
+    owners = (member["cluster"] for member in members(cluster) if is_instance(member["cluster"], instance or ""))
+    return str(next(owners, cluster["metadata"]["name"]))
 
 
 def total_instances(cluster: Mapping[str, Any]) -> int:

@@ -50,8 +50,8 @@ def metadata_patch(cluster: DatabaseCluster, obj: Object) -> Object:
     patch = {}
     for section, values in _custom(cluster, obj).items():
         present = obj["metadata"].get(section) or {}
-        wanted: Mapping[str, str | None] = {**dict.fromkeys(_recorded(obj, section)), **values}
-        if changes := {key: value for key, value in wanted.items() if present.get(key) != value}:
+        desired: Mapping[str, str | None] = {**dict.fromkeys(_recorded(obj, section)), **values}
+        if changes := {key: value for key, value in desired.items() if present.get(key) != value}:
             patch[section] = changes
     return patch
 

@@ -23,6 +23,8 @@ def settings(b: Blueprint) -> Object:
     return {"enabled": spec is None or spec.enabled is not False, "queries": queries}
 
 
-def insights_secret(b: Blueprint, token: str, authority: str) -> Object:
+def insights_secret(blueprint: Blueprint, token: str, authority: str) -> Object:
     """Build the Secret whose readers may see query text. `authority` verifies the monitors' certificates."""
-    return secrets.certificate(b, names.insights_secret(b.name), {TOKEN_KEY: token, "ca.crt": authority})
+    return secrets.certificate(
+        blueprint, names.insights_secret(blueprint.name), {TOKEN_KEY: token, "ca.crt": authority}
+    )

@@ -74,7 +74,7 @@ _ORDINAL = re.compile(r"-([1-9])$")
 
 def labels(cluster: str, instance: str | None = None) -> dict[str, str]:
     """Return the labels for a cluster's objects. Pass `instance` for an object that belongs to one instance."""
-    found = {
+    labels = {
         "app.kubernetes.io/name": "postgresql",
         "app.kubernetes.io/instance": cluster,
         "app.kubernetes.io/managed-by": "matriarch",
@@ -82,8 +82,8 @@ def labels(cluster: str, instance: str | None = None) -> dict[str, str]:
         CLUSTER_LABEL: cluster,
     }
     if instance is not None:
-        found[INSTANCE_LABEL] = instance
-    return found
+        labels[INSTANCE_LABEL] = instance
+    return labels
 
 
 def selector(cluster: str) -> dict[str, str]:

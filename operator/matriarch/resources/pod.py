@@ -6,11 +6,11 @@ Pod. Values that are not part of the desired state, such as the PVC's UID, are t
 
 from __future__ import annotations
 
-import hashlib
 import json
 
 from matriarch.api.cluster.pooler import PoolerResources
 from matriarch.api.cluster.spec import Resources
+from matriarch.common.digests import short_digest
 from matriarch.resources import archive, monitoring, names
 from matriarch.resources.architecture import pin_instance
 from matriarch.resources.blueprint import Blueprint, Object
@@ -26,34 +26,34 @@ GRACE = 90
 _DEFAULT_REQUESTS = {"cpu": "100m", "memory": "256Mi"}
 
 
-def pod(b: Blueprint, instance: str, claim_uid: str, architecture: str | None = None) -> Object:
+def pod(blueprint: Blueprint, instance: str, claim_uid: str, architecture: str | None = None) -> Object:
     """Build the Pod to create. `architecture` is that of the data, if it is known."""
-    spec = _spec(b, instance)
-    pin_instance(spec, b.name, architecture)
-    restart = b.cluster.metadata.annotations.get(names.RESTART, "")
+    spec = _spec(blueprint, instance)
+    pin_instance(spec, blueprint.name, architecture)
+    restart = blueprint.cluster.metadata.annotations.get(names.RESTART, "")
     # The Pod needs a controller reference, or `kubectl drain` would refuse to drain its node.
-    metadata = b.metadata(instance, instance=instance)
+    metadata = blueprint.metadata(instance, instance=instance)
     metadata["annotations"] = {
-        names.POD_HASH: pod_hash(b, instance),
-        names.IMAGE: b.image,
+        names.POD_HASH: pod_hash(blueprint, instance),
+        names.IMAGE: blueprint.image,
         **names.NO_MESH_ANNOTATIONS,
     }
-    metadata["labels"] |= names.NO_MESH | archive.pod_labels(b)
+    metadata["labels"] |= names.NO_MESH | archive.pod_labels(blueprint)
     _ignore_temporary_instance(spec["affinity"]["podAntiAffinity"])  # not part of the hash
-    if _may_share_node(b, instance):
+    if _may_share_node(blueprint, instance):
         metadata["labels"][names.TEMPORARY_LABEL] = "true"
     if restart:
         metadata["annotations"][names.RESTART] = restart
     container = spec["containers"][0]
-    source = b.defaults.replica.secret if b.defaults.replica is not None else ""
+    source = blueprint.defaults.replica.secret if blueprint.defaults.replica is not None else ""
     own = {"MATRIARCH_CLAIM_UID": claim_uid, "MATRIARCH_SOURCE_SECRET": source or ""}  # not part of the hash
     container["env"] = [*container["env"], *({"name": name, "value": value} for name, value in own.items() if value)]
-    return with_metadata(b.cluster, {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+    return with_metadata(blueprint.cluster, {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
 
 
-def _may_share_node(b: Blueprint, instance: str) -> bool:
+def _may_share_node(blueprint: Blueprint, instance: str) -> bool:
     """A temporary instance without a vote needs no node of its own, so three nodes can replace three volumes."""
-    return instance == b.temporary_instance and instance in b.defaults.cascading
+    return instance == blueprint.temporary_instance and instance in blueprint.defaults.cascading
 
 
 def _ignore_temporary_instance(anti_affinity: Object) -> None:
@@ -65,47 +65,47 @@ def _ignore_temporary_instance(anti_affinity: Object) -> None:
         expressions.append({"key": names.TEMPORARY_LABEL, "operator": "DoesNotExist"})
 
 
-def pod_hash(b: Blueprint, instance: str) -> str:
+def pod_hash(blueprint: Blueprint, instance: str) -> str:
     """Hash the desired Pod spec, which a running Pod cannot adopt, and the settings of its cloud identity.
 
     Those are included because cloud providers read them only when a Pod is created.
     """
-    spec = _spec(b, instance)
+    spec = _spec(blueprint, instance)
     spec["volumes"] = [without_alternatives(volume) for volume in spec["volumes"]]
     text = json.dumps(spec, sort_keys=True)
-    if given := b.cluster.spec.service_account_annotations:
+    if given := blueprint.cluster.spec.service_account_annotations:
         text += json.dumps(given, sort_keys=True)
-    text += "".join(archive.pod_labels(b))
-    return hashlib.sha256(text.encode()).hexdigest()[:16]
+    text += "".join(archive.pod_labels(blueprint))
+    return short_digest(text)
 
 
-def _spec(b: Blueprint, instance: str) -> Object:
-    spread = b.cluster.spec.scheduling.spread if b.cluster.spec.scheduling else None
+def _spec(blueprint: Blueprint, instance: str) -> Object:
+    spread = blueprint.cluster.spec.scheduling.spread if blueprint.cluster.spec.scheduling else None
     spec: Object = {
-        "serviceAccountName": b.name,
+        "serviceAccountName": blueprint.name,
         "hostname": instance,
-        "subdomain": names.members_service(b.name),
+        "subdomain": names.members_service(blueprint.name),
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": GRACE,
         "securityContext": pod_security(has_data=True),
-        "containers": [_container(b, instance)],
-        "volumes": _volumes(b, instance),
-        **placement(b.cluster.spec, anti_affinity(spread, names.selector(b.name))),
+        "containers": [_container(blueprint, instance)],
+        "volumes": _volumes(blueprint, instance),
+        **placement(blueprint.cluster.spec, anti_affinity(spread, names.selector(blueprint.name))),
     }
-    if _may_share_node(b, instance):
+    if _may_share_node(blueprint, instance):
         spec["affinity"]["podAntiAffinity"] = {}
-    spec["affinity"] = with_pod_affinity(spec["affinity"], b.cluster.spec.scheduling)
-    return customize_instance(spec, b.cluster.spec)
+    spec["affinity"] = with_pod_affinity(spec["affinity"], blueprint.cluster.spec.scheduling)
+    return customize_instance(spec, blueprint.cluster.spec)
 
 
-def _container(b: Blueprint, instance: str) -> Object:
+def _container(blueprint: Blueprint, instance: str) -> Object:
     return {
         "name": CONTAINER,
-        "image": b.image,
+        "image": blueprint.image,
         "imagePullPolicy": "IfNotPresent",
         "env": [
-            {"name": "MATRIARCH_CLUSTER", "value": b.name},
-            {"name": "MATRIARCH_NAMESPACE", "value": b.namespace},
+            {"name": "MATRIARCH_CLUSTER", "value": blueprint.name},
+            {"name": "MATRIARCH_NAMESPACE", "value": blueprint.namespace},
             {"name": "MATRIARCH_INSTANCE", "value": instance},
             {"name": "MATRIARCH_GRACE_SECONDS", "value": str(GRACE)},
             _from_pod("MATRIARCH_POD_IP", "status.podIP"),
@@ -135,7 +135,7 @@ def _container(b: Blueprint, instance: str) -> Object:
             "timeoutSeconds": 5,
             "failureThreshold": 3,
         },
-        "resources": container_resources(b.cluster.spec.resources, _DEFAULT_REQUESTS),
+        "resources": container_resources(blueprint.cluster.spec.resources, _DEFAULT_REQUESTS),
         "securityContext": container_security(),
         "volumeMounts": [
             {"name": "data", "mountPath": "/var/lib/matriarch"},
@@ -148,10 +148,10 @@ def _container(b: Blueprint, instance: str) -> Object:
             {"name": "insights", "mountPath": "/etc/matriarch/insights", "readOnly": True},
             *(
                 [{"name": "source", "mountPath": "/etc/matriarch/source", "readOnly": True}]
-                if b.defaults.replica and b.defaults.replica.secret
+                if blueprint.defaults.replica and blueprint.defaults.replica.secret
                 else []
             ),
-            *archive.mounts(b),
+            *archive.mounts(blueprint),
         ],
     }
 
@@ -160,29 +160,29 @@ def _from_pod(name: str, path: str) -> Object:
     return {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}
 
 
-def container_resources(wanted: Resources | PoolerResources | None, default_requests: dict[str, str]) -> Object:
-    limits = dict(wanted.limits or {}) if wanted else {}
+def container_resources(desired: Resources | PoolerResources | None, default_requests: dict[str, str]) -> Object:
+    limits = dict(desired.limits or {}) if desired else {}
     # Kubernetes uses a limit as the request if none is set. A default request could exceed the user's limit.
     requests = {k: v for k, v in default_requests.items() if k not in limits}
-    requests |= (wanted.requests if wanted else None) or {}
+    requests |= (desired.requests if desired else None) or {}
     return {"requests": requests, **({"limits": limits} if limits else {})}
 
 
-def _volumes(b: Blueprint, instance: str) -> list[Object]:
+def _volumes(blueprint: Blueprint, instance: str) -> list[Object]:
     return [
         {"name": "data", "persistentVolumeClaim": {"claimName": instance}},
         {"name": "run", "emptyDir": {"medium": "Memory", "sizeLimit": "64Mi"}},
         {"name": "tmp", "emptyDir": {}},
         {"name": "shm", "emptyDir": {"medium": "Memory"}},
         secret_volume("tls", names.instance_tls(instance)),
-        secret_volume("app", b.app_secret),
-        secret_volume("superuser", b.superuser_secret, optional=True),
-        secret_volume("insights", names.insights_secret(b.name), optional=True),
+        secret_volume("app", blueprint.app_secret),
+        secret_volume("superuser", blueprint.superuser_secret, optional=True),
+        secret_volume("insights", names.insights_secret(blueprint.name), optional=True),
         # Optional, so that a promoted cluster can start without the credentials for its former source.
         *(
-            [secret_volume("source", b.defaults.replica.secret, optional=True)]
-            if b.defaults.replica and b.defaults.replica.secret
+            [secret_volume("source", blueprint.defaults.replica.secret, optional=True)]
+            if blueprint.defaults.replica and blueprint.defaults.replica.secret
             else []
         ),
-        *archive.volumes(b),
+        *archive.volumes(blueprint),
     ]

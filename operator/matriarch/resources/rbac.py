@@ -13,32 +13,32 @@ from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.services import SERVICE_SUFFIXES
 
 
-def access(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
+def access(blueprint: Blueprint, instances: tuple[str, ...]) -> list[Object]:
     """Build the ServiceAccounts, Roles and RoleBindings. `instances` includes both existing and desired ones."""
-    return [*_granted(b, b.name, _agent_rules(b, instances)), *job_access(b)]
+    return [*_granted(blueprint, blueprint.name, _agent_rules(blueprint, instances)), *job_access(blueprint)]
 
 
-def job_access(b: Blueprint) -> list[Object]:
+def job_access(blueprint: Blueprint) -> list[Object]:
     """Build the ServiceAccount, Role and RoleBinding of the cluster's Jobs."""
-    return _granted(b, names.backup_account(b.name), _JOB_RULES)
+    return _granted(blueprint, names.backup_account(blueprint.name), _JOB_RULES)
 
 
-def pooler_readiness_access(b: Blueprint, pods: tuple[str, ...]) -> list[Object]:
+def pooler_readiness_access(blueprint: Blueprint, pods: tuple[str, ...]) -> list[Object]:
     """Build the Role and RoleBinding with which the agents mark these pooler Pods as not ready."""
     if not pods:
         return []  # a rule without names would cover every Pod
     rules = [policy_rule("", "pods", ["get"], list(pods)), policy_rule("", "pods/status", ["patch"], list(pods))]
-    metadata = b.metadata(f"{names.pooler(b.name)}.readiness")  # no cluster's name has a dot
+    metadata = blueprint.metadata(f"{names.pooler(blueprint.name)}.readiness")  # no cluster's name has a dot
     metadata["labels"] |= {"app.kubernetes.io/component": "pooler"}
-    return bound_role(metadata, b.name, rules)
+    return bound_role(metadata, blueprint.name, rules)
 
 
-def _agent_rules(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
-    slices = [*(f"{b.name}-{suffix}" for suffix in SERVICE_SUFFIXES), *instances]
+def _agent_rules(blueprint: Blueprint, instances: tuple[str, ...]) -> list[Object]:
+    slices = [*(f"{blueprint.name}-{suffix}" for suffix in SERVICE_SUFFIXES), *instances]
     return [
         # List and watch are granted for a single name, so agents must select by metadata.name.
-        policy_rule("coordination.k8s.io", "leases", ["get", "list", "watch", "update", "patch"], [b.name]),
-        policy_rule("", "configmaps", ["get", "list", "watch"], [names.config(b.name)]),
+        policy_rule("coordination.k8s.io", "leases", ["get", "list", "watch", "update", "patch"], [blueprint.name]),
+        policy_rule("", "configmaps", ["get", "list", "watch"], [names.config(blueprint.name)]),
         policy_rule("discovery.k8s.io", "endpointslices", ["list", "watch"]),
         policy_rule("discovery.k8s.io", "endpointslices", ["get", "update", "patch"], slices),
         # OpenShift requires this permission for writing Pod addresses into an EndpointSlice.
@@ -61,13 +61,13 @@ def policy_rule(group: str, resource: str, verbs: list[str], only: list[str] | N
     return rule
 
 
-def _granted(b: Blueprint, name: str, rules: list[Object]) -> list[Object]:
-    account = b.metadata(name)
-    if given := b.cluster.spec.service_account_annotations:
+def _granted(blueprint: Blueprint, name: str, rules: list[Object]) -> list[Object]:
+    account = blueprint.metadata(name)
+    if given := blueprint.cluster.spec.service_account_annotations:
         account["annotations"] = {**given, names.GIVEN: " ".join(sorted(given))}
     return [
         {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": account},
-        *bound_role(b.metadata(name), name, rules),
+        *bound_role(blueprint.metadata(name), name, rules),
     ]
 
 

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Mapping
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.search import SearchIndex
+from matriarch.common.digests import short_digest
 from matriarch.decide.objects import child_metadata, secret_data
 from matriarch.postgres.monitoring import METRICS_PORT
 from matriarch.resources import names
@@ -44,7 +44,7 @@ def deployment(index: SearchIndex, cluster: DatabaseCluster, image: str, config:
 
 
 def _digest(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:16]
+    return short_digest(text)
 
 
 def _labels(index: SearchIndex) -> dict[str, str]:

@@ -28,13 +28,15 @@ _POOLER_PREFIXES = {"rw": "pooler-", "ro": "pooler-ro-"}
 
 
 def credentials(
-    b: Blueprint, name: str, *, user: str, database: str, password: str, authority: str, home: str | None = None
+    blueprint: Blueprint, name: str, *, user: str, database: str, password: str, authority: str, home: str | None = None
 ) -> Object:
     """Build a Secret with the keys of `credential_data`. It has no owner, so it outlives the cluster."""
-    pooler = b.defaults.pooler
-    suffixes = pooler.suffixes if pooler is not None and name == b.app_secret else ()
-    data = credential_data(b.name, b.namespace, Login(user, password, database), authority, suffixes, home)
-    return {**_secret(b, name, {}, owned=False), "data": data}
+    pooler = blueprint.defaults.pooler
+    suffixes = pooler.suffixes if pooler is not None and name == blueprint.app_secret else ()
+    data = credential_data(
+        blueprint.name, blueprint.namespace, Login(user, password, database), authority, suffixes, home
+    )
+    return {**_secret(blueprint, name, {}, owned=False), "data": data}
 
 
 def pooler_suffixes(secret: Object) -> list[str]:
@@ -116,35 +118,35 @@ class Login:
         return f"[{name}]\n" + "".join(f"{key}={value}\n" for key, value in {**entries, **transport}.items())
 
 
-def authority(b: Blueprint, data: Mapping[str, str]) -> Object:
+def authority(blueprint: Blueprint, data: Mapping[str, str]) -> Object:
     """Build the Secret with the CA and the heartbeat key. It is kept when the cluster is deleted."""
-    return _secret(b, names.authority(b.name), data, owned=False)
+    return _secret(blueprint, names.authority(blueprint.name), data, owned=False)
 
 
-def certificate(b: Blueprint, name: str, data: Mapping[str, str], *, instance: str | None = None) -> Object:
+def certificate(blueprint: Blueprint, name: str, data: Mapping[str, str], *, instance: str | None = None) -> Object:
     """Build a Secret with a certificate, its private key and the trusted CAs."""
-    return _secret(b, name, data, instance=instance)
+    return _secret(blueprint, name, data, instance=instance)
 
 
-def hosts(b: Blueprint, instance: str) -> frozenset[str]:
+def hosts(blueprint: Blueprint, instance: str) -> frozenset[str]:
     """Return the DNS names for an instance's server certificate."""
-    members = names.members_service(b.name)
-    found = {instance, "localhost"}
-    for host in (f"{instance}.{members}", *(f"{b.name}-{suffix}" for suffix in ("rw", "ro", "r"))):
-        local = f"{host}.{b.namespace}"
-        found |= {f"{local}.svc", f"{local}.svc.cluster.local"}
-        if host.startswith(f"{b.name}-r"):
-            found |= {host, local}
-    return frozenset(found)
+    members = names.members_service(blueprint.name)
+    host_names = {instance, "localhost"}
+    for host in (f"{instance}.{members}", *(f"{blueprint.name}-{suffix}" for suffix in ("rw", "ro", "r"))):
+        local = f"{host}.{blueprint.namespace}"
+        host_names |= {f"{local}.svc", f"{local}.svc.cluster.local"}
+        if host.startswith(f"{blueprint.name}-r"):
+            host_names |= {host, local}
+    return frozenset(host_names)
 
 
 def _secret(
-    b: Blueprint, name: str, data: Mapping[str, str], *, instance: str | None = None, owned: bool = True
+    blueprint: Blueprint, name: str, data: Mapping[str, str], *, instance: str | None = None, owned: bool = True
 ) -> Object:
     return {
         "apiVersion": "v1",
         "kind": "Secret",
         "type": "Opaque",
-        "metadata": b.metadata(name, instance=instance, owned=owned),
+        "metadata": blueprint.metadata(name, instance=instance, owned=owned),
         "data": secret_data(data),
     }

@@ -20,10 +20,14 @@ MEMBER_PORTS = (
 SERVICE_SUFFIXES = ("rw", "ro", "r")
 
 
-def services(b: Blueprint) -> list[Object]:
+def services(blueprint: Blueprint) -> list[Object]:
     """Build the Services `-rw` (primary), `-ro` (replicas) and `-r` (all), and the agents' headless Service."""
-    made = [
-        _service(b, f"{b.name}-{suffix}", {**exposure(b, f"{b.name}-{suffix}"), "ports": [_port(POSTGRES)]})
+    manifests = [
+        _service(
+            blueprint,
+            f"{blueprint.name}-{suffix}",
+            {**exposure(blueprint, f"{blueprint.name}-{suffix}"), "ports": [_port(POSTGRES)]},
+        )
         for suffix in SERVICE_SUFFIXES
     ]
     members = {
@@ -32,38 +36,43 @@ def services(b: Blueprint) -> list[Object]:
         "publishNotReadyAddresses": True,
         "ports": [_port(p) for p in MEMBER_PORTS],
     }
-    return [*made, _service(b, names.members_service(b.name), members)]
+    return [*manifests, _service(blueprint, names.members_service(blueprint.name), members)]
 
 
-def exposure(b: Blueprint, name: str) -> Object:
+def exposure(blueprint: Blueprint, name: str) -> Object:
     """Return the fields of a client Service that decide from where it can be reached."""
-    settings = next((s for s in b.cluster.spec.services or () if f"{b.name}-{s.name}" == name), None)
+    settings = next((s for s in blueprint.cluster.spec.services or () if f"{blueprint.name}-{s.name}" == name), None)
     if settings is None:
         return {"type": "ClusterIP"}
     ranges = settings.load_balancer_source_ranges
     return {"type": settings.type or "ClusterIP", **({"loadBalancerSourceRanges": list(ranges)} if ranges else {})}
 
 
-def slices(b: Blueprint, instances: tuple[str, ...]) -> list[Object]:
+def slices(blueprint: Blueprint, instances: tuple[str, ...]) -> list[Object]:
     """Build one EndpointSlice per client Service and one per instance, without `endpoints`, which the agents own.
 
     `instances` includes both existing and desired ones, because its peers must still find an instance that is leaving.
     """
-    made = [_slice(b, f"{b.name}-{suffix}", f"{b.name}-{suffix}", [POSTGRES]) for suffix in SERVICE_SUFFIXES]
-    members = names.members_service(b.name)
-    return [*made, *(_slice(b, i, members, list(MEMBER_PORTS), instance=i) for i in instances)]
+    manifests = [
+        _slice(blueprint, f"{blueprint.name}-{suffix}", f"{blueprint.name}-{suffix}", [POSTGRES])
+        for suffix in SERVICE_SUFFIXES
+    ]
+    members = names.members_service(blueprint.name)
+    return [*manifests, *(_slice(blueprint, i, members, list(MEMBER_PORTS), instance=i) for i in instances)]
 
 
-def _service(b: Blueprint, name: str, spec: Object) -> Object:
-    return {"apiVersion": "v1", "kind": "Service", "metadata": b.metadata(name), "spec": spec}
+def _service(blueprint: Blueprint, name: str, spec: Object) -> Object:
+    return {"apiVersion": "v1", "kind": "Service", "metadata": blueprint.metadata(name), "spec": spec}
 
 
 def _port(port: Object) -> Object:
     return {**port, "targetPort": port["port"]}
 
 
-def _slice(b: Blueprint, name: str, service: str, ports: list[Object], *, instance: str | None = None) -> Object:
-    metadata = b.metadata(name, instance=instance)
+def _slice(
+    blueprint: Blueprint, name: str, service: str, ports: list[Object], *, instance: str | None = None
+) -> Object:
+    metadata = blueprint.metadata(name, instance=instance)
     metadata["labels"] |= {
         "kubernetes.io/service-name": service,
         "endpointslice.kubernetes.io/managed-by": "matriarch.dev",
@@ -72,6 +81,6 @@ def _slice(b: Blueprint, name: str, service: str, ports: list[Object], *, instan
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
         "metadata": metadata,
-        "addressType": b.slice_family,
+        "addressType": blueprint.slice_family,
         "ports": ports,
     }

@@ -61,10 +61,10 @@ class SecretFiles:
 
 def projected_volume(name: str, secrets: Iterable[SecretFiles], *, optional: bool = False) -> dict[str, Any]:
     sources = []
-    for each in secrets:
-        items = [{"key": key, "path": path} for key, path in sorted(each.files.items())]
-        flags = {"optional": True} if optional or each.optional else {}
-        sources.append({"secret": {"name": each.secret, "items": items, **flags}})
+    for secret in secrets:
+        items = [{"key": key, "path": path} for key, path in sorted(secret.files.items())]
+        flags = {"optional": True} if optional or secret.optional else {}
+        sources.append({"secret": {"name": secret.secret, "items": items, **flags}})
     return {"name": name, "projected": {"defaultMode": 0o440, "sources": sources}}
 
 

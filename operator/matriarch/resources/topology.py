@@ -27,15 +27,15 @@ def journal(parent: str) -> str:
     return f"{parent}-topology"
 
 
-def server_names(b: Blueprint, member: str) -> list[str]:
+def server_names(blueprint: Blueprint, member: str) -> list[str]:
     """Return the DNS names for a member's certificate: its own, and those of the parent's Services."""
-    cluster = member_cluster(b.name, member)
-    suffixes = (f".{b.namespace}.svc", f".{b.namespace}.svc.cluster.local")
-    services = [f"{name}-{service}" for name in (b.name, cluster) for service in _ROLE_OF_SERVICE]
-    services.append(home_service(b.name))
+    cluster = member_cluster(blueprint.name, member)
+    suffixes = (f".{blueprint.namespace}.svc", f".{blueprint.namespace}.svc.cluster.local")
+    services = [f"{name}-{service}" for name in (blueprint.name, cluster) for service in _ROLE_OF_SERVICE]
+    services.append(home_service(blueprint.name))
     return [
         "localhost",
-        *(f"{service}{suffix}" for service in services for suffix in ("", f".{b.namespace}", *suffixes)),
+        *(f"{service}{suffix}" for service in services for suffix in ("", f".{blueprint.namespace}", *suffixes)),
         *(f"*.{names.members_service(cluster)}{suffix}" for suffix in suffixes),
     ]
 
@@ -69,32 +69,34 @@ def member(
     }
 
 
-def services(b: Blueprint, *, sticky: bool) -> list[Object]:
+def services(blueprint: Blueprint, *, sticky: bool) -> list[Object]:
     """Build `-rw`, `-ro` and `-r`. They select by the role label that agents set, so a failover needs no controller.
 
     With `sticky`, a client stays with one writer, and so reads its own writes.
     """
     return [
-        _service(b, f"{b.name}-{suffix}", {names.ROLE_LABEL: role} if role else {}, sticky=sticky)
+        _service(blueprint, f"{blueprint.name}-{suffix}", {names.ROLE_LABEL: role} if role else {}, sticky=sticky)
         for suffix, role in _ROLE_OF_SERVICE.items()
     ]
 
 
-def service_of_home(b: Blueprint, home: str | None) -> Object:
+def service_of_home(blueprint: Blueprint, home: str | None) -> Object:
     """Build `-home`, which leads to the home writer's primary. Without a home it equals `-rw`."""
-    writer = {names.CLUSTER_LABEL: member_cluster(b.name, home)} if home else {}
-    return _service(b, home_service(b.name), {names.ROLE_LABEL: "primary", **writer}, sticky=home is None)
+    writer = {names.CLUSTER_LABEL: member_cluster(blueprint.name, home)} if home else {}
+    return _service(
+        blueprint, home_service(blueprint.name), {names.ROLE_LABEL: "primary", **writer}, sticky=home is None
+    )
 
 
-def _service(b: Blueprint, name: str, selector: Mapping[str, str], *, sticky: bool) -> Object:
+def _service(blueprint: Blueprint, name: str, selector: Mapping[str, str], *, sticky: bool) -> Object:
     return {
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": b.metadata(name),
+        "metadata": blueprint.metadata(name),
         "spec": {
-            **exposure(b, name),
+            **exposure(blueprint, name),
             "ports": [{**POSTGRES, "targetPort": POSTGRES["port"]}],
-            "selector": {SERVES_LABEL: b.name, "app.kubernetes.io/component": "database", **selector},
+            "selector": {SERVES_LABEL: blueprint.name, "app.kubernetes.io/component": "database", **selector},
             "sessionAffinity": "ClientIP" if sticky else "None",
         },
     }

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass, field
 from typing import Any
+
+from matriarch.common.digests import short_digest
 
 STREAMING = "Streaming"
 COPYING = "Copying"
@@ -26,7 +27,7 @@ class Source:
     @property
     def slot(self) -> str:
         """The name of the slot, of the publication, and of the login that has REPLICATION."""
-        return "matriarch_search_" + hashlib.sha256(self.resource.encode()).hexdigest()[:12]
+        return "matriarch_search_" + short_digest(self.resource, length=12)
 
     @property
     def reader(self) -> str:

@@ -22,8 +22,10 @@ from matriarch.search.rejections import Rejection, classify
 from matriarch.search.rows import BATCH_ROWS, Document
 from matriarch.search.target import Target, error_type
 
-MOST_REJECTED = 1000
-_LONGEST_ID = 512  # bytes
+_MAX_ERROR_LENGTH = 500  # characters
+_MAX_LISTED = 10  # items that are reported individually
+MAX_REJECTED = 1000
+_MAX_ID_BYTES = 512  # bytes
 _RETRY_PAUSES = (0.1, 0.5, 1, 2, 4, 8)  # seconds
 _BUSY = (429, 503)
 _SESSION_BITS = 30  # a version is the session's number, followed by a counter of this many bits
@@ -66,21 +68,21 @@ class Index:
         if not exists:
             status, response = await self._target.request("PUT", self._path, self._config.index_definition, allow={400})
             if status == 400:
-                cause = str(response["error"].get("reason"))[:500] if error_type(response) else "HTTP 400"
+                cause = str(response["error"].get("reason"))[:_MAX_ERROR_LENGTH] if error_type(response) else "HTTP 400"
                 message = f"Cannot create the index: {cause}. Check target.mappings and target.settings."
                 raise Refused(message, reason="TargetRefused")
             await self._load()
         elif stored is None:
             await self._target.request("POST", f"{self._path}/_refresh")
             if (await self._target.request("GET", f"{self._path}/_count"))[1]["count"]:
-                raise self._taken("already has documents, which a copy would delete")
+                raise self._index_taken_error("already has documents, which a copy would delete")
         elif stored.owner != self.state.owner:
-            raise self._taken(f"belongs to SearchIndex {stored.owner}")
+            raise self._index_taken_error(f"belongs to SearchIndex {stored.owner}")
         self.state = stored or State(self.state.owner, predefined=tuple(mapped_types(self._mappings)))
         # The engine ignores `require_alias` for deletions, which can therefore leave an empty index with this name.
         if self._alias in (await self._target.request("GET", f"/{self._alias}/_alias", allow={404}))[1]:
             if (await self._target.request("GET", f"/{self._alias}/_count"))[1]["count"]:
-                raise self._taken(f"needs the name {self._alias} for an alias")
+                raise self._index_taken_error(f"needs the name {self._alias} for an alias")
             await self._target.request("DELETE", f"/{self._alias}")
         await self._target.request("PUT", f"{self._path}/_alias/{self._alias}")
 
@@ -142,25 +144,25 @@ class Index:
         await self._record_rejected(documents, rejected)
 
     async def _record_rejected(self, documents: Sequence[Document], rejected: dict[str, str]) -> None:
-        for document_id, cause in list(rejected.items())[:10]:
-            log.warning("document %r was rejected: %s", document_id[:_LONGEST_ID], cause)
-        listed = set(self.state.rejected) - {document.id[:_LONGEST_ID] for document in documents}
-        listed |= {document_id[:_LONGEST_ID] for document_id in rejected}
+        for document_id, cause in list(rejected.items())[:_MAX_LISTED]:
+            log.warning("document %r was rejected: %s", document_id[:_MAX_ID_BYTES], cause)
+        listed = set(self.state.rejected) - {document.id[:_MAX_ID_BYTES] for document in documents}
+        listed |= {document_id[:_MAX_ID_BYTES] for document_id in rejected}
         if listed != set(self.state.rejected) and not self.state.more_rejected:
-            self.state.rejected = tuple(sorted(listed)[:MOST_REJECTED])
-            self.state.more_rejected = len(listed) > MOST_REJECTED
+            self.state.rejected = tuple(sorted(listed)[:MAX_REJECTED])
+            self.state.more_rejected = len(listed) > MAX_REJECTED
             await self.save()
 
     async def _record_outdated(self, documents: Sequence[Document], causes: dict[str, str]) -> None:
         before = set(self.state.outdated)
         outdated = before - {d.id for d in documents} | causes.keys()
-        if len(outdated) > MOST_REJECTED:
+        if len(outdated) > MAX_REJECTED:
             raise Refused(
-                f"The index cannot take over {MOST_REJECTED} rows: {next(iter(causes.values()))}. Correct its limits, "
+                f"The index cannot take over {MAX_REJECTED} rows: {next(iter(causes.values()))}. Correct its limits, "
                 "or rebuild it with another target.index. Its documents are kept, and the writes are retried.",
                 reason="TargetRefused",
             )
-        for each in sorted(outdated - before)[:10]:
+        for each in sorted(outdated - before)[:_MAX_LISTED]:
             log.warning("document %r was rejected, and is retried: %s", each, causes[each])
         if outdated != before:
             self.state.outdated = tuple(sorted(outdated))
@@ -221,12 +223,12 @@ class Index:
         stored = self._mappings.get("_meta", {}).get("matriarch")
         return True, stored and from_document(State, stored)
 
-    def _taken(self, cause: str) -> Refused:
+    def _index_taken_error(self, cause: str) -> Refused:
         return Refused(f"Index {self._config.index} {cause}. Choose another target.index.", reason="IndexTaken")
 
 
 def _has_valid_id(document: Document) -> bool:
-    return 0 < len(document.id.encode()) <= _LONGEST_ID
+    return 0 < len(document.id.encode()) <= _MAX_ID_BYTES
 
 
 def _action(document: Document, version: int) -> bytes:

@@ -65,13 +65,14 @@ def field_type(type_name: str, modifier: int) -> FieldType | None:
 
 def mapped_types(mappings: Json) -> dict[str, str]:
     """Return the type of every field by its dotted path."""
-    found = {}
+    types = {}
     properties = mappings.get("properties")
-    for name, field in properties.items() if isinstance(properties, dict) else ():
-        if isinstance(field, dict):  # The spec's mappings are not validated once the index exists.
-            found[name] = field.get("type", "object")
-            found |= {f"{name}.{path}": kind for path, kind in mapped_types(field).items()}
-    return found
+    if isinstance(properties, dict):
+        for name, field in properties.items():
+            if isinstance(field, dict):  # The spec's mappings are not validated once the index exists.
+                types[name] = field.get("type", "object")
+                types |= {f"{name}.{path}": kind for path, kind in mapped_types(field).items()}
+    return types
 
 
 def missing_mappings(fields: Fields, mappings: Json, *, on_first_value: bool) -> Json:
@@ -113,15 +114,15 @@ def _templates(column: str, suffix: str, by_detected_type: Mapping[str, Json]) -
 def lossy_fields(fields: Fields, mappings: Json, spec: Json, predefined: Collection[str]) -> dict[str, str]:
     """Describe each field that rounds or rejects values of its column, unless the user chose its type."""
     declared = mapped_types(spec)
-    found = {}
+    lossy = {}
     json_prefixes = tuple(f"{column}." for column, field in fields.items() if field is None)
     for path, kind in mapped_types(mappings).items():
         if kind not in _AUTOMATIC_TYPES or declared.get(path) == kind or path in predefined:
             continue
         if field := fields.get(path):
             if kind not in (field.mapping["type"], *field.also_fits) and not _has_detection_rule(field, mappings):
-                found[path] = f"{path} is {kind} instead of {field.mapping['type']}"
+                lossy[path] = f"{path} is {kind} instead of {field.mapping['type']}"
         elif kind in ("long", "float"):
             for prefix in filter(f"{path}.".startswith, json_prefixes):  # Keys are row content, and are not shown.
-                found[path] = f"numbers in {prefix[:-1]} are {kind} instead of double"
-    return found
+                lossy[path] = f"numbers in {prefix[:-1]} are {kind} instead of double"
+    return lossy

@@ -52,16 +52,16 @@ def classify(result: dict[str, Any], lossy: Container[str]) -> Rejection:
         matches = (re.match(f"{_POSITION}(?:{pattern})", reason, re.DOTALL) for reason in reasons)
         return next(filter(None, matches), None)
 
-    if found := find(_LIMIT):
-        return Rejection(f"{kind}: {found[0]}", keeps_document=True)
+    if match := find(_LIMIT):
+        return Rejection(f"{kind}: {match[0]}", keeps_document=True)
     for pattern in _BAD_VALUE:
-        if found := find(pattern):
-            return Rejection(f"{kind} in field {found[1][:100]}", keeps_document=found[1] in lossy)
+        if match := find(pattern):
+            return Rejection(f"{kind} in field {match[1][:100]}", keeps_document=match[1] in lossy)
     if find(_BAD_KEY):
         return Rejection(f"{kind}: an empty, repeated or invalid JSON key")
     if kind in ("mapper_parsing_exception", "document_parsing_exception") and not find(_SAFE_TO_SHOW):
         return Rejection(kind, keeps_document=True)
-    detail = f" ({found[0][:200]})" if (found := find(_SAFE_TO_SHOW)) else ""
+    detail = f" ({match[0][:200]})" if (match := find(_SAFE_TO_SHOW)) else ""
     raise Refused(
         f"The index refuses writes with {kind}{detail}. Check its settings, mappings and ingest pipelines. Its "
         "documents are kept, and the writes are retried.",

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass
 
+from matriarch.common.digests import short_digest
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.search.config import Source
 from matriarch.search.mappings import Fields, field_type
@@ -85,7 +85,7 @@ async def read_table(connection: Connection, source: Source) -> IndexedTable:
     ((database, membership),) = await connection.fetch(_IDENTITY, source.slot, table.oid)
     storage = f"{database} {','.join(str(part.file_number) for part in parts)}"
     shape = [(column, types.get(column)) for column in (*key.columns, *columns)], storage, membership
-    fingerprint = hashlib.sha256(repr(shape).encode()).hexdigest()[:16]
+    fingerprint = short_digest(repr(shape))
     counts = [leaf.estimated_rows for leaf in leaves if leaf.estimated_rows is not None]
     return IndexedTable(columns, tuple(key.columns), bool(membership), sum(counts) if counts else None, fingerprint)
 

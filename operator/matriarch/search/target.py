@@ -29,7 +29,9 @@ class Target:
     ) -> tuple[int, dict[str, Any]]:
         """Return the status and the response. Raises Unavailable or Refused for an error that is not in `allow`."""
         headers = {"Content-Type": "application/x-ndjson" if isinstance(body, bytes) else "application/json"}
-        data = io.BytesIO(json.dumps(body).encode() if isinstance(body, dict) else body) if body else None
+        data = None
+        if body:
+            data = io.BytesIO(json.dumps(body).encode() if isinstance(body, dict) else body)
         try:
             async with self._session.request(
                 method, self._url + path, data=data, headers=headers, allow_redirects=False

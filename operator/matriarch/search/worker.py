@@ -34,7 +34,7 @@ BATCH_DELAY = 0.2  # seconds for which changes are collected
 CHECK_INTERVAL = 1.0
 CHECKPOINT_INTERVAL = 10.0
 RETRY_INTERVAL = 10.0  # for rows that the index could not take
-LONGEST_PAUSE = 5.0
+MAX_PAUSE = 5.0
 SLOT_TIMEOUT = 600.0
 
 log = logging.getLogger(__name__)
@@ -71,7 +71,7 @@ class Worker:
             except asyncpg.PostgresError as error:  # its message can quote a row
                 self._fail("QueryFailed", f"A query failed with {type(error).__name__}. See the primary's log.")
             failures = 1 if time.monotonic() - started > 10 else failures + 1
-            await asyncio.sleep(backoff(failures, 0.1, LONGEST_PAUSE))
+            await asyncio.sleep(backoff(failures, 0.1, MAX_PAUSE))
 
     def _fail(self, reason: str, message: str, *, stalled: bool = False) -> None:
         if message != self.report.message:

@@ -95,7 +95,9 @@ class ApplicationSettings:
 
     def of_roles(self, *roles: str) -> dict[str, str]:
         """Return the settings of these roles' sessions."""
-        entries = [(name, value) for role, name, value in self.entries if role in (None, *roles) and _matters(name)]
+        entries = [
+            (name, value) for role, name, value in self.entries if role in (None, *roles) and _affects_results(name)
+        ]
         # Append the overridden paths too, because another role with another path may have written the rows.
         paths = [value for name, value in reversed(entries) if name == "search_path" and value]
         path = ", ".join(dict.fromkeys(("pg_catalog", *paths, '"$user", public')))
@@ -108,7 +110,7 @@ class ApplicationSettings:
         return {name: value for name, value in settings.items() if name not in ("lc_monetary", "extra_float_digits")}
 
 
-def _matters(name: str) -> bool:
+def _affects_results(name: str) -> bool:
     """A name with a dot is a variable of the application or of an extension."""
     return name in _AFFECT_RESULTS or ("." in name and not name.startswith(("matriarch.", "timescaledb.")))
 
@@ -129,7 +131,7 @@ async def application_settings(
     stored = [row for query in (_OF_MEMBERS, _STORED) for row in await session.fetch(query, owners, in_this_database)]
     stored.sort(key=lambda row: row[0] is not None)
     return ApplicationSettings(
-        owners, entries + [(role, name, value) for role, name, value in stored if _matters(name)]
+        owners, entries + [(role, name, value) for role, name, value in stored if _affects_results(name)]
     )
 
 

@@ -140,8 +140,8 @@ async def read_tables_by_oid(session: Connection, oids: Iterable[int]) -> dict[i
 
 async def find_table(session: Connection, schema: str, name: str) -> Table | None:
     """Return the relation of this name, which may also be a view or a sequence."""
-    found = await read_tables(session, "n.nspname = $1 AND c.relname = $2", schema, name)
-    return found[0] if found else None
+    tables = await read_tables(session, "n.nspname = $1 AND c.relname = $2", schema, name)
+    return tables[0] if tables else None
 
 
 async def resolve_table(session: Connection, identifier: str) -> Table:

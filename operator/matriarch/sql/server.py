@@ -176,7 +176,7 @@ class Server:
             if (address := self.settings.get("hostaddr")) is not None:  # asyncpg does not support hostaddr.
                 host = f"[{address}]" if ":" in address else address
                 shared = {k: v for k, v in shared.items() if not k.startswith("ssl")} | {"host": host}
-                more["ssl"] = _named(self.settings)
+                more["ssl"] = _verify_full_context(self.settings)
             return await connect(
                 settings,
                 dsn=f"postgresql:///?{urlencode(shared)}",
@@ -245,7 +245,7 @@ class _Named(ssl.SSLContext):
         return super().wrap_bio(incoming, outgoing, server_side, self.name or server_hostname, session)
 
 
-def _named(settings: Mapping[str, str]) -> ssl.SSLContext:
+def _verify_full_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     """Build an SSL context that behaves like libpq with `host`, `hostaddr` and verify-full. Raises OSError."""
     context = _Named(ssl.PROTOCOL_TLS_CLIENT)
     context.name = settings["host"]
@@ -376,12 +376,12 @@ async def choose_server(servers: list[Server], prefer: Prefer) -> Server:
                 facts = await read_server_facts(session)
             finally:
                 await session.close(timeout=5)
-            found = server.at(facts.address)
+            pinned = server.at(facts.address)
             late = facts.replay_delay > MAX_REPLAY_DELAY
             if prefer == "any" or (facts.role == role and not late):
-                return found
-            fallback = fallback or found
-            current = current or (None if late else found)
+                return pinned
+            fallback = fallback or pinned
+            current = current or (None if late else pinned)
     if fallback is not None and prefer == "primary-only":
         raise not_the_primary(fallback.address)
     if fallback is not None:

@@ -71,16 +71,16 @@ def tokenize(sql: str, engine: Engine = "postgresql") -> Iterator[Token]:
 def scan(sql: str, engine: Engine) -> Iterator[tuple[str, int, int]]:
     """Yield the kind, start and end of each comment, sign, name and string. The text between them is `other`."""
     position = 0
-    while found := _DELIMITERS[engine].search(sql, position):
-        yield "other", position, found.start()
-        kind = found.lastgroup or "other"
-        position = found.end()
-        if found[0] == "/*":
+    while delimiter := _DELIMITERS[engine].search(sql, position):
+        yield "other", position, delimiter.start()
+        kind = delimiter.lastgroup or "other"
+        position = delimiter.end()
+        if delimiter[0] == "/*":
             end = _comment_end(sql, position, engine)
             # An unterminated comment is an error in PostgreSQL, which the server must get to see.
             kind = "other" if end is None and engine == "postgresql" else kind
             position = end or len(sql)
-        yield kind, found.start(), position
+        yield kind, delimiter.start(), position
     yield "other", position, len(sql)
     yield "end", len(sql), len(sql)
 

@@ -78,8 +78,8 @@ def parse_url(text: str) -> DatabaseUrl:
     return DatabaseUrl(settings, secret, schema or None, options)
 
 
-def _invalid(why: str) -> Refused:
-    return Refused(f"The database URL is invalid: {why}", reason=Reason.BAD_SPEC)
+def _invalid(cause: str) -> Refused:
+    return Refused(f"The database URL is invalid: {cause}", reason=Reason.BAD_SPEC)
 
 
 def _without_scheme(url: str) -> str:
@@ -117,8 +117,8 @@ def _split_userinfo(text: str) -> tuple[str, str]:
 
 def _start_of_parameters(text: str) -> int:
     """Return the index of the `?` before the first known parameter, or the length of `text`."""
-    for found in re.finditer(r"[?&](\w+)=", text):
-        if _known_name(found[1]) and (start := text.rfind("?", 0, found.end())) >= 0:
+    for match in re.finditer(r"[?&](\w+)=", text):
+        if _known_name(match[1]) and (start := text.rfind("?", 0, match.end())) >= 0:
             return start
     return len(text)
 
@@ -127,10 +127,10 @@ def _parse_hosts(authority: str) -> list[tuple[str, str]] | None:
     """Return each host with its port, which may be empty, or None if one is malformed."""
     hosts = []
     for place in authority.split(","):
-        found = _HOST.fullmatch(place)
-        if found is None or int(found["port"] or 0) > 65535:
+        match = _HOST.fullmatch(place)
+        if match is None or int(match["port"] or 0) > 65535:
             return None
-        hosts.append((found["ipv6"] or unquote(found["name"]), found["port"] or ""))
+        hosts.append((match["ipv6"] or unquote(match["name"]), match["port"] or ""))
     return hosts
 
 

@@ -14,7 +14,7 @@ from matriarch.sql.sessions import Connection
 from matriarch.sql.user_objects import USER_SCHEMA
 from matriarch.topology.engine import Problem
 
-_MOST_NAMED = 10
+_MAX_NAMED = 10
 _TABLES = f"""
 SELECT nspname, relname FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relkind IN ('r', 'p') AND {USER_SCHEMA} AND nspname !~ '^(pglogical|matriarch_(fdw|templates))$'
@@ -34,8 +34,8 @@ def missing_tables(declared: Sequence[Table], existing: Collection[tuple[str, st
     if not missing:
         return ()
     unlisted = sorted(set(existing) - {(table.schema, table.name) for table in declared})
-    names = ", ".join(_with_suggestion(table, unlisted) for table in missing[:_MOST_NAMED])
-    more = f" and {len(missing) - _MOST_NAMED} more" if len(missing) > _MOST_NAMED else ""
+    names = ", ".join(_with_suggestion(table, unlisted) for table in missing[:_MAX_NAMED])
+    more = f" and {len(missing) - _MAX_NAMED} more" if len(missing) > _MAX_NAMED else ""
     message = (
         f"The spec names tables that the database lacks: {names}{more}. Names are case-sensitive. Correct the spec, "
         "or deploy the migration that creates them."

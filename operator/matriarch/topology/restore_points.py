@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import cast
 
 import asyncpg
 
+from matriarch.common.digests import short_digest
 from matriarch.common.errors import Unavailable
 from matriarch.jobs.locate_spec import MemberPosition
 from matriarch.jobs.topology_spec import Member
@@ -79,7 +79,7 @@ async def read_layout(members: Members) -> str:
 async def read_activity(members: Members) -> str:
     """Return a digest that differs from an earlier one if a member may have been written since."""
     rows = await _query_all(members, _ACTIVITY)
-    return hashlib.sha256(repr([(name, row[0]) for name, row in rows.items()]).encode()).hexdigest()[:16]
+    return short_digest(repr([(name, row[0]) for name, row in rows.items()]))
 
 
 async def read_archivers(members: Members) -> dict[str, asyncpg.Record]:

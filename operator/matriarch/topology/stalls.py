@@ -12,7 +12,7 @@ from matriarch.common.backoff import backoff
 from matriarch.topology.engine import Journal, Problem
 
 FIRST_RETRY_SECONDS = 120.0
-LONGEST_RETRY_SECONDS = 3600.0  # Every attempt may copy much data.
+MAX_RETRY_SECONDS = 3600.0  # Every attempt may copy much data.
 
 
 async def give_up(journal: Journal, reason: str, message: str, *, inputs: str = "") -> None:
@@ -21,7 +21,7 @@ async def give_up(journal: Journal, reason: str, message: str, *, inputs: str = 
     `inputs` describes what a user would change to remove the cause, such as the schema's version and the members.
     """
     previous = journal.data.get("stall")
-    delay = backoff(2, previous["delay"], LONGEST_RETRY_SECONDS) if previous else FIRST_RETRY_SECONDS
+    delay = backoff(2, previous["delay"], MAX_RETRY_SECONDS) if previous else FIRST_RETRY_SECONDS
     journal.data["stall"] = {"reason": reason, "message": message, "inputs": inputs, "at": time.time(), "delay": delay}
     await journal.end()
 

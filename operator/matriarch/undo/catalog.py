@@ -159,9 +159,9 @@ _CHECKS = f"""
 _row_settings = WeakKeyDictionary[Session, dict[str, str]]()
 
 
-def cannot_undo(why: str) -> Refused:
+def cannot_undo(cause: str) -> Refused:
     return Refused(
-        f"{why} To get the old rows, use `matriarch restore --table TABLE --into-schema SCHEMA` with a target before "
+        f"{cause} To get the old rows, use `matriarch restore --table TABLE --into-schema SCHEMA` with a target before "
         "the mistake.",
         reason=Reason.CANNOT_UNDO,
     )
@@ -204,7 +204,7 @@ async def read_checks(session: Session, oid: int) -> list[tuple[str, str]]:
 
 async def read_foreign_keys(session: Session, oids: list[int]) -> list[ForeignKey]:
     """Return the foreign keys from and to these tables."""
-    found = []
+    foreign_keys = []
     for key in await keys.read_foreign_keys(session, keys.FROM_OR_TO, await session.fetchval(_WITH_ANCESTORS, oids)):
         if not key.is_enforced:
             continue
@@ -213,5 +213,5 @@ async def read_foreign_keys(session: Session, oids: list[int]) -> list[ForeignKe
         if key.is_temporal:
             raise cannot_undo(f"Undo cannot check the temporal foreign key {key.name} of {child.name}.")
         own, referenced = [await session.fetchval(_QUOTED, names) for names in (key.columns, key.parent_columns)]
-        found.append(ForeignKey(key.name, child, parent, own, referenced, key.comparisons, key.is_indexed))
-    return found
+        foreign_keys.append(ForeignKey(key.name, child, parent, own, referenced, key.comparisons, key.is_indexed))
+    return foreign_keys

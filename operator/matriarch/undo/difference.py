@@ -124,7 +124,9 @@ async def write_difference(
     after = snapshots.after
     leaves, warnings = await _classify(snapshots, footprint, skip_tables)
     if invisible := [name for (name,) in await after.fetch(_INVISIBLE)]:
-        warnings.append(f"The WAL omits unlogged and foreign tables, so any changes to {_some(invisible)} remain.")
+        warnings.append(
+            f"The WAL omits unlogged and foreign tables, so any changes to {_abbreviate(invisible)} remain."
+        )
     await after.execute(f"{READER}; {_LINKS}")
     # Files pass through this process, because the server may run as another user.
     await after.copy_to_table("links", columns=["file", "old", "new"], source=footprint.links)
@@ -182,11 +184,11 @@ async def _classify(
             else:
                 leaves.append(WrittenLeaf(relation, keys[0].expressions, file, blocks))
     if altered:
-        problems.insert(0, f"it changed the schema or truncated a table ({_some(sorted(altered))})")
+        problems.insert(0, f"it changed the schema or truncated a table ({_abbreviate(sorted(altered))})")
     if problems:
         raise cannot_undo(
             f"Transaction {footprint.xid}, committed at {footprint.commit.time.isoformat()}, cannot be undone: "
-            f"{_some(list(dict.fromkeys(problems)), '; ')}.{_AS_SPAN if altered else ''}"
+            f"{_abbreviate(list(dict.fromkeys(problems)), '; ')}.{_AS_SPAN if altered else ''}"
         )
     if unmatched:
         raise Refused(f"--skip-table: the transaction changed no table {min(unmatched)}.", reason=Reason.BAD_SPEC)
@@ -204,7 +206,7 @@ async def hypertable_of(session: Session, relation: Relation) -> str | None:
     return relation.name if relation.schema.startswith("_timescaledb") else None
 
 
-def _some(names: list[str], separator: str = ", ") -> str:
+def _abbreviate(names: list[str], separator: str = ", ") -> str:
     return separator.join(names[:8]) + (f" and {len(names) - 8} more" if len(names) > 8 else "")
 
 

@@ -15,26 +15,28 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.undo.records import XID_WRAP, RowChange, TransactionEnd, XidHorizon
 from matriarch.undo.wal import MAY_STILL_ARRIVE, ArchivedWal
 
-_GROUP = 8  # blocks for each byte of a BlockSet, which makes 16 MiB for a terabyte
+_BLOCKS_PER_BYTE = 8  # blocks for each byte of a BlockSet, which makes 16 MiB for a terabyte
 
 
 class BlockSet:
     def __init__(self, leading: int = 0) -> None:
         """Start with the first `leading` blocks."""
-        self._groups = bytearray([1]) * -(-leading // _GROUP)
+        self._groups = bytearray([1]) * -(-leading // _BLOCKS_PER_BYTE)
 
     def add(self, block: int) -> None:
-        if (group := block // _GROUP) >= len(self._groups):
+        if (group := block // _BLOCKS_PER_BYTE) >= len(self._groups):
             self._groups += bytes(group + 1 - len(self._groups))
         self._groups[group] = 1
 
     def __contains__(self, block: int) -> bool:
-        return block // _GROUP < len(self._groups) and bool(self._groups[block // _GROUP])
+        return block // _BLOCKS_PER_BYTE < len(self._groups) and bool(self._groups[block // _BLOCKS_PER_BYTE])
 
     def multirange(self) -> str:
         """Return an int8multirange that contains the blocks, and some of their neighbours."""
         runs = re.finditer(b"\x01+", self._groups)
-        return "{" + ",".join(f"[{run.start() * _GROUP},{run.end() * _GROUP})" for run in runs) + "}"
+        return (
+            "{" + ",".join(f"[{run.start() * _BLOCKS_PER_BYTE},{run.end() * _BLOCKS_PER_BYTE})" for run in runs) + "}"
+        )
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from matriarch.jobs.runner import Job
 from matriarch.reports.undo import CONFLICT_KINDS, TableChanges, TransactionList, UndoResult, summarize
 from matriarch.undo.run import run_task
 
-_LISTED = 5  # entries of each list in a message
+_MAX_LISTED = 5  # entries of each list in a message
 
 
 async def run_undo(job: Job, task: UndoTask) -> Result:
@@ -53,9 +53,9 @@ async def _run(job: Job, task: UndoTask, *, samples: int) -> UndoReport:
 
 def _list_result(listing: TransactionList) -> Result:
     entries = [
-        (f"{each.commits} commits from {each.committed} to" if each.commits > 1 else f"{each.id} at")
-        + f" {each.until} (LSN {each.lsn}; {_first(each.changes)})"
-        for each in listing.entries
+        (f"{entry.commits} commits from {entry.committed} to" if entry.commits > 1 else f"{entry.id} at")
+        + f" {entry.until} (LSN {entry.lsn}; {_first(entry.changes)})"
+        for entry in listing.entries
     ]
     message = f"Removals and largest transactions: {_first(entries)}."
     return Result(ok=True, task="undo", reason=Reason.COMPLETED, message=message, warnings=listing.warnings)
@@ -73,9 +73,9 @@ def _undo_result(result: UndoResult) -> Result:
 
 
 def _changes(tables: Sequence[TableChanges]) -> str:
-    return _first([f"{each.table}: {rows} {verb}" for each in tables for verb, rows in each.counts.items()])
+    return _first([f"{table.table}: {rows} {verb}" for table in tables for verb, rows in table.counts.items()])
 
 
 def _first(entries: Sequence[str]) -> str:
-    more = f" and {len(entries) - _LISTED} more" if len(entries) > _LISTED else ""
-    return ", ".join(entries[:_LISTED]) + more or "none"
+    more = f" and {len(entries) - _MAX_LISTED} more" if len(entries) > _MAX_LISTED else ""
+    return ", ".join(entries[:_MAX_LISTED]) + more or "none"

@@ -168,10 +168,10 @@ def _parse_ddl(header: re.Match[bytes], line: bytes) -> RelationEvent | Database
     if header[4] not in _RELATION_EVENTS or header[1] == b"0":  # A checkpoint repeats the locks that are held.
         return None
     kind, pattern = _RELATION_EVENTS[header[4]]
-    if (found := pattern.match(line, header.end())) is None:
+    if (match := pattern.match(line, header.end())) is None:
         return None
     position = RecordPosition(parse_lsn(header[2].decode()), parse_lsn(header[3].decode()))
-    return RelationEvent(int(header[1]), kind, int(found[1] or 0), tuple(map(int, found[2].split(b","))), position)
+    return RelationEvent(int(header[1]), kind, int(match[1] or 0), tuple(map(int, match[2].split(b","))), position)
 
 
 def record_lsn(line: bytes) -> int | None:

@@ -110,14 +110,14 @@ async def list_transactions(server: Server, source: RecoverySource, request: Lis
         listing = await in_thread(lambda: reader.read_list(newest))
         if not reader.unnamed:
             return listing
-        why = "no physical backup is older than the drop"
+        reason = "no physical backup is older than the drop"
         try:
             await try_without(omitted, partial(read_former_names, source, wal, reader.names, reader.unnamed))
         except (MatriarchError, asyncpg.PostgresError, *live.CONNECTION_ERRORS) as error:
-            why = live.error_without_values(error).rstrip(".")
+            reason = live.error_without_values(error).rstrip(".")
         source.tracker.step("Searching")
         listing = await in_thread(lambda: reader.read_list(newest))
-    unknown = [f"The names of some dropped tables or columns are unknown: {why}."] if reader.unnamed else []
+    unknown = [f"The names of some dropped tables or columns are unknown: {reason}."] if reader.unnamed else []
     return replace(listing, warnings=(*listing.warnings, *unknown))
 
 
@@ -274,14 +274,14 @@ async def _revert_with_retries(
                 await session.execute("COMMIT" if done.outcome == "Applied" else "ROLLBACK", timeout=RECONNECT_WAIT)
                 return done, samples
         except (Unavailable, *_CONTENTION, *live.CONNECTION_ERRORS) as error:
-            why = live.error_without_values(error)
+            cause = live.error_without_values(error)
             deadline = deadline or time.monotonic() + RECONNECT_WAIT
             # Someone who cancels the statement wants its locks released for good.
             if attempts >= ATTEMPTS or time.monotonic() > deadline or isinstance(error, asyncpg.QueryCanceledError):
                 state = "It is unknown whether it was committed" if unconfirmed else "Nothing was changed"
                 raise Unavailable(
-                    f"The undo did not finish: {why}. {state}. It is safe to run the command again.",
+                    f"The undo did not finish: {cause}. {state}. It is safe to run the command again.",
                     reason=Reason.TARGET_UNAVAILABLE,
                 ) from None
-            source.tracker.note = f"trying again: {why}"
+            source.tracker.note = f"trying again: {cause}"
         await asyncio.sleep(1)

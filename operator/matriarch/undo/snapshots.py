@@ -83,19 +83,19 @@ class _WithholdingFetcher(PlanFetcher):
                 await asyncio.wait_for(self.resumed.wait(), _PAUSED_FETCH)
         if self.is_closed:
             return FetchResult("no", "the server has stopped")
-        found = await super().fetch(text)
+        result = await super().fetch(text)
         if "." in text:
-            return found
+            return result
         # A standby asks again and again for a segment in which it cannot continue.
         if text[8:] > self.newest[8:]:
             self.newest = text
             self.repeats = 0
         self.repeats += text == self.newest
         kept = SEGMENT_SIZE if self.withheld_from is None else self.withheld_from - segment_start(text)
-        if found.word == "ok" and 0 < kept < SEGMENT_SIZE:
-            os.truncate(found.text, kept)
-            os.truncate(found.text, SEGMENT_SIZE)
-        return found
+        if result.word == "ok" and 0 < kept < SEGMENT_SIZE:
+            os.truncate(result.text, kept)
+            os.truncate(result.text, SEGMENT_SIZE)
+        return result
 
 
 class _NoSnapshotError(Corrupt):
@@ -245,19 +245,21 @@ def _plan(source: RecoverySource, wal: ArchivedWal, first: int, last: int, ended
     if not follows(WalPosition(base.timeline, base.stop), wal.live.timeline, wal.live.history):
         return _plan(source, wal, first, last, base.stop - 1)
     archive = wal.archive_since(end_of(opened.body))
-    if isinstance(found := route(base, archive, target), Verdict):
-        reason = Reason.WAL_MISSING if found.reason == Reason.TARGET_TOO_LATE else found.reason
-        raise Refused(f"{found.message} Use `matriarch restore --table` with an earlier target.", reason=reason)
-    return RecoveryPlan(opened, target, archive, found)
+    if isinstance(recovery_route := route(base, archive, target), Verdict):
+        reason = Reason.WAL_MISSING if recovery_route.reason == Reason.TARGET_TOO_LATE else recovery_route.reason
+        raise Refused(
+            f"{recovery_route.message} Use `matriarch restore --table` with an earlier target.", reason=reason
+        )
+    return RecoveryPlan(opened, target, archive, recovery_route)
 
 
-async def _launch_with_limits(place: TemporaryServer) -> bool:
+async def _launch_with_limits(temporary: TemporaryServer) -> bool:
     """Start or restart the server if it lacks the primary's limits, which a hot standby needs and WAL can raise."""
-    needed = (await place.read_control()).critical
-    raised = {name: str(value) for name, value in needed.items() if value > int(place.overrides.get(name, -1))}
+    needed = (await temporary.read_control()).critical
+    raised = {name: str(value) for name, value in needed.items() if value > int(temporary.overrides.get(name, -1))}
     if raised:
-        place.overrides |= raised
-        await place.launch({})
+        temporary.overrides |= raised
+        await temporary.launch({})
     return bool(raised)
 
 

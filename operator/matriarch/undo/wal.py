@@ -17,6 +17,7 @@ from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader, en
 from matriarch.backup.postgresql.wal_archive.wal_repository import system_of
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.decide.restore.pitr import Archive
 from matriarch.decide.restore.recovery_window import timeline_at
 from matriarch.decide.restore.segment_ranges import NO_END
@@ -30,8 +31,8 @@ from matriarch.undo.records import Record, TransactionEnd, XidHorizon, full_xid,
 MAY_STILL_ARRIVE = "After a failover or a store outage, the file may still arrive: try again in a minute."
 _REORDERING = timedelta(seconds=10)  # A commit takes its time before it takes its place in the WAL.
 _BATCH = 8  # segments for one run of pg_waldump
-_LOOK_BACK = 64  # segments that are listed before the newest backup
-_CACHED = 16  # segments kept on disk
+_LOOKBACK_SEGMENTS = 64  # segments that are listed before the newest backup
+_CACHED_SEGMENTS = 16  # segments kept on disk
 _DUMP_TIMEOUT = 900.0  # seconds for one batch
 
 
@@ -54,9 +55,9 @@ class ArchivedWal:
         self._begins += [(switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in live.history]
         self._reader = ArchiveReader(store, source.keys, live.system)
         self._end = NO_END
-        self._step = _LOOK_BACK
+        self._step = _LOOKBACK_SEGMENTS
         newest = next(ManifestIndex(store).walk(), None)
-        self._list_from((end_of(newest.body).lsn // SEGMENT_SIZE if newest else 0) - _LOOK_BACK)
+        self._list_from((end_of(newest.body).lsn // SEGMENT_SIZE if newest else 0) - _LOOKBACK_SEGMENTS)
         while not self.stored and self._listed_from:
             self._list_earlier()
         if not self.stored:
@@ -168,9 +169,9 @@ class ArchivedWal:
 
         Mistakes are usually recent, so the search goes back in growing steps before it bisects.
         """
-        while (found := self._listed_horizon_before(xid)) is None and self._listed_from:
+        while (horizon := self._listed_horizon_before(xid)) is None and self._listed_from:
             self._list_earlier()
-        return found
+        return horizon
 
     def _listed_horizon_before(self, xid: int) -> XidHorizon | None:
         numbers = list(self.stored)
@@ -181,20 +182,20 @@ class ArchivedWal:
         while low < high:
             middle = max((low + high) // 2, high - step)
             step = 2 * step
-            found = None
+            horizon = None
             index = middle
-            while found is None and index < high:  # once for each run of segments between gaps
-                found = self.first_horizon(numbers[index], numbers[high - 1] + 1)
+            while horizon is None and index < high:  # once for each run of segments between gaps
+                horizon = self.first_horizon(numbers[index], numbers[high - 1] + 1)
                 index += self.first_missing(numbers[index]) - numbers[index]
-            if found is None or self.full_xid(found.next_xid) > xid:
+            if horizon is None or self.full_xid(horizon.next_xid) > xid:
                 high = middle
             else:
-                best = found
-                low = numbers.index(found.lsn // SEGMENT_SIZE) + 1
+                best = horizon
+                low = numbers.index(horizon.lsn // SEGMENT_SIZE) + 1
         return best
 
     def _download(self, numbers: range) -> None:
-        for number in [n for n in self._cached if n not in numbers][: -(_CACHED - _BATCH)]:
+        for number in [n for n in self._cached if n not in numbers][: -(_CACHED_SEGMENTS - _BATCH)]:
             self._cached.pop(number).unlink()
         for number in numbers:
             self._source.stop.check()
@@ -221,14 +222,14 @@ class ArchivedWal:
             timer.start()
             try:
                 yield from process.stdout
-                complaint = " ".join(process.communicate()[1].decode(errors="replace").split())[-300:]
+                stderr = " ".join(process.communicate()[1].decode(errors="replace").split())[-MAX_ERROR_EXCERPT:]
             finally:
                 timer.cancel()
                 process.kill()
         self._source.stop.check()
-        is_inside_record = start % SEGMENT_SIZE == 0 and "could not find a valid record" in complaint
+        is_inside_record = start % SEGMENT_SIZE == 0 and "could not find a valid record" in stderr
         if process.returncode != 0 and not is_inside_record:
             raise Corrupt(
-                f"pg_waldump cannot read the WAL after {format_lsn(start)}: {complaint or 'it was killed'}",
+                f"pg_waldump cannot read the WAL after {format_lsn(start)}: {stderr or 'it was killed'}",
                 reason=Reason.OBJECT_CORRUPT,
             )

@@ -39,7 +39,7 @@ def application(backend_for: BackendFactory, *guards: Middleware, waits_for_rest
         client_max_size=MAX_BODY, middlewares=[_log, _json_errors, *guards], handler_args={"logger": _protocol_log}
     )
     app[handlers.WAITS_FOR_RESTORES] = waits_for_restores
-    app.router.add_get(LIVENESS, _alive)
+    app.router.add_get(LIVENESS, _liveness)
     dashboard.add_routes(app)
     limiter = Limiter()
     for route in ROUTES:
@@ -114,5 +114,5 @@ def _retry_advice(request: web.Request) -> str:
     return " The request may have taken effect: check the replication status before you retry."
 
 
-async def _alive(_: web.Request) -> web.Response:
+async def _liveness(_: web.Request) -> web.Response:
     return web.Response(text="ok")

@@ -15,8 +15,8 @@ _BEARER = re.compile(r"bearer +([A-Za-z0-9._~+/-]+=*)", re.IGNORECASE)
 
 def bearer(header: str | None) -> str | None:
     """Return the bearer token from an Authorization header, or None if the header is missing or malformed."""
-    found = _BEARER.fullmatch((header or "").strip())
-    return found[1] if found is not None else None
+    match = _BEARER.fullmatch((header or "").strip())
+    return match[1] if match is not None else None
 
 
 def token_namespace(token: str) -> str | None:
@@ -31,7 +31,7 @@ def token_namespace(token: str) -> str | None:
     if not isinstance(claims, dict):
         return None
     bound = claims.get("kubernetes.io")
-    found = bound.get("namespace") if isinstance(bound, dict) else None
+    namespace = bound.get("namespace") if isinstance(bound, dict) else None
     # Legacy tokens from Secrets use this claim instead.
-    found = found or claims.get("kubernetes.io/serviceaccount/namespace")
-    return found if isinstance(found, str) else None
+    namespace = namespace or claims.get("kubernetes.io/serviceaccount/namespace")
+    return namespace if isinstance(namespace, str) else None

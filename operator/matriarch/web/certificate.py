@@ -98,8 +98,8 @@ def generated_certificate(kube: Kube, name: str) -> Source:
 
 
 async def _publish(kube: Kube, name: str, authority: str) -> None:
-    found = await kube.get("ConfigMap", kube.namespace, name)
-    if found is not None and (found.get("data") or {}).get("ca.crt") != authority:
+    existing = await kube.get("ConfigMap", kube.namespace, name)
+    if existing is not None and (existing.get("data") or {}).get("ca.crt") != authority:
         await kube.patch("ConfigMap", kube.namespace, name, {"data": {"ca.crt": authority}})
 
 
@@ -107,14 +107,14 @@ def renew_if_due(data: Mapping[str, str], hosts: list[str], now: datetime) -> di
     """Return the Secret's new contents, or None if no renewal is needed. The first host is the common name."""
     authority, leaf = (pki.Pair(data[f"{part}.crt"], data[f"{part}.key"]) for part in ("ca", "tls"))
     signer = pki.describe(authority.certificate)
-    found = pki.describe(leaf.certificate)
+    certificate = pki.describe(leaf.certificate)
     if signer is None or signer.due(now) or not pki.key_matches(authority):
         authority = pki.create_ca(hosts[0], "api", now)
     elif (
-        found is not None
-        and found.issuer_key_id == signer.key_id
-        and found.hosts == frozenset(hosts)
-        and not found.old(now)
+        certificate is not None
+        and certificate.issuer_key_id == signer.key_id
+        and certificate.hosts == frozenset(hosts)
+        and not certificate.old(now)
         and pki.key_matches(leaf)
     ):
         return None

@@ -49,9 +49,9 @@ def error_response(error: MatriarchError, unknown: str = "") -> web.Response:
             message = "The token is invalid or has expired: get a new one."
             return problem(401, "Unauthorized", message, {"WWW-Authenticate": 'Bearer error="invalid_token"'})
         case WebhookUnavailable():
-            return problem(502, "Unavailable", error.said)
+            return problem(502, "Unavailable", error.server_message)
         case ApiError():
-            return problem(error.status, error.reason or "Refused", error.said)
+            return problem(error.status, error.reason or "Refused", error.server_message)
         case Refused():
             return problem(_STATUS.get(error.reason, 400), error.reason, str(error))
         case _:

@@ -32,8 +32,8 @@ def assess(conditions: Sequence[models.Condition]) -> tuple[Literal["healthy", "
         return "unavailable", next(iter(problems(conditions, ["Ready"])), "The operator has not reported a state yet.")
     if available["problem"]:
         return "unavailable", " ".join(problems(conditions, ["StatusCurrent", "Available"]))
-    if found := problems(conditions, [kind for types in CHECKS.values() for kind in types]):
-        return "degraded", found[0]
+    if messages := problems(conditions, [kind for types in CHECKS.values() for kind in types]):
+        return "degraded", messages[0]
     return "healthy", by_type.get("Ready", available)["message"] or ""
 
 
@@ -43,8 +43,10 @@ def database_health(overview: models.Overview) -> models.DatabaseHealth:
     for name, types in CHECKS.items():
         known = [condition for condition in overview["conditions"] if condition["type"] in types]
         if known:
-            found = problems(known, types)
-            checks.append({"name": name, "healthy": not found, "message": " ".join(found) or known[0]["message"] or ""})
+            messages = problems(known, types)
+            checks.append(
+                {"name": name, "healthy": not messages, "message": " ".join(messages) or known[0]["message"] or ""}
+            )
     return {
         "healthy": summary["health"] != "unavailable",
         "status": summary["health"],
@@ -66,17 +68,17 @@ def replication_health(overview: models.Overview) -> models.ReplicationHealth:
     replication = overview["replication"]
     replicas = [node for node in replication["nodes"] if node["name"] != replication["primary"]]
     ready = sum(node["ready"] for node in replicas)
-    found = [summary["message"]] if summary["health"] == "unavailable" else []
-    found += problems(overview["conditions"], CHECKS["replication"])
-    found += [f"{node['name']} is not ready ({node['state']})." for node in replicas if not node["ready"]]
+    messages = [summary["message"]] if summary["health"] == "unavailable" else []
+    messages += problems(overview["conditions"], CHECKS["replication"])
+    messages += [f"{node['name']} is not ready ({node['state']})." for node in replicas if not node["ready"]]
     return {
-        "healthy": not found,
-        "message": " ".join(found) or (f"Ready replicas: {ready}." if replicas else "The cluster has no replicas."),
+        "healthy": not messages,
+        "message": " ".join(messages) or (f"Ready replicas: {ready}." if replicas else "The cluster has no replicas."),
         "cluster": summary["name"],
         "namespace": summary["namespace"],
         "primary": replication["primary"],
         "replicas": len(replicas),
         "readyReplicas": ready,
         "maxLagSeconds": summary["maxLagSeconds"],
-        "problems": found,
+        "problems": messages,
     }

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
+from matriarch.common.digests import short_digest
 from matriarch.common.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.reports.activity import STATEMENT_ID
@@ -107,7 +108,7 @@ class ResourceRequest:
     @property
     def kept_name(self) -> str | None:
         """The resource name derived from the Idempotency-Key alone, or None if the request has no key."""
-        return f"request-{hashlib.sha256(self.key.encode()).hexdigest()[:20]}" if self.key is not None else None
+        return f"request-{short_digest(self.key, length=20)}" if self.key is not None else None
 
     def new_name(self, cluster: str, now: datetime) -> str:
         """Generate the resource name for a request without an Idempotency-Key."""
@@ -116,45 +117,45 @@ class ResourceRequest:
 
 def parse_request(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
     """Parse and validate a request for a backup or a restore. Raises Refused with the first error."""
-    found = _parse_object(body, query, '{"action": "create"}')
+    fields = _parse_object(body, query, '{"action": "create"}')
     if key is not None and not _KEY.fullmatch(key):
         raise Refused("Idempotency-Key must have 1 to 255 visible ASCII characters.", reason="BadRequest")
-    action = found.pop("action", None)
+    action = fields.pop("action", None)
     if not isinstance(action, str) or action not in ACTIONS:
         raise Refused('"action" must be "create" or "restore".', reason="BadRequest")
-    _check(found, ACTIONS[action], action)
-    digest = hashlib.sha256(json.dumps([action, found], sort_keys=True).encode()).hexdigest()
-    return ResourceRequest(action, found, key, digest)
+    _check(fields, ACTIONS[action], action)
+    digest = hashlib.sha256(json.dumps([action, fields], sort_keys=True).encode()).hexdigest()
+    return ResourceRequest(action, fields, key, digest)
 
 
 def parse_node_request(body: bytes, query: Mapping[str, str], action: str) -> dict[str, str]:
     """Parse and validate a request to promote or synchronize a replica. Raises Refused."""
-    found = _parse_object(body, query, '{"nodeId": "slave-1"}')
-    _check(found, NODE, action)
-    return found
+    fields = _parse_object(body, query, '{"nodeId": "slave-1"}')
+    _check(fields, NODE, action)
+    return fields
 
 
 def parse_cancel_request(body: bytes, query: Mapping[str, str]) -> dict[str, str]:
     """Parse and validate a request to cancel a statement. Raises Refused."""
-    found = _parse_object(body, query, '{"id": "4711-64c1f0a2b3d4e"}')
-    _check(found, CANCEL, "cancel")
-    if not STATEMENT_ID.fullmatch(found["id"]):
+    fields = _parse_object(body, query, '{"id": "4711-64c1f0a2b3d4e"}')
+    _check(fields, CANCEL, "cancel")
+    if not STATEMENT_ID.fullmatch(fields["id"]):
         raise Refused("id must be the `id` of a statement in the activity list, not its `pid`.", reason="BadRequest")
-    return found
+    return fields
 
 
 def _parse_object(body: bytes, query: Mapping[str, str], example: str) -> dict[str, Any]:
     """Return the body's fields, together with the cluster and namespace from the URL."""
     try:
-        found = json.loads(body)
+        document = json.loads(body)
     except (ValueError, RecursionError):
         raise Refused("The body is not valid JSON.", reason="BadRequest") from None
-    if not isinstance(found, dict):
+    if not isinstance(document, dict):
         raise Refused(f"The body must be a JSON object such as {example}.", reason="BadRequest")
     for name, value in parse_query(query, WHERE).items():
-        if found.setdefault(name, value) != value:
+        if document.setdefault(name, value) != value:
             raise Refused(f"{name} is {value} in the URL but has a different value in the body.", reason="BadRequest")
-    return found
+    return document
 
 
 def parse_query(query: Mapping[str, str], known: Mapping[str, Field]) -> dict[str, Any]:
@@ -210,10 +211,10 @@ def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
     new = given.get("target")
     wrong = ("application", "skipSafetyBackup") if new is not None else ("overrides",)
     if misplaced := [name for name in wrong if name in given]:
-        why = (
+        cause = (
             "a new cluster replaces nothing" if new is not None else "an existing cluster is configured in its own spec"
         )
-        raise Refused(f"{misplaced[0]} is not allowed here: {why}.", reason="BadRequest")
+        raise Refused(f"{misplaced[0]} is not allowed here: {cause}.", reason="BadRequest")
     target: Object = {"cluster": new or cluster}
     spec: Object = {"source": {"backup": {"name": backup}}, "target": target}
     if "overrides" in given:

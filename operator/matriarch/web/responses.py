@@ -27,7 +27,7 @@ CONDITIONS = (
 """The DatabaseCluster conditions that concern backups."""
 NEEDED = ("BackupHealthy", "ArchivingWal", "StoreIntact", "WalContinuous", "BackupKeysPresent")
 """The conditions that determine health. If one is False, a backup or part of one is missing, or will be."""
-LATE = timedelta(minutes=15)
+OVERDUE_AFTER = timedelta(minutes=15)
 """How far a schedule's next run may be in the past before the operator is reported as not working.
 
 The operator advances `nextRun` whenever it starts a run.
@@ -108,14 +108,14 @@ def backups(
     ordered = sorted(found, key=lambda b: (b["metadata"]["creationTimestamp"], b["metadata"]["name"]), reverse=True)
     schedules = tuple(schedules)
     proven = records.verified_backup_ids(ordered, restores, schedules)
-    going = {
+    expiring = {
         one["backup"]: one["after"]
         for schedule in schedules
         for one in (records.status(schedule).get("retention") or {}).get("expiring") or ()
     }
     return {
         "total": len(ordered),
-        "backups": [backup(b, proven=proven, expiring=going) for b in ordered[:most]],
+        "backups": [backup(b, proven=proven, expiring=expiring) for b in ordered[:most]],
     }
 
 
@@ -130,12 +130,16 @@ def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> model
         if records.status(s).get("nextRun") and not s["spec"].get("suspend")
     ]
     upcoming = min(runs, default=None)
-    conditions = [c for kind in CONDITIONS if (c := _condition(cluster, kind))]
-    wrong = [c.get("message") or c["type"] for c in conditions if c["type"] in NEEDED and c["status"] == "False"]
+    conditions = [condition for kind in CONDITIONS if (condition := _condition(cluster, kind))]
+    wrong = [
+        condition.get("message") or condition["type"]
+        for condition in conditions
+        if condition["type"] in NEEDED and condition["status"] == "False"
+    ]
     backups = _condition(cluster, "BackupHealthy")
     if backups.get("status") not in ("True", "False"):
         wrong.append("The cluster's backup health is not known yet.")
-    if upcoming is not None and datetime.fromisoformat(upcoming[0]) + LATE < now:
+    if upcoming is not None and datetime.fromisoformat(upcoming[0]) + OVERDUE_AFTER < now:
         wrong.append(f"The run of {upcoming[1]} at {upcoming[0]} has not started: check that the operator is running.")
     success = occurrence(last.get("lastSuccessAt"), now)
     return {
@@ -148,8 +152,13 @@ def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> model
         "nextRun": {"at": upcoming[0], "schedule": upcoming[1]} if upcoming is not None else None,
         "walArchive": _wal_archive(archive) if archive is not None else None,
         "conditions": [
-            {"type": c["type"], "status": c["status"], "reason": c["reason"], "message": c.get("message")}
-            for c in conditions
+            {
+                "type": condition["type"],
+                "status": condition["status"],
+                "reason": condition["reason"],
+                "message": condition.get("message"),
+            }
+            for condition in conditions
         ],
     }
 
@@ -244,11 +253,11 @@ def _message(obj: Object) -> str:
 
 def _progress(status: Mapping[str, Any]) -> models.Progress | None:
     """Return the progress of the running Job, if there is one."""
-    found = status.get("progress") or {}
-    if not found or status.get("finishedAt"):
+    progress = status.get("progress") or {}
+    if not progress or status.get("finishedAt"):
         return None
     return {
-        "step": found.get("step"),
-        "percent": found.get("percent"),
-        "estimatedCompletion": found.get("estimatedCompletion"),
+        "step": progress.get("step"),
+        "percent": progress.get("percent"),
+        "estimatedCompletion": progress.get("estimatedCompletion"),
     }

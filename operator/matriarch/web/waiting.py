@@ -16,7 +16,7 @@ from typing import Any
 from matriarch.common.errors import MatriarchError, Unavailable
 
 MAX_WAIT = 86_400.0  # seconds
-LONGEST_PAUSE = 2.0  # seconds between polls
+MAX_PAUSE = 2.0  # seconds between polls
 POLL_TIMEOUT = 30.0  # seconds
 
 
@@ -24,8 +24,8 @@ def preferred_wait(header: str) -> float | None:
     """Return the seconds that a Prefer header (RFC 7240) asks to wait, or None if it leaves that open."""
     preferences = [each.partition(";")[0].strip().lower() for each in header.split(",")]
     for each in preferences:
-        if found := re.fullmatch(r'wait(?:\s*=\s*"?([0-9]+)"?)?', each):
-            return min(float(found[1] or MAX_WAIT), MAX_WAIT)
+        if match := re.fullmatch(r'wait(?:\s*=\s*"?([0-9]+)"?)?', each):
+            return min(float(match[1] or MAX_WAIT), MAX_WAIT)
     return 0 if "respond-async" in preferences else None
 
 
@@ -38,7 +38,7 @@ async def final_state(
     while not state["completed"] and state["state"] != "Failed" and (left := deadline - time.monotonic()) > 0:
         yield b" "
         await asyncio.sleep(min(pause, left))
-        pause = min(pause * 1.2, LONGEST_PAUSE)
+        pause = min(pause * 1.2, MAX_PAUSE)
         try:
             state = await asyncio.wait_for(poll(), POLL_TIMEOUT)
         except (Unavailable, TimeoutError):

@@ -15,7 +15,7 @@ from matriarch.agent.tls import Tls
 from matriarch.common import pki
 from matriarch.controller import agent_client
 from matriarch.controller.cluster.gather import gather
-from matriarch.decide.cluster.server_certificate import DELIVERY
+from matriarch.decide.cluster.server_certificate import PROPAGATION_DELAY
 from matriarch.kube.errors import Invalid
 from matriarch.postgres.config.locale import ClusterLocale
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
@@ -65,7 +65,7 @@ async def test_a_ca_is_trusted_before_its_certificate_is_served(
     for secret in ("orders-app", "orders-backup-tls", "orders-replica-tls"):
         assert await value(world, secret, "ca.crt") == cluster_ca + ca.certificate
 
-    monkeypatch.setattr(type(world.env), "now", lambda _: datetime.now(UTC) + DELIVERY + timedelta(seconds=1))
+    monkeypatch.setattr(type(world.env), "now", lambda _: datetime.now(UTC) + PROPAGATION_DELAY + timedelta(seconds=1))
     assert await reconciled_reason(world) == "InUse"
     for secret in ("orders-1-tls", "orders-pooler-tls"):
         assert await value(world, secret, "server.crt") == values["tls.crt"]

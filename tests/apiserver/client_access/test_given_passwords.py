@@ -39,8 +39,8 @@ async def value(world, secret, key="password"):
     ("owner", "superuser", "suffix"), [("mine", "admin", ""), ("orders-app", "orders-superuser", "-connection")]
 )
 async def test_secrets_are_awaited_used_and_left_unchanged(cluster_world, owner, superuser, suffix):
-    w = cluster_world
-    await w.create(
+    world = cluster_world
+    await world.create(
         instances=1,
         superuserAccess=True,
         passwords=references(owner=owner, superuser=superuser),
@@ -48,84 +48,84 @@ async def test_secrets_are_awaited_used_and_left_unchanged(cluster_world, owner,
         metadata=[{"labels": {"team": "a"}}],
         deletionPolicy="Delete",
     )
-    given = [await provide(w, owner, username="app", password=f"{ODD}\n")]
-    assert await w.reconcile() <= 10
-    assert (await w.condition("Ready"))["reason"] == "PasswordMissing"
-    assert await w.condition("Stalled") is None
-    assert not await w.objects()
+    given = [await provide(world, owner, username="app", password=f"{ODD}\n")]
+    assert await world.reconcile() <= 10
+    assert (await world.condition("Ready"))["reason"] == "PasswordMissing"
+    assert await world.condition("Stalled") is None
+    assert not await world.objects()
 
-    given.append(await provide(w, superuser, username="postgres", password="root"))
-    await w.reconcile(2)
-    generated = (await w.status())["endpoints"]["secret"]
+    given.append(await provide(world, superuser, username="postgres", password="root"))
+    await world.reconcile(2)
+    generated = (await world.status())["endpoints"]["secret"]
     assert generated == f"orders-app{suffix}"
-    assert await value(w, generated, "user") == "app"
+    assert await value(world, generated, "user") == "app"
     for key in ("uri", "pooler-uri"):
-        assert unquote(urlsplit(await value(w, generated, key)).password) == ODD
-    assert (await read_login(w.kube, w.namespace, "orders")).password == ODD
-    assert (await superuser_credentials(w.kube, w.namespace, "orders"))[0] == "root"
-    volumes = {each["name"]: each for each in (await w.get("Pod", "orders-1"))["spec"]["volumes"]}
+        assert unquote(urlsplit(await value(world, generated, key)).password) == ODD
+    assert (await read_login(world.kube, world.namespace, "orders")).password == ODD
+    assert (await superuser_credentials(world.kube, world.namespace, "orders"))[0] == "root"
+    volumes = {each["name"]: each for each in (await world.get("Pod", "orders-1"))["spec"]["volumes"]}
     assert volumes["app"]["secret"]["secretName"] == generated
     assert volumes["superuser"]["secret"]["secretName"] == f"orders-superuser{suffix}"
     for protected in (superuser, f"orders-superuser{suffix}"):
         with pytest.raises(Refused):
-            await SecretGuard(w.kube, w.namespace).check("password", protected, None, ["password"])
+            await SecretGuard(world.kube, world.namespace).check("password", protected, None, ["password"])
 
-    await w.change(superuserAccess=False)
-    await w.reconcile()
-    assert await w.get("Secret", f"orders-superuser{suffix}") is None
-    await w.kube.delete("DatabaseCluster", w.namespace, "orders")
+    await world.change(superuserAccess=False)
+    await world.reconcile()
+    assert await world.get("Secret", f"orders-superuser{suffix}") is None
+    await world.kube.delete("DatabaseCluster", world.namespace, "orders")
     for _ in range(3):
-        await w.reconcile()
-        await w.release_claims()
-    assert await w.get("Secret", generated) is None
-    assert [await w.get("Secret", name) for name in (owner, superuser)] == given
+        await world.reconcile()
+        await world.release_claims()
+    assert await world.get("Secret", generated) is None
+    assert [await world.get("Secret", name) for name in (owner, superuser)] == given
 
 
 async def test_existing_cluster_follows_the_secret_and_survives_its_loss(cluster_world):
-    w = cluster_world
-    await w.create(instances=1)
-    await w.reconcile()
+    world = cluster_world
+    await world.create(instances=1)
+    await world.reconcile()
     rotated = {"stringData": {"username": login_roles("app")[0]}}
-    await w.kube.patch("Secret", w.namespace, "orders-app", rotated)
-    await provide(w, "mine", password="first")
-    await w.change(passwords=references(owner="mine"))
-    await w.reconcile()
-    assert (await value(w, "orders-app", "username"), await value(w, "orders-app")) == ("app", "first")
-    await w.kube.patch("Secret", w.namespace, "mine", {"stringData": {"password": "second"}})
-    await w.reconcile(2)
-    assert await value(w, "orders-app") == "second"
+    await world.kube.patch("Secret", world.namespace, "orders-app", rotated)
+    await provide(world, "mine", password="first")
+    await world.change(passwords=references(owner="mine"))
+    await world.reconcile()
+    assert (await value(world, "orders-app", "username"), await value(world, "orders-app")) == ("app", "first")
+    await world.kube.patch("Secret", world.namespace, "mine", {"stringData": {"password": "second"}})
+    await world.reconcile(2)
+    assert await value(world, "orders-app") == "second"
 
     for kind, name in (("Secret", "mine"), ("Secret", "orders-app"), ("Pod", "orders-1")):
-        await w.kube.delete(kind, w.namespace, name)
-    await w.reconcile()
-    assert await value(w, "orders-app") == "second"
-    assert await w.get("Pod", "orders-1") is not None
-    assert "Secret mine" in (await w.condition("Advice"))["message"]
+        await world.kube.delete(kind, world.namespace, name)
+    await world.reconcile()
+    assert await value(world, "orders-app") == "second"
+    assert await world.get("Pod", "orders-1") is not None
+    assert "Secret mine" in (await world.condition("Advice"))["message"]
 
-    await w.change(passwords=references(owner="orders-app"))  # the generated one
-    await w.reconcile()
-    assert (await w.condition("Stalled"))["reason"] == "InvalidSpec"
-    assert await w.get("Secret", "orders-app-connection") is None
+    await world.change(passwords=references(owner="orders-app"))  # the generated one
+    await world.reconcile()
+    assert (await world.condition("Stalled"))["reason"] == "InvalidSpec"
+    assert await world.get("Secret", "orders-app-connection") is None
 
 
 async def test_members_get_the_parents_password(cluster_world, engine):
-    w = cluster_world
+    world = cluster_world
     entry = {"secret": "app", "labels": {"copy": "yes"}}
-    await w.create(replication=WRITERS, passwords=references(owner="orders-app"), metadata=[entry])
-    await w.reconcile()
-    assert (await w.condition("Ready"))["reason"] == "PasswordMissing"
-    assert not await members(w)
-    await provide(w, "orders-app", password="first")
-    await w.reconcile()
-    given = await w.kube.patch("Secret", w.namespace, "orders-app", {"stringData": {"password": "second"}})
-    await w.reconcile()
-    await replace(w, name="orders-w2").reconcile()
-    assert await value(w, "orders-w2-app") == await value(w, "orders-app-connection") == "second"
-    assert await w.get("Secret", "orders-app") == given
-    labelled = await w.kube.list("Secret", w.namespace, entry["labels"])
+    await world.create(replication=WRITERS, passwords=references(owner="orders-app"), metadata=[entry])
+    await world.reconcile()
+    assert (await world.condition("Ready"))["reason"] == "PasswordMissing"
+    assert not await members(world)
+    await provide(world, "orders-app", password="first")
+    await world.reconcile()
+    given = await world.kube.patch("Secret", world.namespace, "orders-app", {"stringData": {"password": "second"}})
+    await world.reconcile()
+    await replace(world, name="orders-w2").reconcile()
+    assert await value(world, "orders-w2-app") == await value(world, "orders-app-connection") == "second"
+    assert await world.get("Secret", "orders-app") == given
+    labelled = await world.kube.list("Secret", world.namespace, entry["labels"])
     assert [each["metadata"]["name"] for each in labelled] == ["orders-app-connection"]
 
-    await w.kube.delete("Secret", w.namespace, "orders-app")
-    await settle(w)
-    assert await value(w, "orders-w1-app") == "second"
-    assert "Secret orders-app" in (await w.condition("Advice"))["message"]
+    await world.kube.delete("Secret", world.namespace, "orders-app")
+    await settle(world)
+    assert await value(world, "orders-w1-app") == "second"
+    assert "Secret orders-app" in (await world.condition("Advice"))["message"]

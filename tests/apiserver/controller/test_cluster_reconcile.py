@@ -9,7 +9,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl, KubectlError
 from matriarch.common import pki
-from matriarch.controller.cluster.reconcile import MEANWHILE
+from matriarch.controller.cluster.reconcile import SHORT_RETRY_DELAY
 from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.resources import names
 from tests.apiserver.cluster_world import EXPECTED, KEPT, KEPT_SECRETS, ClusterWorld, ControllerCrash, cluster_world
@@ -302,7 +302,7 @@ async def test_volumes_grow_once_they_are_bound(cluster_world: ClusterWorld) -> 
 
     await cluster_world.bind("orders-1")
     await cluster_world.change(instances=2)
-    assert await cluster_world.reconcile() == MEANWHILE
+    assert await cluster_world.reconcile() == SHORT_RETRY_DELAY
     ready = await cluster_world.condition("Ready")
     assert ready is not None
     assert "does not allow volume expansion" in ready["message"]  # the claim has no expandable storage class

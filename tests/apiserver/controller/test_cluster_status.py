@@ -9,7 +9,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl
 from matriarch.controller.cluster import gather
-from matriarch.controller.cluster.reconcile import MEANWHILE
+from matriarch.controller.cluster.reconcile import SHORT_RETRY_DELAY
 from matriarch.controller.writes import apply_status
 from matriarch.kube.errors import Invalid
 from matriarch.postgres.config.parameters import Finding
@@ -173,7 +173,7 @@ class TestStatus:
                     await cluster_world.kube.delete("Pod", ns, "orders-3")
         finally:
             kubectl.run("delete", "validatingwebhookconfiguration", ns)
-        assert requeue_after == MEANWHILE
+        assert requeue_after == SHORT_RETRY_DELAY
         ready = await cluster_world.condition("Ready")
         assert ready is not None
         assert (ready["status"], ready["reason"]) == ("False", "ObjectRefused")

@@ -97,7 +97,7 @@ async def test_patch_removes_with_null(kube: Kube, namespace: str) -> None:
 
 
 async def test_list_returns_all_pages(kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("matriarch.kube.client._PAGE", 3)
+    monkeypatch.setattr("matriarch.kube.client._PAGE_SIZE", 3)
     for i in range(7):
         await kube.create(config_map(namespace, f"c{i}"))
     found = await kube.list("ConfigMap", namespace, {"app": "test"})

@@ -77,8 +77,8 @@ async def rewriting(cluster_world: ClusterWorld, kubectl: Kubectl, tmp_path: Pat
     }
     kind = "MutatingWebhookConfiguration"
     version = "admissionregistration.k8s.io/v1"
-    made = {"apiVersion": version, "kind": kind, "metadata": {"name": name}, "webhooks": [webhook]}
-    kubectl.run("create", "-f", "-", stdin=json.dumps(made))
+    policy = {"apiVersion": version, "kind": kind, "metadata": {"name": name}, "webhooks": [webhook]}
+    kubectl.run("create", "-f", "-", stdin=json.dumps(policy))
     yield cluster_world
     kubectl.run("delete", kind, name)
     server.shutdown()

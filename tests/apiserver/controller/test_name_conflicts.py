@@ -142,9 +142,8 @@ async def test_removed_labels_are_restored(cluster_world: ClusterWorld) -> None:
     before = await cluster_world.objects()
     for (kind, name), obj in before.items():
         if kind != "Lease":
-            managed_labels = (
-                obj["metadata"]["labels"].keys() - names.NO_MESH.keys()
-            )  # the service mesh labels matter only when a Pod is created
+            # The service mesh labels matter only when a Pod is created.
+            managed_labels = obj["metadata"]["labels"].keys() - names.NO_MESH.keys()
             removal = {"metadata": {"labels": dict.fromkeys(managed_labels)}}
             await cluster_world.kube.patch(kind, cluster_world.namespace, name, removal)
     await cluster_world.reconcile(2)

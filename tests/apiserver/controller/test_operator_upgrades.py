@@ -76,9 +76,9 @@ async def test_new_controller_resumes_a_started_rollout(world: World) -> None:
     upgrade(world, orders)
     await orders.reconcile()
     assert len(orders.gone) == 1
-    found = await world.kube.get("DatabaseCluster", world.namespace, "orders")
-    assert found is not None
-    assert found["status"]["rollout"]["beganAt"]
+    cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
+    assert cluster is not None
+    assert cluster["status"]["rollout"]["beganAt"]
     await fill_rollout_slots(world, datetime.now(UTC))
     upgrade(world, orders)
     await orders.reconcile()

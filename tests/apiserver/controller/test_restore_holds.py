@@ -55,11 +55,11 @@ async def test_a_lifted_hold_starts_instances_and_keeps_their_data(cluster_world
     cluster = {"version": "17", "instances": 2, "storage": {"size": "1Gi"}}
     await world.kube.create({"kind": "DatabaseCluster", "metadata": cluster_metadata, "spec": cluster})
     await world.reconcile(2)
-    found = await world.get("Lease", "orders")
-    assert found is not None
-    state = lease_changes.mark_restored(lease_codec.from_manifest(found).state, "u1")
-    found["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
-    await world.kube.replace(found)
+    lease = await world.get("Lease", "orders")
+    assert lease is not None
+    state = lease_changes.mark_restored(lease_codec.from_manifest(lease).state, "u1")
+    lease["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
+    await world.kube.replace(lease)
     await world.reconcile(2)
     objects = await world.objects()
     assert sorted(n for k, n in objects if k == "Pod") == ["orders-1", "orders-2"]
@@ -77,13 +77,13 @@ async def test_a_restored_cluster_that_loses_its_lease_keeps_its_volumes(
     cluster = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
     await world.kube.create({"kind": "DatabaseCluster", "metadata": cluster_metadata, "spec": cluster})
     await world.reconcile(2)
-    found = await world.get("Lease", "orders")
-    assert found is not None
-    state = lease_changes.mark_restored(lease_codec.from_manifest(found).state, "u1")
+    lease = await world.get("Lease", "orders")
+    assert lease is not None
+    state = lease_changes.mark_restored(lease_codec.from_manifest(lease).state, "u1")
     state = lease_changes.bootstrapped(state, Member("orders-1", "abc"), SYSTEM, "n")
-    found["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
-    found["metadata"]["annotations"][names.DELETION_POLICY] = "Retain"
-    await world.kube.replace(found)
+    lease["metadata"]["annotations"][lease_codec.ANNOTATION] = lease_codec.encode(state)
+    lease["metadata"]["annotations"][names.DELETION_POLICY] = "Retain"
+    await world.kube.replace(lease)
     await world.reconcile(2)
     if lost == "deleted":
         await world.kube.delete("Lease", world.namespace, "orders")

@@ -36,9 +36,9 @@ async def quota(kube: Kube, namespace: str, cpu: str = "16") -> None:
     """Create a ResourceQuota, with the status that its controller would write."""
     hard = {"requests.cpu": "4", "limits.cpu": cpu, "requests.memory": "4Gi", "limits.memory": "8Gi"}
     path = f"/api/v1/namespaces/{namespace}/resourcequotas"
-    made = await kube._call("POST", path, body={"metadata": {"name": "team"}, "spec": {"hard": hard}}, timeout=None)
-    made["status"] = {"hard": hard, "used": dict.fromkeys(hard, "0")}
-    await kube._call("PUT", f"{path}/team/status", body=made, timeout=None)
+    created = await kube._call("POST", path, body={"metadata": {"name": "team"}, "spec": {"hard": hard}}, timeout=None)
+    created["status"] = {"hard": hard, "used": dict.fromkeys(hard, "0")}
+    await kube._call("PUT", f"{path}/team/status", body=created, timeout=None)
 
 
 async def start_pooler_pod(world: ClusterWorld) -> None:
@@ -55,45 +55,47 @@ async def customizable(world: ClusterWorld) -> list[Object]:
 
 @ENGINES
 async def test_metadata_follows_the_spec_and_restarts_nothing(cluster_world: ClusterWorld, engine: Object) -> None:
-    w = cluster_world
-    await w.create(**engine, metadata=[{"labels": {"team": "a", "old": "1"}, "annotations": {"x.io/cost": "7"}}])
-    await w.reconcile()
-    await start_pooler_pod(w)
-    for obj in await customizable(w):  # from their creation on, for admission policies that require labels
+    world = cluster_world
+    await world.create(**engine, metadata=[{"labels": {"team": "a", "old": "1"}, "annotations": {"x.io/cost": "7"}}])
+    await world.reconcile()
+    await start_pooler_pod(world)
+    for obj in await customizable(world):  # from their creation on, for admission policies that require labels
         assert obj["metadata"]["labels"]["team"] == "a", obj["metadata"]["name"]
         assert obj["metadata"]["annotations"]["x.io/cost"] == "7"
-        await w.kube.patch(obj["kind"], w.namespace, obj["metadata"]["name"], {"metadata": {"labels": {"by": "hand"}}})
-    await w.reconcile()
-    before = {obj["metadata"]["uid"] for obj in await customizable(w)}
+        await world.kube.patch(
+            obj["kind"], world.namespace, obj["metadata"]["name"], {"metadata": {"labels": {"by": "hand"}}}
+        )
+    await world.reconcile()
+    before = {obj["metadata"]["uid"] for obj in await customizable(world)}
 
-    await w.change(metadata=[{"labels": {"team": "b"}}, {"kinds": ["Pod"], "labels": {"team": "c"}}])
-    await w.reconcile()
-    for obj in await customizable(w):
+    await world.change(metadata=[{"labels": {"team": "b"}}, {"kinds": ["Pod"], "labels": {"team": "c"}}])
+    await world.reconcile()
+    for obj in await customizable(world):
         assert obj["metadata"]["labels"]["team"] == ("c" if obj["kind"] == "Pod" else "b")
         assert "old" not in obj["metadata"]["labels"]
 
-    await w.change(metadata=None)
-    await w.reconcile(2)
-    for obj in await customizable(w):
+    await world.change(metadata=None)
+    await world.reconcile(2)
+    for obj in await customizable(world):
         assert obj["metadata"]["labels"].keys() & {"team", "by"} == {"by"}, obj["metadata"]["name"]
         assert not obj["metadata"].get("annotations", {}).keys() & {"x.io/cost", "matriarch.dev/custom-metadata"}
-    assert {obj["metadata"]["uid"] for obj in await customizable(w)} == before
-    assert all(d["metadata"]["generation"] == 1 for d in await w.kube.list("Deployment", w.namespace))
-    changes = w.kube.changes
-    await w.reconcile()
-    assert w.kube.changes == changes
+    assert {obj["metadata"]["uid"] for obj in await customizable(world)} == before
+    assert all(d["metadata"]["generation"] == 1 for d in await world.kube.list("Deployment", world.namespace))
+    changes = world.kube.changes
+    await world.reconcile()
+    assert world.kube.changes == changes
 
 
 async def test_a_service_is_exposed_and_withdrawn(cluster_world: ClusterWorld) -> None:
-    w = cluster_world
+    world = cluster_world
     public = {"name": "rw", "type": "LoadBalancer"}
     settings = {"loadBalancerSourceRanges": ["203.0.113.0/24"]}
     metadata = [{"service": "rw", "annotations": {"x.io/host": "db"}}]
-    await w.create(
+    await world.create(
         **POSTGRESQL, metadata=metadata, services=[public | settings, {"name": "pooler-rw", "type": "NodePort"}]
     )
-    await w.reconcile()
-    services = {s["metadata"]["name"]: s for s in await w.kube.list("Service", w.namespace)}
+    await world.reconcile()
+    services = {s["metadata"]["name"]: s for s in await world.kube.list("Service", world.namespace)}
     exposed = {name: s["spec"]["type"] for name, s in services.items() if s["spec"]["type"] != "ClusterIP"}
     assert exposed == {"orders-rw": "LoadBalancer", "orders-pooler-rw": "NodePort"}
     assert services["orders-rw"]["spec"]["loadBalancerSourceRanges"] == ["203.0.113.0/24"]
@@ -101,14 +103,14 @@ async def test_a_service_is_exposed_and_withdrawn(cluster_world: ClusterWorld) -
         "orders-rw"
     ]
 
-    await w.change(services=[public])
-    await w.reconcile()
-    service = await need(w, "Service", "orders-rw")
+    await world.change(services=[public])
+    await world.reconcile()
+    service = await need(world, "Service", "orders-rw")
     assert "loadBalancerSourceRanges" not in service["spec"]
     assert service["spec"]["ports"] == services["orders-rw"]["spec"]["ports"]
-    await w.change(services=None)
-    await w.reconcile()
-    assert {s["spec"]["type"] for s in await w.kube.list("Service", w.namespace)} == {"ClusterIP"}
+    await world.change(services=None)
+    await world.reconcile()
+    assert {s["spec"]["type"] for s in await world.kube.list("Service", world.namespace)} == {"ClusterIP"}
 
 
 async def test_a_host_path_is_refused(cluster_world: ClusterWorld) -> None:
@@ -117,39 +119,41 @@ async def test_a_host_path_is_refused(cluster_world: ClusterWorld) -> None:
 
 
 async def test_a_sidecar_cannot_ask_for_privileges(cluster_world: ClusterWorld) -> None:
-    w = cluster_world
+    world = cluster_world
     sidecar = {"name": "a", "image": "x", "securityContext": {"privileged": True}}
     sidecar["ports"] = [{"containerPort": 80, "hostPort": 80}]
-    metadata = {"name": w.name, "namespace": w.namespace}
+    metadata = {"name": world.name, "namespace": world.namespace}
     manifest = {"kind": "DatabaseCluster", "metadata": metadata, "spec": SPEC | {"sidecars": [sidecar]}}
     with pytest.raises(Invalid, match="securityContext"):
-        await w.kube.create(manifest, strict=True)
-    await w.create(sidecars=[sidecar])  # a client without strict validation loses the unknown fields
-    await w.reconcile()
-    made = (await need(w, "Pod", "orders-1"))["spec"]["containers"][1]
-    assert made["securityContext"] == {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
-    assert "hostPort" not in made["ports"][0]
+        await world.kube.create(manifest, strict=True)
+    await world.create(sidecars=[sidecar])  # a client without strict validation loses the unknown fields
+    await world.reconcile()
+    container = (await need(world, "Pod", "orders-1"))["spec"]["containers"][1]
+    assert container["securityContext"] == {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+    assert "hostPort" not in container["ports"][0]
 
 
 @ENGINES
 async def test_customized_pods_pass_a_quota_and_the_restricted_policy(
     cluster_world: ClusterWorld, engine: Object
 ) -> None:
-    w = cluster_world
-    await quota(w.kube, w.namespace)
+    world = cluster_world
+    await quota(world.kube, world.namespace)
     variable = {"name": "HTTPS_PROXY", "valueFrom": {"configMapKeyRef": {"name": "proxy", "key": "url"}}}
     shipping = {"stores": [{"name": "disk", "local": {"size": "1Gi"}}]}
     shipping["shipping"] = {"unencrypted": "i-accept-plaintext-backups"} if engine is SQLITE else None
-    await w.create(**engine, resources=LIMITED, env=[variable], sidecars=[SIDECAR], volumes=[VOLUME], backup=shipping)
-    await w.reconcile()
-    await start_pooler_pod(w)
+    await world.create(
+        **engine, resources=LIMITED, env=[variable], sidecars=[SIDECAR], volumes=[VOLUME], backup=shipping
+    )
+    await world.reconcile()
+    await start_pooler_pod(world)
 
-    *ours, sidecar = (await need(w, "Pod", "orders-1"))["spec"]["containers"]
+    *ours, sidecar = (await need(world, "Pod", "orders-1"))["spec"]["containers"]
     assert [c["name"] for c in ours] == (["sqlite", "litestream"] if engine is SQLITE else ["postgres"])
     assert all(variable in container["env"] for container in ours)
     assert {"name": "extra-tmp", "mountPath": "/mnt/tmp"} in ours[0]["volumeMounts"]
     assert [m["name"] for m in sidecar["volumeMounts"]] == ["extra-tmp", "no-token"]
-    for pod in await w.kube.list("Pod", w.namespace):
+    for pod in await world.kube.list("Pod", world.namespace):
         assert pod["metadata"]["labels"]["istio.io/dataplane-mode"] == "none"
         assert pod["metadata"]["labels"]["sidecar.istio.io/inject"] == "false"
         assert pod["metadata"]["annotations"]["linkerd.io/inject"] == "disabled"
@@ -190,78 +194,80 @@ async def test_a_job_waits_for_an_exhausted_quota_and_names_it(world: World) -> 
 async def test_a_mistyped_storage_class_is_named_and_corrected(
     cluster_world: ClusterWorld, engine: Object, corrected: str | None
 ) -> None:
-    w = cluster_world
-    await w.create(**engine, storage={"size": "1Gi", "storageClassName": "locl"})
-    await w.reconcile()
+    world = cluster_world
+    await world.create(**engine, storage={"size": "1Gi", "storageClassName": "locl"})
+    await world.reconcile()
     unbound = {"type": "PodScheduled", "status": "False", "message": "pod has unbound immediate PersistentVolumeClaims"}
-    await w.kube.patch("Pod", w.namespace, "orders-1", {"status": {"conditions": [unbound]}}, subresource="status")
-    await w.reconcile()
-    ready = await w.condition("Ready") or {}
+    await world.kube.patch(
+        "Pod", world.namespace, "orders-1", {"status": {"conditions": [unbound]}}, subresource="status"
+    )
+    await world.reconcile()
+    ready = await world.condition("Ready") or {}
     assert ready["reason"] == "StorageClassUnavailable"
     assert "locl" in ready["message"]
 
-    await w.change(storage={"storageClassName": corrected})
-    await w.reconcile()
-    await w.release_claims()
-    await w.reconcile(2)
-    claims = await w.kube.list("PersistentVolumeClaim", w.namespace)
+    await world.change(storage={"storageClassName": corrected})
+    await world.reconcile()
+    await world.release_claims()
+    await world.reconcile(2)
+    claims = await world.kube.list("PersistentVolumeClaim", world.namespace)
     assert [c["metadata"]["annotations"][names.STORAGE_CLASS] for c in claims] == [corrected or ""] * len(claims)
     assert not any("deletionTimestamp" in c["metadata"] or c["spec"].get("storageClassName") == "locl" for c in claims)
-    assert len(await w.kube.list("Pod", w.namespace)) == len(claims) == (engine["instances"] or 1)
+    assert len(await world.kube.list("Pod", world.namespace)) == len(claims) == (engine["instances"] or 1)
 
-    await w.bind("orders-1")
-    await w.reconcile()
+    await world.bind("orders-1")
+    await world.reconcile()
     with pytest.raises(Invalid, match=r"spec\.storage"):
-        await w.change(instances=engine["instances"] and 1, storage={"storageClassName": "other"})
+        await world.change(instances=engine["instances"] and 1, storage={"storageClassName": "other"})
 
 
 async def test_instances_stay_on_the_architecture_of_their_data(cluster_world: ClusterWorld) -> None:
-    w = cluster_world
-    await w.create(instances=2)
-    await w.reconcile()
-    (term,) = (await need(w, "Pod", "orders-2"))["spec"]["affinity"]["podAffinity"].popitem()[1]
+    world = cluster_world
+    await world.create(instances=2)
+    await world.reconcile()
+    (term,) = (await need(world, "Pod", "orders-2"))["spec"]["affinity"]["podAffinity"].popitem()[1]
     assert term["topologyKey"] == "kubernetes.io/arch"
 
     recorded = {"metadata": {"annotations": {names.ARCHITECTURE: "arm64"}}}
-    await w.kube.patch("PersistentVolumeClaim", w.namespace, "orders-1", recorded)
-    await w.kube.delete("Pod", w.namespace, "orders-2")
-    await w.reconcile()
-    assert (await w.status())["architecture"] == "arm64"
-    assert (await need(w, "Pod", "orders-2"))["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
+    await world.kube.patch("PersistentVolumeClaim", world.namespace, "orders-1", recorded)
+    await world.kube.delete("Pod", world.namespace, "orders-2")
+    await world.reconcile()
+    assert (await world.status())["architecture"] == "arm64"
+    assert (await need(world, "Pod", "orders-2"))["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
 
-    await w.change(scheduling={"nodeSelector": {"kubernetes.io/arch": "amd64"}})
-    await w.reconcile()
-    assert (await w.condition("Stalled") or {})["reason"] == "InvalidSpec"
+    await world.change(scheduling={"nodeSelector": {"kubernetes.io/arch": "amd64"}})
+    await world.reconcile()
+    assert (await world.condition("Stalled") or {})["reason"] == "InvalidSpec"
 
 
 @ENGINES
 async def test_hibernation_keeps_the_volumes_and_raises_no_alert(cluster_world: ClusterWorld, engine: Object) -> None:
-    w = cluster_world
-    await w.create(**engine)
-    await w.reconcile(2)
-    await w.bind_all()
-    kept = {key: obj["metadata"]["uid"] for key, obj in (await w.objects()).items() if key[0] != "Pod"}
-    await w.change(hibernate=True)
-    await w.reconcile(3)
-    assert {key: obj["metadata"]["uid"] for key, obj in (await w.objects()).items()} == kept
-    assert all(d["spec"]["replicas"] == 0 for d in await w.kube.list("Deployment", w.namespace))
-    status = await w.status()
+    world = cluster_world
+    await world.create(**engine)
+    await world.reconcile(2)
+    await world.bind_all()
+    kept = {key: obj["metadata"]["uid"] for key, obj in (await world.objects()).items() if key[0] != "Pod"}
+    await world.change(hibernate=True)
+    await world.reconcile(3)
+    assert {key: obj["metadata"]["uid"] for key, obj in (await world.objects()).items()} == kept
+    assert all(d["spec"]["replicas"] == 0 for d in await world.kube.list("Deployment", world.namespace))
+    status = await world.status()
     assert status["phase"] == "Hibernated"
     assert {c["type"]: c["status"] for c in status["conditions"]} == {
         "Ready": "True",
         "Available": "False",
         "Hibernated": "True",
     }
-    assert {status for _, status, _ in cluster_gauges(await w.resource()).conditions} == {"True"}
-    changes = w.kube.changes
-    await w.reconcile()
-    assert w.kube.changes == changes
+    assert {status for _, status, _ in cluster_gauges(await world.resource()).conditions} == {"True"}
+    changes = world.kube.changes
+    await world.reconcile()
+    assert world.kube.changes == changes
 
-    await w.change(hibernate=False)
-    await w.reconcile(2)
-    assert len(await w.kube.list("Pod", w.namespace)) == (engine["instances"] or 1)
-    assert all(d["spec"]["replicas"] == 1 for d in await w.kube.list("Deployment", w.namespace))
-    assert await w.condition("Hibernated") is None
+    await world.change(hibernate=False)
+    await world.reconcile(2)
+    assert len(await world.kube.list("Pod", world.namespace)) == (engine["instances"] or 1)
+    assert all(d["spec"]["replicas"] == 1 for d in await world.kube.list("Deployment", world.namespace))
+    assert await world.condition("Hibernated") is None
 
 
 async def test_a_hibernated_sqlite_cluster_does_not_create_another_database(world: World) -> None:

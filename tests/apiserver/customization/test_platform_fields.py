@@ -21,12 +21,12 @@ REFLECTED = {"reflector.v1.k8s.emberstack.com/reflection-allowed": "true"}
 
 
 async def test_pod_affinity_is_added_to_the_spread(cluster_world):
-    w = cluster_world
+    world = cluster_world
     scheduling = {"podAffinity": RULES, "podAntiAffinity": RULES}
-    await w.create(instances=1, scheduling=scheduling, pooler={"instances": 1, "scheduling": scheduling})
-    await w.reconcile()
-    pooler = (await w.get("Deployment", "orders-pooler-rw"))["spec"]["template"]
-    for pod in (await w.get("Pod", "orders-1"), pooler):
+    await world.create(instances=1, scheduling=scheduling, pooler={"instances": 1, "scheduling": scheduling})
+    await world.reconcile()
+    pooler = (await world.get("Deployment", "orders-pooler-rw"))["spec"]["template"]
+    for pod in (await world.get("Pod", "orders-1"), pooler):
         affinity = pod["spec"]["affinity"]
         assert affinity["podAffinity"] == RULES
         assert [each["weight"] for each in affinity["podAntiAffinity"][PREFERRED]] == [100, 50, 7]
@@ -34,50 +34,54 @@ async def test_pod_affinity_is_added_to_the_spread(cluster_world):
 
     target = {"cluster": "copy", "overrides": {"scheduling": scheduling}}
     spec = {"source": {"backup": {"name": "last"}}, "target": target}
-    restore = {"kind": "Restore", "metadata": {"name": "copy", "namespace": w.namespace}, "spec": spec}
-    assert (await w.kube.create(restore))["spec"] == spec
+    restore = {"kind": "Restore", "metadata": {"name": "copy", "namespace": world.namespace}, "spec": spec}
+    assert (await world.kube.create(restore))["spec"] == spec
 
-    await w.change(pooler={"scheduling": None})
-    await w.reconcile()
-    pooler = (await w.get("Deployment", "orders-pooler-rw"))["spec"]["template"]
+    await world.change(pooler={"scheduling": None})
+    await world.reconcile()
+    pooler = (await world.get("Deployment", "orders-pooler-rw"))["spec"]["template"]
     assert "podAffinity" not in pooler["spec"]["affinity"]
 
 
 async def test_disruption_budgets_can_be_turned_off_and_on(cluster_world):
-    w = cluster_world
-    await w.create(instances=2, pooler={"instances": 2})
+    world = cluster_world
+    await world.create(instances=2, pooler={"instances": 2})
     for setting in (None, False, True):
-        await w.change(disruptionBudget=setting)
-        await w.reconcile()
-        found = {each["metadata"]["name"] for each in await w.kube.list("PodDisruptionBudget", w.namespace)}
+        await world.change(disruptionBudget=setting)
+        await world.reconcile()
+        found = {each["metadata"]["name"] for each in await world.kube.list("PodDisruptionBudget", world.namespace)}
         assert not found if setting is False else found >= {"orders", "orders-pooler-rw"}
 
 
 async def test_audit_reports_replicated_keys_until_the_entry_names_one_secret(cluster_world):
-    w = cluster_world
+    world = cluster_world
 
     async def reported():
-        findings = (await audit_cluster(w.env, await w.resource())).findings
-        return {each.subject for each in findings if each.id == "replicated-key"}
+        findings = (await audit_cluster(world.env, await world.resource())).findings
+        return {finding.subject for finding in findings if finding.id == "replicated-key"}
 
-    metadata = {"name": "orders-backup-key", "namespace": w.namespace, "annotations": {"kubed.appscode.com/sync": ""}}
-    await w.kube.create({"kind": "Secret", "metadata": metadata})
-    await w.create(instances=1, superuserAccess=True, metadata=[{"kinds": ["Secret"], "annotations": REFLECTED}])
-    await w.reconcile()
+    metadata = {
+        "name": "orders-backup-key",
+        "namespace": world.namespace,
+        "annotations": {"kubed.appscode.com/sync": ""},
+    }
+    await world.kube.create({"kind": "Secret", "metadata": metadata})
+    await world.create(instances=1, superuserAccess=True, metadata=[{"kinds": ["Secret"], "annotations": REFLECTED}])
+    await world.reconcile()
     assert await reported() == {"orders-ca", "orders-backup-key"}
-    await w.change(metadata=[{"secret": "app", "annotations": REFLECTED}])
-    await w.reconcile()
-    objects = await w.objects()
+    await world.change(metadata=[{"secret": "app", "annotations": REFLECTED}])
+    await world.reconcile()
+    objects = await world.objects()
     marked = [ref for ref, obj in objects.items() if REFLECTED.keys() & obj["metadata"].get("annotations", {}).keys()]
     assert marked == [("Secret", "orders-app")]
     assert await reported() == {"orders-backup-key"}
 
 
 async def test_parameter_of_an_unloaded_module_is_named(cluster_world):
-    w = cluster_world
-    await w.create(instances=1, parameters={"auto_explain.log_min_duration": "10s"})
-    await w.reconcile()
-    assert "auto_explain.log_min_duration" in (await w.condition("Advice"))["message"]
-    await w.change(parameters={"shared_preload_libraries": "auto_explain"})
-    await w.reconcile()
-    assert await w.condition("Advice") is None
+    world = cluster_world
+    await world.create(instances=1, parameters={"auto_explain.log_min_duration": "10s"})
+    await world.reconcile()
+    assert "auto_explain.log_min_duration" in (await world.condition("Advice"))["message"]
+    await world.change(parameters={"shared_preload_libraries": "auto_explain"})
+    await world.reconcile()
+    assert await world.condition("Advice") is None

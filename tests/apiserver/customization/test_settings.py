@@ -42,64 +42,64 @@ async def test_a_restore_takes_node_affinity(cluster_world):
 
 
 async def test_node_affinity_cannot_move_data_to_another_architecture(cluster_world):
-    w = cluster_world
-    await w.create(instances=1)
-    await w.reconcile()
+    world = cluster_world
+    await world.create(instances=1)
+    await world.reconcile()
     recorded = {"metadata": {"annotations": {names.ARCHITECTURE: "arm64"}}}
-    await w.kube.patch("PersistentVolumeClaim", w.namespace, "orders-1", recorded)
+    await world.kube.patch("PersistentVolumeClaim", world.namespace, "orders-1", recorded)
     for values, refused in ((["amd64", "arm64"], False), (["amd64"], True)):
-        await w.change(scheduling={"nodeAffinity": required_nodes("kubernetes.io/arch", "In", values)})
-        await w.reconcile()
-        assert ((await w.condition("Stalled") or {}).get("reason") == "InvalidSpec") is refused
+        await world.change(scheduling={"nodeAffinity": required_nodes("kubernetes.io/arch", "In", values)})
+        await world.reconcile()
+        assert ((await world.condition("Stalled") or {}).get("reason") == "InvalidSpec") is refused
 
 
 async def test_poolers_inherit_the_placement_until_they_have_their_own(cluster_world):
-    w = cluster_world
-    await w.create(pooler={}, scheduling={"nodeAffinity": AFFINITY, "nodeSelector": {"disk": "ssd"}})
-    await w.reconcile(2)
-    inherited = await template(w)
+    world = cluster_world
+    await world.create(pooler={}, scheduling={"nodeAffinity": AFFINITY, "nodeSelector": {"disk": "ssd"}})
+    await world.reconcile(2)
+    inherited = await template(world)
     assert inherited["spec"]["affinity"]["nodeAffinity"] == AFFINITY
 
     toleration = {"key": "web", "operator": "Equal", "value": "a", "effect": "NoExecute", "tolerationSeconds": 5}
     own = {"nodeSelector": {"pool": "web"}, "tolerations": [toleration], "priorityClassName": "web"}
-    await w.change(pooler={"scheduling": {**own, "spread": [{"topologyKey": "rack", "rule": "required"}]}})
-    await w.reconcile()
-    pod = (await template(w))["spec"]
+    await world.change(pooler={"scheduling": {**own, "spread": [{"topologyKey": "rack", "rule": "required"}]}})
+    await world.reconcile()
+    pod = (await template(world))["spec"]
     assert {name: pod[name] for name in own} == own
     assert "nodeAffinity" not in pod["affinity"]
     (rack,) = pod["topologySpreadConstraints"]
     assert (rack["topologyKey"], rack["minDomains"], rack["matchLabelKeys"]) == ("rack", 2, ["pod-template-hash"])
 
-    await w.change(pooler={"scheduling": None})
-    await w.reconcile()
-    assert await template(w) == inherited
+    await world.change(pooler={"scheduling": None})
+    await world.reconcile()
+    assert await template(world) == inherited
 
 
 async def test_only_valid_settings_reach_the_poolers(cluster_world):
-    w = cluster_world
+    world = cluster_world
 
     async def settings_after(**parameters):
-        await w.change(pooler={"parameters": parameters})
-        await w.reconcile(2)
-        return (await w.get("ConfigMap", "orders-pooler"))["data"]["pgbouncer-rw.ini"].splitlines()
+        await world.change(pooler={"parameters": parameters})
+        await world.reconcile(2)
+        return (await world.get("ConfigMap", "orders-pooler"))["data"]["pgbouncer-rw.ini"].splitlines()
 
-    await w.create(pooler={}, parameters={"ssl_min_protocol_version": "TLSv1.3"})
-    await w.reconcile(2)
-    pods = await template(w)
+    await world.create(pooler={}, parameters={"ssl_min_protocol_version": "TLSv1.3"})
+    await world.reconcile(2)
+    pods = await template(world)
     valid = await settings_after(query_timeout=1.5, log_stats=True)
     assert {"query_timeout = 1.5", "log_stats = 1", "client_tls_protocols = tlsv1.3"} <= set(valid)
 
     mistakes = {"query_timout": 1, "stats_period": "5s", "pool_mode": "session", "auth_type": "trust"}
     for name, value in (mistakes | {"ignore_startup_parameters": "a\nb = c"}).items():
         assert await settings_after(query_timeout=2, **{name: value}) == valid
-        stalled = await w.condition("Stalled")
+        stalled = await world.condition("Stalled")
         assert stalled["reason"] == "InvalidSpec"
         assert name in stalled["message"]
-        await w.change(pooler={"parameters": {name: None}})
-    assert await template(w) == pods
+        await world.change(pooler={"parameters": {name: None}})
+    assert await template(world) == pods
 
     await settings_after(track_extra_parameters="search_path")  # PgBouncer reads it only at its start
-    assert await template(w) != pods
+    assert await template(world) != pods
 
 
 async def test_values_in_force_do_not_reach_the_agents(cluster_world):

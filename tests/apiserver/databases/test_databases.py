@@ -24,8 +24,8 @@ __all__ = ["cluster_world"]
 
 
 async def create(world, kind, name, spec, **metadata):
-    made = manifest(kind, spec, name)
-    return await world.kube.create({**made, "metadata": {"name": name, "namespace": world.namespace, **metadata}})
+    resource = manifest(kind, spec, name)
+    return await world.kube.create({**resource, "metadata": {"name": name, "namespace": world.namespace, **metadata}})
 
 
 async def reconcile(world, name):

@@ -27,6 +27,6 @@ def test_foreign_namespace_is_refused(kubectl: Kubectl, monkeypatch: pytest.Monk
 
 def test_own_namespace_is_reused(kubectl: Kubectl, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CLUSTER", "existing")
-    made = [own_namespace(kubectl, "ours", team="a") for _ in range(2)]
-    assert made == ["ours", "ours"]
+    created = [own_namespace(kubectl, "ours", team="a") for _ in range(2)]
+    assert created == ["ours", "ours"]
     assert kubectl.need("namespace", "ours")["metadata"]["labels"]["team"] == "a"

@@ -111,21 +111,21 @@ async def running(imports, source, target, api_server, monkeypatch):
     dump.with_name("pg_restore").write_text(dump.read_text().replace("pg_dump", "pg_restore"))
     dump.with_name("pg_restore").chmod(0o755)
     variables = {"KUBECONFIG": str(api_server.kubeconfig), "PATH": f"{target.box.bin}:{os.environ['PATH']}"}
-    made = Running(imports, os.environ | variables)
+    running = Running(imports, os.environ | variables)
     servers = {"old": source, "shop": target}
 
     async def pooler_pods(*_):
-        return tuple(made.poolers)
+        return tuple(running.poolers)
 
     monkeypatch.setattr(names, "write_host", lambda name, _: f"{HOST}:{servers[name].box.port}")
     monkeypatch.setattr(names, "pooler_host", lambda *_: "pooler.test.svc")
     monkeypatch.setattr(clusters, "pooler_pods", pooler_pods)
     await target.sql("ALTER ROLE app PASSWORD 'new'")
     await imports.cluster("shop", authority_of(target), "new", pooler={})
-    task = asyncio.create_task(made.run())
-    yield made
+    task = asyncio.create_task(running.run())
+    yield running
     task.cancel()
-    await made.stop_worker()
+    await running.stop_worker()
     with contextlib.suppress(asyncio.CancelledError):
         await task
 

@@ -127,9 +127,9 @@ async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -
     world.env.ahead[0] += 60  # fast-changing values are written only periodically
     await orders.reconcile()
     await world.reconcile_backups("orders")
-    found = await world.kube.get("DatabaseCluster", world.namespace, "orders")
-    assert found is not None
-    status = found["status"]
+    cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
+    assert cluster is not None
+    status = cluster["status"]
     behind = {i["name"]: i.get("summariesBehindBytes") for i in status["instanceStatuses"]}
     assert behind == {"orders-1": None, "orders-2": 5, "orders-3": 1 << 30}
     assert METRICS.clusters[world.namespace, "orders"]["matriarch_wal_summaries_behind_bytes"] == 1 << 30
@@ -362,9 +362,9 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
     before = await orders.lease_object()
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place(**restore))
-    found = await world.reconcile("Restore", "back")
-    assert condition(found, "Failed") == ("True", reason)
-    assert message in found["status"]["error"]["message"]
+    resource = await world.reconcile("Restore", "back")
+    assert condition(resource, "Failed") == ("True", reason)
+    assert message in resource["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
     assert await orders.lease_object() == before
 
@@ -379,13 +379,13 @@ async def test_another_major_version_is_refused(world: World, *, recorded: bool)
     status = {**status, "postgresVersion": "18.6" if recorded else "unknown"}
     await world.kube.apply_status({**backup, "status": status}, manager="matriarch-controller")
     await world.make("Restore", "back", in_place())
-    found = await world.reconcile("Restore", "back")
+    restore = await world.reconcile("Restore", "back")
     if not recorded:
         (job,) = await world.jobs("verify")
         report = checked(file_of(2))
         await world.finish(job, replace(report, backup=replace(report.backup, server_version="18.6")))
-        found = await world.reconcile("Restore", "back")
-    assert condition(found, "Failed") == ("True", "VersionUnsupported")
+        restore = await world.reconcile("Restore", "back")
+    assert condition(restore, "Failed") == ("True", "VersionUnsupported")
     assert await orders.lease_object() == before
 
 
@@ -396,9 +396,9 @@ async def test_in_place_restore_of_a_replica_cluster_is_rejected(world: World) -
     await world.make("Secret", "orders-backup-key", stringData={"key": "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="})
     await physical(world, "good", 2)
     await world.make("Restore", "back", in_place())
-    found = await world.reconcile("Restore", "back")
-    assert condition(found, "Failed") == ("True", "ReplicaCluster")
-    assert "primary.example.com" in found["status"]["error"]["message"]
+    restore = await world.reconcile("Restore", "back")
+    assert condition(restore, "Failed") == ("True", "ReplicaCluster")
+    assert "primary.example.com" in restore["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
 
 
@@ -426,8 +426,8 @@ async def test_restore_waits_for_an_incomplete_backup(world: World) -> None:
     await world.make("Backup", "good", {"cluster": "orders", "method": "physical"})
     await world.make("Restore", "back", in_place(inPlace={"skipSafetyBackup": True}))
     await world.make("Restore", "other", {**in_place({"backup": {"name": "none"}}, inPlace={"skipSafetyBackup": True})})
-    found = await world.reconcile("Restore", "back")
-    assert condition(found, "Ready") == ("False", "BackupNotComplete")
+    restore = await world.reconcile("Restore", "back")
+    assert condition(restore, "Ready") == ("False", "BackupNotComplete")
 
 
 async def test_logical_backups_replace_nothing_without_a_safety_backup(world: World) -> None:

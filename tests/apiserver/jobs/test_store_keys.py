@@ -39,9 +39,9 @@ async def backed_up(world: World, name: str, store: str) -> tuple[Object, Object
 
 async def cluster_of(world: World) -> Object:
     await world.reconcile_backups("orders")
-    found = await world.kube.get("DatabaseCluster", world.namespace, "orders")
-    assert found is not None
-    return found
+    cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
+    assert cluster is not None
+    return cluster
 
 
 async def test_jobs_mount_the_key_of_their_store_and_the_backup_records_it(world: World) -> None:

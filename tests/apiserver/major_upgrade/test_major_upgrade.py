@@ -27,15 +27,19 @@ STORE = {"stores": [{"name": "disk", "local": {"size": "1Gi"}}]}
 @pytest.fixture
 async def world(cluster_world):
     """A cluster that has run on 17, and whose spec now asks for 18."""
-    w = cluster_world
-    w.env = replace(w.env, settings=replace(w.env.settings, postgres_images={"17": IMAGE, "18": IMAGE_18}))
-    await w.create(backup=STORE)
-    await w.reconcile(2)
-    await w.bind_all()
-    await change_lease(w, lambda state: lease_changes.bootstrapped(state, Member("orders-1", "a"), "7001", "nonce"))
-    await w.reconcile()
-    await w.change(version="18")
-    return w
+    cluster = cluster_world
+    cluster.env = replace(
+        cluster.env, settings=replace(cluster.env.settings, postgres_images={"17": IMAGE, "18": IMAGE_18})
+    )
+    await cluster.create(backup=STORE)
+    await cluster.reconcile(2)
+    await cluster.bind_all()
+    await change_lease(
+        cluster, lambda state: lease_changes.bootstrapped(state, Member("orders-1", "a"), "7001", "nonce")
+    )
+    await cluster.reconcile()
+    await cluster.change(version="18")
+    return cluster
 
 
 async def change_lease(w, change):
@@ -66,14 +70,16 @@ async def end_job(w, *, succeeded):
     await w.kube.patch("Job", w.namespace, f"orders-{UPGRADE}-run", {"status": status}, subresource="status")
 
 
-async def assert_runs(w, version):
+async def assert_runs(cluster, version):
     wanted = IMAGE_18 if version == "18" else IMAGE
-    assert [pod["spec"]["containers"][0]["image"] for pod in await w.kube.list("Pod", w.namespace)] == [wanted] * 3
-    assert json.loads((await w.get("ConfigMap", "orders-config"))["data"]["cluster.json"])["version"] == version
-    claim = await w.get("PersistentVolumeClaim", "orders-2")
+    assert [pod["spec"]["containers"][0]["image"] for pod in await cluster.kube.list("Pod", cluster.namespace)] == [
+        wanted
+    ] * 3
+    assert json.loads((await cluster.get("ConfigMap", "orders-config"))["data"]["cluster.json"])["version"] == version
+    claim = await cluster.get("PersistentVolumeClaim", "orders-2")
     assert claim["metadata"]["annotations"]["matriarch.dev/postgres-version"] == version
-    assert image(w.env, (await backup_context.gather(w.namespace, "orders", w.env)).cluster) == wanted
-    hold = from_manifest(await w.get("Lease", "orders")).state.filling
+    assert image(cluster.env, (await backup_context.gather(cluster.namespace, "orders", cluster.env)).cluster) == wanted
+    hold = from_manifest(await cluster.get("Lease", "orders")).state.filling
     assert hold.done if version == "18" else hold is None
 
 

@@ -54,8 +54,8 @@ async def drive(world, until, deploy=None, *, crash=False, **results):
         world.kube.crash_before = None
         world.forget()
         await world.reconcile_backups("orders")
-        found = await world.kube.get("Migration", world.namespace, "shop")
-        if (condition(found, "Ready") or ("", ""))[1] == until:
-            return found
+        migration = await world.kube.get("Migration", world.namespace, "shop")
+        if (condition(migration, "Ready") or ("", ""))[1] == until:
+            return migration
         await play(world, deploy, **results)
-    raise AssertionError(found["status"])
+    raise AssertionError(migration["status"])

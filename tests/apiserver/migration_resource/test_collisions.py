@@ -91,23 +91,23 @@ async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
 
 
 async def test_a_parents_deploy_holds_its_backups_and_the_hibernation_of_its_members(cluster_world, engine):
-    w = cluster_world
-    await w.create(replication=WRITERS, backup=BUCKET)
-    await settle(w)
-    await create(w, "Migration", "shop", IMAGE)
-    now = f"{w.env.now():%Y-%m-%dT%H:%M:%SZ}"
+    world = cluster_world
+    await world.create(replication=WRITERS, backup=BUCKET)
+    await settle(world)
+    await create(world, "Migration", "shop", IMAGE)
+    now = f"{world.env.now():%Y-%m-%dT%H:%M:%SZ}"
     run = {"number": 1, "revision": "a", "step": "Backup", "startedAt": now, "stepStartedAt": now}
-    await w.kube.patch("Migration", w.namespace, "shop", {"status": {"run": run}}, subresource="status")
-    assert "Migration shop" in waits_for({"status": await back_up(w, "first")})
-    metadata = {"name": "own", "namespace": w.namespace, "annotations": {"matriarch.dev/migration": "shop"}}
-    await w.kube.create({"kind": "Backup", "metadata": metadata, "spec": {"cluster": "orders"}})
-    await reconcile(w, OF_CLUSTER, "orders")
-    assert [await w.get("Backup", name) is not None for name in ("first-w1", "own-w1")] == [False, True]
+    await world.kube.patch("Migration", world.namespace, "shop", {"status": {"run": run}}, subresource="status")
+    assert "Migration shop" in waits_for({"status": await back_up(world, "first")})
+    metadata = {"name": "own", "namespace": world.namespace, "annotations": {"matriarch.dev/migration": "shop"}}
+    await world.kube.create({"kind": "Backup", "metadata": metadata, "spec": {"cluster": "orders"}})
+    await reconcile(world, OF_CLUSTER, "orders")
+    assert [await world.get("Backup", name) is not None for name in ("first-w1", "own-w1")] == [False, True]
 
-    await w.change(hibernate=True)
-    await w.reconcile()
-    await w.kube.patch(
-        "DatabaseCluster", w.namespace, "orders-w1", {"status": {"systemIdentifier": None}}, subresource="status"
+    await world.change(hibernate=True)
+    await world.reconcile()
+    await world.kube.patch(
+        "DatabaseCluster", world.namespace, "orders-w1", {"status": {"systemIdentifier": None}}, subresource="status"
     )
-    await reconcile(w, "DatabaseCluster", "orders-w1")
-    assert "Migration shop" in waits_for(await w.get("DatabaseCluster", "orders-w1"))
+    await reconcile(world, "DatabaseCluster", "orders-w1")
+    assert "Migration shop" in waits_for(await world.get("DatabaseCluster", "orders-w1"))

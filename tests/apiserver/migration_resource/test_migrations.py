@@ -20,9 +20,9 @@ async def test_a_run_survives_a_controller_crash_after_every_write(world):
     await start(world, rehearse=True, **RESTORING)
     found = await drive(world, "UpToDate", result(0), crash=True)
 
-    made = [(job["metadata"]["name"].split("-")[1], task(job)) for job in await world.jobs()]
-    assert [name for name, _ in made if name != "tend"] == ["backup", "check", "deploy", "rehearse"]
-    jobs = dict(made)
+    tasks = [(job["metadata"]["name"].split("-")[1], task(job)) for job in await world.jobs()]
+    assert [name for name, _ in tasks if name != "tend"] == ["backup", "check", "deploy", "rehearse"]
+    jobs = dict(tasks)
     assert jobs["backup"].server.prefer == "primary-only"
     assert jobs["rehearse"].rehearse.options.source_digest == jobs["deploy"].migrate.options.source_digest == "d1"
     assert {step["state"] for step in found["status"]["steps"]} == {"done"}

@@ -48,6 +48,6 @@ async def test_retention_keeps_the_backup_of_a_failed_deploy(world):
 async def test_sqlite_is_refused_before_a_run_starts(world):
     await world.make("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
     await world.make("Migration", "shop", IMAGE | PHYSICAL)
-    found = await world.reconcile("Migration", "shop")
-    assert condition(found, "Stalled") == ("True", "UnsupportedByEngine")
-    assert "run" not in found["status"]
+    migration = await world.reconcile("Migration", "shop")
+    assert condition(migration, "Stalled") == ("True", "UnsupportedByEngine")
+    assert "run" not in migration["status"]

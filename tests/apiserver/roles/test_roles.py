@@ -210,9 +210,8 @@ async def test_drift_is_corrected_and_reported(roles):
     assert await roles.events() == {"DriftCorrected"}
     await roles.assert_settled()
 
-    await roles.admin(
-        "DROP OWNED BY reader; DROP ROLE reader; REVOKE CONNECT ON DATABASE app FROM PUBLIC"
-    )  # as restored
+    # As restored.
+    await roles.admin("DROP OWNED BY reader; DROP ROLE reader; REVOKE CONNECT ON DATABASE app FROM PUBLIC")
     await roles.reconcile()
     assert await roles.run("reader-credentials", "TABLE t") == "reader"
 

@@ -78,13 +78,13 @@ class Search:
 
 @pytest.fixture
 async def search(world, box, monkeypatch):
-    made = Search(world, await box.primary())
+    search = Search(world, await box.primary())
 
     @contextlib.asynccontextmanager
     async def connect(_env, _cluster, database):
-        if made.is_down:
+        if search.is_down:
             raise Unavailable("no primary", reason="ClusterUnavailable")
-        connection = await made.server.connect(database=database, **SETTINGS)
+        connection = await search.server.connect(database=database, **SETTINGS)
         try:
             yield connection
         finally:
@@ -93,8 +93,8 @@ async def search(world, box, monkeypatch):
     monkeypatch.setattr(sql, "connect", connect)
     await world.cluster(stores=[])
     await world.serve_authority("orders")
-    await made.execute("CREATE TABLE items (id int PRIMARY KEY, note text); INSERT INTO items VALUES (1)")
-    return made
+    await search.execute("CREATE TABLE items (id int PRIMARY KEY, note text); INSERT INTO items VALUES (1)")
+    return search
 
 
 async def test_the_life_of_an_index(search):

@@ -169,8 +169,8 @@ async def api(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncItera
     own = connection(kubeconfig(api_server, world.kubectl, world.namespace, "default", tmp_path / "kubeconfig"))
     monitors = Monitors(allow_loopback=True, metrics_port=plain.port or 0, queries_port=secure.port or 0)
     async with plain, secure, TestClient(TestServer(application(Kubernetes(own, monitors).backend_for))) as client:
-        made = Api(client, world, tokens, monitor)
+        api = Api(client, world, tokens, monitor)
         true = {"status": "True", "reason": "Fine", "lastTransitionTime": "2026-03-01T02:00:00Z"}
         conditions = [{"type": kind, **true} for kind in ("Ready", "Available", "BackupHealthy")]
-        await made.set_status(primary="orders-1", instanceStatuses=instances(), conditions=conditions)
-        yield made
+        await api.set_status(primary="orders-1", instanceStatuses=instances(), conditions=conditions)
+        yield api

@@ -70,9 +70,9 @@ async def test_backup_is_created_and_can_be_watched(world: World, web: Replicas,
     await world.cluster()
     created = await web.ask("POST", BACKUPS, callers.editor, {"action": "create", "method": "physical"})
     assert (created.status, created.body["cluster"], created.body["state"]) == (202, "orders", "Pending")
-    found = await world.kube.get("Backup", world.namespace, created.body["name"])
-    assert found is not None
-    assert found["spec"] == {"cluster": "orders", "method": "physical"}
+    backup = await world.kube.get("Backup", world.namespace, created.body["name"])
+    assert backup is not None
+    assert backup["spec"] == {"cluster": "orders", "method": "physical"}
     fetched = await web.ask("GET", created.headers["Location"], callers.editor, port=1)
     assert (fetched.status, fetched.body["name"]) == (200, created.body["name"])
     assert created.body["watch"] == created.headers["Location"]
@@ -146,9 +146,9 @@ async def test_in_place_restore_resolves_the_backup_id_and_sets_the_application_
         {"action": "restore", "backupId": "backup-2024-01-15-123456", "application": {"app": "shop"}},
     )  # fmt: skip
     assert (created.status, created.body["backup"], created.body["inPlace"]) == (202, "nightly-1", True)
-    found = await world.kube.get("Restore", world.namespace, created.body["name"])
-    assert found is not None
-    assert found["spec"]["inPlace"] == {
+    restore = await world.kube.get("Restore", world.namespace, created.body["name"])
+    assert restore is not None
+    assert restore["spec"]["inPlace"] == {
         "confirm": "orders", "applicationSelector": {"matchLabels": {"app": "shop"}},
     }  # fmt: skip
     fetched = await web.ask("GET", created.headers["Location"], callers.editor)
@@ -291,4 +291,4 @@ async def test_api_server_outage_returns_502_until_it_ends(
 def test_client_certificate_cannot_be_combined_with_a_caller_token(api_server: ApiServer) -> None:
     """An administrator's kubeconfig would make every token an administrator's."""
     with pytest.raises(Refused, match="without one"):
-        connection(api_server.kubeconfig).bearing("any")
+        connection(api_server.kubeconfig).with_token("any")

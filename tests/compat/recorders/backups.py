@@ -23,8 +23,8 @@ def record(release: Release, checkout: Checkout) -> dict[str, Any]:
 
         def back_up(name: str, store: str, url: str, rows: list[str], *options: object) -> None:
             (out / store).mkdir(exist_ok=True)
-            made = checkout.json("backup", "--url", url, "--store", out / store, *options)
-            backups[name] = {"store": store, "id": made["id"], "rows": rows}
+            backup = checkout.json("backup", "--url", url, "--store", out / store, *options)
+            backups[name] = {"store": store, "id": backup["id"], "rows": rows}
 
         sqlite.execute(file, (release.data / "sqlite.sql").read_text())
         for store, options in {

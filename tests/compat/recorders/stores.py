@@ -34,8 +34,8 @@ def record(release: Release, checkout: Checkout) -> dict[str, Any]:
         backups: dict[str, Any] = {}
 
         def back_up(name: str, store: str, *options: object) -> None:
-            made = checkout.json("backup", "--url", server.url(), "--store", out / store, *options)
-            backups[name] = {"store": store, "id": made["id"], "rows": server.digest()}
+            backup = checkout.json("backup", "--url", server.url(), "--store", out / store, *options)
+            backups[name] = {"store": store, "id": backup["id"], "rows": server.digest()}
 
         def change(herd: str) -> None:
             # No sequence is used: PostgreSQL logs them ahead, so a recovery would end with another value.

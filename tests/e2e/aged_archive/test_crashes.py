@@ -20,7 +20,7 @@ from dev.host import DevError
 from dev.servers import s3
 from tests.e2e.aged import TIMEOUT, age, recycle_wal
 from tests.e2e.bootstrap.lost_namespace import core_object
-from tests.e2e.inside import PSQL, VOLUME, Inside, condition_of, wait_condition
+from tests.e2e.inside import PSQL, VOLUME, PodShell, condition_of, wait_condition
 
 CRASHES = int(os.environ.get("BOUNDARY_CRASHES", "5"))
 MAX_AGE = 120  # seconds
@@ -70,7 +70,7 @@ def crash_primary(shop, statements):
     epoch = shop.epoch()
     commands = [f"--command={statement}" for statement in (*statements, KILL)]
     with suppress(DevError):  # the agent may kill psql along with the backends
-        Inside(shop, shop.primary).run(*PSQL, *commands)
+        PodShell(shop, shop.primary).run(*PSQL, *commands)
 
     def has_new_primary():
         return shop.status()["leadership"]["epoch"] > epoch or None
@@ -86,7 +86,7 @@ def recoverable_until(shop):
 def assert_every_instance_archives(shop):
     def ready_files():
         query = "SELECT name FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' ORDER BY name LIMIT 3"
-        return {name: Inside(shop, name).sql(query) for name in shop.instances()}
+        return {name: PodShell(shop, name).sql(query) for name in shop.instances()}
 
     now = time.time()
     wait(
@@ -123,26 +123,26 @@ def test_crashes_at_segment_boundaries_leave_every_instance_archiving(shop):
     for _ in range(3):  # PostgreSQL marks a leftover file as ready only when a checkpoint could remove it.
         recycle_wal(shop)
 
-    history = Inside(shop, shop.primary).run("sh", "-c", f"cat $(ls {VOLUME}/pgdata/pg_wal/*.history | tail -1)")
+    history = PodShell(shop, shop.primary).run("sh", "-c", f"cat $(ls {VOLUME}/pgdata/pg_wal/*.history | tail -1)")
     at_boundary = history.count("000000\t")
     print(f"{at_boundary} timelines ended exactly at a boundary")
     assert at_boundary
     assert_every_instance_archives(shop)
     assert time.time() - recoverable_until(shop) <= MAX_AGE
     assert "recoveryGap" not in shop.status()
-    assert not any("damaged-wal" in Inside(shop, name).run("ls", VOLUME) for name in shop.instances())
+    assert not any("damaged-wal" in PodShell(shop, name).run("ls", VOLUME) for name in shop.instances())
     restore_latest(shop, "base", "after-crashes")
 
 
 def test_segment_that_is_damaged_on_every_instance_leads_to_a_new_backup(shop):
-    primary = Inside(shop, shop.primary)
+    primary = PodShell(shop, shop.primary)
     primary.sql(SWITCH)
     write(shop)
     # Move past the first page, so that PostgreSQL does not write it again.
     segment = primary.sql("SELECT pg_walfile_name(pg_logical_emit_message(true, 'fill', repeat('x', 1 << 20)))")
     damaged_at = time.time()
     for name in shop.instances():
-        instance = Inside(shop, name)
+        instance = PodShell(shop, name)
         instance.sql("CHECKPOINT")
         instance.run("dd", "if=/dev/zero", f"of={VOLUME}/pgdata/pg_wal/{segment}", "count=1", "conv=notrunc")
     primary.sql(SWITCH)

@@ -30,7 +30,7 @@ from dev.host import DevError
 from dev.servers import s3
 from tests.e2e.aged import age
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
-from tests.e2e.inside import Inside
+from tests.e2e.inside import PodShell
 
 SEED = int(os.environ.get("STORE_HISTORY_SEED", "1"))
 SECONDS = int(os.environ.get("STORE_HISTORY_SECONDS", "120"))
@@ -147,7 +147,7 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
     injected = Counter[str]()
     history.apply(BUCKETS[0])
     history.key["stringData"]["key"] = age(shop, history.store).key
-    Inside(shop, shop.primary).sql(SET_UP)
+    PodShell(shop, shop.primary).sql(SET_UP)
 
     with Load(shop.database(), tmp_path / "load.log", clients=1, interval=0.25) as load:
         load.flowing(more=4)

@@ -17,7 +17,7 @@ from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters.cluster import KubeCluster
 from matriarch.common.architecture import node_architecture
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import Inside, events, wait_archived, wait_condition
+from tests.e2e.inside import PodShell, events, wait_archived, wait_condition
 
 pytestmark = [pytest.mark.timeout(840), pytest.mark.beside]
 
@@ -110,7 +110,7 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     cluster.patch({"storage": {"storageClassName": None}})
     cluster.wait_ready(timeout=240)  # although the sidecars crash
     primary = cluster.primary
-    assert Inside(cluster, primary).run("cat", "/mnt/files/greeting") == "hello"
+    assert PodShell(cluster, primary).run("cat", "/mnt/files/greeting") == "hello"
     assert kubectl.need("service", "shop-rw", namespace)["spec"]["ports"][0]["nodePort"]
     cluster.database().execute("CREATE TABLE t AS SELECT generate_series(1, 1000) AS n")
 

@@ -11,7 +11,7 @@ import pytest
 from bench.availability.faults import Nodes
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
-from tests.e2e.inside import Inside, condition_of, lose_instances, wait_condition
+from tests.e2e.inside import PodShell, condition_of, lose_instances, wait_condition
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -80,7 +80,9 @@ def test_forced_promotion_after_losing_a_primary_that_ran_alone(
     pair.wait_ready(timeout=240)
     assert wait_condition(pair, "SyncDegraded", "Synchronous", status="False")
     assert pair.primary == survivor
-    assert Inside(pair, lost).sql("SELECT what FROM kept") == "\n".join([*kept, "after"]), "it follows the new primary"
+    assert PodShell(pair, lost).sql("SELECT what FROM kept") == "\n".join([*kept, "after"]), (
+        "it follows the new primary"
+    )
 
 
 def test_forced_promotion_after_quorum_loss_admits_clients_once_a_quorum_exists(

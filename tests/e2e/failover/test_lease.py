@@ -15,7 +15,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import VOLUME, Inside, condition_of, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, condition_of, events, wait_condition
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -109,7 +109,7 @@ def test_former_primary_named_in_a_stale_lease_stays_a_replica(orders: Cluster, 
     orders.hand_over(other)
     orders.wait_primary(other)
     orders.wait_ready(timeout=120)
-    former_instance = Inside(orders, former)
+    former_instance = PodShell(orders, former)
     with operator.away():
         _overwrite_state(orders, older)
         former_instance.run("rm", f"{VOLUME}/member/lease.json")

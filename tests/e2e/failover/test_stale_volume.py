@@ -16,7 +16,7 @@ from dev.clients.product import Cluster
 from dev.clusters.cluster import KubeCluster
 from matriarch.decide.ha.lease_codec import from_manifest
 from matriarch.postgres.lsn import parse_lsn
-from tests.e2e.inside import Inside
+from tests.e2e.inside import PodShell
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -60,7 +60,7 @@ def test_primary_on_an_old_snapshot_is_replaced(
         freeze.heal()
     database.execute("INSERT INTO late SELECT generate_series(1, 1000)")
     assert orders.primary == old
-    end = parse_lsn(Inside(orders, old).sql("SELECT pg_current_wal_flush_lsn()"))
+    end = parse_lsn(PodShell(orders, old).sql("SELECT pg_current_wal_flush_lsn()"))
 
     def lease_has_wal_position() -> bool:
         wal = from_manifest(orders.kubectl.need("lease", orders.name, orders.namespace)).state.wal
@@ -86,7 +86,7 @@ def test_primary_on_an_old_snapshot_is_replaced(
     for name in orders.instances():
         wait(
             f"every row at {name}",
-            lambda i=name: Inside(orders, i).sql("SELECT count(*) FROM late") == "1000" or None,  # type: ignore[misc]
+            lambda i=name: PodShell(orders, i).sql("SELECT count(*) FROM late") == "1000" or None,  # type: ignore[misc]
             timeout=60,
             show=orders.describe,
         )

@@ -33,10 +33,10 @@ def test_backups_of_both_kinds_the_archive_and_a_restore_to_the_latest(
     cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1)")
     for method in ("logical", "physical"):
-        made = one_shot(
+        backup = one_shot(
             kubectl, resource("Backup", method, {"cluster": "ledger", "method": method}), namespace, timeout=TIMEOUT
         )
-        assert made["status"]["phase"] == "Complete", made["status"]
+        assert backup["status"]["phase"] == "Complete", backup["status"]
     cluster.database().execute("INSERT INTO t VALUES (2)")
     wait_archived(cluster)
     spec = {

@@ -10,7 +10,7 @@ import pytest
 from bench.common.processes import pod_processes
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster
-from tests.e2e.inside import PSQL, VOLUME, Inside, events
+from tests.e2e.inside import PSQL, VOLUME, PodShell, events
 
 pytestmark = [pytest.mark.timeout(600, func_only=True), pytest.mark.usefixtures("nodes")]
 
@@ -22,8 +22,8 @@ def test_clone_outlasts_the_slot_limit_and_takes_over(kubectl, namespace, operat
     cluster = Cluster(kubectl, namespace, "busy")
     cluster.apply(size="2Gi", instances=1, parameters={"max_slot_wal_keep_size": "64MB"})
     cluster.wait_ready(timeout=240)
-    primary = Inside(cluster, "busy-1")
-    replica = Inside(cluster, "busy-2")
+    primary = PodShell(cluster, "busy-1")
+    replica = PodShell(cluster, "busy-2")
     primary.sql(f"CREATE TABLE t WITH (fillfactor = 10) AS SELECT repeat('x', 500) FROM generate_series(1, {ROWS})")
 
     def replica_uid():

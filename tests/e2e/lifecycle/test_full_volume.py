@@ -12,7 +12,7 @@ import pytest
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, s3_store
 from tests.e2e.bootstrap.lost_namespace import core_object
-from tests.e2e.inside import VOLUME, Inside, condition_of, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, condition_of, events, wait_condition
 
 MB = 1 << 20
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
@@ -59,7 +59,7 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     cluster = Cluster(kubectl, namespace, "full")
     cluster.apply(size="300Mi")
     cluster.wait_ready(timeout=240)
-    ballast = Inside(cluster, cluster.primary).run("stat", "-c", "%s %b", f"{VOLUME}/ballast").split()
+    ballast = PodShell(cluster, cluster.primary).run("stat", "-c", "%s %b", f"{VOLUME}/ballast").split()
     assert int(ballast[0]) == 32 * MB
     assert int(ballast[1]) * 512 >= 32 * MB, "the ballast must not be sparse"
     cluster.database().execute("CREATE TABLE unneeded (i int)")
@@ -71,7 +71,7 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     assert condition_of(cluster, "Available")["status"] == "False"
     _wait_for_rows(cluster, acknowledged)  # reads still work
     libpq = ("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-d", cluster.credentials()["uri-libpq"])
-    inside = Inside(cluster, cluster.primary)
+    inside = PodShell(cluster, cluster.primary)
     assert int(inside.run(*libpq, "-c", "SELECT count(*) FROM filler")) >= len(acknowledged), (
         "libpq clients must connect"
     )
@@ -84,7 +84,7 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     cluster.wait_ready(timeout=120)
     cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
     _assert_has_rows(cluster, acknowledged)
-    inside = Inside(cluster, cluster.primary)
+    inside = PodShell(cluster, cluster.primary)
     wait("the ballast again", lambda: inside.run("stat", "-c", "%s", f"{VOLUME}/ballast") or None, timeout=30)
     settings = inside.sql("SELECT pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 1048576")
     assert int(settings) > 100, "the slots' WAL limit must grow with the volume"
@@ -96,7 +96,7 @@ def test_primary_switches_over_to_a_replica_with_free_space(kubectl: Kubectl, na
     cluster.wait_ready(timeout=240)
     cluster.database().execute("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     before = cluster.primary
-    inside = Inside(cluster, before)
+    inside = PodShell(cluster, before)
     inside.occupy(leave=24 * MB)
     try:
         wait("another primary", lambda: (cluster.status().get("primary") or before) != before or None, timeout=60)
@@ -117,7 +117,7 @@ def test_single_instance_restarts_on_a_full_volume_by_releasing_its_ballast(kube
     acknowledged = []
     database = cluster.database()
     database.execute("CREATE TABLE filler (id bigserial PRIMARY KEY, data bytea)")
-    inside = Inside(cluster, "lone-1")
+    inside = PodShell(cluster, "lone-1")
     inside.occupy(leave=0)
     with contextlib.suppress(
         OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError
@@ -146,8 +146,8 @@ def test_bulk_insert_leaves_space_for_reads_and_drop(kubectl: Kubectl, namespace
     cluster.wait_ready(timeout=240)
     database = cluster.database()
     database.execute("CREATE TABLE kept AS SELECT 1 AS id; CREATE TABLE big (x text STORAGE PLAIN)")
-    primary = Inside(cluster, cluster.primary)
-    replicas = [Inside(cluster, name) for name in cluster.instances() if name != primary.instance]
+    primary = PodShell(cluster, cluster.primary)
+    replicas = [PodShell(cluster, name) for name in cluster.instances() if name != primary.instance]
     for replica in replicas:
         replica.occupy(leave=30 * MB)  # they fill first, but the DROP needs one of them
     primary.occupy(leave=60 * MB)
@@ -186,7 +186,7 @@ def test_autovacuum_after_a_refused_insert_leaves_space_for_reads_and_drop(kubec
     database = cluster.database()
     database.execute("CREATE TABLE kept AS SELECT g, md5(g::text) FROM generate_series(1, 27000) g")
     database.execute("CREATE TABLE big (id int PRIMARY KEY, data text)")
-    instances = [Inside(cluster, name) for name in cluster.instances()]
+    instances = [PodShell(cluster, name) for name in cluster.instances()]
     started = [inside.sql("SELECT pg_postmaster_start_time()") for inside in instances]
 
     load = "INSERT INTO big SELECT g, repeat(md5(g::text), 55) FROM generate_series(1, 900000) g"

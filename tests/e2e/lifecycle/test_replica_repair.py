@@ -13,7 +13,7 @@ from bench.availability.faults import Nodes
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
 from matriarch.postgres.lsn import parse_lsn, segment_start
-from tests.e2e.inside import VOLUME, Inside, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, events, wait_condition
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -35,17 +35,17 @@ def cluster(kubectl: Kubectl, operator: object) -> Iterator[Cluster]:
     kubectl.run("delete", "namespace", namespace, "--wait=false", timeout=60)
 
 
-def _replicas(cluster: Cluster) -> list[Inside]:
+def _replicas(cluster: Cluster) -> list[PodShell]:
     """Return the replicas, starting with those that are alone on their node and so can be partitioned individually."""
     cluster.wait_ready(timeout=240)
     primary = cluster.primary
     names = [str(i["name"]) for i in cluster.status()["instanceStatuses"]]
     nodes = [cluster.node_of(n) for n in names]
     alone = sorted(names, key=lambda n: (nodes.count(cluster.node_of(n)), n))
-    return [Inside(cluster, n) for n in alone if n != primary]
+    return [PodShell(cluster, n) for n in alone if n != primary]
 
 
-def _wait_until_healthy(cluster: Cluster, replica: Inside, timeout: float = 120) -> None:
+def _wait_until_healthy(cluster: Cluster, replica: PodShell, timeout: float = 120) -> None:
     """Wait until the replica has replayed a new write and the whole cluster is healthy."""
     cluster.database().execute("INSERT INTO t VALUES (1)")
     expected = cluster.database().value("SELECT count(*) FROM t")
@@ -67,7 +67,7 @@ def test_replica_whose_wal_is_gone_is_recloned(cluster: Cluster, nodes: Nodes) -
     reached = parse_lsn(replica.sql("SELECT pg_last_wal_receive_lsn()"))
     nodes.cut(node)
     try:
-        primary = Inside(cluster, cluster.primary)
+        primary = PodShell(cluster, cluster.primary)
         for _ in range(14):  # more WAL than the slot may retain, but less than the volume holds
             primary.sql("SELECT pg_switch_wal(), pg_logical_emit_message(false, 'x', repeat('x', 200000), true)")
         wait("its WAL is gone", lambda: _oldest_wal_lsn(primary) > reached or None, timeout=60)
@@ -80,7 +80,7 @@ def test_replica_whose_wal_is_gone_is_recloned(cluster: Cluster, nodes: Nodes) -
     assert len(events(cluster, "ReplicaCopied")) >= 2, "expected Events for the start and the end"
 
 
-def _oldest_wal_lsn(primary: Inside) -> int:
+def _oldest_wal_lsn(primary: PodShell) -> int:
     """Return the start of the primary's oldest WAL segment."""
     primary.sql("CHECKPOINT")
     return segment_start(primary.sql("SELECT min(name) FROM pg_ls_waldir() WHERE length(name) = 24", "postgres"))

@@ -12,7 +12,7 @@ from dev.clients.kubectl import wait
 from dev.clients.product import Cluster
 from dev.kubebox import provisioner
 from matriarch.postgres.monitoring import METRICS_PORT
-from tests.e2e.inside import VOLUME, Inside, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, events, wait_condition
 
 pytestmark = [pytest.mark.timeout(900, func_only=True), pytest.mark.usefixtures("nodes")]
 
@@ -68,7 +68,7 @@ def test_three_instances_on_three_nodes_move_to_directory_volumes(kubectl, names
             show=cluster.describe,
         )
         with operator.away():
-            assert Inside(cluster, "moved-4").sql("SELECT count(*) > 0 FROM outage_writes") == "t"
+            assert PodShell(cluster, "moved-4").sql("SELECT count(*) > 0 FROM outage_writes") == "t"
         cluster.wait_ready(timeout=480)
         load.flowing()
         load.stop()
@@ -81,7 +81,7 @@ def test_three_instances_on_three_nodes_move_to_directory_volumes(kubectl, names
 
     assert cluster.database().value("SHOW max_slot_wal_keep_size") == "204MB"
     metrics = volume_metrics(cluster)
-    files = Inside(cluster, cluster.primary).run("du", "-sB1", VOLUME)
+    files = PodShell(cluster, cluster.primary).run("du", "-sB1", VOLUME)
     print(f"metrics: {metrics}, du: {files}")
     assert metrics == {"size": 1 << 30, "used": pytest.approx(int(files.split()[0]), abs=100 << 20)}
     cluster.patch({"autoscaling": {"storage": {"maxSize": "500Gi", "thresholdPercent": 50}}})

@@ -11,7 +11,7 @@ from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import VOLUME, Inside
+from tests.e2e.inside import VOLUME, PodShell
 from tests.e2e.logical_backup.caller import BACKUPS, BUCKET, NAME, TIMEOUT, Caller
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
@@ -47,17 +47,17 @@ def test_lost_table_is_recovered_with_a_backup_and_a_restore_request(
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
 
     caller = editor(kubectl, namespace, operator)
-    made = caller.done({"action": "create"})
+    backup = caller.done({"action": "create"})
     cluster.database().execute("DROP TABLE t")
-    day, moment = made["backupId"].removeprefix("backup-").split("T")
+    day, moment = backup["backupId"].removeprefix("backup-").split("T")
     short = f"backup-{day}-{moment[:8].replace(':', '')}"
     restored = caller.done({"action": "restore", "backupId": short})
-    assert restored["backupId"] == made["backupId"]
+    assert restored["backupId"] == backup["backupId"]
     assert cluster.database().value("SELECT count(*) FROM t") == 2
 
     status, found = caller.ask("GET", f"{BACKUPS}?action=list")
     assert status == 200
-    assert {b["name"]: b["verified"] for b in found["backups"]}[made["name"]]
+    assert {b["name"]: b["verified"] for b in found["backups"]}[backup["name"]]
     wait("healthy backups", lambda: caller.ask("GET", f"{BACKUPS}?action=health")[0] == 200 or None, timeout=TIMEOUT)
 
 
@@ -82,7 +82,7 @@ def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) 
     assert after["master-1"] == before["slave-1"]
 
     # A replica that is behind gets a new connection and catches up, without a re-clone.
-    replica = Inside(cluster, after["slave-2"])
+    replica = PodShell(cluster, after["slave-2"])
     incarnation = replica.status()["incarnation"]
     receiver = replica.sql("SELECT pid FROM pg_stat_wal_receiver")
     replica.sql("SELECT pg_wal_replay_pause()")

@@ -12,7 +12,7 @@ from dev.clients.kubectl import KubectlError, condition, holds, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.codepal import data, schema
 from matriarch.decide.ha.lease_codec import from_manifest
-from tests.e2e.inside import VOLUME, Inside, wait_archived
+from tests.e2e.inside import VOLUME, PodShell, wait_archived
 
 pytestmark = pytest.mark.timeout(1100)
 
@@ -56,13 +56,13 @@ def cluster(kube_cluster, kubectl, postgres_18, namespace):
     kubectl.apply(
         {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": secret}, namespace=namespace
     )
-    made = Cluster(kubectl, namespace, "codepal")
+    cluster = Cluster(kubectl, namespace, "codepal")
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
-    made.apply(instances=3, size="2Gi", backup={"stores": [store], "walArchive": {}}, deletionPolicy="Delete")
-    made.wait_ready(timeout=TIMEOUT)
-    made.database().run(schema.deploy)
-    made.database().run(lambda connection: data.load(connection, scale=data.Scale(0.02)))
-    return made
+    cluster.apply(instances=3, size="2Gi", backup={"stores": [store], "walArchive": {}}, deletionPolicy="Delete")
+    cluster.wait_ready(timeout=TIMEOUT)
+    cluster.database().run(schema.deploy)
+    cluster.database().run(lambda connection: data.load(connection, scale=data.Scale(0.02)))
+    return cluster
 
 
 def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(cluster, kubectl, artifacts):
@@ -74,13 +74,13 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
         calm = load.flowing(more=20)
 
         # An extension that cannot be upgraded is refused before anything changes.
-        Inside(cluster, cluster.primary).sql("CREATE EXTENSION age")
+        PodShell(cluster, cluster.primary).sql("CREATE EXTENSION age")
         cluster.patch({"version": "18"})
         assert until_upgrade(cluster, phase="Failed")["reason"] == "NotUpgradable"
         wait("Stalled", lambda: holds(cluster.get(), "Stalled") or None, timeout=30)
         assert pod_uids(cluster) == pods
         assert kubectl.list("backup", cluster.namespace) == []
-        Inside(cluster, cluster.primary).sql("DROP SCHEMA ag_catalog CASCADE")
+        PodShell(cluster, cluster.primary).sql("DROP SCHEMA ag_catalog CASCADE")
 
         # This table is newer than the rehearsal's backup, so pg_upgrade fails only after the instances have stopped.
         retry(cluster, "1")
@@ -114,7 +114,7 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
     wait_archived(cluster)
     after = kubectl.need("backup", f"codepal-{done['id']}-after", cluster.namespace)["status"]
     assert after["systemIdentifier"] == status["systemIdentifier"] != old_system
-    primary = Inside(cluster, cluster.primary)
+    primary = PodShell(cluster, cluster.primary)
     wait("the old data's removal", lambda: "pgdata." not in primary.run("ls", VOLUME) or None, timeout=60)
     assert not condition(cluster.get(), "InstanceWarnings").get("message")
 

@@ -15,7 +15,7 @@ import yaml
 from dev.clients.kubectl import Kubectl, condition, holds, wait
 from dev.clients.product import Cluster, cluster_manifest
 from dev.codepal.schema import migrations
-from tests.e2e.inside import Inside
+from tests.e2e.inside import PodShell
 from tests.e2e.multi_primary.writers import wait_for_writers, writer
 
 pytestmark = [pytest.mark.timeout(850), pytest.mark.beside]
@@ -89,7 +89,7 @@ def fail_over(member: Cluster) -> None:
     primary = member.primary
     (standby,) = set(member.instances()) - {primary}
     copies = "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary"
-    wait("a copy of the slot", lambda: Inside(member, standby).sql(copies) == "1", timeout=120)
+    wait("a copy of the slot", lambda: PodShell(member, standby).sql(copies) == "1", timeout=120)
     member.kubectl.run("delete", "pod", primary, "-n", member.namespace, "--grace-period=0", "--force")
     member.wait_primary(standby)
 

@@ -71,9 +71,8 @@ def test_drill_reports_metrics_and_fails_for_a_damaged_backup(
         lambda: not kubectl.need("backupschedule", "files", namespace)["status"].get("active") or None,
         timeout=240,
     )
-    database.execute(
-        "INSERT INTO t SELECT g, md5(g::text) FROM generate_series(50001, 60000) g"
-    )  # these rows are only in the WAL archive
+    # These rows are only in the WAL archive.
+    database.execute("INSERT INTO t SELECT g, md5(g::text) FROM generate_series(50001, 60000) g")
     wait_condition(cluster, "ArchivingWal", "Archiving", timeout=120)
     wait_archived(cluster)
 

@@ -19,7 +19,7 @@ from dev.clusters import cluster as dev_cluster
 from dev.servers import s3
 from tests.e2e.aged import age
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import VOLUME, Inside, wait_archived
+from tests.e2e.inside import VOLUME, PodShell, wait_archived
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
@@ -113,8 +113,8 @@ def test_target_outside_the_recovery_window_is_rejected_and_creates_nothing(ledg
         ledger.kubectl.apply(resource("Restore", name, spec), namespace=ledger.namespace)
 
         def ended(name: str = name) -> Object | None:
-            found = ledger.kubectl.get("Restore", name, ledger.namespace)
-            return found if holds(found, "Failed") or holds(found, "Complete") else None
+            restore = ledger.kubectl.get("Restore", name, ledger.namespace)
+            return restore if holds(restore, "Failed") or holds(restore, "Complete") else None
 
         failed = condition(wait(f"the end of Restore {name}", ended, timeout=TIMEOUT), "Failed")
         assert failed["reason"] == reason, failed
@@ -190,7 +190,7 @@ def test_cancelled_in_place_restore_changes_nothing(ledger: Ledger) -> None:
     assert marks(cluster.database()) == [*range(MARKS), 500], "something that was acknowledged is missing"
     assert cluster.status()["systemIdentifier"] == system
     assert cluster.status()["leadership"]["epoch"] >= before["epoch"]
-    primary = Inside(cluster, cluster.primary)
+    primary = PodShell(cluster, cluster.primary)
     wait("no copy beside the data", lambda: "restored" not in primary.run("ls", VOLUME) or None, timeout=60)
 
 
@@ -254,7 +254,7 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     kubectl.delete("databasecluster", "replaced", namespace)
 
     kept = f"pgdata.before-{uid}"
-    assert kept in Inside(cluster, primary).run("ls", VOLUME)
+    assert kept in PodShell(cluster, primary).run("ls", VOLUME)
     wait("the kept data named", lambda: holds(cluster.get(), "ReplacedDataKept") or None, timeout=60)
     switchover_target = next(i for i in cluster.instances() if i != cluster.primary)
     cluster.hand_over(switchover_target)
@@ -262,7 +262,9 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     assert marks(cluster.database()) == [*expected, 1000]
     annotation = f"matriarch.dev/forget-replaced={uid}"
     kubectl.run("annotate", "databasecluster", "ledger", "-n", namespace, annotation)
-    wait("the replaced data gone", lambda: kept not in Inside(cluster, primary).run("ls", VOLUME) or None, timeout=120)
+    wait(
+        "the replaced data gone", lambda: kept not in PodShell(cluster, primary).run("ls", VOLUME) or None, timeout=120
+    )
     wait("nothing kept", lambda: not holds(cluster.get(), "ReplacedDataKept") or None, timeout=60)
     cluster.wait_ready(timeout=TIMEOUT)
 

@@ -23,7 +23,7 @@ from dev.clients.kubectl import Kubectl, KubectlError, Object, holds, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import Inside, condition_of, wait_condition
+from tests.e2e.inside import PodShell, condition_of, wait_condition
 from tests.e2e.sqlite_cluster.application import NOTES, Application, create
 
 pytestmark = pytest.mark.timeout(420)
@@ -86,7 +86,7 @@ def replica_of(cluster: Cluster) -> str:
 
 
 def overwrite_page(cluster: Cluster, instance: str) -> None:
-    inside = Inside(cluster, instance)
+    inside = PodShell(cluster, instance)
     inside.sql("CHECKPOINT")
     file = inside.sql("SELECT current_setting('data_directory') || '/' || pg_relation_filepath('orders')")
     evict = (
@@ -145,7 +145,7 @@ def shop(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, shop_namespace
     # A replica that replays a vacuum of a damaged page crashes, which resets its count of checksum failures.
     table = "CREATE TABLE orders (id serial PRIMARY KEY, note text) WITH (autovacuum_enabled = false)"
     cluster.database().execute(f"{table}; {insert}")
-    Inside(cluster, cluster.primary).sql(
+    PodShell(cluster, cluster.primary).sql(
         """CREATE EXTENSION pg_buffercache; CREATE ROLE "report ""er""; --" LOGIN PASSWORD 'stolen'"""
     )
     manifest = resource("Backup", "base", {"cluster": "shop", "method": "physical"})
@@ -161,7 +161,7 @@ def test_corruption_of_a_replica_re_clones_it(shop: Shop) -> None:
     overwrite_page(cluster, replica)
     assert actions(recover(cluster, "corruption", "--yes")) == ["verify", "re-clone", "await-ready"]
     assert volume_uid(cluster, replica) != old_volume
-    assert Inside(cluster, replica).sql("SELECT count(note) FROM orders") == str(ROWS)
+    assert PodShell(cluster, replica).sql("SELECT count(note) FROM orders") == str(ROWS)
     assert cluster.database().value("SELECT count(*) FROM pg_extension WHERE extname = 'amcheck'") == 0
 
 
@@ -205,14 +205,14 @@ def test_hardware_forces_a_promotion_after_the_only_current_volume_was_deleted(s
     finally:
         signal_instance(cluster, left, signal.SIGCONT)
     wait_condition(cluster, "Stalled", "PrimaryMissing", timeout=120)
-    wait("the replica", lambda: Inside(cluster, left).status().get("role") == "replica", timeout=60)
+    wait("the replica", lambda: PodShell(cluster, left).status().get("role") == "replica", timeout=60)
 
     report = recover(cluster, "hardware", "--yes")
 
     assert actions(report) == ["force-promotion", "re-clone", "await-primary", "await-ready"]
     assert report["dataLoss"]["seconds"] > 0
     assert (cluster.primary, count(cluster)) == (left, ROWS)
-    assert Inside(cluster, lost).sql("SELECT count(note) FROM orders") == str(ROWS)
+    assert PodShell(cluster, lost).sql("SELECT count(note) FROM orders") == str(ROWS)
 
 
 def test_hardware_moves_the_primary_off_a_failing_disk(shop: Shop) -> None:
@@ -286,7 +286,7 @@ def test_site_promotes_the_replica_cluster_only_after_its_source_is_lost(shop: S
     standby.wait_ready()
     assert "[SourceAlive]" in run(standby, "site", "--yes", code=1)[1]
     source.database().execute("INSERT INTO orders (note) VALUES ('last')")
-    rows = Inside(standby, "standby-1")
+    rows = PodShell(standby, "standby-1")
     wait("the last row", lambda: rows.sql("SELECT count(*) FROM orders") == str(ROWS + 1), timeout=30)
 
     kubectl.delete("databasecluster", source.name, namespace)

@@ -15,7 +15,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import Inside, condition_of
+from tests.e2e.inside import PodShell, condition_of
 from tests.e2e.recover.sites import Sites
 
 pytestmark = pytest.mark.timeout(600)
@@ -100,7 +100,7 @@ def test_the_primary_site_moves_without_loss_and_fails_back(sites: Sites, tmp_pa
     assert (stable_names(east), stable_names(west)) == ((in_west, None), (in_west, "db.example.com"))
 
     # A client at the first site reaches the new primary under the stable name, with its old password.
-    client = Inside(east, "orders-1")
+    client = PodShell(east, "orders-1")
     url = f"postgresql://app:{password}@db.{east.namespace}.svc/app?sslmode=require"
     client.run("psql", url, "-c", "CREATE TABLE moved AS SELECT 1")
     wait("the table at the first site", lambda: client.sql("TABLE moved") == "1", timeout=30)

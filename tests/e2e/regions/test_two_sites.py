@@ -15,7 +15,7 @@ from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster, cluster_manifest
 from dev.clusters import cluster, install
 from dev.host import PROJECT
-from tests.e2e.inside import Inside, condition_of
+from tests.e2e.inside import PodShell, condition_of
 from tests.e2e.recover.sites import Sites
 
 pytestmark = pytest.mark.timeout(900)
@@ -110,7 +110,7 @@ def sites(kubectl: Kubectl, namespace: str, second_kubernetes: cluster.KubeClust
 
 def wait_for_slots(site: Cluster, number: int) -> None:
     def found() -> bool:
-        return all(Inside(site, name).sql(SITE_SLOTS) == str(number) for name in site.instances())
+        return all(PodShell(site, name).sql(SITE_SLOTS) == str(number) for name in site.instances())
 
     wait(f"{number} slots for replica clusters on every instance", found, timeout=60, poll=2)
 
@@ -131,7 +131,7 @@ def test_the_primary_moves_to_another_kubernetes_and_returns_when_that_is_lost(
     url = f"postgresql://app:{east.credentials()['password']}@db.{east.namespace}.svc/app?sslmode=require"
 
     def run_under_stable_name(site: Cluster, statement: str) -> str:
-        return Inside(site, "orders-1").run("psql", url, "-XAtqc", statement)
+        return PodShell(site, "orders-1").run("psql", url, "-XAtqc", statement)
 
     with Load(east.database(), tmp_path / "load.log", clients=2) as load:
         calm = load.flowing()
@@ -145,7 +145,7 @@ def test_the_primary_moves_to_another_kubernetes_and_returns_when_that_is_lost(
     run_under_stable_name(west, "INSERT INTO moved VALUES (2)")
     wait_for_slots(west, 1)
     wait_for_slots(east, 0)
-    arrived = Inside(east, "orders-1")
+    arrived = PodShell(east, "orders-1")
     wait("both rows at the first site", lambda: arrived.sql("SELECT count(*) FROM moved") == "2", timeout=30)
 
     to_east = ("site", "failover", "--context", "east", "--from-context", "west", "--yes")

@@ -10,7 +10,7 @@ from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import Inside, wait_archived, wait_condition
+from tests.e2e.inside import PodShell, wait_archived, wait_condition
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
@@ -38,7 +38,7 @@ def test_replica_cluster_follows_the_archive_alone_and_is_promoted(
         return {o["Key"]: o["ETag"] for page in pages for o in page.get("Contents", [])}
 
     def rows(instance: str) -> str:
-        return Inside(away, instance).sql("SELECT count(*) FROM t")
+        return PodShell(away, instance).sql("SELECT count(*) FROM t")
 
     home.apply(instances=2, backup=archiving)
     home.wait_ready(timeout=TIMEOUT)

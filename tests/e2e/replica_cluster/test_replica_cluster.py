@@ -11,7 +11,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, KubectlError, wait
 from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import Inside, condition_of, wait_condition
+from tests.e2e.inside import PodShell, condition_of, wait_condition
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -41,7 +41,7 @@ def lease_holder(cluster: Cluster) -> str:
 
 
 def rows(cluster: Cluster, instance: str) -> str:
-    return Inside(cluster, instance).sql("SELECT count(*) FROM t")
+    return PodShell(cluster, instance).sql("SELECT count(*) FROM t")
 
 
 def wait_rows(cluster: Cluster, number: int, *, timeout: float = 60) -> None:
@@ -98,7 +98,7 @@ def test_the_role_moves_to_the_other_site_and_back(
         )
     for instance in away.instances():
         with pytest.raises(KubectlError, match="read-only transaction"):
-            Inside(away, instance).sql("INSERT INTO t VALUES (1)")
+            PodShell(away, instance).sql("INSERT INTO t VALUES (1)")
 
     # The designated primary is lost, and then the source's primary.
     before = lease_holder(away)

@@ -6,7 +6,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
-from tests.e2e.inside import Inside
+from tests.e2e.inside import PodShell
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
@@ -21,7 +21,7 @@ def upstream(cluster: Cluster) -> str | None:
 
 def test_cascading_replica_streams_from_a_replica_and_survives_its_loss(kubectl: Kubectl, namespace: str) -> None:
     cluster = Cluster(kubectl, namespace, "chain")
-    cascading = Inside(cluster, "chain-4")
+    cascading = PodShell(cluster, "chain-4")
     cluster.apply(instances=4, replication={"cascading": [{"instance": "chain-4", "upstream": "chain-2"}]})
     cluster.wait_ready(timeout=240)
     wait("streaming from chain-2", lambda: upstream(cluster) == "chain-2" or None, timeout=120)

@@ -8,7 +8,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
-from tests.e2e.inside import Inside
+from tests.e2e.inside import PodShell
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 DELAY = 20
@@ -16,7 +16,7 @@ DELAY = 20
 
 def test_delayed_replica_lags_and_never_votes_serves_reads_or_becomes_primary(kubectl: Kubectl, namespace: str) -> None:
     cluster = Cluster(kubectl, namespace, "late")
-    late = Inside(cluster, "late-4")
+    late = PodShell(cluster, "late-4")
     cluster.apply(instances=4, replication={"delayed": [{"instance": "late-4", "delaySeconds": DELAY}]})
     cluster.wait_ready(timeout=240)
     cluster.database().execute("CREATE TABLE t (i int)")

@@ -14,7 +14,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
 from dev.containers import rootfs
-from tests.e2e.inside import Inside
+from tests.e2e.inside import PodShell
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
@@ -54,7 +54,7 @@ def test_no_change_is_missing_after_a_switchover_and_a_failover(
     cluster = Cluster(kubectl, namespace, "cdc")
     cluster.apply(size="600Mi")
     cluster.wait_ready(timeout=240)
-    primary = Inside(cluster, cluster.primary)
+    primary = PodShell(cluster, cluster.primary)
     primary.sql("CREATE ROLE cdc LOGIN REPLICATION PASSWORD 'cdc'")
     primary.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', false, false, true)")
     consumer = Consumer(cluster, tmp_path / "consumer")
@@ -88,11 +88,11 @@ def test_no_change_is_missing_after_a_switchover_and_a_failover(
 def _wait_for_synced_slots(cluster: Cluster) -> None:
     """Wait until every standby has a persistent, synchronized copy of the slot."""
     primary = cluster.primary
-    standbys = [Inside(cluster, i["name"]) for i in cluster.status()["instanceStatuses"] if i["name"] != primary]
+    standbys = [PodShell(cluster, i["name"]) for i in cluster.status()["instanceStatuses"] if i["name"] != primary]
     query = "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'cdc' AND synced AND NOT temporary"
 
     def all_synced() -> bool | None:
-        Inside(cluster, primary).sql("SELECT pg_log_standby_snapshot()")
+        PodShell(cluster, primary).sql("SELECT pg_log_standby_snapshot()")
         return all(s.sql(query) == "1" for s in standbys) or None
 
     wait("copies of the slot", all_synced, timeout=90)

@@ -42,12 +42,15 @@ def test_a_new_cluster_from_a_local_store_grows_and_is_deleted(kubectl: Kubectl,
     cluster, application = create(kubectl, namespace, store, deletionPolicy="Delete")
     application.deploy(runAsGroup=2000, fsGroup=2000)
     application.sql(NOTES)
-    made = matriarch(cluster, "backup", "notes")
-    assert made.returncode == 0, made.stderr
+    backup = matriarch(cluster, "backup", "notes")
+    assert backup.returncode == 0, backup.stderr
     assert matriarch(cluster, "switchover", "notes").returncode != 0
 
     run(
-        cluster, "Restore", "copy", {"source": {"backup": {"name": made.stdout.strip()}}, "target": {"cluster": "copy"}}
+        cluster,
+        "Restore",
+        "copy",
+        {"source": {"backup": {"name": backup.stdout.strip()}}, "target": {"cluster": "copy"}},
     )
     copy = Cluster(kubectl, namespace, "copy")
     copy.wait_ready()

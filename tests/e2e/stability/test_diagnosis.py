@@ -14,7 +14,7 @@ from dev.clients.product import Cluster
 from dev.host import DevError
 from dev.kubebox import cgroups
 from matriarch.decide.ha.failover_cause import describe_cause
-from tests.e2e.inside import PSQL, Inside, condition_of, events
+from tests.e2e.inside import PSQL, PodShell, condition_of, events
 from tests.postgres.monitor.monitored import Scrape
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
@@ -53,12 +53,12 @@ def test_failover_causes(kubectl, namespace):
 
     old = cluster.primary
     with pytest.raises(DevError):
-        Inside(cluster, old).sql("SELECT length(repeat('private', 140000000))")
+        PodShell(cluster, old).sql("SELECT length(repeat('private', 140000000))")
     wait_for_cause(cluster, old, "memory" if cgroups.is_v2() else "process-memory")
     assert "private" not in str([cluster.status(), events(cluster, "FailedOver")])
 
     old = cluster.primary
-    Inside(cluster, old).signal("checkpointer", signal.SIGKILL)
+    PodShell(cluster, old).signal("checkpointer", signal.SIGKILL)
     wait_for_cause(cluster, old, "process-killed")
 
     for options in (("--grace-period=0", "--force"), ("--wait=false",)):
@@ -71,14 +71,15 @@ def test_slot_that_stays_on_the_old_primary(kubectl, namespace):
     cluster = Cluster(kubectl, namespace, "slots")
     cluster.apply(instances=2)
     cluster.wait_ready(timeout=240)
-    old = Inside(cluster, "slots-1")
+    old = PodShell(cluster, "slots-1")
     old.sql("SELECT pg_create_logical_replication_slot('plain', 'test_decoding')")
     old.sql("SELECT pg_create_logical_replication_slot('protected', 'test_decoding', false, false, true)")
 
     def is_copied():
         old.sql("SELECT pg_log_standby_snapshot(), pg_replication_slot_advance('protected', pg_current_wal_lsn())")
         return (
-            Inside(cluster, "slots-2").sql("SELECT 1 FROM pg_replication_slots WHERE synced AND NOT temporary") or None
+            PodShell(cluster, "slots-2").sql("SELECT 1 FROM pg_replication_slots WHERE synced AND NOT temporary")
+            or None
         )
 
     def warnings():
@@ -103,7 +104,7 @@ def test_diagnosis_while_clients_use_up_the_cpu_limit(kubectl, namespace):
     cluster.apply(instances=1, resources={"limits": {"cpu": "300m", "memory": "1Gi"}})
     cluster.wait_ready(timeout=240)
     epoch = cluster.epoch()
-    inside = Inside(cluster, "busy-1")
+    inside = PodShell(cluster, "busy-1")
     client = shlex.join((*PSQL, "-d", "app", "-c", BUSY))
     inside.run("sh", "-c", f"for _ in $(seq 20); do {client} >/dev/null 2>&1 & done")
     wait("20 busy clients", lambda: len(inside.processes("] DO")) == 20 or None, timeout=120)

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from bench.history.hang import hang
-from bench.history.scene import postmaster, send
+from bench.history.snapshot import postmaster, send
 from bench.stability.trial import Case, run_trial
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster

@@ -68,7 +68,7 @@ def engine(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     processes = Processes(folder)
     try:
         processes.start("containerd", ["unshare", "--mount", "containerd", "--config", folder / "containerd.toml"])
-        processes.wait("containerd", lambda: nodeimages.answers(containerd), 120, "containerd's answer")
+        processes.wait("containerd", lambda: nodeimages.is_responding(containerd), 120, "containerd's answer")
         same_mounts = ("nsenter", "--mount", "--target", processes.pid("containerd"))
         processes.start("dockerd", [*same_mounts, "dockerd", "--config-file", folder / "daemon.json"])
         processes.wait("dockerd", lambda: succeeds("docker", "version", timeout=30), 120, "Docker's answer")

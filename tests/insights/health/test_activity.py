@@ -25,9 +25,9 @@ async def listed(database, pid, wait_event="Timeout:PgSleep"):
     source = open_source(database.postgres.url(database.name, "monitor"))
     async with asyncio.timeout(30):
         while True:
-            for each in (await source.activity()).statements:
-                if (each.pid, each.wait_event) == (pid, wait_event):
-                    return each
+            for statement in (await source.activity()).statements:
+                if (statement.pid, statement.wait_event) == (pid, wait_event):
+                    return statement
             await asyncio.sleep(0.1)
 
 

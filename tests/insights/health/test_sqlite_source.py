@@ -59,7 +59,7 @@ async def test_healthy_codepal_has_no_warning_and_stays_untouched(codepal, journ
     report = await source.report()
     tables = {topic: await source.inspect(topic) for topic in TOPICS}
 
-    assert {(each.id, each.severity, each.subject) for each in report.findings} == {
+    assert {(finding.id, finding.severity, finding.subject) for finding in report.findings} == {
         ("unindexed-foreign-key", "info", f"{table}(userId)") for table in ("Account", "APIKey", "Session")
     }
     assert all(inspection.healthy for inspection in tables.values())
@@ -129,7 +129,7 @@ async def test_violations_free_pages_and_a_large_wal(codepal, monkeypatch):
     monkeypatch.setattr(rules, "WAL_BYTES", 10_000)
     with contextlib.closing(apsw.Connection(str(codepal))) as application:
         application.execute("PRAGMA journal_mode = WAL; DELETE FROM ProjectFile; DELETE FROM Project").fetchall()
-        findings = {each.id: each for each in (await SqliteSource(codepal).report()).findings}
+        findings = {finding.id: finding for finding in (await SqliteSource(codepal).report()).findings}
         integrity = await SqliteSource(codepal).inspect("integrity")
     assert {"free-pages", "large-wal"} <= set(findings)
     assert findings["foreign-key-violation"].evidence == {"rows": 4800}
@@ -195,7 +195,7 @@ async def test_a_schema_with_the_applications_own_collation_and_virtual_tables(t
         )
     assert all([(await SqliteSource(path).inspect(topic)).healthy for topic in TOPICS])
     queries = ("SELECT * FROM ones", "SELECT * FROM search WHERE search MATCH 'x'")
-    assert [each.subject for each in (await SqliteSource(path, queries=queries).report()).findings] == ['a"b(n)']
+    assert [finding.subject for finding in (await SqliteSource(path, queries=queries).report()).findings] == ['a"b(n)']
 
 
 async def test_a_missing_file_is_not_created_and_another_file_is_refused(tmp_path):

@@ -26,7 +26,7 @@ class Sampled:
         return (await self.source.history(10)).points[-1]
 
     async def queries(self, seconds: int) -> set[str]:
-        return {each.summary for each in (await self.source.queries(seconds)).queries}
+        return {query.summary for query in (await self.source.queries(seconds)).queries}
 
 
 @pytest.fixture

@@ -71,7 +71,7 @@ def events(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
 @pytest.fixture
 async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Site, Site]]:
     """A running primary, and a replica cluster that has not been started."""
-    monkeypatch.setattr(agent_collations, "CHECK_EVERY", 0)
+    monkeypatch.setattr(agent_collations, "CHECK_INTERVAL", 0)
     monkeypatch.setattr(agent_collations, "RETRY_AFTER", agent_collations.SECOND)
     async with two_sites(box, monkeypatch) as (home, away):
         await home.start()
@@ -181,9 +181,9 @@ async def test_standbys_refuse_clients_only_while_an_index_is_affected(sites: tu
 
 @pytest.fixture
 def server(tools: Path, short_folder: Path, tmp_path: Path) -> Iterator[Postgres]:
-    made = Postgres(short_folder / tmp_path.name[-20:]).create()
-    yield made
-    made.stop()
+    server = Postgres(short_folder / tmp_path.name[-20:]).create()
+    yield server
+    server.stop()
 
 
 def test_every_way_of_using_icu_in_an_index_is_found(server: Postgres) -> None:

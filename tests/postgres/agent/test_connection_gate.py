@@ -10,7 +10,7 @@ import asyncpg
 import pytest
 
 from matriarch.common.errors import Unavailable
-from matriarch.postgres.config.preload import CLOSED, DOOR
+from matriarch.postgres.config.preload import CLOSED, GATE_LIBRARY
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 
 pytestmark = pytest.mark.timeout(240)
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.timeout(240)
 
 @pytest.fixture
 async def one(box: Box) -> Member:
-    member = await box.primary(preload=(DOOR,))
+    member = await box.primary(preload=(GATE_LIBRARY,))
     await member.server.lifecycle.set_gate("waits")
     return member
 
@@ -122,7 +122,7 @@ async def test_backend_exits_when_waiting_client_disconnects(one: Member) -> Non
 
 
 async def test_waiting_clients_leave_connections_free_for_the_agent(box: Box) -> None:
-    one = await box.primary(preload=(DOOR,), parameters={"shared_buffers": "16MB", "max_connections": "20"})
+    one = await box.primary(preload=(GATE_LIBRARY,), parameters={"shared_buffers": "16MB", "max_connections": "20"})
     await one.server.lifecycle.set_gate("waits")
     clients = [asyncio.create_task(_log_in(one, timeout=20)) for _ in range(20)]
     await eventually(lambda: any(c.done() for c in clients), "some are refused", within=4)
@@ -143,15 +143,15 @@ async def test_gate_is_closed_from_server_start(one: Member) -> None:
 
 
 async def test_cluster_members_bypass_the_gate(box: Box, one: Member) -> None:
-    two = await box.standby(2, one, preload=(DOOR,))
+    two = await box.standby(2, one, preload=(GATE_LIBRARY,))
     await streaming(one, two)
     assert not (two.paths.pgdata / CLOSED).exists()  # the clone's own gate is open
     await (await _log_in(two)).close()
 
 
 async def test_client_that_waits_through_promotion_can_write(box: Box) -> None:
-    one = await box.primary(preload=(DOOR,))
-    two = await box.standby(2, one, preload=(DOOR,), standby_names="")
+    one = await box.primary(preload=(GATE_LIBRARY,))
+    two = await box.standby(2, one, preload=(GATE_LIBRARY,), standby_names="")
     await two.server.lifecycle.set_gate("waits")
     client = asyncio.create_task(_log_in(two))
     await eventually(lambda: two.children("authentication"), "it waits")
@@ -177,7 +177,7 @@ async def test_without_the_library_clients_are_refused(box: Box) -> None:
 
     await eventually(refused, "pg_hba.conf refuses")
     # Adding the library to the settings does not load it into a running server.
-    await one.server.lifecycle.configure(replace(one.settings, preload=(DOOR,), gate="waits"))
+    await one.server.lifecycle.configure(replace(one.settings, preload=(GATE_LIBRARY,), gate="waits"))
     assert await refused()
 
 
@@ -191,7 +191,7 @@ async def test_restarted_agent_detects_loaded_gate_library(one: Member) -> None:
 
 
 async def test_disconnecting_clients_does_not_wait_for_a_worker_without_a_database(box: Box) -> None:
-    member = await box.primary(preload=(DOOR, "pg_partman_bgw"))
+    member = await box.primary(preload=(GATE_LIBRARY, "pg_partman_bgw"))
     await eventually(lambda: member.children("pg_partman master"), "the worker runs")
     (worker,) = member.children("pg_partman master")
     assert await member.value("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", worker) == 0

@@ -10,7 +10,7 @@ import pytest
 from matriarch.agent.primary import last_segment
 from matriarch.agent.state import VolumeState
 from matriarch.decide.ha.lease import LeaseState
-from matriarch.decide.ha.switchover_segment import SPARED
+from matriarch.decide.ha.switchover_segment import RESERVED_BYTES
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from tests.postgres.pgbox import Box, Member
 from tests.unit.support.agent_fakes import FakeInstance
@@ -24,12 +24,12 @@ async def test_segment_is_filled_and_flushed_by_switchover_target(box: Box) -> N
     before = await one.server.quorum.write_record()
     await _prepare(one, two)
     at = await one.server.quorum.write_record()
-    assert at - before < SEGMENT_SIZE + SPARED
-    assert 0 < -at % SEGMENT_SIZE <= SPARED
+    assert at - before < SEGMENT_SIZE + RESERVED_BYTES
+    assert 0 < -at % SEGMENT_SIZE <= RESERVED_BYTES
     (sender,) = await one.server.queries.replication()
-    assert sender.flush_lsn > at - SPARED
+    assert sender.flush_lsn > at - RESERVED_BYTES
     await _prepare(one, two)  # clients would soon reach the next segment, so that one is filled
-    assert SEGMENT_SIZE - SPARED <= await one.server.quorum.write_record() - at <= SEGMENT_SIZE + SPARED
+    assert SEGMENT_SIZE - RESERVED_BYTES <= await one.server.quorum.write_record() - at <= SEGMENT_SIZE + RESERVED_BYTES
 
 
 async def test_segment_is_not_filled_if_logical_slots_exist(box: Box) -> None:

@@ -39,7 +39,7 @@ async def test_volume_under_new_claim_becomes_primary_only_after_manual_takeover
             "the instance must not follow itself"
         )
         assert home.api.state == lost
-        monkeypatch.setattr(takeover, "SILENCE", takeover.SECOND)
+        monkeypatch.setattr(takeover, "SILENCE_TIMEOUT", takeover.SECOND)
         await take_over(home.instance, lost.epoch)
         await home.leads()
         assert home.api.state.holder == Named(home.member.instance, incarnation.id)
@@ -51,7 +51,7 @@ async def test_changed_passwords_are_applied_to_running_primary(box: Box, monkey
     async with two_sites(box, monkeypatch) as (home, _):
         mounted: dict[str, str] = {"app": "one"}
         monkeypatch.setattr(leadership, "_secret", mounted.get)
-        monkeypatch.setattr(leadership, "PASSWORDS_EVERY", 0.2)
+        monkeypatch.setattr(leadership, "PASSWORDS_INTERVAL", 0.2)
         await home.start()
         await home.leads()
 
@@ -78,7 +78,7 @@ async def test_operator_roles_regain_connect_after_revoke_from_public(
     box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with two_sites(box, monkeypatch) as (home, _):
-        monkeypatch.setattr(leadership, "SYNC_OVERRIDES_EVERY", 0.5)
+        monkeypatch.setattr(leadership, "SYNC_OVERRIDES_INTERVAL", 0.5)
         await home.start()
         await home.leads()
         can_connect = "SELECT has_database_privilege('{}', '{}', 'CONNECT')"
@@ -98,7 +98,7 @@ async def test_operator_roles_regain_connect_after_revoke_from_public(
 
 async def test_databases_that_need_vacuum_or_reindex_are_reported(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
     async with two_sites(box, monkeypatch) as (home, _):
-        monkeypatch.setattr(leadership, "SYNC_OVERRIDES_EVERY", 0.5)
+        monkeypatch.setattr(leadership, "SYNC_OVERRIDES_INTERVAL", 0.5)
         await home.start()
         await home.leads()
         assert home.instance.primary.xid_age_warnings == ()

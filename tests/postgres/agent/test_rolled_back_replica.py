@@ -39,7 +39,7 @@ async def election_result(site: Site) -> str:
 
 
 async def test_a_rolled_back_replica_is_elected_only_after_it_has_caught_up(box: Box, monkeypatch) -> None:
-    monkeypatch.setattr(renewals, "CALM", 0.5)
+    monkeypatch.setattr(renewals, "DEFAULT_INTERVAL", 0.5)
     async with two_sites(box, monkeypatch) as (primary, _):
         replica = Site(box.member(3), primary.api, primary.replica, primary.cluster)
         volume = replica.member.paths.volume

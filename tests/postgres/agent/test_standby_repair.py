@@ -77,8 +77,8 @@ async def test_frozen_postmaster_is_detected_and_resumed(box: Box) -> None:
 async def test_paused_replay_is_detected_and_resumed(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    found = await two.server.repair.replay_status()
-    assert (found.paused, found.max_delay_ms) == (False, 30000)
+    status = await two.server.repair.replay_status()
+    assert (status.paused, status.max_delay_ms) == (False, 30000)
 
     async def at_end() -> bool:
         return (await two.server.repair.replay_status()).at_end

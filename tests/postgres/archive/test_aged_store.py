@@ -138,7 +138,7 @@ def test_jobs_find_the_folder_and_the_backup_with_the_same_requests(real, young,
 
 
 def assert_reads_only_the_newest(requests):
-    assert not [each for each in requests if "continuation-token" in each or "aged0000" in each]
+    assert not [request for request in requests if "continuation-token" in request or "aged0000" in request]
 
 
 def test_recovered_server_writes_and_backs_up_again(real, old, place):
@@ -236,7 +236,7 @@ def test_a_full_listing_reads_each_manifest_once(old):
 
 
 def test_expiry_keeps_no_object_for_each_segment(real, monkeypatch):
-    monkeypatch.setattr(expire, "AT_ONCE", 100)
+    monkeypatch.setattr(expire, "MAX_DELETIONS", 100)
     peaks = []
     for segments in (2_000, 20_000):
         store = AgedStore(real.store, KEY, backups=1, segments=segments)
@@ -245,7 +245,7 @@ def test_expiry_keeps_no_object_for_each_segment(real, monkeypatch):
 
 
 def test_expiry_deletes_the_oldest_batch_unless_the_store_was_rolled_back(changeable, monkeypatch):
-    monkeypatch.setattr(expire, "AT_ONCE", 100)
+    monkeypatch.setattr(expire, "MAX_DELETIONS", 100)
     for manifest in changeable.manifests[:24]:
         catalog.delete_backup(changeable, manifest)
 

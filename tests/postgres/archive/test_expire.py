@@ -69,7 +69,7 @@ def test_old_wal_expires_and_the_retained_backup_replays_to_the_end(
     # Nothing is deleted while the mark is recent or a backup is running. After that, the marked WAL is deleted.
     catalog.delete_backup(repository, first.manifest)
     assert run(repository)[0] is WalRetentionStep.WAIT
-    monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 timestamps have whole seconds
+    monkeypatch.setattr(wal_retention, "DELETION_DELAY", timedelta(minutes=-1))  # S3 timestamps have whole seconds
     repository.put(catalog.marker_key("abc"), b"{}")
     assert run(repository)[0] is WalRetentionStep.UNMARK
     assert "is running" in (expire.plan_expiry(repository, [KEY], None).plan.frozen or "")

@@ -6,14 +6,14 @@ import asyncpg
 import pytest
 
 from tests.postgres.pgbox import eventually
-from tests.postgres.replica_cluster.far_site import Far, alone, far
+from tests.postgres.replica_cluster.far_site import RemoteSite, alone, far
 
 __all__ = ["far"]
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.usefixtures("tools")]
 
 
-async def test_the_unmarked_segment_is_archived_and_can_be_replayed(far: Far) -> None:
+async def test_the_unmarked_segment_is_archived_and_can_be_replayed(far: RemoteSite) -> None:
     home = far.home
     await far.back_up()
     await far.writes(1, finished=False)

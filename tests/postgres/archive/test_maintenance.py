@@ -83,7 +83,7 @@ def test_wal_expiry_survives_kills_and_pauses_while_an_object_is_lost(
     # Retention deletes the first backup. It has a tombstone, so it is not reported as lost.
     first = next(m for m in catalog.read_catalog(repository).manifests if m.body.id == backups[0].id)
     catalog.delete_backup(repository, first)
-    monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 timestamps have whole seconds
+    monkeypatch.setattr(wal_retention, "DELETION_DELAY", timedelta(minutes=-1))  # S3 timestamps have whole seconds
     expected = replace(expected_state(seen), backups=tuple(backups))
 
     # While an object is missing, no WAL is deleted and the mark is removed.
@@ -133,7 +133,7 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
     """This happens if a replica cluster in another Kubernetes cluster has its source's name, namespace and store."""
     _, archiver, backups = fill_store(place, store)
     repository = archiver.store
-    monkeypatch.setattr(wal_retention, "WAIT", timedelta(minutes=-1))  # S3 timestamps have whole seconds
+    monkeypatch.setattr(wal_retention, "DELETION_DELAY", timedelta(minutes=-1))  # S3 timestamps have whole seconds
 
     def expiry_step(uid: str) -> tuple[str, str]:
         task = MaintenanceTask(expected=ExpectedStore(backups=tuple(backups)), wal=True, delete=True)
@@ -159,8 +159,8 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
 def test_missing_segment_is_an_open_gap_until_a_later_backup_exists(
     place: Path, store: StoreSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(wal_gaps, "SETTLED", timedelta(minutes=-1))
-    monkeypatch.setattr(wal_gaps, "OVERDUE", timedelta(minutes=-1))
+    monkeypatch.setattr(wal_gaps, "SETTLED_AFTER", timedelta(minutes=-1))
+    monkeypatch.setattr(wal_gaps, "OVERDUE_AFTER", timedelta(minutes=-1))
     _, archiver, backups = fill_store(place, store)
     repository = archiver.store
 

@@ -63,7 +63,7 @@ def intact(tools, short_folder):
 
 @pytest.fixture
 def world(intact, tmp_path, monkeypatch):
-    monkeypatch.setattr(plan, "HOLE_WAIT", 0.0)
+    monkeypatch.setattr(plan, "GAP_WAIT", 0.0)
     copy = shutil.copytree(intact.place / "store", tmp_path / "store")
     config = replace(intact.archiver.config, store=StoreSpec(local=LocalStore(path=str(copy))))
     return replace(intact, archiver=Archiver(config, intact.archiver.folder))

@@ -78,12 +78,12 @@ CALLS: dict[str, Callable[[S3], None]] = {
 def fresh(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[str], Place]:
     filled = Place(proxy, s3server, tmp_path, f"{tmp_path.name}-filled")
     push(filled.direct)
-    made: list[Place] = []
+    created: list[Place] = []
 
     def make(call: str) -> Place:
-        name = f"{tmp_path.name}-{len(made)}"
-        made.append(Place(proxy, s3server, tmp_path, name) if call == "push" else filled.copied(name))
-        return made[-1]
+        name = f"{tmp_path.name}-{len(created)}"
+        created.append(Place(proxy, s3server, tmp_path, name) if call == "push" else filled.copied(name))
+        return created[-1]
 
     return make
 

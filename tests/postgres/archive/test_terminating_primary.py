@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.agent.primary import demotion, final_wal, shutdown
 from matriarch.backup.postgresql.wal_archive.names import parse
-from matriarch.kube.errors import from_answer
+from matriarch.kube.errors import from_response
 from tests.postgres.archive.archivebed import Archiver
 from tests.unit.support.agent_fakes import FakeInstance
 from tests.unit.support.herd import QUORUM
@@ -30,7 +30,7 @@ async def test_last_commit_is_archived_without_the_api_server(box, place, store,
         intentional_stop=nullcontext,
         config=SimpleNamespace(archive="s3"),
         env=SimpleNamespace(namespace="prod", instance=primary.instance),
-        kube=SimpleNamespace(get=AsyncMock(side_effect=from_answer(401, b"", doing="GET"))),
+        kube=SimpleNamespace(get=AsyncMock(side_effect=from_response(401, b"", doing="GET"))),
     )
     await primary.sql("CREATE TABLE note AS SELECT 'the last commit' AS text")
     segment = parse(await primary.value("SELECT pg_walfile_name(pg_current_wal_lsn())"))

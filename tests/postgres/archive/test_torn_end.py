@@ -58,7 +58,7 @@ def test_recovery_restores_up_to_a_gap_at_the_end_of_the_archive(
     assert (checked.ok, checked.warnings) == (True, ()), checked.message
     store.delete(victim)
 
-    monkeypatch.setattr(recovery_plan, "HOLE_WAIT", 0.0)
+    monkeypatch.setattr(recovery_plan, "GAP_WAIT", 0.0)
     assert world.run(RecoveryTarget(kind="latest"), None, written=world.ended).reason == Reason.WAL_MISSING, (
         "a gap is an error while the source is running"
     )

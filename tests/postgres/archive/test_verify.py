@@ -90,8 +90,8 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
     finally:
         server.stop()
         archiver.stop()
-    made = {"full": full, "changes": changes, "plain": plain, "apart": directory}
-    return World(root, {name: opened.body.id for name, opened in made.items()})
+    backups = {"full": full, "changes": changes, "plain": plain, "apart": directory}
+    return World(root, {name: opened.body.id for name, opened in backups.items()})
 
 
 def verify(store: Path | str, *args: str, key: Kek | None = KEY) -> Result:

@@ -303,7 +303,7 @@ def do_restore(
     *,
     keys: tuple[Kek, ...] = (KEY,),
     restore_id: str = "r",
-    behind_door: bool = False,
+    gate_closed: bool = False,
     tracker: ProgressTracker | None = None,
     **task: Any,
 ) -> RestoreResult:
@@ -313,7 +313,7 @@ def do_restore(
         servers=[target.server()],
         keys=keys,
         task=restore_task,
-        behind_door=behind_door,
+        gate_closed=gate_closed,
         tracker=tracker or ProgressTracker(),
     )
     return in_loop(restore.restore(request))

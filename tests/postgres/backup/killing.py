@@ -57,7 +57,7 @@ KILLS_PER_ROUND = 20  # kills between two restores of all backups
 
 
 @dataclass
-class Bed:
+class BackupEnvironment:
     """An archiving server under write load, its store, and the results of the checks so far."""
 
     place: Path
@@ -117,7 +117,7 @@ class Bed:
         self.durations[method] = time.monotonic() - began
 
 
-def check(bed: Bed) -> None:
+def check(bed: BackupEnvironment) -> None:
     """Assert that all complete backups and all archived WAL files are intact in the store."""
     store = bed.store
     known = catalog.read_catalog(store)
@@ -144,7 +144,7 @@ def check(bed: Bed) -> None:
         bed.counts["WAL files compared"] += 1
 
 
-def restore_all(bed: Bed) -> None:
+def restore_all(bed: BackupEnvironment) -> None:
     """Start every physical backup, load every logical one, and check their rows."""
     for manifest in catalog.read_catalog(bed.store).manifests:
         folder = Path(tempfile.mkdtemp(prefix="r", dir=bed.place))
@@ -167,7 +167,7 @@ def restore_all(bed: Bed) -> None:
         bed.counts[f"{manifest.body.kind} restored"] += 1
 
 
-def kill_a_job(bed: Bed, method: str) -> None:
+def kill_a_job(bed: BackupEnvironment, method: str) -> None:
     name = BackupName(datetime.now(UTC), names.new_id())
     spec = bed.spec(method, name)
     process = bed.job(spec)
@@ -194,7 +194,7 @@ def kill_a_job(bed: Bed, method: str) -> None:
     prune(bed)
 
 
-def kill_the_archiver(bed: Bed) -> None:
+def kill_the_archiver(bed: BackupEnvironment) -> None:
     time.sleep(bed.rng.uniform(0.02, 1.0))
     bed.archiver.stop(signal.SIGKILL)
     bed.counts["archiver killed"] += 1
@@ -202,7 +202,7 @@ def kill_the_archiver(bed: Bed) -> None:
     bed.archiver.start()
 
 
-def prune(bed: Bed) -> None:
+def prune(bed: BackupEnvironment) -> None:
     for manifest in catalog.read_catalog(bed.store).manifests[KEPT:]:
         catalog.delete_backup(bed.store, manifest)
         bed.reported.discard(manifest.body.id)
@@ -231,7 +231,7 @@ def writing(server: Postgres) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def make(place: Path, s3server: S3Server, seed: int) -> Iterator[Bed]:
+def make(place: Path, s3server: S3Server, seed: int) -> Iterator[BackupEnvironment]:
     """Set up the test bed. `place` must be short enough for sockets, and the image's programs must be on PATH."""
     store = StoreSpec(s3=s3_spec(s3server, "backups", place / "credentials", prefix=f"kills-{seed}"))
     server = Postgres(place / "p").create()
@@ -248,7 +248,7 @@ def make(place: Path, s3server: S3Server, seed: int) -> Iterator[Bed]:
     archiving(server, archiver, "wal_keep_size = 2GB")
     archiver.start()
     server.start()
-    bed = Bed(place, server, store, archiver, random.Random(seed))
+    bed = BackupEnvironment(place, server, store, archiver, random.Random(seed))
     try:
         with writing(server):
             for method in ("logical", "directory", "physical"):
@@ -261,7 +261,7 @@ def make(place: Path, s3server: S3Server, seed: int) -> Iterator[Bed]:
         archiver.stop()
 
 
-def kill_random_process(bed: Bed) -> None:
+def kill_random_process(bed: BackupEnvironment) -> None:
     """Kill the archiver or one kind of backup Job."""
     what = bed.rng.choices(("logical", "directory", "physical", "archiver"), (3, 3, 4, 2))[0]
     if what == "archiver":

@@ -40,7 +40,7 @@ def assert_isolated(database, table, user="app"):
 
 
 def warnings(outcome):
-    return [(each.type, each.status) for each in outcome.warnings]
+    return [(warning.type, warning.status) for warning in outcome.warnings]
 
 
 @pytest.mark.core

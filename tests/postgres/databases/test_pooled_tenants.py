@@ -144,4 +144,4 @@ async def test_the_audit_reports_policies_until_the_pooler_resets(pooler, reload
     for reset, expected in ((False, ["public.notes"]), (True, [])):
         await reload(reset=reset, size=3)
         findings = (await audit_url(url(pooler))).findings
-        assert [each.evidence.get("tables") for each in findings] == expected
+        assert [finding.evidence.get("tables") for finding in findings] == expected

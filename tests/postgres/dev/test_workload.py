@@ -85,17 +85,17 @@ class Server:
 
 @pytest.fixture
 def server(pg_rootfs: Rootfs, tmp_path: Path) -> Iterator[Server]:
-    made = Server(pg_rootfs, tmp_path)
-    yield made
-    made.close()
+    server = Server(pg_rootfs, tmp_path)
+    yield server
+    server.close()
 
 
 @pytest.fixture
 async def connection(server: Server) -> AsyncIterator[Any]:
     server.start(fsync="off")
-    made = await server.connect()
-    yield made
-    await made.close(timeout=5)
+    connection = await server.connect()
+    yield connection
+    await connection.close(timeout=5)
 
 
 class Client:

@@ -89,13 +89,13 @@ def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_
     try:
         server.sql("CREATE DATABASE app")
         empty_message = "the server was empty"
-        made = make_backup(store, server, servers=[server.server()])
-        refused(drill(folder_store, tmp_path / "drill", made), Reason.EMPTY_BACKUP, empty_message)
-        made = physical_backup(store, server)
-        refused(drill(folder_store, tmp_path / "drill", made), Reason.EMPTY_BACKUP, empty_message)
+        backup = make_backup(store, server, servers=[server.server()])
+        refused(drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
+        backup = physical_backup(store, server)
+        refused(drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
         server.sql("CREATE TABLE t AS SELECT 1 AS i", database="app")
-        for made in (physical_backup(store, server), make_backup(store, server, servers=[server.server()])):
-            done = drill(folder_store, tmp_path / "drill", made)
+        for backup in (physical_backup(store, server), make_backup(store, server, servers=[server.server()])):
+            done = drill(folder_store, tmp_path / "drill", backup)
             assert done.ok, done.message
     finally:
         server.stop()
@@ -113,13 +113,13 @@ def test_index_inconsistent_with_its_table_fails_heapallindexed(
             "CREATE INDEX ON t (f(i))",
             "CREATE OR REPLACE FUNCTION f(i int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT -i'",
         )
-        made = physical_backup(open_store(folder_store), server)
+        backup = physical_backup(open_store(folder_store), server)
     finally:
         server.stop()
-    result = drill(folder_store, tmp_path / "drill", made, amcheck="heapallindexed")
+    result = drill(folder_store, tmp_path / "drill", backup, amcheck="heapallindexed")
     refused(result, Reason.VERIFICATION_FAILED, "pg_amcheck", "t_f_idx")
-    assert drill(folder_store, tmp_path / "drill", made).ok
-    assert failed_depth(folder_store, made) is Depth.HEAPALLINDEXED
+    assert drill(folder_store, tmp_path / "drill", backup).ok
+    assert failed_depth(folder_store, backup) is Depth.HEAPALLINDEXED
 
 
 def test_a_dump_that_does_not_load_is_not_restored_as_the_newest(
@@ -136,9 +136,9 @@ def test_a_dump_that_does_not_load_is_not_restored_as_the_newest(
             "CREATE OR REPLACE FUNCTION f(i int) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT false'",
             database="app",
         )
-        made = make_backup(store, server, servers=[server.server()])
-        refused(drill(folder_store, tmp_path / "drill", made), Reason.RESTORE_FAILED)
-        assert failed_depth(folder_store, made) is Depth.RESTORE
+        backup = make_backup(store, server, servers=[server.server()])
+        refused(drill(folder_store, tmp_path / "drill", backup), Reason.RESTORE_FAILED)
+        assert failed_depth(folder_store, backup) is Depth.RESTORE
         task = RestoreTask(backup="latest", mode="in-place", restore_id="r")
         with pytest.raises(Refused) as refusal:
             in_loop(restore(RestoreRequest(store=store, servers=[server.server()], keys=(KEY,), task=task)))
@@ -149,11 +149,11 @@ def test_a_dump_that_does_not_load_is_not_restored_as_the_newest(
 
 @pytest.fixture
 def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archived]:
-    made = Archived(place, s3server, tmp_path / "credentials", tmp_path.name)
+    archived = Archived(place, s3server, tmp_path / "credentials", tmp_path.name)
     try:
-        yield made
+        yield archived
     finally:
-        made.stop()
+        archived.stop()
 
 
 def raw(store: Store, key: str) -> bytes:

@@ -57,13 +57,13 @@ def test_restored_database_settings_do_not_fail_the_drill(store: StoreSpec, plac
             "ALTER DATABASE app SET statement_timeout = '1ms'",
             "ALTER DATABASE app SET default_transaction_read_only = on",
         )
-        made = (
+        backups = (
             physical_backup(open_store(store), server),
             make_backup(open_store(store), server, servers=[server.server()]),
         )
     finally:
         server.stop()
-    for backup in made:
+    for backup in backups:
         result = drill(store, tmp_path / "drill", backup)
         assert result.ok, result.message
 
@@ -102,14 +102,14 @@ def test_drill_preloads_the_libraries_that_extensions_need(store: StoreSpec, pla
 @pytest.fixture
 def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archived]:
     """A source whose settings, catalog and clients would keep a naive copy from starting, or cause side effects."""
-    made = Archived(
+    archived = Archived(
         place, s3server, tmp_path / "credentials", tmp_path.name,
         "wal_level = logical", "max_connections = 150", "max_prepared_transactions = 90", "max_replication_slots = 20",
     )  # fmt: skip
     try:
-        yield made
+        yield archived
     finally:
-        made.stop()
+        archived.stop()
 
 
 def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archived, tmp_path: Path) -> None:
@@ -183,12 +183,12 @@ def test_timeout_names_the_step_that_was_running(store: StoreSpec, source: Postg
 
 def test_cli_runs_a_drill_with_local_programs(source: Postgres, tmp_path: Path) -> None:
     place = tmp_path / "store"
-    made = make_backup(local(place), source)
+    backup = make_backup(local(place), source)
     work_folder = tmp_path / "room"
     work_folder.mkdir()
     where = ("--store", str(place), "--folder", str(work_folder))
     output = matriarch("drill", *where, "--query", "SELECT 'app' = current_database()")
-    assert made.body.file in output
+    assert backup.body.file in output
     assert "1 query found no fault" in output
     output = matriarch("drill", *where, "--query", "SELECT false", code=1)
     assert "Query 1 failed" in output

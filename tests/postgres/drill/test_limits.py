@@ -15,16 +15,16 @@ METHODS = pytest.mark.parametrize("back_up", [make_backup, physical_backup])
 
 @pytest.fixture
 def server(place):
-    made = Postgres(place / "limits").create()
+    server = Postgres(place / "limits").create()
     try:
-        made.sql("ALTER SYSTEM SET max_locks_per_transaction = 1000", "ALTER SYSTEM SET max_connections = 60")
-        made.stop()
-        made.start()
-        made.sql("CREATE DATABASE app", "CREATE ROLE matriarch_backup LOGIN SUPERUSER")
-        made.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i", database="app")
-        yield made
+        server.sql("ALTER SYSTEM SET max_locks_per_transaction = 1000", "ALTER SYSTEM SET max_connections = 60")
+        server.stop()
+        server.start()
+        server.sql("CREATE DATABASE app", "CREATE ROLE matriarch_backup LOGIN SUPERUSER")
+        server.sql("CREATE TABLE t AS SELECT generate_series(1, 10000) AS i", database="app")
+        yield server
     finally:
-        made.stop()
+        server.stop()
 
 
 @METHODS

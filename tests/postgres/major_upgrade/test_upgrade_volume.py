@@ -17,12 +17,12 @@ pytestmark = pytest.mark.timeout(600)
 
 @pytest.fixture
 def volume():
-    made = Volume(rootfs.ensure("18"), Path(tempfile.mkdtemp(prefix="upgrade-")))
+    volume = Volume(rootfs.ensure("18"), Path(tempfile.mkdtemp(prefix="upgrade-")))
     locale = ["--locale-provider=builtin", "--locale=C.UTF-8"]
     initdb = ["/usr/lib/postgresql/17/bin/initdb", "-D", f"{VOLUME}/pgdata", "-U", "postgres", "-N", "-k", *locale]
-    made.image.run(initdb, data=made.path)
-    yield made
-    shutil.rmtree(made.path)
+    volume.image.run(initdb, data=volume.path)
+    yield volume
+    shutil.rmtree(volume.path)
 
 
 def test_data_roles_and_closed_databases_arrive_after_a_crash_and_affected_indexes_are_rebuilt(volume):

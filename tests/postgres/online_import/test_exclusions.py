@@ -21,7 +21,7 @@ async def test_a_hosted_database_arrives_with_the_proposed_options(server, new_p
     await source.execute(PROVIDER + SIGN_UP, "postgres")
     before = source.dump("--schema-only")
     report = await pair.importer().check()
-    assert {each.reason for each in report.obstacles} == {"MissingExtension", "NotOwner"}
+    assert {obstacle.reason for obstacle in report.obstacles} == {"MissingExtension", "NotOwner"}
     assert report.proposed_options == LeftOut(("_Host", "vacuum"), (), ("google_vacuum",)).arguments
     assert "vacuum.limits" in await pair.command("start", "--yes", *report.proposed_options)
     assert await refusal(pair.importer(left_out=LeftOut()).start()) == WRONG_PHASE

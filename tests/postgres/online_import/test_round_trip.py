@@ -19,7 +19,7 @@ async def test_there_and_back(server, new_pair, major, logins):
     source = pair.source
     target = pair.target
     importer = pair.importer()
-    await source.execute(VARIED + "".join(f"ALTER DATABASE {source.name} SET {each};" for each in SETTINGS))
+    await source.execute(VARIED + "".join(f"ALTER DATABASE {source.name} SET {setting};" for setting in SETTINGS))
     schema = source.dump("--schema-only", "--create")
     async with Load(pair).running() as load:
         assert (await importer.check()).rollback_available

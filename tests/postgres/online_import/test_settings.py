@@ -21,7 +21,7 @@ async def test_materialized_views_are_computed_with_their_owners_settings(pair):
 
 async def test_defaults_that_do_not_move_need_consent(server, new_pair):
     async def consents():
-        return {each.reason for each in (await pair.importer().check()).findings if each.severity == "consent"}
+        return {finding.reason for finding in (await pair.importer().check()).findings if finding.severity == "consent"}
 
     pair = new_pair(server(17, "timezone = 'Europe/Berlin'"), server(18))
     server(18).sql("CREATE ROLE app LOGIN", f"ALTER DATABASE {pair.target.name} OWNER TO app")

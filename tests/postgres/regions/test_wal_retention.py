@@ -12,7 +12,7 @@ from matriarch.agent.election import takeover
 from matriarch.agent.postgres.replication.slots import PhysicalSlots
 from matriarch.agent.standby import follow
 from matriarch.agent.status import instance_status
-from matriarch.decide.ha.takeover import SILENCE
+from matriarch.decide.ha.takeover import SILENCE_TIMEOUT
 from matriarch.decide.replica_cluster.wal_retention import MARGIN, SiteSlot, slot_for
 from matriarch.insights.postgresql import health_collectors
 from tests.postgres.pgbox import Box, eventually
@@ -29,7 +29,7 @@ VOLUME = 800 << 20  # gives a wal_keep_size of 4 segments, and a cap of 10
 async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Site, Site]]:
     """`home` is the primary cluster, and has a slot for `away`."""
     monkeypatch.setattr(settings, "_volume_size", lambda: VOLUME)
-    monkeypatch.setattr(follow, "SLOTS_EVERY", follow.SECOND)
+    monkeypatch.setattr(follow, "SLOTS_INTERVAL", follow.SECOND)
     async with two_sites(box, monkeypatch) as (home, away):
         home.wal_hours = away.wal_hours = 24
         await home.start()
@@ -85,7 +85,7 @@ async def test_a_replica_cluster_catches_up_after_failovers_at_both_sites(
     await home.member.sql("INSERT INTO t VALUES (1)")
     await home_standby.counts(8)
     await home.crash()
-    monkeypatch.setattr(takeover, "_primary_silence", lambda _: SILENCE)
+    monkeypatch.setattr(takeover, "_primary_silence", lambda _: SILENCE_TIMEOUT)
     await takeover.take_over(home_standby.instance, home.api.state.epoch)
     await home_standby.leads()
     # Its slot for the lost primary would keep the same WAL for a while.

@@ -28,7 +28,7 @@ from tests.postgres.pgsites import Site, two_sites
 
 
 @dataclass
-class Far:
+class RemoteSite:
     """`home` archives, and `away` follows that archive once it is started. It archives too."""
 
     home: Site
@@ -89,7 +89,9 @@ def _wal(store: Store) -> set[str]:
 
 
 @asynccontextmanager
-async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server, folder: Path) -> AsyncIterator[Far]:
+async def far_sites(
+    box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server, folder: Path
+) -> AsyncIterator[RemoteSite]:
     monkeypatch.setenv("PYTHONPATH", f"{PROJECT}/operator:{PROJECT}")
     bucket = StoreSpec(s3=s3_spec(server, "backups", folder / "credentials", prefix=folder.name))
     for site in ("home", "away"):
@@ -118,7 +120,7 @@ async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server,
         system = home.api.state.system_identifier
         followed = replace(archive, bucket=replace(home_bucket, prefix=f"{archive.prefix}/n/c-{system}"))
         away.replica = replace(away.replica, archive=followed)
-        sites = Far(home, away, bucket, system, folder / "keys")
+        sites = RemoteSite(home, away, bucket, system, folder / "keys")
         sites.mount(away)
         await home.start()
         await home.leads()
@@ -126,7 +128,9 @@ async def far_sites(box: Box, monkeypatch: pytest.MonkeyPatch, server: S3Server,
 
 
 @pytest.fixture
-async def far(box: Box, monkeypatch: pytest.MonkeyPatch, s3server: S3Server, tmp_path: Path) -> AsyncIterator[Far]:
+async def far(
+    box: Box, monkeypatch: pytest.MonkeyPatch, s3server: S3Server, tmp_path: Path
+) -> AsyncIterator[RemoteSite]:
     async with far_sites(box, monkeypatch, s3server, tmp_path) as sites:
         yield sites
 

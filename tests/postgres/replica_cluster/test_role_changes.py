@@ -282,7 +282,7 @@ async def test_replicas_restart_when_source_raises_max_connections(
 async def test_no_instance_keeps_wal_that_the_designated_primary_has(
     sites: tuple[Site, Site], box: Box, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(follow, "SLOTS_EVERY", follow.SECOND)
+    monkeypatch.setattr(follow, "SLOTS_INTERVAL", follow.SECOND)
     home, two = sites
     three = await _start_third(two, box)
     await eventually(lambda: _streams_from(two, three), "the third follows the second", within=30)

@@ -15,14 +15,14 @@ from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgsites import Site
 from tests.postgres.replica_cluster.credentials import mount
-from tests.postgres.replica_cluster.far_site import Far, alone, far
+from tests.postgres.replica_cluster.far_site import RemoteSite, alone, far
 
 __all__ = ["far", "s3server", "short_folder", "tools"]
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.usefixtures("tools")]
 
 
-async def test_archive_only_replica_follows_and_can_be_force_promoted(far: Far) -> None:
+async def test_archive_only_replica_follows_and_can_be_force_promoted(far: RemoteSite) -> None:
     home = far.home
     away = far.away
     await far.writes(1)
@@ -65,7 +65,7 @@ async def test_archive_only_replica_follows_and_can_be_force_promoted(far: Far) 
     assert far.stored() == before, "nothing is written to the source's folder"
 
 
-async def test_promotion_by_token_works_through_the_archive(far: Far) -> None:
+async def test_promotion_by_token_works_through_the_archive(far: RemoteSite) -> None:
     """The shutdown checkpoint is in a segment that will never be full."""
     home = far.home
     away = far.away
@@ -85,7 +85,7 @@ async def test_promotion_by_token_works_through_the_archive(far: Far) -> None:
     await home.counts(3)
 
 
-async def test_archive_bridges_a_streaming_outage(far: Far) -> None:
+async def test_archive_bridges_a_streaming_outage(far: RemoteSite) -> None:
     """The outage outlasts the source's WAL retention."""
     home = far.home
     away = far.away
@@ -122,7 +122,7 @@ def remove_wal(member: Member, before: str) -> None:
             file.unlink()
 
 
-async def test_wrong_archive_folder_and_missing_key_are_reported(far: Far) -> None:
+async def test_wrong_archive_folder_and_missing_key_are_reported(far: RemoteSite) -> None:
     away = far.away
     await far.writes(1)
     await far.back_up()
@@ -146,7 +146,7 @@ async def test_wrong_archive_folder_and_missing_key_are_reported(far: Far) -> No
 
 
 @pytest.mark.parametrize("appears", ["pgdata.new", "pgdata"])
-async def test_initial_restore_recovers_from_a_crash(far: Far, appears: str) -> None:
+async def test_initial_restore_recovers_from_a_crash(far: RemoteSite, appears: str) -> None:
     """Crash during the restore, or after it but before the Lease records it."""
     away = far.away
     await far.writes(1)
@@ -163,7 +163,7 @@ async def test_initial_restore_recovers_from_a_crash(far: Far, appears: str) -> 
     await far.replays()
 
 
-async def test_archive_gap_is_reported_and_fixed_by_restoring_newer_backup(far: Far) -> None:
+async def test_archive_gap_is_reported_and_fixed_by_restoring_newer_backup(far: RemoteSite) -> None:
     away = far.away
     await far.writes(1)
     await far.back_up()
@@ -196,7 +196,7 @@ async def test_archive_gap_is_reported_and_fixed_by_restoring_newer_backup(far: 
     await far.replays()
 
 
-async def test_cascading_instance_takes_over_archive_replay(far: Far, box: Box) -> None:
+async def test_cascading_instance_takes_over_archive_replay(far: RemoteSite, box: Box) -> None:
     """When the designated primary is lost, the instance that cascaded from it reads the archive itself."""
     two = far.away
     await far.writes(1)

@@ -51,9 +51,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     """Yield three or more instances. The first is the primary, and the third cascades from the second."""
     monkeypatch.setattr(pgsites, "StandIn", Unfenced)
     monkeypatch.setattr(leadership, "_secret", lambda name, *_: "secret" if name == "app" else None)
-    monkeypatch.setattr(relay, "WELL_FOR", 3 * relay.SECOND)
-    monkeypatch.setattr(relay, "PATIENCE", 2 * relay.SECOND)
-    monkeypatch.setattr(takeover, "SILENCE", takeover.SECOND)
+    monkeypatch.setattr(relay, "MIN_HEALTHY_TIME", 3 * relay.SECOND)
+    monkeypatch.setattr(relay, "FAULT_GRACE", 2 * relay.SECOND)
+    monkeypatch.setattr(takeover, "SILENCE_TIMEOUT", takeover.SECOND)
     monkeypatch.setattr(Environment, "hostname", lambda _, instance: instance)  # as in the certificates here
     real = settings.server_settings
     upstream = follow.Follower.upstream

@@ -171,7 +171,7 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
     await create_synced_slot(one, three)
     postmaster = three.member.server.postmaster()
     cascade(three, enabled=True, number=1)
-    await asyncio.sleep(follow.SLOTS_EVERY / SECOND + 2)
+    await asyncio.sleep(follow.SLOTS_INTERVAL / SECOND + 2)
     await streams(one, three)
     assert three.member.server.postmaster() == postmaster, "commits may wait for it"
     assert [s.name for s in await three.member.server.logical.failover_slots() if s.synced] == ["cdc"], (
@@ -211,7 +211,7 @@ async def test_paused_delayed_replica_stays_paused_across_failover(
     await one.crash()
     await lead_by_force(two)
     await write(two, 3)
-    await asyncio.sleep(follow.SILENT_STREAM / SECOND + 25)  # long enough for every repair of a lost stream
+    await asyncio.sleep(follow.STREAM_TIMEOUT / SECOND + 25)  # long enough for every repair of a lost stream
     assert await three.count() == 10
     assert await three.member.value("SELECT pg_postmaster_start_time()") == started
     await three.member.sql("SELECT pg_wal_replay_resume()")

@@ -56,9 +56,9 @@ class Consumer:
 
 @pytest.fixture
 async def consumer(box: Box):  # type: ignore[no-untyped-def]
-    made = Consumer(box)
-    yield made
-    made.close()
+    consumer = Consumer(box)
+    yield consumer
+    consumer.close()
     print((box.root / "consumer.log").read_text() if (box.root / "consumer.log").exists() else "")
 
 

@@ -100,7 +100,7 @@ async def test_pooler_does_not_probe_a_stopping_primary(pooler: Pooler, monkeypa
         probes.append(seconds)
         raise Unavailable("nobody")
 
-    monkeypatch.setattr("matriarch.agent.pooler.gate.LATER", 600.0)
+    monkeypatch.setattr("matriarch.agent.pooler.gate.SLOW_RETRY", 600.0)
     monkeypatch.setattr(pooler.gate._connector, "connect", probe)
     assert await pooler.gate.pause(1.0)
     await asyncio.sleep(0.3)
@@ -174,14 +174,14 @@ async def test_a_switchover_ends_pooled_sessions_and_holds_new_ones(
 async def test_hold_times_out_without_a_new_primary(
     pooler: Pooler, monkeypatch: pytest.MonkeyPatch, pair: tuple[Member, Member]
 ) -> None:
-    monkeypatch.setattr("matriarch.agent.pooler.gate.HOLD", 0.5)
+    monkeypatch.setattr("matriarch.agent.pooler.gate.MAX_HOLD_SECONDS", 0.5)
     client = await pooler.connect()
     assert await pooler.gate.pause(0.2)
     assert await asyncio.wait_for(client.fetchval("SELECT 1"), 3.0) == 1
 
 
 async def test_a_long_pause_leaves_time_for_the_successor(pooler: Pooler, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("matriarch.agent.pooler.gate.HOLD", 0.5)
+    monkeypatch.setattr("matriarch.agent.pooler.gate.MAX_HOLD_SECONDS", 0.5)
     client = await pooler.connect()
     await client.execute("BEGIN")
     assert not await pooler.gate.pause(1.0)
@@ -192,7 +192,7 @@ async def test_the_first_login_after_an_outage_succeeds(
     pooler: Pooler, monkeypatch: pytest.MonkeyPatch, pair: tuple[Member, Member], service: Service
 ) -> None:
     """PgBouncer caches a failure of its `auth_query` connection and returns it to the next client."""
-    monkeypatch.setattr("matriarch.agent.pooler.gate.HOLD", 0.3)
+    monkeypatch.setattr("matriarch.agent.pooler.gate.MAX_HOLD_SECONDS", 0.3)
     await (await pooler.connect()).close()
     one, _ = pair
     service.target = None

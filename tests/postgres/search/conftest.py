@@ -14,9 +14,9 @@ def engine():
 
 @pytest.fixture
 async def pipeline(box, engine):
-    made = Pipeline(await box.primary(), engine)
-    yield made
-    made.close()
-    print(made.log.read_text()[-6000:])
+    pipeline = Pipeline(await box.primary(), engine)
+    yield pipeline
+    pipeline.close()
+    print(pipeline.log.read_text()[-6000:])
     engine.start()
-    engine.request("DELETE", f"/{made.index}?ignore_unavailable=true")
+    engine.request("DELETE", f"/{pipeline.index}?ignore_unavailable=true")

@@ -132,7 +132,7 @@ def make_and_list(source, mistake: Mistake):
         back_up_files(source)
     listing = matriarch("undo", *archive, "--since", since)
     entries = listing["runs"] + listing["transactions"]
-    return [next(each for each in entries if f"public.{sign}" in changes(each)) for sign in mistake.recognized_by]
+    return [next(entry for entry in entries if f"public.{sign}" in changes(entry)) for sign in mistake.recognized_by]
 
 
 def words(command: str) -> list[str]:

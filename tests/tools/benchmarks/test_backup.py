@@ -16,7 +16,7 @@ from bench import backup
 from bench.backup import OURS, THEIRS, THEIRS_ZSTD, logical_figures, physical_figures
 from bench.backups import incremental_peers
 from bench.backups.delta_restore import ratios
-from bench.common.timed import Run, middle, timed
+from bench.common.timed import Run, median_run, timed
 from dev.host import DevError
 
 
@@ -77,7 +77,7 @@ def test_implausibly_small_backup_is_rejected() -> None:
 
 def test_rounds_combine_to_median_time_and_peak_memory() -> None:
     runs = [Run("x", s, c, p, 7) for s, c, p in ((9.0, 1.0, 5), (2.0, 8.0, 30), (3.0, 2.0, 4))]
-    assert middle(runs) == Run("x", 3.0, 2.0, 30, 7)
+    assert median_run(runs) == Run("x", 3.0, 2.0, 30, 7)
 
 
 class Bed:
@@ -119,7 +119,7 @@ def test_failing_peer_does_not_discard_other_results(
     monkeypatch.setattr(backup, "s3", SimpleNamespace(temporary=empty_context))
     monkeypatch.setattr(backup, "server", empty_context)
     monkeypatch.setattr(backup, "files_in", lambda _: 1 << 20)
-    monkeypatch.setattr(backup, "Bed", Bed)
+    monkeypatch.setattr(backup, "BackupEnvironment", Bed)
     monkeypatch.setattr(backup, "barman", SimpleNamespace(physical=fails))
     rates = [("theirs_segments_per_s", 7.0)]
     monkeypatch.setattr(backup, "wal_peers", SimpleNamespace(measure=lambda *_: rates))
@@ -154,7 +154,7 @@ def test_incremental_rates_use_the_size_of_their_own_server(
     monkeypatch.setattr(backup, "server", empty_context)
     monkeypatch.setattr(backup, "warm", lambda *_: None)
     monkeypatch.setattr(backup, "files_in", lambda _: 2_000_000_000)
-    monkeypatch.setattr(backup, "Bed", Bed)
+    monkeypatch.setattr(backup, "BackupEnvironment", Bed)
     monkeypatch.setattr(backup, "barman", SimpleNamespace(physical=lambda _: (run(20), run(6))))
     monkeypatch.setattr(backup, "incremental_peers", SimpleNamespace(measure=increments))
     before = signal.getsignal(signal.SIGTERM)

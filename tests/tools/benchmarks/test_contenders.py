@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from bench.common import contenders
-from bench.history import scene
+from bench.history import snapshot
 from dev.clusters import cluster
 from dev.kubebox import cluster as lifecycle
 from dev.kubebox import names
@@ -38,7 +38,7 @@ def test_leftover_faults_are_removed_before_the_health_check(
             replaced.append(wanted)
         return cluster.KubeCluster("kubebox", wanted, tmp_path)
 
-    monkeypatch.setattr(scene, "heal_everything", lambda _, nodes: healed.append(nodes.cluster.name))
+    monkeypatch.setattr(snapshot, "heal_everything", lambda _, nodes: healed.append(nodes.cluster.name))
     monkeypatch.setattr(lifecycle, "healthy", lambda one: one.name in healed)
     monkeypatch.setattr(cluster, "up", up)
     assert contenders.kubernetes(given).name == (name if complete or given else "failover")

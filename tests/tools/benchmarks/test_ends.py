@@ -177,7 +177,7 @@ def test_aborted_history_run_reports_completed_pieces(
         raise how
 
     kube_cluster = SimpleNamespace(archiving=lambda: None, ready=lambda: None)
-    monkeypatch.setattr(history, "Ground", SimpleNamespace(up=lambda *_: kube_cluster))
-    monkeypatch.setattr(history, "_random", pieces)
+    monkeypatch.setattr(history, "ClusterUnderTest", SimpleNamespace(up=lambda *_: kube_cluster))
+    monkeypatch.setattr(history, "_run_random_faults", pieces)
     assert history.main(["--seed", "7", "--state", str(tmp_path)]) == code
     assert "1 pieces in 0.02 h" in capsys.readouterr().out

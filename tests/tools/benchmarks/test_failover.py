@@ -20,7 +20,7 @@ from bench.availability.records import line
 from bench.common.contenders import cluster_name, replaced
 from bench.common.write_gaps import Figures, Gap
 from bench.failover import earlier, faults, main, missing, over, parser, summaries
-from bench.patroni.cluster import Patroni, whole
+from bench.patroni.cluster import Patroni, is_healthy
 from bench.patroni.manifests import SETTINGS, configuration
 from dev.host import DevError
 from tests.tools.history.sample_run import RUN
@@ -224,7 +224,7 @@ STANDBYS = [{"name": f"patroni-{n}", "role": "quorum_standby", "state": "streami
 def test_patroni_is_healthy_with_a_leader_and_two_quorum_standbys(
     members: list[dict[str, object]], expected: bool
 ) -> None:
-    assert whole(members) is expected
+    assert is_healthy(members) is expected
 
 
 def test_resume_counts_only_matching_earlier_runs(tmp_path: Path) -> None:

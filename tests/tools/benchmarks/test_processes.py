@@ -34,15 +34,15 @@ def test_pod_processes_are_found_and_identified(tmp_path: Path, cgroup: str) -> 
     process(tmp_path, 302, inner="22", parent=300, name="postgres", cgroup=cgroup, command=session)
     process(tmp_path, 400, inner="20", parent=390, name="postgres", cgroup=OTHER)
     (tmp_path / "self").mkdir()
-    found = pod_processes(UID, tmp_path)
-    assert sorted(p.pid for p in found) == [100, 200, 201, 300, 301, 302]
-    assert postmaster(found) == 300
-    assert first_process(found) == 200
-    assert sorted(p.pid for p in servers(found)) == [300, 301, 302]
-    assert backend(found, "app") == 302
-    assert backend(found, "application") is None
-    assert agent(found, "m.agent.main") == 201
-    assert agent(found, "bin/patroni") is None
+    processes = pod_processes(UID, tmp_path)
+    assert sorted(p.pid for p in processes) == [100, 200, 201, 300, 301, 302]
+    assert postmaster(processes) == 300
+    assert first_process(processes) == 200
+    assert sorted(p.pid for p in servers(processes)) == [300, 301, 302]
+    assert backend(processes, "app") == 302
+    assert backend(processes, "application") is None
+    assert agent(processes, "m.agent.main") == 201
+    assert agent(processes, "bin/patroni") is None
 
 
 def test_remote_pod_has_no_local_processes(tmp_path: Path) -> None:

@@ -85,6 +85,7 @@ def test_markdown_table_lists_matriarch_first_and_notes_failures() -> None:
     peers = runs(31.0, 120.0, product="patroni", settings="default")
     peers[1] = replace(peers[1], back=False, healed=False, read=False)
     result = markdown([*peers, *runs(0.5, 0.6, lost=1)], ["pid1-kill", "node-cut"]).splitlines()
+    # node-cut has no runs, and therefore no row.
     assert result == [
         "| fault | matriarch | patroni default |",
         "|---|---:|---:|",
@@ -93,7 +94,7 @@ def test_markdown_table_lists_matriarch_first_and_notes_failures() -> None:
             "| **75.50** / 120.00 / 120.00 (2), 1 never came back, 1 by hand |"
         ),
         "| **lost of acknowledged** | 2 of 2,000 | 0 of 2,000 (1 could not be read) |",
-    ]  # node-cut has no runs, and therefore no row
+    ]
 
 
 def test_new_connections_have_their_own_outage_and_their_losses_count() -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster.plain_postgresql import OF_THE_CLUSTER, objects, settings_file
-from bench.cluster.throughput import companions, order, ratios, transactions, usage
+from bench.cluster.throughput import operator_processes, order, ratios, transactions, usage
 from bench.common.processes import Process
 from dev.host import DevError
 
@@ -53,7 +53,7 @@ def test_companions_exclude_postgres_and_pause() -> None:
               Process(5, 5, 2, "python", "python -m matriarch.archive.main"),
               Process(6, 6, 2, "python", "python -m matriarch.monitor")]  # fmt: skip
     other = [Process(3, 3, 1, "postgres", "postgres: orders-1: matriarch.agent"), Process(4, 1, 0, "pause", "/pause")]
-    assert companions([*other, *matriarch_processes]) == matriarch_processes
+    assert operator_processes([*other, *matriarch_processes]) == matriarch_processes
 
 
 def test_plain_postgresql_copies_all_but_cluster_specific_settings() -> None:

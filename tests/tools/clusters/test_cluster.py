@@ -25,12 +25,12 @@ from dev.servers import s3
 def test_cluster_type_follows_the_variable_then_the_container_engine(
     environment: dict[str, str], engine: bool, expected: str
 ) -> None:
-    assert cluster.chosen(environment, engine=engine) == expected
+    assert cluster.choose_kind(environment, engine=engine) == expected
 
 
 def test_an_unknown_choice_is_refused() -> None:
     with pytest.raises(DevError, match="CLUSTER is `minikube`; it can be existing, kind or kubebox"):
-        cluster.chosen({"CLUSTER": "minikube"}, engine=False)
+        cluster.choose_kind({"CLUSTER": "minikube"}, engine=False)
 
 
 def test_down_stops_the_object_stores_on_the_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 
 from dev.host import DevError
 from dev.kubebox import names
-from dev.kubebox.names import CLUSTERS, NODES, Cluster
+from dev.kubebox.names import MAX_CLUSTERS, MAX_NODES, Cluster
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-ALL = [Cluster(f"c{i}", i, size=NODES) for i in range(CLUSTERS)]
+ALL = [Cluster(f"c{i}", i, size=MAX_NODES) for i in range(MAX_CLUSTERS)]
 
 
 def _networks(cluster: Cluster) -> list[ipaddress.IPv4Network]:
@@ -54,11 +54,11 @@ def test_link_names_are_unique_and_fit_the_kernel_limit() -> None:
 
 
 def test_socket_paths_fit_the_kernel_limit() -> None:
-    longest = Cluster("a" * 20, 15, size=NODES).nodes[-1]
+    longest = Cluster("a" * 20, 15, size=MAX_NODES).nodes[-1]
     assert len(f"{longest.containerd}.ttrpc") < 100
 
 
-@given(st.dictionaries(st.text("abc", min_size=1, max_size=3), st.integers(0, CLUSTERS - 1), max_size=10))
+@given(st.dictionaries(st.text("abc", min_size=1, max_size=3), st.integers(0, MAX_CLUSTERS - 1), max_size=10))
 def test_new_cluster_gets_the_lowest_free_index(taken: dict[str, int]) -> None:
     index = names.lowest_free(taken, "new")
     assert index not in taken.values()
@@ -68,13 +68,13 @@ def test_new_cluster_gets_the_lowest_free_index(taken: dict[str, int]) -> None:
 
 def test_no_index_is_left_when_all_are_taken() -> None:
     with pytest.raises(DevError, match="all 16 local clusters are in use"):
-        names.lowest_free({f"c{i}": i for i in range(CLUSTERS)}, "new")
+        names.lowest_free({f"c{i}": i for i in range(MAX_CLUSTERS)}, "new")
 
 
 @pytest.mark.parametrize("name", ["", "A", "1a", "a_b", "a" * 21, "a/b", "../a"])
 def test_a_bad_name_is_refused(name: str) -> None:
     with pytest.raises(DevError, match="cannot be a cluster's name"):
-        names.checked(name)
+        names.validate_name(name)
 
 
 def test_a_cluster_keeps_its_index_until_it_is_released(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

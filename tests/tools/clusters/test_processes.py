@@ -22,9 +22,9 @@ def test_a_process_whose_first_thread_has_ended_still_runs() -> None:
         assert child.stdout is not None
         assert child.stdout.readline() == "ready\n"
         try:
-            assert not processes.gone([child.pid], 1.0)
+            assert not processes.wait_for_exit([child.pid], 1.0)
             assert processes.started_at(child.pid) is not None
         finally:
             processes.kill([child.pid], signal.SIGKILL)
-        assert processes.gone([child.pid], 10.0)
+        assert processes.wait_for_exit([child.pid], 10.0)
         assert processes.started_at(child.pid) is None

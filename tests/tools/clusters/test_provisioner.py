@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from dev.host import DevError
 from dev.kubebox import provisioner
-from dev.kubebox.volumes import SMALLEST, bytes_of, quantity, size_for
+from dev.kubebox.volumes import MIN_VOLUME_BYTES, bytes_of, quantity, size_for
 
 Object = dict[str, Any]
 
@@ -38,7 +38,7 @@ def _volume(uid: str = "1", *, size: str = "1Gi", phase: str = "Bound", policy: 
     }
 
 
-def _names(found: provisioner.Work) -> tuple[list[str], list[str], list[str]]:
+def _names(found: provisioner.PendingActions) -> tuple[list[str], list[str], list[str]]:
     return (
         [c["metadata"]["uid"] for c in found.make],
         [c["metadata"]["uid"] for c, _ in found.grow],
@@ -56,11 +56,12 @@ def _names(found: provisioner.Work) -> tuple[list[str], list[str], list[str]]:
         ([_claim(bound=True)], [_volume()], ([], [], [])),
         ([_claim(bound=True)], [], ([], [], [])),  # a lost volume is never recreated, which would hide the data loss
         ([_claim(bound=True, size="2Gi", has="1Gi")], [_volume()], ([], ["1"], [])),
+        # Stopped half-way.
         (
             [_claim(bound=True, size="2Gi", has="2Gi")],
             [_volume()],
             ([], ["1"], []),
-        ),  # stopped half-way
+        ),
         ([_claim(bound=True, size="2Gi", has="1Gi")], [_volume(size="2Gi")], ([], ["1"], [])),
         ([_claim(bound=True, size="2Gi", has="2Gi")], [_volume(size="2Gi")], ([], [], [])),
         ([_claim(bound=True, size="100Mi", has="300Mi")], [_volume(size="300Mi")], ([], [], [])),
@@ -102,6 +103,6 @@ def test_bad_quantities_are_refused(text: str) -> None:
 @given(st.integers(0, 2**45))
 def test_size_covers_the_request_and_round_trips_as_a_quantity(requested: int) -> None:
     size = size_for(requested)
-    assert size >= max(requested, SMALLEST)
-    assert size - requested < 4096 or size == SMALLEST
+    assert size >= max(requested, MIN_VOLUME_BYTES)
+    assert size - requested < 4096 or size == MIN_VOLUME_BYTES
     assert bytes_of(quantity(size)) == size

@@ -22,20 +22,20 @@ PROGRAMS = (ETCD, API_SERVER, SCHEDULER, "node1-containerd", "node1-kubelet", "n
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     """A cluster of sleeping stub processes, with node2 stopped."""
-    made = Cluster("one", 0, state=tmp_path)
-    processes = Processes(made.folder)
+    cluster = Cluster("one", 0, state=tmp_path)
+    processes = Processes(cluster.folder)
 
     def start_api_server(_: Cluster) -> None:
         processes.restart(ETCD)
         processes.restart(API_SERVER)
 
-    monkeypatch.setattr(snapshot, "SETTLED", 0.1)
+    monkeypatch.setattr(snapshot, "SETTLE_SECONDS", 0.1)
     monkeypatch.setattr(snapshot, "start_api_server", start_api_server)
-    (made.folder / "etcd" / "member").mkdir(parents=True)
+    (cluster.folder / "etcd" / "member").mkdir(parents=True)
     for name in PROGRAMS:
         processes.start(name, ["sleep", "600"])
     processes.stop("node2-kubelet")
-    yield made
+    yield cluster
     for name in PROGRAMS:
         processes.stop(name)
 
@@ -48,13 +48,13 @@ def test_restore_replaces_etcd_data_and_restarts_running_clients(cluster: Cluste
     (data / "db").write_text("after")
     (data / "newer").touch()
     pids = {name: processes.pid(name) for name in PROGRAMS}
-    snapshot.put_back(cluster)
+    snapshot.restore(cluster)
     assert {p.name: p.read_text() for p in data.iterdir()} == {"db": "before"}
     now = {name: processes.pid(name) for name in PROGRAMS}
     assert {name for name in PROGRAMS if now[name] == pids[name]} == {"node1-containerd", "node2-kubelet"}
     assert now["node2-kubelet"] is None
     with pytest.raises(DevError, match="no state"):
-        snapshot.put_back(cluster)
+        snapshot.restore(cluster)
 
 
 def test_snapshot_requires_a_running_etcd(cluster: Cluster) -> None:

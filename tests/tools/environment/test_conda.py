@@ -12,7 +12,7 @@ from dev.host import DevError
 from dev.toolchain import conda, debian, programs
 
 TOOL = b"#!/bin/sh\necho tool\n"
-PINNED = conda.Ready(("tool=1.0=0",), {"tool": hashlib.sha256(TOOL).hexdigest()})
+PINNED = conda.PinnedPrograms(("tool=1.0=0",), {"tool": hashlib.sha256(TOOL).hexdigest()})
 
 MICROMAMBA = """#!/bin/sh
 while [ $# -gt 0 ]; do [ "$1" = --prefix ] && prefix=$2; shift; done
@@ -83,7 +83,7 @@ def test_kubebox_dispatches_to_components_by_name(
         (half / "etcd").write_text(f"#!/bin/sh\n{debians_etcd}\n")
         (half / "etcd").chmod(0o755)
 
-    def fetched(ready: conda.Ready, half: Path) -> None:
+    def fetched(ready: conda.PinnedPrograms, half: Path) -> None:
         for name in ready.files:
             (half / name).write_text(f'#!/bin/sh\necho {name} "$@"\n')
             (half / name).chmod(0o755)

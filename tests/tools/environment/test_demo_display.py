@@ -52,8 +52,8 @@ def test_failed_step_is_shown_and_its_error_propagates() -> None:
 
 
 def test_long_step_prints_progress(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(display, "QUIET", 0.01)
-    monkeypatch.setattr(display, "EVERY", 0.01)
+    monkeypatch.setattr(display, "FIRST_PROGRESS_DELAY", 0.01)
+    monkeypatch.setattr(display, "PROGRESS_INTERVAL", 0.01)
     out = io.StringIO()
     with Display(1, out).step("Long") as step:
         step.note = "2 of 3 ready"

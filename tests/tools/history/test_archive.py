@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.history.archiving import _lacks
+from bench.history.archiving import _describe_missing_wal
 
 
 def reach(backup: str, timeline: int, last: str, gap: str | None = None) -> dict[str, object]:
@@ -26,6 +26,6 @@ def reach(backup: str, timeline: int, last: str, gap: str | None = None) -> dict
     ],
 )
 def test_a_recovery_must_reach_the_last_write(reaches: list[dict[str, object]], lacks: str) -> None:
-    found = _lacks(reaches, "b", "0/8000028")
+    found = _describe_missing_wal(reaches, "b", "0/8000028")
     assert found.startswith(lacks)
     assert bool(found) == bool(lacks)

@@ -258,7 +258,7 @@ def test_value_that_disappears_after_a_read_is_detected() -> None:
 
 
 def transfers(rng: random.Random) -> tuple[list[Op], bank.Final]:
-    balances = dict.fromkeys(range(bank.ACCOUNTS), bank.START)
+    balances = dict.fromkeys(range(bank.ACCOUNTS), bank.INITIAL_BALANCE)
     ops = []
     ledger = []
     for number in range(1, 40):

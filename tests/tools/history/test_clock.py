@@ -65,7 +65,7 @@ def test_only_the_wall_clock_is_stepped_and_reset(
     assert clock_offsets(process) == [3600, 0, 0]
     clock.move(container_root, -600)
     assert clock_offsets(process) == [-600, 0, 0]
-    clock.right(tmp_path)  # as after a run that was interrupted
+    clock.reset_offsets(tmp_path)  # as after a run that was interrupted
     assert clock_offsets(process) == [0, 0, 0]
 
 
@@ -80,7 +80,7 @@ def test_loaded_requires_the_library_in_every_process(process: subprocess.Popen[
 def test_moving_the_clock_of_a_deleted_container_does_nothing(container_root: Path, tmp_path: Path) -> None:
     shutil.rmtree(container_root)
     clock.move(container_root, 0)
-    clock.right(tmp_path)
+    clock.reset_offsets(tmp_path)
     assert not container_root.exists()
     with pytest.raises(DevError, match="does not run"):
         clock.root(tmp_path, [Process(os.getpid(), 1, 0, "python")])

@@ -22,7 +22,7 @@ class Place:
     instance: str
 
 
-class Scene:
+class ClusterSnapshot:
     def named(self, role: str) -> list[Place]:
         return [Place(f"the-{role}")]
 
@@ -52,7 +52,7 @@ def run(monkeypatch: pytest.MonkeyPatch, faults: list[Fault], *injections: Injec
     piece = Piece(None, None, Path(), random.Random(1))  # type: ignore[arg-type]  # both are unused
     span = _Span(Round(injections), 0)
     piece.spans.append(span)
-    piece._strike(Scene(), span)  # type: ignore[arg-type]
+    piece._strike(ClusterSnapshot(), span)  # type: ignore[arg-type]
     return piece
 
 
@@ -104,9 +104,9 @@ def test_instances_are_prepared_one_after_another(monkeypatch: pytest.MonkeyPatc
         return bool(place.instance == "the-replica")  # the primary is already prepared
 
     monkeypatch.setattr(pieces, "FAULTS", {"a": replace(fault("a", events), prepare=prepare), "b": fault("b", events)})
-    monkeypatch.setattr(pieces, "Scene", type("", (), {"look": lambda *_: Scene()}))
-    monkeypatch.setattr(pieces, "whole", lambda _: events.append("whole"))
-    monkeypatch.setattr(pieces, "CALM", 0.0)
+    monkeypatch.setattr(pieces, "ClusterSnapshot", type("", (), {"take": lambda *_: ClusterSnapshot()}))
+    monkeypatch.setattr(pieces, "wait_until_healthy", lambda _: events.append("whole"))
+    monkeypatch.setattr(pieces, "SETTLE_SECONDS", 0.0)
     piece = Piece(None, None, Path(), random.Random(1))  # type: ignore[arg-type]  # both are unused
     load: Any = type("", (), {"flowing": lambda *_, **__: events.append("writes flow")})()
     piece._prepare(Round((Injection("a", "primary", 0.0, 0.0), Injection("b", "replica", 0.0, 0.0))), load)

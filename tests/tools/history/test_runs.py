@@ -18,8 +18,8 @@ from bench.history.faults import FAULTS
 from bench.history.load import outage
 from bench.history.ops import SECOND, Op
 from bench.history.report import summary, table
-from bench.history.scene import backends, postmaster, titled
 from bench.history.session import SlowError, outcome_of
+from bench.history.snapshot import backends, by_title, postmaster
 
 SEEDS = st.integers(0, 2**31)
 
@@ -95,8 +95,8 @@ def test_processes_are_identified_by_title() -> None:
     found = [Process(n, n, 50 if n == 100 else 100, "postgres", t) for n, t in enumerate(titles, start=100)]
     assert [p.pid for p in postmaster(found)] == [100]
     assert [p.pid for p in backends(found)] == [103]
-    assert [p.pid for p in titled("walsender")(found)] == [102]
-    assert [p.pid for p in titled("startup recovering")(found)] == [105]
+    assert [p.pid for p in by_title("walsender")(found)] == [102]
+    assert [p.pid for p in by_title("startup recovering")(found)] == [105]
 
 
 def write(ended: int, how: str = "ok", kind: str = "add") -> Op:

@@ -25,7 +25,7 @@ async def test_a_rebalance_that_cannot_finish(
             await servers.reconcile_until(lambda o: any(p.needs_user and cause in p.message for p in o.problems))
         assert [problem.reason for problem in (await servers.reconcile()).problems] == ["MoveFailed"]
         assert servers.journal.operation is None
-        servers.journal.data["stall"]["at"] -= stalls.LONGEST_RETRY_SECONDS  # The next reconcile tries again.
+        servers.journal.data["stall"]["at"] -= stalls.MAX_RETRY_SECONDS  # The next reconcile tries again.
         await servers.journal.save()
 
     await servers.start("citus", "co", "s1", tables=(Table(name="log", key="tenant"),), buckets=2)

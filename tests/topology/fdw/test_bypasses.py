@@ -15,7 +15,7 @@ TRIGGER = "CREATE TRIGGER hold BEFORE {} ON entries FOR EACH ROW EXECUTE FUNCTIO
 
 
 async def warnings(servers: Servers) -> list[str]:
-    return [each.reason for each in (await servers.settle()).warnings]
+    return [warning.reason for warning in (await servers.settle()).warnings]
 
 
 async def test_a_cascade_that_would_skip_a_trigger_needs_consent(servers: Servers) -> None:

@@ -202,6 +202,8 @@ async def test_all_obstacles_are_reported_at_once(servers: Servers) -> None:
     async with servers.connect("co", as_owner=True) as session:
         await session.execute(";".join(["SET search_path = public", *OBSTACLES.values()]))
         async with session.transaction(readonly=True):
-            found = await find_obstacles(session, servers.topology)
-    assert sorted(name for each in found for name in OBSTACLES if f"table {name}" in each.message) == sorted(OBSTACLES)
-    assert {each.unenforced for each in found} == {None, ("public", "second_key"), ("public", "referenced")}
+            obstacles = await find_obstacles(session, servers.topology)
+    assert sorted(name for each in obstacles for name in OBSTACLES if f"table {name}" in each.message) == sorted(
+        OBSTACLES
+    )
+    assert {each.unenforced for each in obstacles} == {None, ("public", "second_key"), ("public", "referenced")}

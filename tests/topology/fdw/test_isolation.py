@@ -108,7 +108,7 @@ async def test_a_standby_serves_reads_and_is_serializable_once_promoted(servers:
 
 async def test_a_cluster_without_the_setting_books_twice_and_warns(servers: Servers) -> None:
     await servers.start("fdw", "co", "s1", tables=TABLES, buckets=2)
-    assert [each.reason for each in (await servers.settle()).warnings] == ["TableMissing", "WeakIsolation"]
+    assert [warning.reason for warning in (await servers.settle()).warnings] == ["TableMissing", "WeakIsolation"]
     await migrate(servers, SCHEMA)
     assert await race_on_one_key(servers, 1) == 2
-    assert [each.reason for each in (await servers.settle()).warnings] == ["WeakIsolation"]
+    assert [warning.reason for warning in (await servers.settle()).warnings] == ["WeakIsolation"]

@@ -193,7 +193,7 @@ async def test_a_move_that_cannot_finish_gives_way_until_a_migration_fixes_it(
     servers: Servers, monkeypatch: pytest.MonkeyPatch, change: str, cause: str, fix: str
 ) -> None:
     monkeypatch.setattr(rebalance, "PATIENCE_SECONDS", 1.0)
-    monkeypatch.setattr(rebalance, "MOST_FAILURES", 2)
+    monkeypatch.setattr(rebalance, "MAX_FAILURES", 2)
     await start(servers, buckets=2)
     await migrate(servers, f"INSERT INTO entries SELECT id, 987654 FROM accounts; ALTER TABLE entries {change}")
     account = (await accounts_on(servers, "s2"))[0]

@@ -18,7 +18,7 @@ INSERT INTO slow SELECT generate_series(1, 40), repeat('x', 70000)
 
 @pytest.mark.timeout(300)
 async def test_only_a_copy_without_progress_is_given_up(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(join, "_LONGEST_IDLE", 8)
+    monkeypatch.setattr(join, "_STALL_TIMEOUT", 8)
     await servers.start("pglogical", "w1", "w2")
     await run(servers, "w1", SLOW_TABLE)
     blocker = await servers.client("w1")

@@ -37,7 +37,7 @@ async def test_joins_and_leaves_give_way_and_succeed_later(servers: Servers, mon
         await session.execute("SET session_replication_role = replica; INSERT INTO shop.child VALUES (7)")
 
     with monkeypatch.context() as patch:
-        patch.setattr(join, "_MOST_COPIES", 1)
+        patch.setattr(join, "_MAX_COPIES", 1)
         await servers.reconcile_until(is_stalled)
     (problem,) = (await servers.reconcile()).problems
     assert (problem.reason, servers.journal.operation) == ("JoinFailed", None)
@@ -53,7 +53,7 @@ async def test_joins_and_leaves_give_way_and_succeed_later(servers: Servers, mon
     blocker = await servers.client("w1")  # keeps w1 from applying the last change of w2
     await blocker.execute("BEGIN; LOCK child IN SHARE MODE")
     await run(servers, "w2", "INSERT INTO child VALUES (1)")
-    monkeypatch.setattr(membership, "PATIENCE", 0)
+    monkeypatch.setattr(membership, "STALL_TIMEOUT", 0)
     servers.change("w2", leaving=True)
     await servers.reconcile_until(is_stalled)
     outcome = await servers.reconcile()

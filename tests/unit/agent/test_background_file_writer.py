@@ -17,7 +17,7 @@ from matriarch.common.errors import Unavailable
 @pytest.fixture(autouse=True)
 def _short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(member_files, "FIRST_PAUSE", 0.02)
-    monkeypatch.setattr(member_files, "LONGEST_PAUSE", 0.05)
+    monkeypatch.setattr(member_files, "MAX_PAUSE", 0.05)
 
 
 def until(condition: Callable[[], bool]) -> bool:

@@ -79,18 +79,18 @@ def run(*arguments):
 
 
 def fill(store, root: Path, case):
-    made = {
+    backups = {
         name: add(store, age, key=KEY, kind="physical", physical=PHYSICAL)
         for name, age in (("old", 0.3), ("full", 0.2))
     }
-    full = made["full"]
+    full = backups["full"]
     link = Lineage(type="incremental", parent=full.body.id, parent_sha256=full.sha256, full=full.body.id, increments=1)
     pages = "suspect" if case.damage == "bad pages" else "passed"
-    made["newest"] = add(store, 0.1, key=KEY, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages))
+    backups["newest"] = add(store, 0.1, key=KEY, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages))
     for number in (2, 4) if case.damage == "missing WAL" else (2, 3, 4):
         store.put(key := f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
         os.utime(root / key, (time.time() - 3600 + 60 * number,) * 2)
-    victim = made[case.of]
+    victim = backups[case.of]
     data = root / victim.body.object.path
     match case.damage:
         case "deleted data":
@@ -105,7 +105,7 @@ def fill(store, root: Path, case):
             (root / victim.key).write_bytes(b"{")
         case "deleted manifest":
             (root / victim.key).unlink()
-    return made
+    return backups
 
 
 @pytest.fixture(autouse=True)
@@ -156,12 +156,12 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     monkeypatch.setattr(METRICS, "clusters", {})
     root = tmp_path / "store"
     now = datetime.now(UTC)
-    made = fill(store, root, case)
+    backups = fill(store, root, case)
     listing_code, listing = run("backups", "--store", str(root))
     _, verified = run("verify", "--store", str(root), "--recovery")
     _, maintained = run("maintain", "--url", f"file:{tmp_path}/orders.db", "--store", str(root), "--task", "health")
     served_health, served, served_overview = asyncio.run(serve(root))
-    cluster, resources = asyncio.run(operate(store, made))
+    cluster, resources = asyncio.run(operate(store, backups))
     gauges = METRICS.clusters["prod", "orders"]
 
     good = {
@@ -171,7 +171,7 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
         "backups NAME": {b["status"]["id"] for b in resources if "Complete" in render_backups([b])},
         "REST": {b["id"] for b in responses.backups(resources, [], [], 10)["backups"] if not b["defect"]},
     }
-    assert good == {report: {made[name].body.id for name in case.good} for report in good}
+    assert good == {report: {backups[name].body.id for name in case.good} for report in good}
     assert (listing_code == 0) == (case.damage == "none")
 
     healthy = {
@@ -190,13 +190,13 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     assert healthy == dict.fromkeys(healthy, case.is_healthy)
 
     (window,) = verified["windows"]
-    assert window["from"][:19] == made[case.good[0]].body.finished[:19]
+    assert window["from"][:19] == backups[case.good[0]].body.finished[:19]
     assert listing["recovery"]["windows"] == [window]
     assert recovery(cluster, resources, [], [])["windows"] == [{"start": window["from"], "end": window["to"]}]
     assert f"{window['from']} to {window['to']}" in render_status(cluster, now)
 
     expire.retain(store, (KEY,), Retention(count=1), None)
-    assert made[case.good[-1]].body.id in ids(store)
+    assert backups[case.good[-1]].body.id in ids(store)
 
 
 def test_serve_reports_what_verify_has_found(store, tmp_path):

@@ -17,7 +17,7 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
 
 def resource(*conditions: str, spec: dict | None = None, created: str = "1", **status: object) -> dict:
     """Each condition is `Type Status Reason`."""
-    listed = [dict(zip(("type", "status", "reason"), each.split(), strict=True)) for each in conditions]
+    listed = [dict(zip(("type", "status", "reason"), condition.split(), strict=True)) for condition in conditions]
     metadata = {"name": "orders", "creationTimestamp": created}
     return {"metadata": metadata, "spec": spec or {}, "status": {"conditions": listed, **status}}
 

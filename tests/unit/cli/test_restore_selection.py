@@ -18,7 +18,7 @@ def restore(options: str) -> int:
 
 def test_the_selection_reaches_the_resource(kubernetes: Kubernetes) -> None:
     assert restore("--table a --table b --into-schema old") == restore("--database shop --in-place") == Exit.OK
-    tables, database = (made["spec"] for made in kubernetes.made)
+    tables, database = (created["spec"] for created in kubernetes.made)
     assert (tables["tables"], "inPlace" in tables) == ({"names": ["a", "b"], "intoSchema": "old"}, False)
     assert (database["database"], database["inPlace"]) == ("shop", {"confirm": "orders/shop"})
 

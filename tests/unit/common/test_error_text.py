@@ -40,7 +40,7 @@ def test_detail_of_tool_error_is_omitted(tmp_path: Path, monkeypatch: pytest.Mon
     child = Subprocess(["pg_restore"], {"PATH": "/bin:/usr/bin"})
     assert child.wait(StopFlag()) == 1
     child.kill()
-    assert child.complaint == (
+    assert child.error_message == (
         'pg_restore: error: could not execute query: ERROR:  insert or update on table "t" violates a constraint '
         "HINT:  There is no error in this line."
     )

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.agent_client import _MOST, read_body
+from matriarch.controller.agent_client import _MAX_RESPONSE_BYTES, read_body
 
 
 def answer(*pieces: bytes) -> Any:
@@ -22,4 +22,4 @@ def answer(*pieces: bytes) -> Any:
 async def test_oversized_response_is_rejected() -> None:
     assert await read_body(answer(b"{", b"}")) == b"{}"
     with pytest.raises(ValueError, match="longer than"):
-        await read_body(answer(*(b"x" * _MOST for _ in range(3))))
+        await read_body(answer(*(b"x" * _MAX_RESPONSE_BYTES for _ in range(3))))

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.controller.event_handlers import CLIENTS_FIRST, EventHandlers
+from matriarch.controller.event_handlers import EVENT_DELAY, EventHandlers
 from matriarch.controller.queue import Key
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_codec import ANNOTATION, encode, to_manifest
@@ -56,8 +56,8 @@ async def test_election_is_queued_immediately_and_cluster_after_delay() -> None:
     pod = {"kind": "Pod", "metadata": {"namespace": "prod", "name": "orders-1", "labels": {CLUSTER_LABEL: "orders"}}}
     cluster = Key("DatabaseCluster", "prod", "orders")
     election = Key("Election", "prod", "orders")
-    assert await queued(pod) == [(election, 0), (cluster, CLIENTS_FIRST)]
-    assert await queued(lease(ASYNC)) == [(cluster, CLIENTS_FIRST)]
+    assert await queued(pod) == [(election, 0), (cluster, EVENT_DELAY)]
+    assert await queued(lease(ASYNC)) == [(cluster, EVENT_DELAY)]
     secret = {"kind": "Secret", "metadata": pod["metadata"]}
     assert await queued(secret) == [(cluster, 0)]
 

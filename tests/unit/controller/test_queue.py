@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from matriarch.controller import queue as queues
-from matriarch.controller.queue import FIRST_RETRY, Key, WorkQueue
+from matriarch.controller.queue import MIN_RETRY_DELAY, Key, WorkQueue
 
 ORDERS = Key("DatabaseCluster", "prod", "orders")
 USERS = Key("DatabaseCluster", "prod", "users")
@@ -55,9 +55,9 @@ async def test_failing_time_counts_from_first_failure_until_success(
     now = 100.0
     monkeypatch.setattr(queues.time, "monotonic", lambda: now)
     queue = WorkQueue()
-    assert 0 < queue.retry(ORDERS) <= FIRST_RETRY
+    assert 0 < queue.retry(ORDERS) <= MIN_RETRY_DELAY
     now += 50
-    assert queue.retry(ORDERS) > FIRST_RETRY
+    assert queue.retry(ORDERS) > MIN_RETRY_DELAY
     queue.retry(USERS)
     now += 10
     assert queue.failing() == {ORDERS: 60, USERS: 10}

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.decide.cluster.assessment import LOST_AFTER, STALLED_AFTER, assess
 from matriarch.decide.cluster.facts import ClusterSnapshot, Pod, ReplicaFault, SavedState
-from matriarch.decide.cluster.volume_growth import not_grown, size_text
+from matriarch.decide.cluster.volume_growth import size_text, with_rejected_expansion
 from matriarch.decide.conditions import Condition, cluster_conditions, conditions, readiness_conditions
 from matriarch.decide.ha.lease import Loss
 from matriarch.decide.verdict import Readiness, Verdict
@@ -21,9 +21,9 @@ from tests.unit.support.cluster_world import START, World, names, world
 
 
 def ready(count: int = 3, **desired: object) -> World:
-    w = world(count, **desired)
-    assert w.settle().verdict.standing is Readiness.READY
-    return w
+    cluster = world(count, **desired)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    return cluster
 
 
 @pytest.mark.parametrize(
@@ -56,24 +56,29 @@ def test_long_message_is_truncated_to_the_schema_limit() -> None:
 
 
 def test_available_reports_whether_writes_are_accepted() -> None:
-    w = ready(3)
-    plan = w.reconcile()
-    by_type = {c.type: c for c in cluster_conditions(w.facts(), plan.verdict, w.now)}
+    cluster = ready(3)
+    plan = cluster.reconcile()
+    by_type = {c.type: c for c in cluster_conditions(cluster.facts(), plan.verdict, cluster.now)}
     assert by_type["Available"].status == "True"
     assert by_type["SyncDegraded"].status == "False"
-    del w.pods["orders-1"]
-    gone = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    del cluster.pods["orders-1"]
+    gone = {
+        c.type: c
+        for c in cluster_conditions(
+            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
+        )
+    }
     assert gone["Available"].status == "False"
 
 
 def test_unready_replica_leaves_the_cluster_available_but_not_ready() -> None:
-    w = ready(3)
-    w.unready.add("orders-3")
-    w.tick()
-    verdict = assess(w.facts(), w.memory, None, w.now)
+    cluster = ready(3)
+    cluster.unready.add("orders-3")
+    cluster.tick()
+    verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "InstancesNotReady")
     assert "orders-3" in verdict.message
-    assert {c.type: c.status for c in cluster_conditions(w.facts(), verdict, w.now)}["Available"] == "True"
+    assert {c.type: c.status for c in cluster_conditions(cluster.facts(), verdict, cluster.now)}["Available"] == "True"
 
 
 def test_cluster_is_not_ready_until_agents_apply_the_configuration() -> None:
@@ -83,19 +88,19 @@ def test_cluster_is_not_ready_until_agents_apply_the_configuration() -> None:
 
 
 def test_failover_in_progress_is_not_stalled() -> None:
-    w = ready(3)
-    del w.pods["orders-1"]
-    verdict = assess(w.facts(), w.memory, None, w.now)
+    cluster = ready(3)
+    del cluster.pods["orders-1"]
+    verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "FailingOver")
 
 
 def test_lost_quorum_eventually_becomes_stalled() -> None:
-    w = ready(3)
-    w.pods.clear()
-    now = w.now
-    memory = replace(w.memory, down_since=now)
-    soon = assess(w.facts(), memory, None, now + timedelta(minutes=2))
-    late = assess(w.facts(), memory, None, now + STALLED_AFTER)
+    cluster = ready(3)
+    cluster.pods.clear()
+    now = cluster.now
+    memory = replace(cluster.memory, down_since=now)
+    soon = assess(cluster.facts(), memory, None, now + timedelta(minutes=2))
+    late = assess(cluster.facts(), memory, None, now + STALLED_AFTER)
     assert (soon.standing, soon.reason) == (Readiness.WORKING, "QuorumLost")
     assert (late.standing, late.reason) == (Readiness.STALLED, "QuorumLost")
     assert "0 of 2 voters" in late.message
@@ -103,19 +108,19 @@ def test_lost_quorum_eventually_becomes_stalled() -> None:
 
 def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
     """After a forced takeover, the other instances' PVCs pin their new Pods to a lost node."""
-    w = ready(3)
+    cluster = ready(3)
 
     def seen(*, lost: set[str]) -> ClusterSnapshot:
-        facts = w.facts()
+        facts = cluster.facts()
         instances = []
-        for i in facts.instances:
-            assert i.agent is not None
-            agent = replace(i.agent, gate_open=False, gate_reason="0 of 1 voters confirmed")
-            instances.append(replace(i, agent=None if i.name in lost else agent))
+        for instance in facts.instances:
+            assert instance.agent is not None
+            agent = replace(instance.agent, gate_open=False, gate_reason="0 of 1 voters confirmed")
+            instances.append(replace(instance, agent=None if instance.name in lost else agent))
         return replace(facts, instances=tuple(instances))
 
     def verdict(lost: set[str], age: timedelta) -> Verdict:
-        return assess(seen(lost=lost), replace(w.memory, down_since=w.now - age), None, w.now)
+        return assess(seen(lost=lost), replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
 
     soon = verdict({"orders-2", "orders-3"}, timedelta(minutes=1))
     assert (soon.standing, soon.reason) == (Readiness.WORKING, "DoorClosed")
@@ -130,21 +135,21 @@ def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
     alone = replace(
         five, lease=replace(five.lease, mode="alone", k=0, voters=()), desired=replace(five.desired, number=2)
     )
-    waits = assess(alone, replace(w.memory, down_since=w.now - LOST_AFTER), None, w.now)
+    waits = assess(alone, replace(cluster.memory, down_since=cluster.now - LOST_AFTER), None, cluster.now)
     assert (waits.standing, waits.reason) == (Readiness.STALLED, "DoorClosed")
 
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_unreachable_agents_are_not_reported_as_a_lost_primary(count: int) -> None:
-    w = ready(count)
-    silent = replace(w.facts(), instances=tuple(replace(i, agent=None) for i in w.facts().instances))
-    memory = replace(w.memory, not_ready_since=w.now)
-    found = assess(silent, memory, None, w.now + STALLED_AFTER)
+    cluster = ready(count)
+    silent = replace(cluster.facts(), instances=tuple(replace(i, agent=None) for i in cluster.facts().instances))
+    memory = replace(cluster.memory, not_ready_since=cluster.now)
+    found = assess(silent, memory, None, cluster.now + STALLED_AFTER)
     assert (found.standing, found.reason) == (Readiness.WORKING, "AgentsUnreachable")
     assert "7443" in found.message
-    w.pods["orders-1"] = replace(w.pods["orders-1"], ready=False)
-    lost = replace(silent, instances=tuple(replace(i, pod=w.pods[i.name]) for i in silent.instances))
-    assert assess(lost, memory, None, w.now + STALLED_AFTER).reason != "AgentsUnreachable"
+    cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready=False)
+    lost = replace(silent, instances=tuple(replace(i, pod=cluster.pods[i.name]) for i in silent.instances))
+    assert assess(lost, memory, None, cluster.now + STALLED_AFTER).reason != "AgentsUnreachable"
 
 
 @pytest.mark.parametrize(
@@ -152,37 +157,52 @@ def test_unreachable_agents_are_not_reported_as_a_lost_primary(count: int) -> No
     [(2, False, "one replica has"), (5, False, "one replica has"), (5, True, "2 replicas have")],
 )
 def test_primary_committing_alone_is_sync_degraded(instances: int, required: bool, enough: str) -> None:
-    w = ready(instances, required=required)
-    assert w.lease is not None
-    w.lease = replace(w.lease, mode="alone", voters=(), k=0)
-    by_type = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    cluster = ready(instances, required=required)
+    assert cluster.lease is not None
+    cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
+    by_type = {
+        c.type: c
+        for c in cluster_conditions(
+            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
+        )
+    }
     assert (by_type["SyncDegraded"].status, by_type["SyncDegraded"].reason) == ("True", "Alone")
     assert f"as soon as {enough} caught up" in by_type["SyncDegraded"].message
 
 
 def test_primary_with_only_nonvoting_replicas_is_not_sync_degraded() -> None:
-    w = ready(2)
-    assert w.lease is not None
-    w.lease = replace(w.lease, mode="alone", voters=(), k=0)
-    w.desired = replace(w.desired, number=0)
-    found = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    cluster = ready(2)
+    assert cluster.lease is not None
+    cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
+    cluster.desired = replace(cluster.desired, number=0)
+    found = {
+        c.type: c
+        for c in cluster_conditions(
+            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
+        )
+    }
     assert (found["SyncDegraded"].status, found["SyncDegraded"].reason) == ("False", "NoneVotes")
 
 
 def test_fewer_synchronous_replicas_than_requested_is_sync_degraded() -> None:
-    w = ready(3, number=2, required=False)
-    assert w.lease is not None
-    w.lease = replace(w.lease, k=1)
-    by_type = {c.type: c for c in cluster_conditions(w.facts(), assess(w.facts(), w.memory, None, w.now), w.now)}
+    cluster = ready(3, number=2, required=False)
+    assert cluster.lease is not None
+    cluster.lease = replace(cluster.lease, k=1)
+    by_type = {
+        c.type: c
+        for c in cluster_conditions(
+            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
+        )
+    }
     assert (by_type["SyncDegraded"].status, by_type["SyncDegraded"].reason) == ("True", "FewerReplicas")
 
 
 def test_advice_condition_is_set_and_cleared() -> None:
-    w = ready(2, advice=("Do not.",))
-    verdict = w.reconcile().verdict
-    assert "Advice" in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
-    w.desired = replace(w.desired, advice=())
-    assert "Advice" not in {c.type for c in cluster_conditions(w.facts(), verdict, w.now)}
+    cluster = ready(2, advice=("Do not.",))
+    verdict = cluster.reconcile().verdict
+    assert "Advice" in {c.type for c in cluster_conditions(cluster.facts(), verdict, cluster.now)}
+    cluster.desired = replace(cluster.desired, advice=())
+    assert "Advice" not in {c.type for c in cluster_conditions(cluster.facts(), verdict, cluster.now)}
 
 
 @pytest.mark.parametrize(
@@ -190,20 +210,22 @@ def test_advice_condition_is_set_and_cleared() -> None:
     [("", "500m", None), ("cpu", "500m", "CpuLimited"), ("cpu", "", "CpuContention"), ("disk", "1", "SlowDisk")],
 )
 def test_a_slow_primary_is_reported_and_stays_ready(slow: str, limit: str, reason: str | None) -> None:
-    w = ready(3)
-    w.pods["orders-1"] = replace(w.pods["orders-1"], cpu_limit=limit)
-    primary, *replicas = w.facts().instances
-    facts = replace(w.facts(), instances=(replace(primary, agent=replace(primary.agent, slow=slow)), *replicas))
-    found = {c.type: c for c in cluster_conditions(facts, assess(facts, w.memory, None, w.now), w.now)}
+    cluster = ready(3)
+    cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], cpu_limit=limit)
+    primary, *replicas = cluster.facts().instances
+    facts = replace(cluster.facts(), instances=(replace(primary, agent=replace(primary.agent, slow=slow)), *replicas))
+    found = {
+        c.type: c for c in cluster_conditions(facts, assess(facts, cluster.memory, None, cluster.now), cluster.now)
+    }
     assert (found["PrimarySlow"].reason if "PrimarySlow" in found else None) == reason
     assert found["Ready"].status == found["Available"].status == "True"
     assert "Advice" not in found
 
 
 def test_creation_names_what_it_waits_for() -> None:
-    w = world(3)
-    w.reconcile()
-    verdict = assess(w.facts(), w.memory, None, w.now)
+    cluster = world(3)
+    cluster.reconcile()
+    verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
     assert verdict.reason == "Creating"
     assert all(n in verdict.message for n in names(3))
 
@@ -221,25 +243,25 @@ def _with_agent_status(world_: World, name: str, **fields: object) -> ClusterSna
 
 def test_full_volume_is_still_reported_while_postgres_restarts() -> None:
     for instances in (1, 3):
-        w = ready(instances)
-        facts = _with_agent_status(w, "orders-1", writes_stopped=True, role="none", ready=False, gate_open=False)
+        cluster = ready(instances)
+        facts = _with_agent_status(cluster, "orders-1", writes_stopped=True, role="none", ready=False, gate_open=False)
         assert not facts.serving
-        assert assess(facts, w.memory, None, w.now).reason == "VolumeFull"
+        assert assess(facts, cluster.memory, None, cluster.now).reason == "VolumeFull"
 
 
 def test_full_volume_is_stalled_until_its_size_is_raised() -> None:
-    w = ready(3)
+    cluster = ready(3)
     facts = _with_agent_status(
-        w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20
+        cluster, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20
     )
-    verdict = assess(facts, w.memory, None, w.now)
+    verdict = assess(facts, cluster.memory, None, cluster.now)
     assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "VolumeFull")
     assert "spec.storage.size" in verdict.message
     assert "20 of 300 MiB" in verdict.message
-    by_type = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}
+    by_type = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}
     assert (by_type["Available"].status, by_type["VolumePressure"].status) == ("False", "True")
     larger = replace(facts, desired=replace(facts.desired, storage=2 * facts.desired.storage))
-    grows = assess(larger, w.memory, None, w.now)
+    grows = assess(larger, cluster.memory, None, cluster.now)
     assert (grows.standing, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
     # The PVC requests the new size, but the volume has not been expanded yet.
     claim = cluster_facts.claim(
@@ -253,7 +275,7 @@ def test_full_volume_is_stalled_until_its_size_is_raised() -> None:
         }
     )  # fmt: skip
     asked = replace(larger, instances=tuple(replace(i, claim=claim) for i in larger.instances))
-    still = assess(asked, w.memory, None, w.now)
+    still = assess(asked, cluster.memory, None, cluster.now)
     assert (still.standing, still.reason) == (Readiness.WORKING, "VolumeGrowing")
     assert "FileSystemResizePending: Waiting for a Pod" in still.message
 
@@ -270,56 +292,65 @@ def test_downtime_is_measured_from_available_and_not_from_ready() -> None:
 
 
 def test_a_primary_that_commits_nothing_is_not_available() -> None:
-    w = ready(1)
-    facts = _with_agent_status(w, "orders-1", stuck=cluster_facts.agent({"stuck": "its disk hangs"}).stuck)
+    cluster = ready(1)
+    facts = _with_agent_status(cluster, "orders-1", stuck=cluster_facts.agent({"stuck": "its disk hangs"}).stuck)
     assert facts.serving
-    verdict = assess(facts, w.memory, None, w.now)
+    verdict = assess(facts, cluster.memory, None, cluster.now)
     assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "NotCommitting")
-    available = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["Available"]
+    available = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}["Available"]
     assert (available.status, available.reason) == ("False", "NotCommitting")
     assert available.message == "orders-1 cannot commit writes: its disk hangs."
 
 
 def test_refused_expansion_explains_the_fix_and_masks_no_other_problem() -> None:
-    w = ready(3)
-    facts = w.facts()
+    cluster = ready(3)
+    facts = cluster.facts()
     claimed = facts.desired.storage
     facts = replace(facts, desired=replace(facts.desired, storage=2 * claimed))
-    assessed = assess(facts, w.memory, None, w.now)
+    assessed = assess(facts, cluster.memory, None, cluster.now)
     error = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
-    reported = not_grown(facts, assessed, "orders-1", "slow", error)
+    reported = with_rejected_expansion(facts, assessed, "orders-1", "slow", error)
     assert (reported.standing, reported.reason) == (Readiness.STALLED, "VolumeNotGrown")
     assert "class slow does not allow volume expansion" in reported.message
     assert f"Set it back to {size_text(claimed)}" in reported.message
-    assert {c.type: c.status for c in cluster_conditions(facts, reported, w.now)}["Available"] == "True"
+    assert {c.type: c.status for c in cluster_conditions(facts, reported, cluster.now)}["Available"] == "True"
     first = facts.instances[0]
     assert first.claim is not None
     grown = replace(first, claim=replace(first.claim, requested=2 * claimed))
-    reported = not_grown(replace(facts, instances=(grown, *facts.instances[1:])), assessed, "orders-2", "slow", error)
+    reported = with_rejected_expansion(
+        replace(facts, instances=(grown, *facts.instances[1:])), assessed, "orders-2", "slow", error
+    )
     assert "back" not in reported.message, "an expanded volume cannot shrink"
     assert "Set allowVolumeExpansion: true" in reported.message
-    assert "because exceeded quota." in not_grown(facts, assessed, "orders-1", "slow", "exceeded quota").message
+    assert (
+        "because exceeded quota."
+        in with_rejected_expansion(facts, assessed, "orders-1", "slow", "exceeded quota").message
+    )
     rolling = Verdict(Readiness.WORKING, "RollingUpdate", "Restarting orders-2.")
-    assert not_grown(facts, rolling, "orders-1", "slow", error).reason == "RollingUpdate"
+    assert with_rejected_expansion(facts, rolling, "orders-1", "slow", error).reason == "RollingUpdate"
 
     full = _with_agent_status(
-        w, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20
+        cluster, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20
     )
     full = replace(full, desired=facts.desired)
-    reported = not_grown(full, assess(full, w.memory, None, w.now), "orders-1", "slow", error)
+    reported = with_rejected_expansion(full, assess(full, cluster.memory, None, cluster.now), "orders-1", "slow", error)
     assert (reported.standing, reported.reason) == (Readiness.STALLED, "VolumeFull")
     for verdict in (reported, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
-        available = {c.type: c for c in cluster_conditions(full, verdict, w.now)}["Available"]
+        available = {c.type: c for c in cluster_conditions(full, verdict, cluster.now)}["Available"]
         assert available.status == "False"
         assert "is full" in available.message
 
 
 def test_replica_under_repair_is_reported() -> None:
-    w = ready(3)
-    verdict = assess(w.facts(), w.memory, None, w.now)
-    assert {c.type: c.status for c in cluster_conditions(w.facts(), verdict, w.now)}["ReplicasHealthy"] == "True"
-    facts = _with_agent_status(w, "orders-2", fault=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn"))
-    found = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
+    cluster = ready(3)
+    verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
+    assert {c.type: c.status for c in cluster_conditions(cluster.facts(), verdict, cluster.now)}[
+        "ReplicasHealthy"
+    ] == "True"
+    facts = _with_agent_status(
+        cluster, "orders-2", fault=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn")
+    )
+    found = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "WalMissing")
     assert found.message == "orders-2: its WAL is gone; remedy: clone (in turn)"
 
@@ -336,92 +367,94 @@ def _cut_off(w: World, **fields: object) -> ClusterSnapshot:
 
 
 def test_replica_without_a_stream_is_reported() -> None:
-    w = ready(3)
-    since = w.now - timedelta(days=2)
-    facts = _cut_off(w, starved_since=since, ready=False)
-    verdict = assess(facts, w.memory, None, w.now)
+    cluster = ready(3)
+    since = cluster.now - timedelta(days=2)
+    facts = _cut_off(cluster, starved_since=since, ready=False)
+    verdict = assess(facts, cluster.memory, None, cluster.now)
     assert (verdict.reason, verdict.message) == (
         "InstancesNotReady",
         f"orders-3: it has received no WAL since {since:%Y-%m-%dT%H:%M:%SZ}",
     )
-    found = {c.type: c for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
+    found = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "NoStream")
     assert found.message.startswith(f"orders-3 has not streamed from orders-1 since {since:%Y-%m-%dT%H:%M:%SZ}")
     assert "5432" in found.message
-    assert _replicas_healthy(_cut_off(w), w) == "True", "no stall is reported while it clones or replays local WAL"
-    assert _replicas_healthy(_with_agent_status(w, "orders-3", starved_since=since), w) == "True", (
+    assert _replicas_healthy(_cut_off(cluster), cluster) == "True", (
+        "no stall is reported while it clones or replays local WAL"
+    )
+    assert _replicas_healthy(_with_agent_status(cluster, "orders-3", starved_since=since), cluster) == "True", (
         "the primary has its stream again"
     )
-    w.unready.add("orders-1")
-    assert _replicas_healthy(_with_agent_status(w, "orders-3", starved_since=since), w) == "True", (
+    cluster.unready.add("orders-1")
+    assert _replicas_healthy(_with_agent_status(cluster, "orders-3", starved_since=since), cluster) == "True", (
         "no primary to stream from"
     )
 
 
 def test_unresponsive_replica_is_reported_after_a_minute() -> None:
-    w = ready(3)
-    w.pods["orders-3"] = replace(w.pods["orders-3"], running=False, ready=False, ready_changed=w.now)
-    assert _replicas_healthy(w.facts(), w) == "True", "its Pod may be in the middle of a replacement"
-    w.now += timedelta(minutes=1)
-    assert _replicas_healthy(w.facts(), w) == "False"
+    cluster = ready(3)
+    cluster.pods["orders-3"] = replace(cluster.pods["orders-3"], running=False, ready=False, ready_changed=cluster.now)
+    assert _replicas_healthy(cluster.facts(), cluster) == "True", "its Pod may be in the middle of a replacement"
+    cluster.now += timedelta(minutes=1)
+    assert _replicas_healthy(cluster.facts(), cluster) == "False"
 
 
 def test_replica_with_pending_or_missing_pod_is_reported_after_a_minute() -> None:
-    w = ready(3)
-    w.memory = replace(w.memory, not_ready_since=w.now)
-    w.pods["orders-3"] = Pod("next", "v1", waiting="0/2 nodes are available")
-    pending = w.facts()
-    del w.pods["orders-3"]
-    refused = w.facts()
+    cluster = ready(3)
+    cluster.memory = replace(cluster.memory, not_ready_since=cluster.now)
+    cluster.pods["orders-3"] = Pod("next", "v1", waiting="0/2 nodes are available")
+    pending = cluster.facts()
+    del cluster.pods["orders-3"]
+    refused = cluster.facts()
     for facts in (pending, refused):
-        assert _replicas_healthy(facts, w) == "True", "its Pod may be in the middle of a replacement"
-    w.now += timedelta(minutes=1)
+        assert _replicas_healthy(facts, cluster) == "True", "its Pod may be in the middle of a replacement"
+    cluster.now += timedelta(minutes=1)
     for facts in (pending, refused):
-        assert _replicas_healthy(facts, w) == "False"
+        assert _replicas_healthy(facts, cluster) == "False"
 
 
 def test_replica_replaced_late_in_a_long_rollout_is_not_unhealthy() -> None:
-    w = ready(3)
+    cluster = ready(3)
     placed = cluster_facts.parse_saved_state({"instanceStatuses": [{"name": n, "node": "n"} for n in names(3)]}).placed
-    w.memory = replace(w.memory, not_ready_since=w.now - timedelta(minutes=5), placed=placed)
-    del w.pods["orders-3"]
-    assert _replicas_healthy(w.facts(), w) == "True", "its Pod was deleted since the last reconcile"
-    w.memory = replace(w.memory, placed=placed - {"orders-3"})
-    w.pods["orders-3"] = Pod("next", "v1", created=w.now)
-    assert _replicas_healthy(w.facts(), w) == "True", "the new Pod has not reported readiness yet"
-    w.now += timedelta(minutes=1)
-    assert _replicas_healthy(w.facts(), w) == "False"
+    cluster.memory = replace(cluster.memory, not_ready_since=cluster.now - timedelta(minutes=5), placed=placed)
+    del cluster.pods["orders-3"]
+    assert _replicas_healthy(cluster.facts(), cluster) == "True", "its Pod was deleted since the last reconcile"
+    cluster.memory = replace(cluster.memory, placed=placed - {"orders-3"})
+    cluster.pods["orders-3"] = Pod("next", "v1", created=cluster.now)
+    assert _replicas_healthy(cluster.facts(), cluster) == "True", "the new Pod has not reported readiness yet"
+    cluster.now += timedelta(minutes=1)
+    assert _replicas_healthy(cluster.facts(), cluster) == "False"
 
 
-def _replicas_healthy(facts: ClusterSnapshot, w: World) -> str:
+def _replicas_healthy(facts: ClusterSnapshot, cluster: World) -> str:
     verdict = Verdict(Readiness.READY, "AllInstancesReady", "")
-    return {c.type: c.status for c in cluster_conditions(facts, verdict, w.now)}["ReplicasHealthy"]
+    return {c.type: c.status for c in cluster_conditions(facts, verdict, cluster.now)}["ReplicasHealthy"]
 
 
 def test_election_refusal_from_a_replica_appears_in_the_status() -> None:
-    w = ready(3)
-    del w.pods["orders-1"]
+    cluster = ready(3)
+    del cluster.pods["orders-1"]
     refusal = "no quorum: 1 of 2 voters answered; orders-2 last seen 12 s ago"
-    facts = w.facts()
+    facts = cluster.facts()
     instances = tuple(
         replace(i, agent=replace(i.agent, refusal=refusal if i.name == "orders-3" else "")) if i.agent else i
         for i in facts.instances
     )
-    verdict = assess(replace(facts, instances=instances), w.memory, None, w.now)
+    verdict = assess(replace(facts, instances=instances), cluster.memory, None, cluster.now)
     assert verdict.reason == "FailingOver"
     assert f"orders-3 reports: {refusal}." in verdict.message
     few = tuple(replace(i, agent=None) if i.name == "orders-2" else i for i in instances)
-    lost = assess(replace(facts, instances=few), w.memory, None, w.now)
+    lost = assess(replace(facts, instances=few), cluster.memory, None, cluster.now)
     assert lost.reason == "QuorumLost"
     assert refusal in lost.message
 
 
 def test_possible_loss_is_reported_until_acknowledged() -> None:
-    w = ready(3)
-    assert w.lease is not None
-    assert w.lease.holder is not None
-    loss = Loss(7, w.lease.holder, WalPosition(1, 3 << 20), WalPosition(1, 1 << 20))
-    facts = replace(w.facts(), lease=replace(w.lease, mode="async", k=0, loss=loss))
+    cluster = ready(3)
+    assert cluster.lease is not None
+    assert cluster.lease.holder is not None
+    loss = Loss(7, cluster.lease.holder, WalPosition(1, 3 << 20), WalPosition(1, 1 << 20))
+    facts = replace(cluster.facts(), lease=replace(cluster.lease, mode="async", k=0, loss=loss))
     found = {c.type: c for c in cluster_conditions(facts, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
     assert found["PossibleLoss"].status == "True"
     assert "at least 2.0 MiB" in found["PossibleLoss"].message
@@ -431,7 +464,7 @@ def test_possible_loss_is_reported_until_acknowledged() -> None:
         c.type: c for c in cluster_conditions(acknowledged, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
     }
     assert "PossibleLoss" not in after
-    alone = replace(acknowledged, lease=replace(w.lease, mode="alone", voters=(), k=0))
+    alone = replace(acknowledged, lease=replace(cluster.lease, mode="alone", voters=(), k=0))
     when_alone = {
         c.type: c for c in cluster_conditions(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
     }
@@ -440,15 +473,15 @@ def test_possible_loss_is_reported_until_acknowledged() -> None:
 
 
 def test_primary_lost_in_mode_alone_is_reported_missing_then_stalled() -> None:
-    w = ready(3)
-    assert w.lease is not None
-    facts = replace(w.facts(), lease=replace(w.lease, mode="alone", voters=(), k=0))
-    w.pods = {name: replace(pod, ready=False) for name, pod in w.pods.items()}
-    gone = replace(facts, instances=tuple(replace(i, agent=None, pod=w.pods[i.name]) for i in facts.instances))
+    cluster = ready(3)
+    assert cluster.lease is not None
+    facts = replace(cluster.facts(), lease=replace(cluster.lease, mode="alone", voters=(), k=0))
+    cluster.pods = {name: replace(pod, ready=False) for name, pod in cluster.pods.items()}
+    gone = replace(facts, instances=tuple(replace(i, agent=None, pod=cluster.pods[i.name]) for i in facts.instances))
     for age, readiness, reason in (
         (timedelta(0), Readiness.WORKING, "Starting"),
         (timedelta(minutes=2), Readiness.WORKING, "PrimaryMissing"),
         (STALLED_AFTER, Readiness.STALLED, "PrimaryMissing"),
     ):
-        verdict = assess(gone, replace(w.memory, down_since=w.now - age), None, w.now)
+        verdict = assess(gone, replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
         assert (verdict.standing, verdict.reason) == (readiness, reason)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from matriarch.decide.backup.plan import plan_backup
-from matriarch.decide.jobs import BEGINS_WITHIN, MAX_JOBS, JobState, Phase, Result
+from matriarch.decide.jobs import MAX_JOBS, START_TIMEOUT, JobState, Phase, Result
 from tests.unit.decide.backup.samples import CLUSTER, DAY, HOUR, MINUTE, NO_MEMBER, NOW, job, running
 
 ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
@@ -17,7 +17,7 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
 @pytest.mark.parametrize(
     ("given", "phase", "reason", "acts"),
     [
-        pytest.param({"job": job(pending=BEGINS_WITHIN)}, Phase.RUNNING, "Running", "", id="Pod pending"),
+        pytest.param({"job": job(pending=START_TIMEOUT)}, Phase.RUNNING, "Running", "", id="Pod pending"),
         pytest.param({"job": job(pending=DAY)}, Phase.RUNNING, "Retrying", "drop", id="pending for too long"),
         pytest.param(
             {
@@ -42,7 +42,7 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
             id="the node that has both is full",
         ),
         pytest.param(
-            {"job": job(pending=DAY), "jobs_made": MAX_JOBS},
+            {"job": job(pending=DAY), "jobs_created": MAX_JOBS},
             Phase.FAILED,
             "NeverStarted",
             "drop",
@@ -64,7 +64,7 @@ ELSEWHERE = "node(s) didn't match PersistentVolume's node affinity"
             id="the store's volume has no node yet",
         ),
         pytest.param(
-            {"physical": False, "job": job(pending=DAY), "jobs_made": MAX_JOBS},
+            {"physical": False, "job": job(pending=DAY), "jobs_created": MAX_JOBS},
             Phase.FAILED,
             "NeverStarted",
             "drop",

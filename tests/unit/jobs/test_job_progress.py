@@ -46,10 +46,10 @@ class Copying(Job):
 
 @pytest.fixture
 def api(monkeypatch: pytest.MonkeyPatch) -> Api:
-    made = Api()
+    api = Api()
     monkeypatch.setattr(module, "REPORT_INTERVAL", 0.05)
-    monkeypatch.setattr(client.Kube, "connect", lambda **_: made)
-    return made
+    monkeypatch.setattr(client.Kube, "connect", lambda **_: api)
+    return api
 
 
 async def test_final_report_is_done(api: Api) -> None:

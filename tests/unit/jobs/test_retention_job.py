@@ -65,9 +65,8 @@ def test_next_pass_reports_deletions_of_killed_pass(store: LocalDirectory) -> No
     kept = add(store, 1)
     assert store.get(ownership.OWNER) is not None
     catalog.delete_backup(store, gone)
-    store.put(
-        catalog.tombstone_key(half_deleted), catalog.load_full_manifest(store, half_deleted).raw
-    )  # its manifest is still there
+    # Its manifest is still there.
+    store.put(catalog.tombstone_key(half_deleted), catalog.load_full_manifest(store, half_deleted).raw)
     recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, half_deleted, kept))
     spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
     job = runner.Job(spec, "/nowhere")

@@ -17,14 +17,14 @@ from matriarch.controller.backup.context import gather
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
 from matriarch.kube.client import Kube, Object
-from matriarch.kube.errors import from_answer
+from matriarch.kube.errors import from_response
 from matriarch.kube.listing import backups_of
 
 PAGES = 40
 PAGE = 500
-UNKNOWN = from_answer(400, {"message": "field label not supported: spec.cluster"}, doing="GET")
-EARLY = from_answer(429, {"message": "storage is (re)initializing"}, doing="GET")
-BUSY = from_answer(429, {"message": "too many requests, please try again later"}, doing="GET")
+UNKNOWN = from_response(400, {"message": "field label not supported: spec.cluster"}, doing="GET")
+EARLY = from_response(429, {"message": "storage is (re)initializing"}, doing="GET")
+BUSY = from_response(429, {"message": "too many requests, please try again later"}, doing="GET")
 
 
 class Item(dict[str, Any]):

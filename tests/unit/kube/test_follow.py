@@ -16,7 +16,7 @@ def event(kind: str, **obj: object) -> bytes:
 
 
 async def test_it_resumes_after_a_disconnect_and_lists_after_a_gap(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch, "_FIRST_RETRY", 0.0)
+    monkeypatch.setattr(watch, "_MIN_RETRY_DELAY", 0.0)
     connections = iter(
         [
             [event("MODIFIED", metadata={"resourceVersion": "2"})],

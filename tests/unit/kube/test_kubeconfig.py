@@ -167,7 +167,7 @@ async def test_a_callers_token_replaces_the_whole_identity(tmp_path: Path) -> No
     user: dict[str, Any] = {"token": "own", "as": "admin"}
     found = connection(config(tmp_path / "config", "a", current="a", **user))
     assert await found.credentials.headers() == [("Authorization", "Bearer own"), ("Impersonate-User", "admin")]
-    assert await found.bearing("theirs").credentials.headers() == [("Authorization", "Bearer theirs")]
+    assert await found.with_token("theirs").credentials.headers() == [("Authorization", "Bearer theirs")]
 
 
 async def test_requests_go_through_proxy_url(tmp_path: Path) -> None:

@@ -30,9 +30,9 @@ async def kube(request: pytest.FixtureRequest) -> AsyncIterator[Kube]:
         writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
-    made = Kube(Connection(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", None, Credentials()))
-    yield made
-    await made.close()
+    kube = Kube(Connection(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}", None, Credentials()))
+    yield kube
+    await kube.close()
     server.close()
 
 
@@ -53,6 +53,6 @@ async def test_immediate_response_after_disconnect_clears_outage(kube: Kube) -> 
 async def test_late_response_after_disconnect_keeps_outage_time(kube: Kube, monkeypatch: pytest.MonkeyPatch) -> None:
     await cut(kube)
     unavailable_at = kube.unavailable_at
-    monkeypatch.setattr(client, "_SOON", 0)
+    monkeypatch.setattr(client, "_WATCH_DROP_GRACE", 0)
     await kube.served("a", "v1")
     assert (kube.unavailable_at, kube.is_unavailable) == (unavailable_at, False)

@@ -47,7 +47,7 @@ async def test_object_with_lower_resource_version_is_delivered(
 ) -> None:
     clock = itertools.count(0, 2)
     monkeypatch.setattr(watch.time, "monotonic", lambda: next(clock))
-    monkeypatch.setattr(watch, "_FIRST_RETRY", 0.001)
+    monkeypatch.setattr(watch, "_MIN_RETRY_DELAY", 0.001)
     api = Api(*ends)
     events = watch.watch_objects(api, "Lease", "prod")  # type: ignore[arg-type]  # a stand-in
     assert (await anext(events))[1]["epoch"] == 5

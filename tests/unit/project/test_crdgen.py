@@ -138,9 +138,9 @@ COPIES = {"operator/matriarch/cli/commands/backups/decryptor.txt"}
 
 
 def test_generated_files_are_small_labelled_and_up_to_date(capsys: pytest.CaptureFixture[str]) -> None:
-    made = files()
-    assert {f"crds/matriarch.dev_{m.about.plural}.yaml" for m in KINDS} <= set(made)
-    for name, text in made.items():
+    generated = files()
+    assert {f"crds/matriarch.dev_{m.about.plural}.yaml" for m in KINDS} <= set(generated)
+    for name, text in generated.items():
         if name not in COPIES and not name.endswith(".json"):  # JSON has no comments
             assert "Generated from " in text.splitlines()[0], name
         if name.startswith("crds/matriarch.dev_"):

@@ -75,9 +75,9 @@ def test_the_network_policy_lets_instances_reach_each_other() -> None:
 
 def test_restore_samples_refer_to_existing_samples() -> None:
     kinds = {"schedule": "BackupSchedule", "backup": "Backup"}
-    made = {(obj["kind"], obj["metadata"]["name"]) for path in SAMPLES for obj in _objects(path)}
+    defined = {(obj["kind"], obj["metadata"]["name"]) for path in SAMPLES for obj in _objects(path)}
     sources = [obj["spec"]["source"] for path in SAMPLES for obj in _objects(path) if obj["kind"] == "Restore"]
-    assert {(kinds[kind], s[kind]["name"]) for s in sources for kind in kinds if kind in s} <= made
+    assert {(kinds[kind], s[kind]["name"]) for s in sources for kind in kinds if kind in s} <= defined
 
 
 def test_every_kind_has_a_sample() -> None:

@@ -108,7 +108,7 @@ def test_retry_does_not_treat_unreadable_backup_as_absent(
     name = names.parse(made.body.name)
     assert name is not None
     request = backup.BackupRequest(store=store, servers=[], prefer="primary", key=KEY, task=BackupTask(name=str(name)))
-    found = backup._finished(request, name)
+    found = backup._find_completed_attempt(request, name)
     assert found is not None
     assert found.body == made.body
 
@@ -117,7 +117,7 @@ def test_retry_does_not_treat_unreadable_backup_as_absent(
 
     monkeypatch.setattr(store, "get", get)
     with pytest.raises(Refused, match="may not"):
-        backup._finished(request, name)
+        backup._find_completed_attempt(request, name)
 
 
 @pytest.mark.parametrize(

@@ -98,10 +98,10 @@ def test_schedules_announce_deletions_independently(store: LocalDirectory) -> No
     for name in ("nightly", "weekly"):
         add(store, 1, schedule=name)
     rules = [Retention(days=1, grace_hours=24, schedule=name) for name in ("nightly", "weekly")]
-    for one in rules:
-        expire.retain(store, [KEY], one, SYSTEM)
+    for rule in rules:
+        expire.retain(store, [KEY], rule, SYSTEM)
     announced_ago(store, 25)
-    deleted = [expire.retain(store, [KEY], one, SYSTEM).deleted for one in rules]
+    deleted = [expire.retain(store, [KEY], rule, SYSTEM).deleted for rule in rules]
     assert deleted == [(nightly.body.id,), (weekly.body.id,)]
 
 
@@ -220,9 +220,9 @@ def test_unauthenticated_backup_does_not_count_as_last_good_one(store: LocalDire
 
 def test_deletions_per_run_are_limited(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(expire, "MAX_DELETIONS", 2)
-    made = [add(store, age) for age in (90, 80, 70, 60, 1)]
-    assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[:2])
-    assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in made[2:4])
+    backups = [add(store, age) for age in (90, 80, 70, 60, 1)]
+    assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in backups[:2])
+    assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in backups[2:4])
 
 
 def test_deleting_last_good_backup_needs_explicit_permission(store: LocalDirectory) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_there
+from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_subset
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.pod import pod, pod_hash
 from matriarch.resources.rbac import access
@@ -37,7 +37,7 @@ def test_annotation_removed_from_spec_is_stale() -> None:
     before = accounts(blueprint(serviceAccountAnnotations=ROLE))
     now = accounts(blueprint())
     for name in before:
-        assert is_there(now[name], before[name]), "others may annotate it, too"
+        assert is_subset(now[name], before[name]), "others may annotate it, too"
         assert has_stale_annotations(now[name], before[name])
         assert not has_stale_annotations(before[name], before[name])
         assert not has_stale_annotations(before[name], now[name])

@@ -189,7 +189,7 @@ def test_google_bucket_reaches_the_archiver_and_the_jobs() -> None:
     assert store.address(place) == "gs://acme-backups/a/f"
     assert [(f.secret, dict(f.files)) for f in store.store_files(place)] == [("gcs", {"key.json": "key.json"})]
     assert store.claim(place) is None
-    assert not store.deletes_apart(place)
+    assert not store.has_delete_credentials(place)
 
     del gcs["credentials"]
     b = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
@@ -269,9 +269,9 @@ def test_unencrypted_archive_mounts_no_key() -> None:
     ],
 )
 def test_condition_follows_archive_report(report: Archive | None, status: str, reason: str) -> None:
-    w = world(3, archives=True)
-    w.settle()
-    facts = w.facts()
+    cluster = world(3, archives=True)
+    cluster.settle()
+    facts = cluster.facts()
     instances = tuple(
         replace(i, agent=replace(i.agent, archive=report)) if i.agent is not None else i for i in facts.instances
     )
@@ -293,9 +293,9 @@ def test_condition_follows_archive_report(report: Archive | None, status: str, r
     ],
 )
 def test_an_archive_that_needs_a_restart(pending, lacks_secrets, error, reason, held) -> None:
-    w = world(3, archives=True)
-    w.settle()
-    facts = w.facts()
+    cluster = world(3, archives=True)
+    cluster.settle()
+    facts = cluster.facts()
     archive = Archive(error=error, reason=error)
     instances = tuple(
         replace(
@@ -324,7 +324,7 @@ async def until(predicate: Any) -> None:
 
 async def test_agent_supervises_archiver_process(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The agent starts the archiver, passes on role changes, restarts it, and stops it when archiving is disabled."""
-    monkeypatch.setattr(module, "EVERY", 0.05)
+    monkeypatch.setattr(module, "POLL_INTERVAL", 0.05)
     monkeypatch.setenv("PYTHONPATH", "operator")
     archive = agent_config(blueprint(ARCHIVE)).archive
     assert archive is not None

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import yaml
 
-from matriarch.agent.pooler.gate import HOLD
+from matriarch.agent.pooler.gate import MAX_HOLD_SECONDS
 from matriarch.agent.pooler.main import Environment, Mounted
 from matriarch.agent.pooler.main import Pooler as Process
 from matriarch.api.cluster.defaults import fill
@@ -27,7 +27,7 @@ from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.config.hba import render_hba
 from matriarch.postgres.config.parameters import validate
-from matriarch.postgres.config.preload import DOOR, SYNC_WAIT, split_by_presence
+from matriarch.postgres.config.preload import GATE_LIBRARY, SYNC_WAIT, split_by_presence
 from matriarch.resources import names, secrets
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, PRELOAD, config
@@ -177,7 +177,7 @@ def test_a_login_through_the_pooler_outlasts_a_hold() -> None:
         assert re.findall(r"connect_timeout=(\d+)", text) == ["2"]
     for text in (found["pooler-uri-libpq"], found["pooler-ro-uri-libpq"], *pooled):
         (seconds,) = re.findall(r"connect_timeout=(\d+)", text)
-        assert int(seconds) > HOLD
+        assert int(seconds) > MAX_HOLD_SECONDS
 
 
 def test_clients_can_connect_while_writes_are_stopped() -> None:
@@ -231,7 +231,10 @@ def test_condition_reports_pooler_availability() -> None:
 
 def test_preloaded_libraries_may_be_missing_from_custom_image() -> None:
     assert PRELOAD[0] == SYNC_WAIT
-    assert split_by_presence(PRELOAD, ["pg_stat_statements.so", "x.so"]) == (("pg_stat_statements",), (SYNC_WAIT, DOOR))
+    assert split_by_presence(PRELOAD, ["pg_stat_statements.so", "x.so"]) == (
+        ("pg_stat_statements",),
+        (SYNC_WAIT, GATE_LIBRARY),
+    )
     assert split_by_presence(PRELOAD, [f"{name}.so" for name in PRELOAD]) == (PRELOAD, ())
 
 

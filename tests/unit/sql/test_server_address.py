@@ -36,7 +36,9 @@ def test_pinned_server_is_reached_by_address(
     connect_args: dict[str, Any], monkeypatch: pytest.MonkeyPatch, address: str, tmp_path: Path
 ) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    monkeypatch.setattr(module, "_named", lambda settings: context if settings["host"] == "orders-ro" else None)
+    monkeypatch.setattr(
+        module, "_verify_full_context", lambda settings: context if settings["host"] == "orders-ro" else None
+    )
     spec = ServerSpec(hosts=("orders-ro",), port=5432, user="matriarch_backup", tls=str(tmp_path))
     named = Server.from_spec(spec, "orders-ro")
     with pytest.raises(Unavailable):

@@ -106,11 +106,11 @@ def schedule(**spec: Any) -> Object:
 
 def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **status: Any) -> Object:
     """Return a complete Backup with the ID `id<days_ago>aa`."""
-    made = NOW - timedelta(days=days_ago)
+    created_at = NOW - timedelta(days=days_ago)
     chosen = f"id{days_ago}aa"
-    at = f"{made:%Y-%m-%dT%H:%M:%SZ}"
+    at = f"{created_at:%Y-%m-%dT%H:%M:%SZ}"
     status = {
-        "phase": "Complete", "id": chosen, "backupName": f"backup-{made:%Y-%m-%dT%H:%M:%S}.000Z-{chosen}.sql.gz",
+        "phase": "Complete", "id": chosen, "backupName": f"backup-{created_at:%Y-%m-%dT%H:%M:%S}.000Z-{chosen}.sql.gz",
         "finishedAt": at, "store": store(where), "folder": f"prod/orders-{SYSTEM}", "systemIdentifier": SYSTEM,
         **status,
     }  # fmt: skip

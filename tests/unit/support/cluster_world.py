@@ -141,12 +141,12 @@ class World:
         actions = plan.actions if stop_after is None else plan.actions[:stop_after]
         for action in actions:
             self.log.append(action)
-            self.carry_out(action)
+            self.execute(action)
         if stop_after is None:
             self.memory = plan.memory
         return plan
 
-    def carry_out(self, action: Action) -> None:
+    def execute(self, action: Action) -> None:
         match action:
             case CreateLease(bootstrap, _, restore):
                 assert not self.claims, "initialised beside data"
@@ -295,8 +295,8 @@ def world(count: int = 3, **desired: object) -> World:
 
 
 def ready(count: int = 3, **desired: object) -> World:
-    w = world(count, **desired)
-    plan = w.settle()
+    cluster = world(count, **desired)
+    plan = cluster.settle()
     assert plan.verdict.standing is Readiness.READY, plan.verdict
-    w.log.clear()
-    return w
+    cluster.log.clear()
+    return cluster

@@ -115,7 +115,7 @@ class Postgres(FakeServer):
         self.readers = False
 
 
-class Herd:
+class VoterGroup:
     """The standbys B and C after the loss of primary A. They share the clock `now`."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, state: LeaseState, **lsn: int) -> None:

@@ -35,5 +35,5 @@ def test_a_warning_leaves_the_cluster_ready() -> None:
     ready = Verdict(Readiness.READY, "Ready", "")
     member = MemberFacts(name="w1", cluster="shop-w1", state="Active", verdict=ready, available=True)
     _, conditions = topology_conditions(TopologyFacts(members=(member,), warnings=(("TableMissing", "text"),)))
-    true = {each.type: each.reason for each in conditions if each.status == "True"}
+    true = {condition.type: condition.reason for condition in conditions if condition.status == "True"}
     assert true == {"Ready": "MembersReady", "Available": "PrimaryServes", "Advice": "TableMissing"}

@@ -34,13 +34,13 @@ def commit(second: int, table: str = "t", rows: int = 1) -> ListedTransaction:
 def test_runs(commits, runs, single):
     listing = rank(commits, limit=5, parents={})
     assert [(run.id, run.commits) for run in listing.runs] == runs
-    assert [each.id for each in listing.transactions] == single
+    assert [transaction.id for transaction in listing.transactions] == single
 
 
 @pytest.mark.parametrize(("rows", "order"), [(30, [1, 9]), (6, [9, 1])])
 def test_a_commit_with_most_of_its_runs_rows_is_listed_before_the_run(rows, order):
     listing = rank([commit(n, rows=rows if n == 4 else 1) for n in range(9)], limit=5, parents={})
-    assert [each.commits for each in listing.entries] == order
+    assert [entry.commits for entry in listing.entries] == order
 
 
 def test_the_command_for_a_table_rewrite_is_a_span():

@@ -127,10 +127,10 @@ def test_idempotency_key_identifies_one_request() -> None:
     other = make_request(action="create", key="a", method="physical")
     assert first.kept_name == again.kept_name == other.kept_name
     assert make_request(action="create", key="b").kept_name != first.kept_name
-    made = requests.resource(first, "prod", first.kept_name or "", backup_for(first, "orders"))
-    assert requests.check_same_request(made, again) is made
+    manifest = requests.resource(first, "prod", first.kept_name or "", backup_for(first, "orders"))
+    assert requests.check_same_request(manifest, again) is manifest
     with pytest.raises(Refused, match="use a new key") as error:
-        requests.check_same_request(made, other)
+        requests.check_same_request(manifest, other)
     assert error.value.reason == "KeyReused"
     with pytest.raises(Refused, match="Idempotency-Key"):
         make_request(action="create", key="ä")

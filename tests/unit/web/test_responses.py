@@ -9,7 +9,7 @@ import pytest
 
 from dev.generate import openapi
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.kube.errors import from_answer
+from matriarch.kube.errors import from_response
 from matriarch.web import models, responses
 from matriarch.web.errors import Unauthorized, error_response
 from matriarch.web.kubernetes.lookup import only_cluster
@@ -60,9 +60,9 @@ SCHEDULE = {
 
 
 def test_backups_are_listed_newest_first_up_to_limit() -> None:
-    found = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 100)
-    conforms(found, openapi.schema_of(models.Backups))
-    assert [b["name"] for b in found["backups"]] == ["fresh", "new", "old"]
+    backups = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 100)
+    conforms(backups, openapi.schema_of(models.Backups))
+    assert [b["name"] for b in backups["backups"]] == ["fresh", "new", "old"]
     few = responses.backups([OLD, FRESH, NEW], [], [SCHEDULE], 2)
     assert (few["total"], [b["name"] for b in few["backups"]]) == (3, ["fresh", "new"])
 
@@ -151,7 +151,7 @@ def test_health_has_the_times() -> None:
 
 
 def status_of(code: int, **more: Any) -> Any:
-    return from_answer(code, {"reason": "Because", "message": "its own words", **more}, doing="POST /apis")
+    return from_response(code, {"reason": "Because", "message": "its own words", **more}, doing="POST /apis")
 
 
 @pytest.mark.parametrize(

@@ -29,9 +29,8 @@ class Ballot:
     position: WalPosition
     replayed: int  # LSN, or 0 if not reported, as by older agents
     epoch: int  # epoch of the Lease that the voter knows
-    last_heartbeat: (
-        int | None
-    )  # its last heartbeat from the primary, in local boot time; never earlier than the real one
+    # Its last heartbeat from the primary, in local boot time; never earlier than the real one.
+    last_heartbeat: int | None
 
 
 def parse_ballot(doc: dict[str, Any], member: Member) -> Ballot:
@@ -63,8 +62,10 @@ def choose_winner(
 
 def eligible_ballots(lease: LeaseState, ballots: Sequence[Ballot]) -> tuple[list[Ballot], dict[Member, str]]:
     """Return the eligible ballots, and why the others are not: a rolled-back volume, or lag in mode `async`."""
-    found = {b.member: shortfall(lease, b.position) or stale_vote_reason(lease, b.member, b.position) for b in ballots}
-    return [b for b in ballots if not found[b.member]], {m: why for m, why in found.items() if why}
+    objections = {
+        b.member: shortfall(lease, b.position) or stale_vote_reason(lease, b.member, b.position) for b in ballots
+    }
+    return [b for b in ballots if not objections[b.member]], {m: cause for m, cause in objections.items() if cause}
 
 
 def explain_no_quorum(
@@ -76,12 +77,12 @@ def explain_no_quorum(
     replies = []
     for m in lease.voters:
         if (ballot := by_member.get(m)) is not None:
-            why = ineligible.get(m) or ballot.why
-            replies.append(PreVoteReply(m.instance, yes=ballot.yes and m not in ineligible, why=why))
+            reason = ineligible.get(m) or ballot.why
+            replies.append(PreVoteReply(m.instance, yes=ballot.yes and m not in ineligible, why=reason))
         else:
             peer = instance.peer(m.instance)
-            heard = peer.heard if peer is not None else None
-            replies.append(PreVoteReply(m.instance, age=None if heard is None else now - heard))
+            last_contact = peer.heard if peer is not None else None
+            replies.append(PreVoteReply(m.instance, age=None if last_contact is None else now - last_contact))
     return no_quorum(lease.election_quorum, replies)
 
 

@@ -54,7 +54,7 @@ PREVOTE_WAIT, SLOW_PREVOTE_WAIT = 0.4, 3.0
 PROMISE_WAIT = 4.0
 SWITCHOVER_TARGET_WAIT = 1_500_000_000
 """Nanoseconds that voters wait before an election, so that a switchover target can take over or the primary reclaim."""
-SOON = 0.05
+PROPAGATION_DELAY = 0.05
 """Seconds within which the other voters also learn that the primary is fenced or gone."""
 BACK_OFF = 0.15  # seconds; base delay between election attempts
 
@@ -96,21 +96,21 @@ def should_start_election(instance: Instance, others_answering: int = 0) -> Vote
     return may_start_election(Candidate(voter, others_answering))
 
 
-def next_check_delay(answer: VoteResponse, *, leads: bool) -> float:
+def next_check_delay(response: VoteResponse, *, leads: bool) -> float:
     """Return the maximum delay in seconds until the next election check.
 
     Every heartbeat view triggers a check, so this delay matters only if the heartbeat process hangs or an obstacle
     expires with time. The primary has nothing to check.
     """
-    return 5 * TICK_INTERVAL if leads else min(max((answer.wait or 0) / 1e9, TICK_INTERVAL), 5 * TICK_INTERVAL)
+    return 5 * TICK_INTERVAL if leads else min(max((response.wait or 0) / 1e9, TICK_INTERVAL), 5 * TICK_INTERVAL)
 
 
-def refusal(instance: Instance, answer: VoteResponse) -> str:
+def refusal(instance: Instance, response: VoteResponse) -> str:
     """Return why this member starts no election although the primary is not heard. Empty if no election is needed."""
     lease = instance.lease
-    if answer.yes or lease is None or lease.holder is None or instance.is_holder or lease.mode in ("alone", "follow"):
+    if response.yes or lease is None or lease.holder is None or instance.is_holder or lease.mode in ("alone", "follow"):
         return ""
-    return "" if instance.leader_liveness().evidence(lease) == "fresh" else answer.why
+    return "" if instance.leader_liveness().evidence(lease) == "fresh" else response.why
 
 
 async def run_election(instance: Instance) -> ElectionResult | None:
@@ -136,9 +136,8 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         reading.cancelled() or reading.exception()
     lease = base.state
     if early is None or sum(b.yes for b in early[1]) < lease.election_quorum:
-        early = await _collect_prevotes(
-            instance, lease
-        )  # ask again: voters that refused may have noticed the failure later
+        # Ask again: voters that refused may have noticed the failure later.
+        early = await _collect_prevotes(instance, lease)
     epoch, ballots = early
     newest = max(instance.epoch_heard, *(b.epoch for b in ballots))
     if newest > lease.epoch:
@@ -153,7 +152,9 @@ async def run_election(instance: Instance) -> ElectionResult | None:
         waits = [b.wait for b in ballots if b.wait is not None]
         message = explain_no_quorum(instance, lease, ballots, ineligible)
         wait = min(waits, default=int(BACK_OFF * 1e9)) / 1e9
-        raise ElectionDeferred(message, min(wait, SOON) if waits and _primary_is_down(instance, lease) else wait)
+        raise ElectionDeferred(
+            message, min(wait, PROPAGATION_DELAY) if waits and _primary_is_down(instance, lease) else wait
+        )
     again = should_start_election(instance, others_answering=len(ballots) - 1)
     if not again.yes:
         raise ElectionDeferred(again.why, (again.wait or 100_000_000) / 1e9)
@@ -172,8 +173,8 @@ async def run_election(instance: Instance) -> ElectionResult | None:
     ):
         instance.election.requested_candidate = (lease.epoch, best_candidate)
         raise ElectionDeferred(f"{best_candidate.instance} was asked to run for election", 0.25 + random.random() * 0.1)  # noqa: S311 - jitter
-    if why := await _promotion_blocker(instance):
-        raise ElectionDeferred(why, 1.0)
+    if reason := await _promotion_blocker(instance):
+        raise ElectionDeferred(reason, 1.0)
     return await _elect(instance, base, epoch, replayed)
 
 
@@ -223,7 +224,7 @@ async def _elect(
             early.cancelled() or early.exception()
     ballots, ineligible = eligible_ballots(lease, [*promised, own])
     if len(ballots) < lease.election_quorum:
-        raise ElectionDeferred("; ".join(f"{m.instance}: {why}" for m, why in ineligible.items()), _jitter())
+        raise ElectionDeferred("; ".join(f"{m.instance}: {reason}" for m, reason in ineligible.items()), _jitter())
     positions = {b.member: b.position for b in ballots}
     winner = choose_winner(instance, positions, replayed)
     heartbeats = [b.last_heartbeat for b in ballots if b.last_heartbeat is not None]
@@ -304,9 +305,9 @@ async def acquire_lease(
 
 async def _collect_prevotes(instance: Instance, lease: LeaseState) -> tuple[int, list[Ballot]]:
     """Choose the epoch to run for, and collect the pre-votes for it."""
-    answer = should_start_election(instance, others_answering=len(lease.voters) - 1)
-    if not answer.yes:
-        raise ElectionDeferred(f"the conditions for an election no longer hold: {answer.why}", 0.1)
+    response = should_start_election(instance, others_answering=len(lease.voters) - 1)
+    if not response.yes:
+        raise ElectionDeferred(f"the conditions for an election no longer hold: {response.why}", 0.1)
     epoch = next_epoch(lease, instance.election.promised, instance.promise_heard)
     ballots = await _prevotes(instance, lease, epoch)
     higher = max((b.promised for b in ballots), default=0)
@@ -400,10 +401,10 @@ async def complete_handed_over_election(instance: Instance, body: dict[str, Any]
     voter = instance.voter()
     if base.state.mode == "async" and (voter is None or not lease_is_over(voter).yes):
         raise Refused("this instance saw a recent renewal of the Lease", reason="NotNow")
-    if why := shortfall(base.state, position):
-        raise Refused(why, reason="Behind")
-    if why := await _promotion_blocker(instance):
-        raise Refused(why, reason="Behind")
+    if cause := shortfall(base.state, position):
+        raise Refused(cause, reason="Behind")
+    if cause := await _promotion_blocker(instance):
+        raise Refused(cause, reason="Behind")
     return await acquire_lease(
         instance, base, epoch, position=position, others=int(body["others"]), last_heartbeat=max(heartbeats, default=0)
     )

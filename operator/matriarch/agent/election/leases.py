@@ -284,7 +284,7 @@ class Leases:
         raise Unavailable(f"Lease {self.cluster}: the outcome of a write is unknown") from last
 
     def _manifest(self, state: LeaseState, base: LeaseRead) -> dict[str, Any]:
-        made = lease_codec.to_manifest(
+        manifest = lease_codec.to_manifest(
             state,
             cluster=self.cluster,
             namespace=self.namespace,
@@ -294,14 +294,14 @@ class Leases:
         )
         # Preserve labels, annotations and finalizers that other clients added.
         old = base.manifest.get("metadata") or {}
-        meta = made["metadata"]
+        meta = manifest["metadata"]
         meta["labels"] = {**(old.get("labels") or {}), **meta["labels"]}
         meta["annotations"] = {**(old.get("annotations") or {}), **meta["annotations"]}
         # With the UID, a write based on a deleted Lease always fails.
         for key in ("finalizers", "ownerReferences", "uid"):
             if old.get(key):
                 meta[key] = old[key]
-        return made
+        return manifest
 
 
 def _version(read: LeaseRead) -> int:

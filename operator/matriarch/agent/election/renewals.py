@@ -21,11 +21,11 @@ from matriarch.decide.ha.lease import LeaseState
 
 log = logging.getLogger(__name__)
 
-CALM = 10.0
-ALONE = 0.4
-ASYNC = 2.0
-FOLLOW = 2.0
-PROMOTION = 10 * SECOND
+DEFAULT_INTERVAL = 10.0
+ALONE_INTERVAL = 0.4
+ASYNC_INTERVAL = 2.0
+FOLLOW_INTERVAL = 2.0
+SLOW_PROMOTION_AFTER = 10 * SECOND
 """A promotion that takes longer than this (ns) has much WAL to replay, or is hung."""
 
 
@@ -46,12 +46,12 @@ def renewal_interval(lease: LeaseState, answering: int, *, by_lease: bool = Fals
     including during a mode change.
     """
     if answering < lease.k:
-        return ALONE
+        return ALONE_INTERVAL
     if by_lease:
-        return ASYNC
+        return ASYNC_INTERVAL
     if lease.mode == "follow":
-        return FOLLOW  # renewals are a designated primary's only sign of life
-    return CALM
+        return FOLLOW_INTERVAL  # renewals are a designated primary's only sign of life
+    return DEFAULT_INTERVAL
 
 
 async def _is_serving(instance: Instance) -> bool:
@@ -73,7 +73,7 @@ async def _replay_progresses(instance: Instance) -> bool:
     before = instance.postgres.status
     if instance.server_role != "standby":
         return False
-    if before is None or boottime() - instance.postgres.last_served < PROMOTION:
+    if before is None or boottime() - instance.postgres.last_served < SLOW_PROMOTION_AFTER:
         return False
     now = await instance.server.queries.status()
     if now is None:

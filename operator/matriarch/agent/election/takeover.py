@@ -36,20 +36,20 @@ async def take_over(instance: Instance, epoch: int) -> int:
     me = instance.me
     if me is None:
         raise Refused(f"{instance.env.instance} has no data", reason="NoData")
-    others = [o for a in answers if (o := _parse_peer(a, base.state)) is not None]
+    others = [other for a in answers if (other := _parse_peer(a, base.state)) is not None]
     async with instance.control:
         position = await instance.position() if instance.server_role == "standby" else WalPosition(0, 0)
         is_stale = bool(instance.fencing.stale_reason)
         facts = takeover.TakeoverFacts(
-            epoch, me, base.state, position, _primary_silence(instance), others, _unable(instance), is_stale
+            epoch, me, base.state, position, _primary_silence(instance), others, _takeover_blocker(instance), is_stale
         )
-        if why := takeover.refusal(facts):
-            raise Refused(why, reason="NotNow")
+        if cause := takeover.refusal(facts):
+            raise Refused(cause, reason="NotNow")
         await instance.server.following.cut_stream()
         instance.standby.following = None
         position = await instance.position()
-        heard = max((instance.promise_heard, *(int(a.get("promised") or 0) for a in answers)))
-        new_epoch = next_epoch(base.state, instance.election.promised, heard)
+        highest_promise = max((instance.promise_heard, *(int(a.get("promised") or 0) for a in answers)))
+        new_epoch = next_epoch(base.state, instance.election.promised, highest_promise)
         wanted = lease_changes.force_takeover(base.state, me, new_epoch, position, new_nonce())
         try:
             # An intervening renewal shows that the primary is alive.
@@ -68,7 +68,7 @@ def _primary_silence(instance: Instance) -> int:
     return boottime() - max(leases.renewal_seen, leases.watched_since, instance.leader_liveness().last_heartbeat)
 
 
-def _unable(instance: Instance) -> str:
+def _takeover_blocker(instance: Instance) -> str:
     lease = instance.lease
     if lease is not None and instance.postgres.system_identifier != lease.system_identifier:
         system = instance.postgres.system_identifier or "unknown"
@@ -90,17 +90,17 @@ async def _peer_statuses(instance: Instance) -> list[dict[str, Any]]:
     return [a for a in statuses if a is not None]
 
 
-def _parse_peer(answer: dict[str, Any], lease: LeaseState) -> OtherInstance | None:
+def _parse_peer(response: dict[str, Any], lease: LeaseState) -> OtherInstance | None:
     """Convert a peer's status. Return None for an instance without data, such as one on a new volume."""
-    if not answer.get("incarnation"):
+    if not response.get("incarnation"):
         return None
-    runs = answer.get("role") in ("primary", "replica")
+    runs = response.get("role") in ("primary", "replica")
     holder = lease.holder.instance if lease.holder is not None else ""
     return OtherInstance(
-        Member(str(answer["instance"]), str(answer["incarnation"])),
-        WalPosition(int(answer["timeline"]), parse_lsn(answer["lsn"])) if runs else None,
-        holds_data=answer.get("system_identifier") == lease.system_identifier,
-        outdated=bool(answer.get("outdated")),
+        Member(str(response["instance"]), str(response["incarnation"])),
+        WalPosition(int(response["timeline"]), parse_lsn(response["lsn"])) if runs else None,
+        holds_data=response.get("system_identifier") == lease.system_identifier,
+        outdated=bool(response.get("outdated")),
         # WAL that arrives through another replica is no evidence that the primary is alive.
-        streaming=bool(answer.get("streaming")) and answer.get("upstream") in (None, "", holder),
+        streaming=bool(response.get("streaming")) and response.get("upstream") in (None, "", holder),
     )

@@ -29,7 +29,7 @@ from matriarch.postgres.timeline import WalPosition, canonical
 
 log = logging.getLogger(__name__)
 
-BARRIER_WITHIN = 10.0
+BARRIER_TIMEOUT = 10.0
 """Seconds allowed for a new commit rule to take effect in all WAL senders before the change is abandoned."""
 
 
@@ -98,9 +98,8 @@ class Voters:
         guard = guard_during(lease, change) if change is not None else None
         if guard is not None and guard.by_lease and not await self._enforce_guard(guard):
             return
-        stale_deadline = (
-            lease.mode == "alone" and instance.fencing.enforced and guard is None
-        )  # nothing extends that deadline
+        # Nothing extends that deadline.
+        stale_deadline = lease.mode == "alone" and instance.fencing.enforced and guard is None
         if stale_deadline or (instance.fencing.guard_override is not None and instance.fencing.guard_override != guard):
             await self._clean_up_interrupted_change()
         if change is not None:
@@ -223,7 +222,7 @@ class Voters:
         """
         config = self.instance.config
         use_short_timeout = change.kind == "raise-k" and config is not None and not config.required
-        return DEGRADE_AFTER / SECOND if use_short_timeout else BARRIER_WITHIN
+        return DEGRADE_AFTER / SECOND if use_short_timeout else BARRIER_TIMEOUT
 
     def _voters_changed(self, now: LeaseState, planned_on: LeaseState, change: VoterChange) -> LeaseState:
         """Derive the Lease's half of a change. If the voters have changed, fail so that PostgreSQL is not updated."""

@@ -69,15 +69,14 @@ async def promise(instance: Instance, epoch: int, *, to_another: bool) -> dict[s
         voter = instance.voter()
         if voter is None:
             raise Refused("this instance has not read the Lease", reason="NoLease")
-        answer = would_promise(voter, epoch)
-        if not answer.yes:
-            raise Refused(answer.why, reason="NotNow" if answer.wait is not None else "No")
+        response = would_promise(voter, epoch)
+        if not response.yes:
+            raise Refused(response.why, reason="NotNow" if response.wait is not None else "No")
         if to_another and epoch > instance.election.promised:
             instance.election.candidate_grace_until = boottime() + CANDIDATE_GRACE + instance.api_latency.allowance
         await persist_promise(instance, epoch)
-        liveness = (
-            instance.leader_liveness()
-        )  # read after the promise is in force, so that it includes every peer lease granted
+        # Read after the promise is in force, so that it includes every peer lease granted.
+        liveness = instance.leader_liveness()
         instance.standby.following = None
         await instance.server.following.cut_stream()
         with contextlib.suppress(Unavailable):  # the promise does not depend on this; replay may just be slower
@@ -120,5 +119,5 @@ def _last_heard_age(liveness: LeaderLiveness) -> int:
     return boottime() - (liveness.granted_until - T_FENCE)
 
 
-def _encode_vote(answer: VoteResponse) -> dict[str, Any]:
-    return {"yes": answer.yes, "why": answer.why, "wait": answer.wait}
+def _encode_vote(response: VoteResponse) -> dict[str, Any]:
+    return {"yes": response.yes, "why": response.why, "wait": response.wait}

@@ -18,21 +18,21 @@ from matriarch.agent.heartbeat.messages import HeartbeatState, HeartbeatView, Pe
 from matriarch.decide.ha.election import SUSPECT, T_FENCE
 from matriarch.decide.ha.member import Member
 
-BEAT = 200 * MILLISECOND
-PROBE = 500 * MILLISECOND
+BEAT_INTERVAL = 200 * MILLISECOND
+PROBE_INTERVAL = 500 * MILLISECOND
 """The longest interval between packets of two members that are not the primary."""
-_EARLY = 150 * MILLISECOND
+_EARLY_PROBE_MARGIN = 150 * MILLISECOND
 """One member of each pair may probe this much earlier, so that the probe shares a wake-up with a heartbeat answer."""
 _REPEATS = (0, 20 * MILLISECOND, 60 * MILLISECOND)
 """A new fence or promise is sent three times in quick succession, because a lost packet would cost a whole interval."""
-MISSED = BEAT + 100 * MILLISECOND
+MISSED = BEAT_INTERVAL + 100 * MILLISECOND
 _MISSED = (MISSED, SUSPECT)
 """Ages of a peer's last packet at which the agent is notified: after one and after five missed heartbeats."""
 _SILENT = (SUSPECT,)
 """The same for a peer that only probes. Its normal interval would otherwise look like a missed heartbeat."""
 _NONE = bytes(SESSION_BYTES)
-_REMEMBERED = 64  # heartbeats per peer for which an answer is still accepted: 12 s, far beyond T_fence
-_CHALLENGE = 20 * MILLISECOND  # minimum interval between answers to an unknown session
+_MAX_PENDING_BEATS = 64  # heartbeats per peer for which an answer is still accepted: 12 s, far beyond T_fence
+_CHALLENGE_INTERVAL = 20 * MILLISECOND  # minimum interval between answers to an unknown session
 
 
 @dataclass(slots=True)
@@ -117,7 +117,7 @@ class FailureDetector:
         if self._state is not None and self._is_leading(self._state):
             waits.append(self._next_beat)
         else:
-            waits += [_last_contact(p) + PROBE for p in self._peers.values() if p.address]
+            waits += [_last_contact(p) + PROBE_INTERVAL for p in self._peers.values() if p.address]
         return min(waits, default=self._next_beat)
 
     def _notify_at(self, peer: Peer) -> int | None:
@@ -137,7 +137,7 @@ class FailureDetector:
         beat = now >= self._next_beat
         if beat:
             # If this tick is more than an interval late, the missed heartbeats are skipped.
-            self._next_beat = max(self._next_beat + BEAT, now + BEAT // 2)
+            self._next_beat = max(self._next_beat + BEAT_INTERVAL, now + BEAT_INTERVAL // 2)
         state = self._state
         if state is None:
             return []
@@ -149,7 +149,7 @@ class FailureDetector:
     @staticmethod
     def _probe_due(state: HeartbeatState, peer: Peer) -> int:
         # A heartbeat wakes both members at once. Only one probes early, or each would also have to answer the other.
-        return _last_contact(peer) + PROBE - (_EARLY if state.me.instance < peer.instance else 0)
+        return _last_contact(peer) + PROBE_INTERVAL - (_EARLY_PROBE_MARGIN if state.me.instance < peer.instance else 0)
 
     def receive(self, packet: Packet, address: str, key: bytes, now: int) -> list[OutgoingPacket]:
         """Process an authenticated packet from `address` that was signed with `key`, and return the replies."""
@@ -230,14 +230,14 @@ class FailureDetector:
             and beat.fenced < beat.epoch
         )
 
-    def _take_answer(self, state: HeartbeatState, peer: Peer, answer: Packet, now: int) -> None:
-        sent = peer.sent.get(answer.echo_number) if answer.echo_session == self._session else None
-        if sent is None or not answer.granted or not self._is_leading(state):
+    def _take_answer(self, state: HeartbeatState, peer: Peer, response: Packet, now: int) -> None:
+        sent = peer.sent.get(response.echo_number) if response.echo_session == self._session else None
+        if sent is None or not response.granted or not self._is_leading(state):
             return
         at, epoch = sent
         if epoch != state.epoch:
             return  # granted for an older epoch
-        member = Member(answer.sender, answer.incarnation)
+        member = Member(response.sender, response.incarnation)
         self._answered[member] = max(at, self._answered.get(member, 0))
         peer.answered = max(at, peer.answered or 0)
         self._move_deadline(now)
@@ -261,16 +261,16 @@ class FailureDetector:
         self, state: HeartbeatState, peer: Peer, packet: Packet, *, now: int, to: tuple[str, bytes]
     ) -> list[OutgoingPacket]:
         """Ignore a packet that is not known to be fresh, and answer it so that its sender can prove freshness."""
-        if now < peer.challenged + _CHALLENGE:
+        if now < peer.challenged + _CHALLENGE_INTERVAL:
             return []
         peer.challenged = now
-        answer = self._packet(state, Kind.ANSWER, peer, echo=(packet.session, packet.number))
-        return [OutgoingPacket(answer, *to)]
+        response = self._packet(state, Kind.ANSWER, peer, echo=(packet.session, packet.number))
+        return [OutgoingPacket(response, *to)]
 
     def _update_peer(self, peer: Peer, packet: Packet, now: int) -> None:
-        news = packet.promised > peer.promised or packet.fenced > peer.fenced or packet.epoch > peer.epoch
-        back = peer.heard is None or peer.missed > 0
-        self.changed = self.changed or news or back
+        has_changed = packet.promised > peer.promised or packet.fenced > peer.fenced or packet.epoch > peer.epoch
+        has_returned = peer.heard is None or peer.missed > 0
+        self.changed = self.changed or has_changed or has_returned
         peer.heard = now
         peer.missed = 0
         peer.promised = max(peer.promised, packet.promised)
@@ -281,7 +281,7 @@ class FailureDetector:
     def _beat(self, state: HeartbeatState, peer: Peer, now: int) -> OutgoingPacket:
         packet = self._packet(state, Kind.BEAT, peer)
         peer.sent[packet.number] = (now, state.epoch)
-        if len(peer.sent) > _REMEMBERED:
+        if len(peer.sent) > _MAX_PENDING_BEATS:
             peer.sent.popitem(last=False)
         return OutgoingPacket(packet, peer.address)
 

@@ -41,8 +41,10 @@ class NodeProbe:
             return False
         peer = instance.peer(lease.holder.instance)
         address = instance.addresses.get(lease.holder.instance)
-        heard = peer.heard or 0 if peer is not None and peer.epoch >= lease.epoch else 0
-        if address is None or not may_be_starved(liveness, lease, heard=heard, stall_timeout=instance.timeouts.stall):
+        last_contact = peer.heard or 0 if peer is not None and peer.epoch >= lease.epoch else 0
+        if address is None or not may_be_starved(
+            liveness, lease, heard=last_contact, stall_timeout=instance.timeouts.stall
+        ):
             return False
         if liveness.now >= self._valid_until:
             if not await _completes_handshake(address, self._port):

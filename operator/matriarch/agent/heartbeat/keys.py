@@ -12,8 +12,8 @@ import binascii
 from matriarch.agent.clock import SECOND
 
 BYTES = 32
-_SPEAK_OLD = 180 * SECOND
-_ACCEPT_OLD = 600 * SECOND
+_OLD_KEY_SIGNS_FOR = 180 * SECOND
+_OLD_KEY_ACCEPTED_FOR = 600 * SECOND
 
 
 class HeartbeatKeys:
@@ -41,11 +41,11 @@ class HeartbeatKeys:
         return ""
 
     def accepted(self, now: int) -> tuple[bytes, ...]:
-        keys = (self._current, self._former if now < self._changed + _ACCEPT_OLD else None)
+        keys = (self._current, self._former if now < self._changed + _OLD_KEY_ACCEPTED_FOR else None)
         return tuple(key for key in keys if key is not None)
 
     def signing_key(self, now: int) -> bytes | None:
         """Return the key for heartbeats and probes, or None if no key has been read yet."""
-        if self._former is not None and now < self._changed + _SPEAK_OLD:
+        if self._former is not None and now < self._changed + _OLD_KEY_SIGNS_FOR:
             return self._former
         return self._current

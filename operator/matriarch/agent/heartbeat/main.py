@@ -21,7 +21,7 @@ from typing import Any, NoReturn
 from matriarch.agent.clock import MILLISECOND, boottime
 from matriarch.agent.console import Console, print_startup_error
 from matriarch.agent.heartbeat.datagrams import MAX_PACKET, PORT, SESSION_BYTES, Context, decode, encode
-from matriarch.agent.heartbeat.failure_detector import BEAT, FailureDetector, OutgoingPacket
+from matriarch.agent.heartbeat.failure_detector import BEAT_INTERVAL, FailureDetector, OutgoingPacket
 from matriarch.agent.heartbeat.keys import HeartbeatKeys
 from matriarch.agent.heartbeat.messages import parse_state, view_fields
 from matriarch.agent.heartbeat.presence import Presence
@@ -32,20 +32,20 @@ from matriarch.agent.supervisor.selector_loop import on_signals, poll_once
 from matriarch.decide.ha.election import SUSPECT
 
 _NAME = "matriarch.heartbeat"
-_KEEPALIVE_INTERVAL = BEAT + 40 * MILLISECOND
+_KEEPALIVE_INTERVAL = BEAT_INTERVAL + 40 * MILLISECOND
 """The longest interval between keep-alives to the supervisor.
 
 It is slightly longer than the heartbeat interval. The answers to a primary's heartbeat extend the deadline just after
 that heartbeat, and the update doubles as the keep-alive.
 """
-_VIEW = 2 * BEAT + BEAT // 2
+_VIEW_INTERVAL = 2 * BEAT_INTERVAL + BEAT_INTERVAL // 2
 """The longest interval between views for the agent. Unchanged views go out with every second heartbeat.
 
 A missed heartbeat counts as a change and is reported at once.
 """
-_SLACK = 60 * MILLISECOND
+_KEEPALIVE_SLACK = 60 * MILLISECOND
 """A voter's keep-alive that is due this soon is sent early, usually with a heartbeat answer, to save a wake-up."""
-_MAX_SLEEP = BEAT + 50 * MILLISECOND
+_MAX_SLEEP = BEAT_INTERVAL + 50 * MILLISECOND
 """The longest sleep. It lets a voter sleep until a heartbeat arrives instead of waking when one is due."""
 
 
@@ -129,13 +129,13 @@ class Heartbeat:
     def _notify(self, now: int) -> None:
         """Notify the supervisor before the agent, so that the deadline in a view is already in force."""
         self._notify_supervisor(now)
-        if self._detector.changed or now >= self._view_at - 3 * BEAT // 4:
+        if self._detector.changed or now >= self._view_at - 3 * BEAT_INTERVAL // 4:
             self._notify_agent(now)
 
     def _notify_supervisor(self, now: int) -> None:
         deadline = self._detector.deadline if self._detector.enforces_deadline else None
         message = (deadline.epoch, deadline.at) if deadline is not None else (0, None)
-        due = self._keepalive_at - (_SLACK if deadline is None else 0)
+        due = self._keepalive_at - (_KEEPALIVE_SLACK if deadline is None else 0)
         if self._watchdog is None or (message == self._sent_deadline and now < due):
             return
         self._keepalive_at = now + _KEEPALIVE_INTERVAL
@@ -144,7 +144,7 @@ class Heartbeat:
             self._sent_deadline = message
 
     def _notify_agent(self, now: int) -> None:
-        self._view_at = now + _VIEW
+        self._view_at = now + _VIEW_INTERVAL
         if self._agent is None or not self._agent.idle:
             self._detector.changed = True  # notify the agent as soon as it reads again
             return  # a hung agent then finds the newest view instead of a queue of old ones
@@ -180,8 +180,8 @@ class Heartbeat:
             self._send(answers, now)
 
     def _is_silent(self, instance: str, now: int) -> bool:
-        heard = self._detector.heard(instance)
-        return heard is not None and now - heard >= SUSPECT
+        last_contact = self._detector.heard(instance)
+        return last_contact is not None and now - last_contact >= SUSPECT
 
     def _send(self, packets: Sequence[OutgoingPacket], now: int) -> None:
         signing_key = self._keys.signing_key(now)

@@ -27,11 +27,12 @@ State = Literal["unknown", "connected", "closed", "refused"]
 
 _SOON = (10 * MILLISECOND, 20 * MILLISECOND)
 """Delays before the first and second connection attempt after a close, which happen at 10 and 30 ms."""
-_BOUND = 100 * MILLISECOND  # timeout of a connection attempt that must distinguish refusal from silence
-_FIRST_BOUND = SECOND
-_AGAIN = 250 * MILLISECOND
-_RENEW = 600 * SECOND  # reconnect this often, so that connection tracking on the path does not expire the entry
-_RENEW_AGAIN = 10 * SECOND
+_CONNECT_TIMEOUT = 100 * MILLISECOND  # timeout of a connection attempt that must distinguish refusal from silence
+_FIRST_CONNECT_TIMEOUT = SECOND
+_RETRY_INTERVAL = 250 * MILLISECOND
+# Reconnect this often, so that connection tracking on the path does not expire the entry.
+_RENEW_INTERVAL = 600 * SECOND
+_RENEW_RETRY_INTERVAL = 10 * SECOND
 
 _REFUSALS = frozenset({errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH})
 
@@ -103,7 +104,9 @@ class Presence:
         attempt.settimeout(0)
         attempt.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
         self._attempt = attempt
-        self._attempt_until = now + (_BOUND if self.state in {"closed", "refused"} else _FIRST_BOUND)
+        self._attempt_until = now + (
+            _CONNECT_TIMEOUT if self.state in {"closed", "refused"} else _FIRST_CONNECT_TIMEOUT
+        )
         try:
             attempt.connect((self._address, self._port))
         except BlockingIOError:
@@ -135,7 +138,7 @@ class Presence:
         self._held = attempt
         self._selector.register(attempt, selectors.EVENT_READ, self._readable)
         self._refusals = 0
-        self._next = now + _RENEW
+        self._next = now + _RENEW_INTERVAL
         self._set("connected")
 
     def _failed(self, now: int, *, refused: bool) -> None:
@@ -144,12 +147,12 @@ class Presence:
             if refused:
                 # The held connection leads to a process that no longer exists, but no close was observed.
                 self._close_held()
-                self._next = now + _AGAIN
+                self._next = now + _RETRY_INTERVAL
                 self._set("unknown")
             else:
-                self._next = now + _RENEW_AGAIN
+                self._next = now + _RENEW_RETRY_INTERVAL
             return
-        self._next = now + _AGAIN
+        self._next = now + _RETRY_INTERVAL
         if self.state != "closed":
             return
         if not refused:
@@ -187,7 +190,7 @@ class Presence:
             self._next = now + _SOON[0]
             self._set("closed")
         else:
-            self._next = now + _AGAIN
+            self._next = now + _RETRY_INTERVAL
             self._set("unknown")
 
     def _set(self, state: State) -> None:

@@ -13,9 +13,9 @@ from pathlib import Path
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, CONSOLE_USER, LOOKUP_DATABASE
 
-_PROTOCOL = 196608  # protocol version 3.0
-_LONGEST = 1 << 24  # maximum message size in bytes
-_FIRST_LOGIN = 5.0  # seconds; kube-proxy can lag by one or two
+_PROTOCOL_VERSION = 196608  # protocol version 3.0
+_MAX_MESSAGE_BYTES = 1 << 24  # maximum message size in bytes
+_FIRST_LOGIN_TIMEOUT = 5.0  # seconds; kube-proxy can lag by one or two
 STALL_TIMEOUT = 15.0
 """Seconds without a response after which PgBouncer is stuck rather than slow. If it exits, a command fails at once."""
 
@@ -77,7 +77,7 @@ class Console:
         error = ""
         while True:
             kind, length = struct.unpack("!ci", await reader.readexactly(5))
-            if not 4 <= length <= _LONGEST:
+            if not 4 <= length <= _MAX_MESSAGE_BYTES:
                 raise ValueError(f"invalid message length of {length} bytes")
             body = await reader.readexactly(length - 4)
             match kind:
@@ -104,7 +104,7 @@ async def first_login(socket: Path) -> None:
     retries only after it has rejected one client for that reason, however much later that client arrives.
     """
     with contextlib.suppress(OSError, EOFError, TimeoutError):
-        async with asyncio.timeout(_FIRST_LOGIN):
+        async with asyncio.timeout(_FIRST_LOGIN_TIMEOUT):
             while True:
                 reader, writer = await asyncio.open_unix_connection(socket)
                 with contextlib.closing(writer):
@@ -116,7 +116,7 @@ async def first_login(socket: Path) -> None:
 
 def _startup(database: str) -> bytes:
     words = f"user\0{CONSOLE_USER}\0database\0{database}\0\0".encode()
-    return struct.pack("!ii", len(words) + 8, _PROTOCOL) + words
+    return struct.pack("!ii", len(words) + 8, _PROTOCOL_VERSION) + words
 
 
 def _columns(body: bytes) -> list[str]:

@@ -14,8 +14,8 @@ from matriarch.agent.probes import Probes
 from matriarch.agent.tls import Tls, common_name
 from matriarch.common.errors import MatriarchError
 
-CONTROL = 7443
-MOST = 30.0
+CONTROL_PORT = 7443
+MAX_PAUSE_SECONDS = 30.0
 BACKLOG = 1024
 """Each instance connects twice a second. If a pause of this process filled the queue, the Pod would count as lost."""
 
@@ -34,7 +34,7 @@ class Control:
         self._runner: web.AppRunner | None = None
         self._probes: Probes | None = None
 
-    async def start(self, address: str | None = None, port: int = CONTROL, probes: int = PROBES) -> None:
+    async def start(self, address: str | None = None, port: int = CONTROL_PORT, probes: int = PROBES) -> None:
         app = web.Application(client_max_size=4096)
         app.add_routes([web.post("/v1/pause", self.pause), web.post("/v1/resume", self.resume)])
         app.add_routes([web.post("/v1/import/{step:check|hold|release}", self.import_step)])
@@ -60,7 +60,7 @@ class Control:
         if not self._is_authorized(request):
             return web.json_response({"reason": "Forbidden"}, status=403)
         try:
-            seconds = min(float(json.loads(await request.read())["seconds"]), MOST)
+            seconds = min(float(json.loads(await request.read())["seconds"]), MAX_PAUSE_SECONDS)
         except (KeyError, TypeError, ValueError) as e:
             return web.json_response({"reason": "BadRequest", "message": str(e)}, status=400)
         paused = await self._gate.pause(seconds) if self._gate is not None else True
@@ -80,7 +80,7 @@ class Control:
         step = request.match_info["step"]
         try:
             if step == "hold":
-                seconds = min(float(json.loads(await request.read())["seconds"]), MOST)
+                seconds = min(float(json.loads(await request.read())["seconds"]), MAX_PAUSE_SECONDS)
                 return web.json_response({"paused": await self._forwarding.hold(seconds)})
             await (self._forwarding.check() if step == "check" else self._forwarding.release())
         except (KeyError, TypeError, ValueError) as e:

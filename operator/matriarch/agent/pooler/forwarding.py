@@ -29,7 +29,7 @@ from matriarch.postgres.sql import quote
 log = logging.getLogger(__name__)
 
 POLL_INTERVAL = 0.5  # seconds
-SHORTEST_TIMEOUT, LONGEST_TIMEOUT = 2.0, 15.0
+MIN_TIMEOUT, MAX_TIMEOUT = 2.0, 15.0
 """Bounds in seconds for a query of the primary. Between them, it may take twice as long as the previous one."""
 LOGIN_POLLS = 50
 HOLD_LIMIT = 28.0
@@ -53,7 +53,7 @@ class Forwarding:
         # An entry stays, because PgBouncer disconnects clients of a removed one.
         self._entries: dict[str, Destination] = {}
         self._session: Sentinel | None = None
-        self._timeout = SHORTEST_TIMEOUT
+        self._timeout = MIN_TIMEOUT
         self._lock = asyncio.Lock()
         self._held: str | None = None  # the paused database
         self._expiry: asyncio.Task[None] | None = None
@@ -173,7 +173,7 @@ class Forwarding:
                 self._session = await self._connect(self._timeout)
             return bool(await self._session.value(CLOSED_QUERY, database, timeout=self._timeout))
         finally:
-            self._timeout = min(max(SHORTEST_TIMEOUT, 2 * (time.monotonic() - started)), LONGEST_TIMEOUT)
+            self._timeout = min(max(MIN_TIMEOUT, 2 * (time.monotonic() - started)), MAX_TIMEOUT)
 
     def _close_session(self) -> None:
         if self._session is not None:

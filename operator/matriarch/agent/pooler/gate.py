@@ -26,17 +26,17 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 
 log = logging.getLogger(__name__)
 
-HOLD = 30.0
+MAX_HOLD_SECONDS = 30.0
 """Maximum length of a hold in seconds, in addition to the time that a pause request allows for transactions to end. An
 outage longer than this is no longer treated as a failover.
 """
-AGAIN, LATER, PATIENCE = 0.03, 0.25, 2.0
-"""Seconds between probes for the new primary: `AGAIN` at first, and `LATER` after `PATIENCE` seconds."""
-SHORTEST, LONGEST = 0.25, 2.0
+FAST_RETRY, SLOW_RETRY, FAST_RETRY_PERIOD = 0.03, 0.25, 2.0
+"""Seconds between probes for the new primary: `FAST_RETRY` during `FAST_RETRY_PERIOD`, and then `SLOW_RETRY`."""
+MIN_CONNECT_TIMEOUT, MAX_CONNECT_TIMEOUT = 0.25, 2.0
 """Bounds of the seconds after which another probe joins an unanswered one. The wait starts short, because packets sent
 to a dead address are lost. It then grows, to spare an overloaded server.
 """
-RECOVER = 1.0
+RECONNECT_INTERVAL = 1.0
 """Seconds between attempts to connect to the primary while there is no hold."""
 
 
@@ -74,12 +74,12 @@ class Gate:
                 await asyncio.wait([self._held])
             if self._sentinel is None:
                 try:
-                    self._adopt_sentinel(await self._connector.connect(LONGEST))
+                    self._adopt_sentinel(await self._connector.connect(MAX_CONNECT_TIMEOUT))
                 except Unavailable as e:
                     if str(e) != self._problem:
                         log.warning("cannot connect to the primary: %s", e)
                     self._problem = str(e)
-                    await asyncio.sleep(RECOVER)
+                    await asyncio.sleep(RECONNECT_INTERVAL)
                 continue
             sentinel = self._sentinel
             login = asyncio.create_task(first_login(self._socket))
@@ -87,7 +87,7 @@ class Gate:
             login.cancel()
             if self._sentinel is sentinel and not self.held:
                 log.info("lost the connection to the primary %s", sentinel.identity.instance)
-                self._hold(None, HOLD)
+                self._hold(None, MAX_HOLD_SECONDS)
             if self._sentinel is sentinel:
                 self._sentinel = None
 
@@ -101,7 +101,7 @@ class Gate:
             with contextlib.suppress(Unavailable):
                 self._adopt_sentinel(await self._connector.connect(seconds))
         if not self.held:
-            self._hold(self._sentinel.identity if self._sentinel is not None else None, seconds + HOLD)
+            self._hold(self._sentinel.identity if self._sentinel is not None else None, seconds + MAX_HOLD_SECONDS)
         end = asyncio.get_running_loop().time() + seconds
         delay = 0.002  # Poll quickly, because most transactions end at once and clients are already waiting.
         while self.held and (left := end - asyncio.get_running_loop().time()) > 0:
@@ -141,7 +141,7 @@ class Gate:
                 return
         self._close_sentinel()
         if not self.held:
-            self._hold(None, HOLD)
+            self._hold(None, MAX_HOLD_SECONDS)
         try:
             await self._drop_servers()
         except MatriarchError as e:
@@ -169,55 +169,55 @@ class Gate:
     async def _hold_until_new_primary(self, before: Identity | None, seconds: float) -> None:
         pause = asyncio.create_task(self._pause(seconds))
         loop = asyncio.get_running_loop()
-        began = loop.time()
+        started = loop.time()
         # A switchover target keeps the probe waiting at its connection gate until that opens, so allow more time.
-        limit = SHORTEST if before is None else 2 * SHORTEST
+        limit = MIN_CONNECT_TIMEOUT if before is None else 2 * MIN_CONNECT_TIMEOUT
         try:
-            while loop.time() - began < seconds:
+            while loop.time() - started < seconds:
                 await self._wait_for_old_primary(before)
                 if self._released.is_set():
                     break
                 asked = loop.time()
                 try:
-                    found = await self._connector.connect(limit)
+                    new_sentinel = await self._connector.connect(limit)
                 except Unavailable:
                     if loop.time() - asked >= limit:
-                        limit = min(limit * 2, LONGEST)
+                        limit = min(limit * 2, MAX_CONNECT_TIMEOUT)
                         continue  # the timeout has already served as the delay
                 else:
-                    if found.identity != before and not found.lost.is_set():
+                    if new_sentinel.identity != before and not new_sentinel.lost.is_set():
                         self._close_sentinel()
-                        self._sentinel = found
+                        self._sentinel = new_sentinel
                         # The old primary's disk may be hung, in which case it never closes its connections.
                         if before is not None:
                             with contextlib.suppress(MatriarchError):
                                 await self._drop_servers()
                         break
-                    found.close()
-                await asyncio.sleep(AGAIN if loop.time() - began < PATIENCE else LATER)
-            if loop.time() - began >= seconds:
+                    new_sentinel.close()
+                await asyncio.sleep(FAST_RETRY if loop.time() - started < FAST_RETRY_PERIOD else SLOW_RETRY)
+            if loop.time() - started >= seconds:
                 log.warning("no new primary appeared within %.0f s", seconds)
         finally:
             self._connector.abandon_overdue()
             pause.cancel()
             self._pausing.close()
             await self._resume()
-            log.info("clients were held for %.0f ms", (loop.time() - began) * 1000)
+            log.info("clients were held for %.0f ms", (loop.time() - started) * 1000)
 
     async def _wait_for_old_primary(self, before: Identity | None) -> None:
         """Wait until the outgoing primary closes the sentinel, or the hold is released.
 
         An earlier probe would be one more login on that server, and would slow down the shutdown that clients are
-        waiting for. The wait is limited to `LATER`, because a primary with a hung disk closes nothing.
+        waiting for. The wait is limited to `SLOW_RETRY`, because a primary with a hung disk closes nothing.
         """
         sentinel = self._sentinel
         if sentinel is None or sentinel.identity != before or sentinel.lost.is_set():
             return
-        news = [asyncio.create_task(event.wait()) for event in (sentinel.lost, self._released)]
+        waiters = [asyncio.create_task(event.wait()) for event in (sentinel.lost, self._released)]
         try:
-            await asyncio.wait(news, timeout=LATER, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(waiters, timeout=SLOW_RETRY, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for one in news:
+            for one in waiters:
                 one.cancel()
 
     async def _pause(self, seconds: float) -> None:

@@ -44,7 +44,7 @@ SETTINGS = Path("/etc/matriarch/pooler")
 SOCKET = Path("/run/matriarch/.s.PGSQL.5432")
 FILE_POLL_INTERVAL = 5.0
 """Seconds between checks of the mounted files."""
-UNKNOWN = 2.0
+ENDPOINT_REMOVAL_DELAY = 2.0
 """Seconds between failing the readiness probe and refusing new connections, for the Service to drop this Pod."""
 CLIENT_DRAIN_WAIT = 40.0
 """Seconds to wait for clients to disconnect. PgBouncer's own wait would count this process's console session."""
@@ -156,7 +156,7 @@ class Pooler:
         return self.up and self.has_read_route and self.forwarding.knows_live_side and not self.ending.is_set()
 
     async def _end(self, child: asyncio.subprocess.Process, ended: asyncio.Task[int]) -> None:
-        await asyncio.wait([ended], timeout=UNKNOWN)
+        await asyncio.wait([ended], timeout=ENDPOINT_REMOVAL_DELAY)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLIENT_DRAIN_WAIT):
                 while not ended.done() and await self._clients():

@@ -14,8 +14,8 @@ import struct
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-_PROTOCOL = 196608  # protocol version 3.0
-_GOODBYE = b"X\0\0\0\x04"
+_PROTOCOL_VERSION = 196608  # protocol version 3.0
+_TERMINATE_MESSAGE = b"X\0\0\0\x04"
 _NO_IDS = b"C54000"
 _ANSWERS = {b"C53300", _NO_IDS}
 """SQLSTATE fields of errors that a failover would not fix: too_many_connections, and program_limit_exceeded. The latter
@@ -36,8 +36,12 @@ class BackgroundQuery:
     """
 
     def __init__(self, path: Path, parameters: Mapping[str, str], statement: str) -> None:
-        startup = struct.pack("!i", _PROTOCOL) + b"".join(f"{k}\0{v}\0".encode() for k, v in parameters.items()) + b"\0"
-        self._query = b"Q" + _sized(statement.encode() + b"\0")
+        startup = (
+            struct.pack("!i", _PROTOCOL_VERSION)
+            + b"".join(f"{k}\0{v}\0".encode() for k, v in parameters.items())
+            + b"\0"
+        )
+        self._query = b"Q" + _with_length(statement.encode() + b"\0")
         self._response = bytearray()
         self.pid: int | None = None  # the backend, once the login has succeeded
         self.out_of_ids = False  # set if the server responds but cannot write, for lack of transaction IDs
@@ -47,7 +51,7 @@ class BackgroundQuery:
             self._socket.connect(str(path))
             # The server may already have sent an error and disconnected.
             with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-                self._socket.sendall(_sized(startup) + self._query)
+                self._socket.sendall(_with_length(startup) + self._query)
         except OSError:
             self._socket.close()
             raise
@@ -89,11 +93,11 @@ class BackgroundQuery:
     def close(self) -> None:
         """Close the socket, whether or not the statement has finished."""
         with contextlib.suppress(OSError):
-            self._socket.sendall(_GOODBYE)
+            self._socket.sendall(_TERMINATE_MESSAGE)
         self._socket.close()
 
 
-def _sized(content: bytes) -> bytes:
+def _with_length(content: bytes) -> bytes:
     """Prefix `content` with a length field that includes its own four bytes."""
     return struct.pack("!i", len(content) + 4) + content
 

@@ -23,7 +23,7 @@ from pathlib import Path
 from matriarch.agent.postgres import files, processes, tls_files, tools, wal_files
 from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.facts import CloneProgress, RewindResult
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.stalls import unless_stalled
 from matriarch.agent.postgres.wal_spool import WAL_REMOVED, WalSpool, reserved_space
@@ -132,13 +132,13 @@ _PROGRESS = re.compile(r"(\d+)/(\d+) kB")  # both tools print `12345/67890 kB (1
 
 Progress = Callable[[CloneProgress], None]
 
-_REMOVAL = 120.0  # seconds to remove a directory with many files
-_READY_WITHIN = 30.0  # seconds to wait for connections before checking whether replay is still running
-_LAST_RESTARTPOINT = 3600.0  # seconds to write shared_buffers; an idle checkpointer also wakes up now and then
-_REST = 2.0  # seconds between the two polls that must agree for replay to count as idle
-_ANSWER = 2.0  # seconds for the source to answer a query before a rewind
-_CHECKPOINT = 5.0  # seconds that a member waits for a checkpoint on its source
-_HURRY = 60.0  # seconds between checkpoint requests; a request stays active after the client disconnects
+_REMOVAL_TIMEOUT = 120.0  # seconds to remove a directory with many files
+_READY_TIMEOUT = 30.0  # seconds to wait for connections before checking whether replay is still running
+_RESTARTPOINT_TIMEOUT = 3600.0  # seconds to write shared_buffers; an idle checkpointer also wakes up now and then
+_IDLE_POLL_INTERVAL = 2.0  # seconds between the two polls that must agree for replay to count as idle
+_QUERY_TIMEOUT = 2.0  # seconds for the source to answer a query before a rewind
+_CHECKPOINT_TIMEOUT = 5.0  # seconds that a member waits for a checkpoint on its source
+_CHECKPOINT_INTERVAL = 60.0  # seconds between checkpoint requests; a request stays active after the client disconnects
 _NO_CONNECTION = 2  # psql's exit status for a failed connection
 
 _HAS_BEGUN = """
@@ -188,7 +188,7 @@ class Cloning:
         await self._datadir.assert_stopped("clone")
         await self.assert_no_tablespaces()
         await self._datadir.kill_orphaned_tools()
-        await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
+        await files.in_thread(DISK_TIMEOUT, tls_files.copy_tls, self._handle.paths)
         new = self._datadir.sibling("new")
         for folder in (new, self._datadir.sibling("wal")):
             await files.in_thread(stall, files.remove_tree, folder)
@@ -214,7 +214,7 @@ class Cloning:
                 await spool.stop()
                 raise
         # All files have been synced, so this rename is the commit point of the clone.
-        await files.in_thread(DISK, files.rename_durably, new, self._datadir.sibling("ready"))
+        await files.in_thread(DISK_TIMEOUT, files.rename_durably, new, self._datadir.sibling("ready"))
         self._handle.stream = None
         self._handle.is_primary = False
         await files.in_thread(stall, self._datadir.complete_renames)
@@ -268,7 +268,7 @@ class Cloning:
             return False
         psql = [self._handle.tool("psql"), "-XAt", "--no-password", f"--dbname={conninfo} replication=true"]
         with suppress(Unavailable):
-            done = await tools.run([*psql, f"--command=READ_REPLICATION_SLOT {source.slot}"], timeout=_ANSWER)
+            done = await tools.run([*psql, f"--command=READ_REPLICATION_SLOT {source.slot}"], timeout=_QUERY_TIMEOUT)
             return done.out.strip() == "physical||"  # it has no restart LSN
         return False
 
@@ -278,7 +278,7 @@ class Cloning:
         if done.status != 0:
             msg = f"the clone of {source.instance} is damaged: {done.error_line}"
             raise Corrupt(msg)
-        await files.in_thread(_REMOVAL, mark_wal_unarchived, new)
+        await files.in_thread(_REMOVAL_TIMEOUT, mark_wal_unarchived, new)
         # pg_basebackup could sync the files itself, but it receives no WAL while it does.
         sync = [self._handle.tool("initdb", for_new_data=True), "--sync-only", str(new)]
         done = await tools.run(sync, timeout=tools.FINAL_STALL_TIMEOUT)
@@ -300,9 +300,8 @@ class Cloning:
     def _remove_data(self) -> None:
         """Remove the data directory. Rename it first, so that what a crash leaves cannot be mistaken for valid data."""
         new = self._datadir.sibling("new")
-        files.remove_tree(
-            self._datadir.sibling("old")
-        )  # Otherwise a restart would rename a leftover `pgdata.old` to `pgdata`.
+        # Otherwise a restart would rename a leftover `pgdata.old` to `pgdata`.
+        files.remove_tree(self._datadir.sibling("old"))
         files.remove_tree(new)
         if self._handle.paths.pgdata.exists():
             files.rename_durably(self._handle.paths.pgdata, new)
@@ -328,14 +327,14 @@ class Cloning:
         await self._datadir.assert_stopped("fill")
         await self._datadir.kill_orphaned_tools()
         new = self._datadir.sibling("new")
-        await files.in_thread(_REMOVAL, files.remove_tree, new)
-        await files.in_thread(DISK, new.mkdir, 0o700)
-        async with _removed_if_it_fails(new, _REMOVAL):
+        await files.in_thread(_REMOVAL_TIMEOUT, files.remove_tree, new)
+        await files.in_thread(DISK_TIMEOUT, new.mkdir, 0o700)
+        async with _removed_if_it_fails(new, _REMOVAL_TIMEOUT):
             await make(new)
-        await files.in_thread(DISK, files.rename_durably, new, self._datadir.sibling("ready"))
+        await files.in_thread(DISK_TIMEOUT, files.rename_durably, new, self._datadir.sibling("ready"))
         self._handle.stream = None
         self._handle.is_primary = False
-        await files.in_thread(_REMOVAL, self._datadir.complete_renames)
+        await files.in_thread(_REMOVAL_TIMEOUT, self._datadir.complete_renames)
 
     async def rewind(self, source: Upstream, *, timeout: float = 300.0) -> RewindResult:
         """Use pg_rewind to undo the changes made here after the source's timeline forked.
@@ -347,11 +346,11 @@ class Cloning:
         await self._datadir.assert_stopped("rewind")
         await self._datadir.kill_orphaned_tools()
         marker = self._datadir.sibling("rewinding")
-        if await files.in_thread(DISK, marker.exists):
+        if await files.in_thread(DISK_TIMEOUT, marker.exists):
             return RewindResult(done=False, unusable=True, reason="an earlier rewind did not finish")
         if problem := await self._ensure_clean_shutdown(timeout):
             return RewindResult(done=False, reason=problem)
-        await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
+        await files.in_thread(DISK_TIMEOUT, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
         argv = [
             self._handle.tool("pg_rewind"), f"--target-pgdata={self._handle.paths.pgdata}",
@@ -362,21 +361,21 @@ class Cloning:
             return tried
         kept = self._datadir.sibling("wal")
         try:
-            waiting = await files.in_thread(_REMOVAL, preserve_wal, self._handle.pg_wal, kept)
-            await files.in_thread(DISK, files.write_durably, marker, f"from {source.instance}\n")
+            waiting = await files.in_thread(_REMOVAL_TIMEOUT, preserve_wal, self._handle.pg_wal, kept)
+            await files.in_thread(DISK_TIMEOUT, files.write_durably, marker, f"from {source.instance}\n")
             self._handle.stream = None
             result = await _run_pg_rewind(argv, timeout)
             if not result.done and not result.refused:
                 return replace(result, unusable=True)
             if result.done and not result.needless:
                 restored = await files.in_thread(
-                    _REMOVAL, restore_preserved_wal, self._handle.paths.pgdata, kept, waiting
+                    _REMOVAL_TIMEOUT, restore_preserved_wal, self._handle.paths.pgdata, kept, waiting
                 )
                 log.info("rewind finished; restored %d required WAL files", len(restored))
-            await files.in_thread(DISK, files.remove_durably, marker)
+            await files.in_thread(DISK_TIMEOUT, files.remove_durably, marker)
         finally:
             with suppress(Unavailable):
-                await files.in_thread(_REMOVAL, files.remove_tree, kept)
+                await files.in_thread(_REMOVAL_TIMEOUT, files.remove_tree, kept)
         return result
 
     async def rewind_blocker(self, source: Upstream) -> str:
@@ -390,19 +389,19 @@ class Cloning:
         The result is also empty if the role may not query or request the checkpoint, because an early rewind can still
         succeed. Raise Unavailable if the source does not currently accept connections.
         """
-        await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
+        await files.in_thread(DISK_TIMEOUT, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
         psql = [self._handle.tool("psql"), "--no-psqlrc", "--no-password", "-At", f"--dbname={conninfo}"]
-        done = await tools.run([*psql, f"--command={_HAS_BEGUN}"], timeout=_ANSWER)
+        done = await tools.run([*psql, f"--command={_HAS_BEGUN}"], timeout=_QUERY_TIMEOUT)
         if done.status == 0 and done.out.strip() == "f":
             early = f"{source.instance} was just promoted and has not finished its first checkpoint"
             now = asyncio.get_running_loop().time()
             if self._pending_checkpoint[0] == source.instance and now < self._pending_checkpoint[1]:
                 return early
             try:
-                done = await tools.run([*psql, "--command=CHECKPOINT"], timeout=_CHECKPOINT)
+                done = await tools.run([*psql, "--command=CHECKPOINT"], timeout=_CHECKPOINT_TIMEOUT)
             except Unavailable:  # the checkpoint continues on the source
-                self._pending_checkpoint = (source.instance, now + _HURRY)
+                self._pending_checkpoint = (source.instance, now + _CHECKPOINT_INTERVAL)
                 return early
         if done.status == _NO_CONNECTION and not any(words in done.err for words in _PERMANENT_ERRORS):
             raise Unavailable(f"{source.instance} does not accept connections for a rewind")
@@ -421,7 +420,7 @@ class Cloning:
     async def copy_source_keys(self) -> tuple[str, ...]:
         """Copy the source's credentials again and return their file names. Raise Unavailable if they are invalid."""
         try:
-            present, _ = await files.in_thread(DISK, tls_files.copy_source_keys, self._handle.paths)
+            present, _ = await files.in_thread(DISK_TIMEOUT, tls_files.copy_source_keys, self._handle.paths)
         except ValueError as e:
             raise Unavailable(str(e)) from e
         return present
@@ -440,11 +439,11 @@ class Cloning:
         try:
             async with unless_stalled(self._handle, processes.is_startup, stall, "the recovery before the rewind"):
                 try:
-                    await self._lifecycle.start_standby(None, timeout=_READY_WITHIN)
+                    await self._lifecycle.start_standby(None, timeout=_READY_TIMEOUT)
                 except Unavailable:
                     await self._wait_until_replay_is_idle()
             async with unless_stalled(self._handle, processes.is_checkpointer, stall, "the shutdown before the rewind"):
-                await self._lifecycle.stop("fast", _LAST_RESTARTPOINT)
+                await self._lifecycle.stop("fast", _RESTARTPOINT_TIMEOUT)
         except Unavailable as error:
             return str(error)
         finally:
@@ -460,7 +459,7 @@ class Cloning:
             if awaited is not None and awaited == before:
                 return
             before = awaited
-            await asyncio.sleep(_REST)
+            await asyncio.sleep(_IDLE_POLL_INTERVAL)
         msg = "PostgreSQL did not finish replaying the local WAL, which a rewind requires"
         raise Unavailable(msg)
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.agent.postgres import files, processes, tools, wal_files
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.config.locale import LIBC_TEMPLATE, ClusterLocale
 from matriarch.postgres.controldata import ControlData, parse_controldata
@@ -38,8 +38,8 @@ class DataDirectory:
 
         If a postmaster has outlived the previous agent, adopt it and leave the data directory as it is.
         """
-        await files.in_thread(DISK, self._handle.read_data_version)
-        adopted = await files.in_thread(DISK, self._find_postmaster)
+        await files.in_thread(DISK_TIMEOUT, self._handle.read_data_version)
+        adopted = await files.in_thread(DISK_TIMEOUT, self._find_postmaster)
         await self.kill_orphaned_tools()
         await files.in_thread(timeout, files.remove_tree, self.sibling("spool"))
         if not adopted:
@@ -47,7 +47,7 @@ class DataDirectory:
 
     async def initdb(self, locale: ClusterLocale = _DEFAULT_LOCALE, *, timeout: float = 120.0) -> str:
         """Create an empty data directory and return its system identifier. Raise Refused if one already exists."""
-        if await files.in_thread(DISK, self._has_any_data):
+        if await files.in_thread(DISK_TIMEOUT, self._has_any_data):
             msg = f"{self._handle.paths.pgdata} already contains a database; refusing to run initdb"
             raise Refused(msg, reason="DataDirectoryExists")
         new = self.sibling("new")
@@ -63,7 +63,7 @@ class DataDirectory:
             msg = f"initdb failed: {done.error_line}"
             raise Unavailable(msg)
         # All files have been synced, so this rename is the commit point.
-        await files.in_thread(DISK, files.rename_durably, new, self._handle.paths.pgdata)
+        await files.in_thread(DISK_TIMEOUT, files.rename_durably, new, self._handle.paths.pgdata)
         self._handle.stream = None
         control = await self.control_data()
         assert control is not None
@@ -71,9 +71,9 @@ class DataDirectory:
 
     async def control_data(self, *, timeout: float = 10.0) -> ControlData | None:
         """Return the control file's content, or None without a data directory. Raise Corrupt if it is unreadable."""
-        await files.in_thread(DISK, self._handle.read_data_version)
-        if not await files.in_thread(DISK, (self._handle.paths.pgdata / "global" / "pg_control").exists):
-            if await files.in_thread(DISK, self._handle.paths.pgdata.exists):
+        await files.in_thread(DISK_TIMEOUT, self._handle.read_data_version)
+        if not await files.in_thread(DISK_TIMEOUT, (self._handle.paths.pgdata / "global" / "pg_control").exists):
+            if await files.in_thread(DISK_TIMEOUT, self._handle.paths.pgdata.exists):
                 msg = f"{self._handle.paths.pgdata} has no control file: it is damaged and must be cloned or restored"
                 raise Corrupt(msg)
             return None
@@ -90,7 +90,7 @@ class DataDirectory:
 
         PostgreSQL fails to start if a setting is lower than this number.
         """
-        return await files.in_thread(DISK, self._required_limits)
+        return await files.in_thread(DISK_TIMEOUT, self._required_limits)
 
     def _required_limits(self) -> dict[str, int]:
         slots = [p for p in (self._handle.paths.pgdata / "pg_replslot").glob("*") if p.suffix != ".tmp"]
@@ -107,7 +107,7 @@ class DataDirectory:
 
     async def kind(self) -> Literal["none", "primary", "standby", "broken"]:
         """Return the role that the directory would start in. `broken` means an unfinished rewind: re-clone it."""
-        return await files.in_thread(DISK, self._kind)
+        return await files.in_thread(DISK_TIMEOUT, self._kind)
 
     def _kind(self) -> Literal["none", "primary", "standby", "broken"]:
         if not (self._handle.paths.pgdata / "PG_VERSION").exists():
@@ -119,7 +119,7 @@ class DataDirectory:
 
     async def has_tablespaces(self) -> bool:
         """Return whether there are user-defined tablespaces, whose files are outside the data directory."""
-        return await files.in_thread(DISK, self._has_tablespaces)
+        return await files.in_thread(DISK_TIMEOUT, self._has_tablespaces)
 
     def _has_tablespaces(self) -> bool:
         folder = self._handle.paths.pgdata / "pg_tblspc"
@@ -131,14 +131,14 @@ class DataDirectory:
 
     async def count_old_timeline_segments(self) -> int:
         """Return the number of segments in pg_wal that belong to earlier timelines."""
-        return await files.in_thread(DISK, wal_files.former_segments, self._handle.pg_wal)
+        return await files.in_thread(DISK_TIMEOUT, wal_files.former_segments, self._handle.pg_wal)
 
     async def prune_tombstones(self, newest_real: int | None = None) -> None:
         """Remove tombstones above the newest real timeline, which would keep a server from becoming consistent.
 
         Every start does this. `newest_real` can name a real timeline higher than any in pg_wal.
         """
-        pruned = await files.in_thread(DISK, wal_files.remove_tombstones, self._handle.pg_wal, newest_real)
+        pruned = await files.in_thread(DISK_TIMEOUT, wal_files.remove_tombstones, self._handle.pg_wal, newest_real)
         if pruned:
             log.info("removed the tombstones of timelines %s", ", ".join(map(str, pruned)))
 
@@ -186,13 +186,13 @@ class DataDirectory:
             stray = processes.read_process(pid)
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-            if stray is not None and not await self._handle.wait_for_exit(stray, DISK):
+            if stray is not None and not await self._handle.wait_for_exit(stray, DISK_TIMEOUT):
                 msg = f"process {pid} may still write under {self._handle.paths.volume} and cannot be killed"
                 raise Unavailable(msg)
 
     async def assert_stopped(self, what: str) -> None:
         """Raise Refused while a server, or an orphan of a crashed server, is still using the data directory."""
-        orphans = await files.in_thread(DISK, processes.working_in, self._handle.paths.pgdata)
+        orphans = await files.in_thread(DISK_TIMEOUT, processes.working_in, self._handle.paths.pgdata)
         if self._handle.postmaster() is not None or orphans:
             msg = f"cannot {what}: PostgreSQL processes are still using {self._handle.paths.pgdata}; stop them first"
             raise Refused(msg, reason="StillRunning")

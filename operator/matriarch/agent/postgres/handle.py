@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-DISK = 5.0  # Timeout in seconds for small file operations.
+DISK_TIMEOUT = 5.0  # Timeout in seconds for small file operations.
 
 
 class ServerHandle:
@@ -124,7 +124,7 @@ class ServerHandle:
         """
         if self.stream is None:
             try:
-                text = await files.in_thread(DISK, (self.paths.pgdata / STREAM_FILE).read_text)
+                text = await files.in_thread(DISK_TIMEOUT, (self.paths.pgdata / STREAM_FILE).read_text)
                 self.stream = parse_stream(text)
             except FileNotFoundError:
                 self.stream = StreamSettings(self.settings.standby_names) if self.settings else StreamSettings()
@@ -152,7 +152,7 @@ class ServerHandle:
             # The content is unknown until the write returns, because a write that timed out may still complete.
             self.stream = self._written = None
             self._stream_sequence += 1
-            changed = await files.in_thread(DISK, self._write_stream, self._stream_sequence, wanted, key)
+            changed = await files.in_thread(DISK_TIMEOUT, self._write_stream, self._stream_sequence, wanted, key)
             self.stream = self._written = wanted
             return changed
 

@@ -18,12 +18,12 @@ from typing import Literal
 
 from matriarch.agent.postgres import files, processes, tls_files, tools, wal_files
 from matriarch.agent.postgres.datadir import DataDirectory
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.replication.logical_slots import LogicalSlots
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.postgres import member_passwords
 from matriarch.postgres.config.hba import render_hba, render_ident
-from matriarch.postgres.config.preload import CLOSED, DOOR, GateMode
+from matriarch.postgres.config.preload import CLOSED, GATE_LIBRARY, GateMode
 from matriarch.postgres.config.settings import (
     MAIN_FILE,
     ServerSettings,
@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 _SIGNALS = {"smart": signal.SIGTERM, "fast": signal.SIGINT, "immediate": signal.SIGQUIT}
 _EXIT_POLL = 0.02  # seconds between checks for processes that delay a shutdown
-_LATE_SENDERS = 0.5  # seconds that a shutdown waits for WAL senders whose standbys need not receive all WAL
+_WAL_SENDER_GRACE = 0.5  # seconds that a shutdown waits for WAL senders whose standbys need not receive all WAL
 _PREPARED = "max_prepared_transactions"
 _AUTO_CONF = "# ALTER SYSTEM is switched off.\n"
 
@@ -96,8 +96,8 @@ class Lifecycle:
 
     async def reload_tls(self) -> bool:
         """Copy the mounted credentials, and reload the server if its certificate has changed. Return whether it had."""
-        changed = await files.in_thread(DISK, tls_files.copy_tls, self._handle.paths)
-        await files.in_thread(DISK, tls_files.write_member_passwords, self._handle.paths, self._handle.settings)
+        changed = await files.in_thread(DISK_TIMEOUT, tls_files.copy_tls, self._handle.paths)
+        await files.in_thread(DISK_TIMEOUT, tls_files.write_member_passwords, self._handle.paths, self._handle.settings)
         if changed:
             await self._handle.reload()
         return changed
@@ -109,13 +109,13 @@ class Lifecycle:
         ready in time. After a timeout the server continues to start.
         """
         await self._prepare(primary=True, timeout=timeout)
-        if await files.in_thread(DISK, (self._handle.paths.pgdata / "backup_label").exists):
+        if await files.in_thread(DISK_TIMEOUT, (self._handle.paths.pgdata / "backup_label").exists):
             msg = (
                 "this clone has not reached a consistent state and cannot start as primary; it must follow a "
                 "primary first"
             )
             raise Refused(msg, reason="NotConsistent")
-        await files.in_thread(DISK, self._write_signal, standby=False)
+        await files.in_thread(DISK_TIMEOUT, self._write_signal, standby=False)
         slots = self._handle.settings.standby_slots if self._handle.settings else ()
         await self._handle.change_stream(
             lambda s: StreamSettings(self._initial_standby_names(s), standby_slots=slots), key=False
@@ -134,7 +134,7 @@ class Lifecycle:
         Raise Unavailable if the server exits or is not ready in time. After a timeout the server continues to start.
         """
         await self._prepare(primary=False, timeout=timeout, line=line)
-        await files.in_thread(DISK, self._write_signal, standby=True)
+        await files.in_thread(DISK_TIMEOUT, self._write_signal, standby=True)
         await self._write_upstream(upstream)
         await self._launch(timeout)
 
@@ -172,7 +172,7 @@ class Lifecycle:
             waited = asyncio.get_running_loop().time() - begun
             if waited >= timeout:
                 return False
-            if waited >= _LATE_SENDERS and late:
+            if waited >= _WAL_SENDER_GRACE and late:
                 for pid in set(late).intersection(self._handle.children(processes.is_walsender)):
                     with suppress(ProcessLookupError):
                         os.kill(pid, signal.SIGTERM)
@@ -231,23 +231,23 @@ class Lifecycle:
         if self._handle.settings is None:
             msg = "PostgreSQL is not configured yet; call configure() first"
             raise Refused(msg, reason="NotConfigured")
-        if not await files.in_thread(DISK, (self._handle.paths.pgdata / "PG_VERSION").exists):
+        if not await files.in_thread(DISK_TIMEOUT, (self._handle.paths.pgdata / "PG_VERSION").exists):
             msg = f"there is no database in {self._handle.paths.pgdata}"
             raise Refused(msg, reason="NoDataDirectory")
-        if await files.in_thread(DISK, self._datadir.sibling("rewinding").exists):
+        if await files.in_thread(DISK_TIMEOUT, self._datadir.sibling("rewinding").exists):
             msg = "a rewind of this data directory did not finish, so it must never be started; re-clone it"
             raise Refused(msg, reason="RewindUnfinished")
         await self._datadir.assert_stopped("start the server")
         # The kubelet makes a volume group-writable when it applies `fsGroup`, and PostgreSQL refuses such a directory.
         # Keys get their mode when they are copied, which every start does.
-        await files.in_thread(DISK, self._handle.paths.pgdata.chmod, 0o700)
+        await files.in_thread(DISK_TIMEOUT, self._handle.paths.pgdata.chmod, 0o700)
         await self._check_version(timeout)
         await self._handle.sessions.close()
         self._handle.is_primary = primary
         self._handle.timeline = None
         control = await self._datadir.control_data()
         assert control is not None
-        await files.in_thread(DISK, self._forget_foreign_histories, control, tuple(line))
+        await files.in_thread(DISK_TIMEOUT, self._forget_foreign_histories, control, tuple(line))
         await self._datadir.prune_tombstones()
         floors = await self._minimum_limits(None if primary else control)
         if primary and control.state != "shut down":  # Prepared transactions may exist only in the WAL.
@@ -256,15 +256,15 @@ class Lifecycle:
         # No process is using the directory, so the lock files are certainly stale. In a container their PID may have
         # been reused by any process or thread, and PostgreSQL would then refuse to start. The socket's lock file is
         # outside the volume, and survives a container restart within the Pod.
-        await files.in_thread(DISK, files.remove_durably, self._handle.paths.pgdata / "postmaster.pid")
-        await files.in_thread(DISK, self._remove_sockets)
+        await files.in_thread(DISK_TIMEOUT, files.remove_durably, self._handle.paths.pgdata / "postmaster.pid")
+        await files.in_thread(DISK_TIMEOUT, self._remove_sockets)
 
     def _remove_sockets(self) -> None:
         for left in self._handle.paths.socket_dir.glob(".s.PGSQL.*"):
             left.unlink(missing_ok=True)
 
     async def _check_version(self, timeout: float) -> None:
-        await files.in_thread(DISK, self._handle.read_data_version)
+        await files.in_thread(DISK_TIMEOUT, self._handle.read_data_version)
         if (program := self._handle.tool("postgres")) != self._checked_program:
             check_version(parse_version((await tools.run([program, "--version"], timeout=timeout)).out))
             self._checked_program = program
@@ -303,7 +303,7 @@ class Lifecycle:
             if self._handle.postmaster() is None:
                 msg = "PostgreSQL exited during startup; see its log"
                 raise Unavailable(msg)
-            if await files.in_thread(DISK, self._pid_file_is_ready):
+            if await files.in_thread(DISK_TIMEOUT, self._pid_file_is_ready):
                 with suppress(Unavailable):
                     await self._handle.sessions.fetch("startup check", "SELECT 1", timeout=left)
                     return
@@ -376,9 +376,9 @@ class Lifecycle:
         """
         pid = self._handle.postmaster()
         if pid is None:
-            return self._handle.settings is not None and DOOR in self._handle.settings.preload
+            return self._handle.settings is not None and GATE_LIBRARY in self._handle.settings.preload
         if self._gate_library_loaded is None or self._gate_library_loaded[0] != self._handle.process:
-            self._gate_library_loaded = (self._handle.process, processes.has_loaded(pid, DOOR))
+            self._gate_library_loaded = (self._handle.process, processes.has_loaded(pid, GATE_LIBRARY))
         return self._gate_library_loaded[1]
 
     def _write_files(self, floors: Mapping[str, int]) -> bool:

@@ -92,8 +92,8 @@ async def terminate(pids: Iterable[int]) -> None:
     The signal is repeated, because after the first one a backend can block while it sends the error to a client that
     is not reading.
     """
-    found = [p for pid in pids if (p := read_process(pid)) is not None]
-    while left := [p for p in found if alive(p)]:
+    targets = [p for pid in pids if (p := read_process(pid)) is not None]
+    while left := [p for p in targets if alive(p)]:
         for process in left:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(process.pid, signal.SIGTERM)
@@ -106,8 +106,8 @@ def children(parent: int) -> list[Process]:
     The result includes every child that lives throughout the call, which /proc/PID/task/TID/children does not
     guarantee.
     """
-    found = (read_process(int(entry)) for entry in os.listdir(_PROC) if entry.isdecimal())  # noqa: PTH208 - hot path
-    return [p for p in found if p is not None and p.parent == parent and p.state not in "ZX"]
+    candidates = (read_process(int(entry)) for entry in os.listdir(_PROC) if entry.isdecimal())  # noqa: PTH208 - hot path
+    return [p for p in candidates if p is not None and p.parent == parent and p.state not in "ZX"]
 
 
 def title(pid: int) -> str:
@@ -201,7 +201,7 @@ def find_orphaned_tools(pgdata: Path) -> list[int]:
 
     These are PostgreSQL's tools, and the server that initdb runs in the new directory, which can outlive initdb.
     """
-    found = []
+    orphans = []
     for entry in _PROC.iterdir():
         if not entry.name.isdecimal():
             continue
@@ -216,8 +216,8 @@ def find_orphaned_tools(pgdata: Path) -> list[int]:
             or (tool in (*_WRITERS, "postgres") and f"{pgdata}.new" in folders)
             or (tool == "pg_receivewal" and f"{pgdata}.spool" in folders)
         ):
-            found.append(int(entry.name))
-    return found + [pid for pid in working_in(pgdata.with_name(f"{pgdata.name}.new")) if pid not in found]
+            orphans.append(int(entry.name))
+    return orphans + [pid for pid in working_in(pgdata.with_name(f"{pgdata.name}.new")) if pid not in orphans]
 
 
 def working_in(folder: Path) -> list[int]:
@@ -229,14 +229,14 @@ def working_in(folder: Path) -> list[int]:
         wanted = folder.stat()
     except FileNotFoundError:
         return []
-    found = []
+    pids = []
     for entry in _PROC.iterdir():
         if not entry.name.isdecimal():
             continue
         try:
-            there = (entry / "cwd").stat()
+            cwd = (entry / "cwd").stat()
         except OSError:
             continue  # the process has exited, or belongs to another user
-        if (there.st_dev, there.st_ino) == (wanted.st_dev, wanted.st_ino):
-            found.append(int(entry.name))
-    return found
+        if (cwd.st_dev, cwd.st_ino) == (wanted.st_dev, wanted.st_ino):
+            pids.append(int(entry.name))
+    return pids

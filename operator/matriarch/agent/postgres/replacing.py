@@ -16,7 +16,7 @@ from pathlib import Path
 
 from matriarch.agent.postgres import files
 from matriarch.agent.postgres.datadir import DataDirectory
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.common.errors import Refused
 from matriarch.postgres.restore_marker import BEFORE, MARK, RESTORED, restored_by
 
@@ -30,22 +30,22 @@ class RestoredData:
 
     async def current_restore(self) -> str:
         """Return the UID of the Restore that created the current data, or an empty string if none did."""
-        return await files.in_thread(DISK, _mark, self._handle.paths.pgdata)
+        return await files.in_thread(DISK_TIMEOUT, _mark, self._handle.paths.pgdata)
 
     async def staged(self) -> tuple[str, ...]:
         """Return the UIDs of the Restores whose data is complete and waiting next to the data directory."""
-        return await files.in_thread(DISK, self._staged)
+        return await files.in_thread(DISK_TIMEOUT, self._staged)
 
     def _staged(self) -> tuple[str, ...]:
         return tuple(uid for uid, path in self._directories(RESTORED) if _mark(path) == uid)
 
     async def staged_or_partial(self) -> tuple[str, ...]:
         """Return the UIDs of the Restores that have any data next to the data directory, complete or not."""
-        return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._directories(RESTORED)))
+        return await files.in_thread(DISK_TIMEOUT, lambda: tuple(uid for uid, _ in self._directories(RESTORED)))
 
     async def replaced(self) -> tuple[str, ...]:
         """Return the UIDs of the Restores whose replaced data is still on the volume."""
-        return await files.in_thread(DISK, lambda: tuple(uid for uid, _ in self._directories(BEFORE)))
+        return await files.in_thread(DISK_TIMEOUT, lambda: tuple(uid for uid, _ in self._directories(BEFORE)))
 
     async def swap_in(self, restore: str) -> None:
         """Swap in the data of the Restore with this UID, and keep the current data as `pgdata.before-UID`.
@@ -54,7 +54,7 @@ class RestoredData:
         """
         await self._datadir.assert_stopped("replace the data directory")
         await self._datadir.kill_orphaned_tools()
-        await files.in_thread(DISK, self._swap_in, restore)
+        await files.in_thread(DISK_TIMEOUT, self._swap_in, restore)
         self._handle.stream = None
 
     def _swap_in(self, restore: str) -> None:
@@ -88,8 +88,8 @@ class RestoredData:
 
     def _directories(self, kind: str) -> list[tuple[str, Path]]:
         begin = f"{self._handle.paths.pgdata.name}.{kind}"
-        found = self._handle.paths.volume.glob(f"{begin}*")
-        return sorted((path.name.removeprefix(begin), path) for path in found)
+        paths = self._handle.paths.volume.glob(f"{begin}*")
+        return sorted((path.name.removeprefix(begin), path) for path in paths)
 
 
 def _mark(directory: Path) -> str:

@@ -46,7 +46,7 @@ _SETTINGS = {
     "pg_stat_statements.track": "none",
 }
 
-_PREPARED = 20
+_STATEMENT_CACHE_SIZE = 20
 """Size of the persistent session's prepared statement cache.
 
 That session runs the same few queries several times a second, and planning would be most of their cost on both sides.
@@ -154,7 +154,7 @@ class Sessions:
 
     async def _reconnect(self, timeout: float) -> asyncpg.Connection[asyncpg.Record]:
         async with asyncio.timeout(timeout):
-            self._persistent = await self._connect("postgres", {}, prepared=_PREPARED)
+            self._persistent = await self._connect("postgres", {}, prepared=_STATEMENT_CACHE_SIZE)
         return self._persistent
 
     async def fetchrow(self, what: str, query: str, *args: Any, timeout: float) -> asyncpg.Record:
@@ -184,5 +184,7 @@ async def _fetch(
 
 
 def _unavailable(what: str, error: BaseException, timeout: float) -> Unavailable:
-    why = f"no response within {timeout:g} s" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
-    return Unavailable(f"PostgreSQL query failed ({what}): {why}")
+    reason = (
+        f"no response within {timeout:g} s" if isinstance(error, TimeoutError) else str(error) or type(error).__name__
+    )
+    return Unavailable(f"PostgreSQL query failed ({what}): {reason}")

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from matriarch.agent.postgres import processes
 from matriarch.common.errors import Unavailable
 
-_KEPT = 64 * 1024  # bytes of output retained for error messages
+_MAX_OUTPUT_BYTES = 64 * 1024  # bytes of output retained for error messages
 FINAL_STALL_TIMEOUT = 3600.0
 """Stall timeout in seconds after a tool has reported 100%. It then syncs the disk or scans WAL without any output."""
 # pg_basebackup estimates the total in advance, so its last progress line may show 99%. Only that line counts every
@@ -118,6 +118,6 @@ async def _collect(
         if stall is not None and _ALL_DONE.search(line):
             stall = max(stall, FINAL_STALL_TIMEOUT)
         kept += line
-        del kept[:-_KEPT]
+        del kept[:-_MAX_OUTPUT_BYTES]
         if on_line is not None:
             on_line(line.decode(errors="replace").strip())

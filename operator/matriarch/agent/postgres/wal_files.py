@@ -34,10 +34,10 @@ _PAGE_HEADER = struct.Struct("=HHIQ")
 def histories(pg_wal: Path) -> dict[int, bool]:
     """Map each timeline that has a history file to True if it is real, or False if it is a tombstone."""
     numbers = (history_number(name) for name in os.listdir(pg_wal))  # noqa: PTH208 - only the names are needed
-    return {n: _is_real(pg_wal, n) for n in numbers if n is not None}
+    return {n: _has_entries(pg_wal, n) for n in numbers if n is not None}
 
 
-def _is_real(pg_wal: Path, timeline: int) -> bool:
+def _has_entries(pg_wal: Path, timeline: int) -> bool:
     """Return whether the history file has any line that is not blank or a comment, without parsing it.
 
     After n failovers there are n files of up to n lines each, and reading them all would slow down a failover.
@@ -61,18 +61,18 @@ def read_history(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
 
 def _line(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
     path = pg_wal / history_file(timeline)
-    found = path.stat()
-    return _parsed(path, timeline, (found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns))
+    stat = path.stat()
+    return _parsed(path, timeline, (stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns))
 
 
 @functools.lru_cache(maxsize=64)
 def _parsed(path: Path, timeline: int, _version: tuple[int, ...]) -> tuple[Switch, ...]:
     """Parse a history file. The result is cached, because the newest few files are read repeatedly."""
-    return tuple(map(_same, parse_history(timeline, path.read_text())))
+    return tuple(map(_intern, parse_history(timeline, path.read_text())))
 
 
 @functools.lru_cache(maxsize=4096)
-def _same(switch: Switch) -> Switch:
+def _intern(switch: Switch) -> Switch:
     """Intern a switch, so that n failovers do not cost n * n / 2 objects across all history files."""
     return switch
 

@@ -24,8 +24,8 @@ log = logging.getLogger(__name__)
 WAL_REMOVED = "has already been removed"  # from the WAL sender's error message
 
 _POLL = 0.1
-_RETRY = 0.5
-_DISK = 120.0  # seconds for a file operation, which competes with the clone's own writes
+_RETRY_INTERVAL = 0.5
+_DISK_TIMEOUT = 120.0  # seconds for a file operation, which competes with the clone's own writes
 _SLOT_ATTEMPTS = 3  # the slot may be held for a moment by the previous connection
 _QUIET_BACKLOG = 2 * SEGMENT_SIZE
 
@@ -60,19 +60,21 @@ class WalSpool:
 
     async def start(self, pg_wal: Path) -> None:
         """Continue the WAL that pg_basebackup left in `pg_wal`, whose last segment may be incomplete."""
-        segments = await files.in_thread(_DISK, lambda: sorted(path.name for path in pg_wal.glob("[0-9A-F]" * 24)))
+        segments = await files.in_thread(
+            _DISK_TIMEOUT, lambda: sorted(path.name for path in pg_wal.glob("[0-9A-F]" * 24))
+        )
         self._timeline = int(segments[-1][:8], 16)
         self._first_lsn = segment_start(segments[0])
         self._next_lsn = segment_start(segments[-1])
         # A descriptor follows the clone when it is renamed, and never leads to a directory that replaces it.
-        descriptor = await files.in_thread(_DISK, os.open, pg_wal, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = await files.in_thread(_DISK_TIMEOUT, os.open, pg_wal, os.O_RDONLY | os.O_DIRECTORY)
         self._task = asyncio.create_task(self._run(descriptor))
 
     async def stop(self) -> None:
         """End the receiver. On return, no more WAL arrives. Raise Unavailable if the disk does not respond."""
         self._stopping.set()
         if self._task is not None:
-            async with files.ends_within(_DISK, "the clone's WAL receiver did not end"):
+            async with files.ends_within(_DISK_TIMEOUT, "the clone's WAL receiver did not end"):
                 await asyncio.wait([self._task])
 
     @property
@@ -92,7 +94,7 @@ class WalSpool:
         finally:
             os.close(pg_wal)
             with suppress(Unavailable, OSError):
-                await files.in_thread(_DISK, files.remove_tree, self._folder)
+                await files.in_thread(_DISK_TIMEOUT, files.remove_tree, self._folder)
 
     async def _receive_with_retries(self, pg_wal: int) -> None:
         slot_failures = 0
@@ -110,23 +112,23 @@ class WalSpool:
             if problem and problem != last_problem:
                 log.warning("the clone is not receiving WAL: %s", problem)
             last_problem = problem
-            await self._pause(_RETRY)
+            await self._pause(_RETRY_INTERVAL)
 
     async def _receive(self, pg_wal: int, *, use_slot: bool) -> str:
         """Run pg_receivewal once. Return its error, or "" if it was stopped."""
-        await files.in_thread(_DISK, self._reset_folder)
+        await files.in_thread(_DISK_TIMEOUT, self._reset_folder)
         slot = [f"--slot={self._slot}"] if self._slot and use_slot else []
         receiver = asyncio.create_task(tools.run([*self._argv, *slot]))
         try:
             while not receiver.done() and not self._is_finished() and await self._free_bytes() >= self._reserve:
-                await files.in_thread(_DISK, self._move_segments, pg_wal)
+                await files.in_thread(_DISK_TIMEOUT, self._move_segments, pg_wal)
                 await self._pause(_POLL)
         finally:
             receiver.cancel()
             await asyncio.wait([receiver])
         # The slot has passed every complete segment. But the caller of `stop` may already have read the end of WAL.
         if not self._stopping.is_set():
-            await files.in_thread(_DISK, self._move_segments, pg_wal)
+            await files.in_thread(_DISK_TIMEOUT, self._move_segments, pg_wal)
         return "" if receiver.cancelled() else " ".join(receiver.result().err.split())
 
     def _is_finished(self) -> bool:
@@ -157,7 +159,7 @@ class WalSpool:
             raise Unavailable("the source has switched to another timeline")
 
     async def _free_bytes(self) -> int:
-        return (await files.in_thread(_DISK, shutil.disk_usage, self._folder.parent)).free
+        return (await files.in_thread(_DISK_TIMEOUT, shutil.disk_usage, self._folder.parent)).free
 
     async def _pause(self, seconds: float) -> None:
         with suppress(TimeoutError):

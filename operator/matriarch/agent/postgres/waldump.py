@@ -14,14 +14,14 @@ from pathlib import Path
 
 from matriarch.agent.postgres import files, processes, tools, wal_files
 from matriarch.agent.postgres.datadir import DataDirectory
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.replication.following import Following
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import format_lsn, parse_lsn, segment_name, segment_start
 from matriarch.postgres.timeline import WalPosition
 
 _STATISTICS = re.compile(r"^WAL statistics between \S+ and ([0-9A-F]+/[0-9A-F]+):", re.MULTILINE)
-_FURTHEST = 128
+_MAX_SEARCHED_SEGMENTS = 128
 """Maximum number of segments to search before the awaited one. A record is at most 1 GiB, or 64 segments, and may begin
 in an earlier segment.
 """
@@ -61,16 +61,18 @@ class WalDump:
         async with files.ends_within(timeout, "the end of the local WAL was not found"):
             before = 1
             read = 0
-            while before <= _FURTHEST:
-                found = await files.in_thread(DISK, wal_files.segments_around, self._handle.pg_wal, wanted, before)
-                if len(found) == read:
+            while before <= _MAX_SEARCHED_SEGMENTS:
+                segments = await files.in_thread(
+                    DISK_TIMEOUT, wal_files.segments_around, self._handle.pg_wal, wanted, before
+                )
+                if len(segments) == read:
                     break
-                if (end := await self._end_of(found, timeout)) is not None:
+                if (end := await self._end_of(segments, timeout)) is not None:
                     needed = WalPosition(control.minimum_recovery_timeline, control.minimum_recovery_end)
                     # A rewound directory has pages up to the minimum recovery point. It therefore belongs to that
                     # timeline even if the WAL for it is missing.
                     return await self._following.locate_lsn(end) if end >= needed.lsn else needed
-                before, read = 2 * before, len(found)  # these segments contain only part of one long record
+                before, read = 2 * before, len(segments)  # these segments contain only part of one long record
         msg = f"no WAL segment before {format_lsn(segment_start(wanted))} contains a complete record"
         raise Unavailable(msg)
 
@@ -81,7 +83,7 @@ class WalDump:
         """
         folder = self._handle.paths.run / "wal"
         names = [segment_name(1, segment_start(file.name)) for file in found]
-        await files.in_thread(DISK, _link, folder, dict(zip(names, found, strict=True)))
+        await files.in_thread(DISK_TIMEOUT, _link, folder, dict(zip(names, found, strict=True)))
         argv = [self._handle.tool("pg_waldump"), "--stats", f"--path={folder}", names[0], names[-1]]
         # pg_waldump always fails at the end of the WAL, but prints the range that it read first.
         match = _STATISTICS.search((await tools.run(argv, timeout=timeout)).out)

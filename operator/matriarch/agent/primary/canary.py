@@ -104,8 +104,8 @@ class Canary:
                 await self._stop(Stall(lease.epoch, int(time.time()), stalls + 1, cause))
         else:
             asked = boottime()
-            found = await successor_exists(instance)
-            self._successor_since = (self._successor_since or stalled + boottime() - asked) if found else None
+            has_successor = await successor_exists(instance)
+            self._successor_since = (self._successor_since or stalled + boottime() - asked) if has_successor else None
 
     async def _stop(self, stall: Stall) -> None:
         """Record the stall, which also proves that a successor could write the Lease, and stop PostgreSQL."""

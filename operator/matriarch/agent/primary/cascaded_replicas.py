@@ -20,13 +20,13 @@ from matriarch.decide.instance import relay
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
-ASK_EVERY = 2 * SECOND
+POLL_INTERVAL = 2 * SECOND
 RESPONSE_TTL = 5 * SECOND
 """How long a response stays valid: the time PostgreSQL takes to notice a silent direct replica (wal_sender_timeout)."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Heard:
+class _LastResponse:
     """The last response of a replica that follows this primary."""
 
     status: relay.Cascading
@@ -40,7 +40,7 @@ class CascadedReplicas:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._heard: dict[str, _Heard] = {}
+        self._heard: dict[str, _LastResponse] = {}
         self._upstreams: frozenset[str] = frozenset()
         self._requested_at = 0
         self._request_task: asyncio.Task[None] | None = None
@@ -57,9 +57,9 @@ class CascadedReplicas:
         self._upstreams = frozenset(
             {instance.env.instance}
             | {
-                m.instance
+                member.instance
                 for s in senders
-                if s.role == STREAM_ROLE and s.state == "streaming" and (m := Member.parse(s.application_name))
+                if s.role == STREAM_ROLE and s.state == "streaming" and (member := Member.parse(s.application_name))
             }
         )
         self._heard = {
@@ -71,7 +71,7 @@ class CascadedReplicas:
             and self._follows(heard.status)
         }
         instance.primary.relayed_lsns = {name: heard.status.lsn for name, heard in self._heard.items()}
-        if now - self._requested_at >= ASK_EVERY and (self._request_task is None or self._request_task.done()):
+        if now - self._requested_at >= POLL_INTERVAL and (self._request_task is None or self._request_task.done()):
             self._requested_at = now
             # Poll in the background, because a replica may be down.
             self._request_task = asyncio.create_task(self._poll(sorted(config.cascading)))
@@ -109,4 +109,4 @@ class CascadedReplicas:
             return  # likewise, because a replica briefly has no upstream while it changes to another
         before = self._heard.get(name)
         caught_up = status.lsn + SEGMENT_SIZE > flushed or (before is not None and before.caught_up)
-        self._heard[name] = _Heard(status, at, address, caught_up)
+        self._heard[name] = _LastResponse(status, at, address, caught_up)

@@ -46,7 +46,7 @@ NEEDED_EXIT_WAIT = 0.5
 """The same, when the new primary cannot accept clients until this instance is its replica."""
 REPLAY_WAIT = 10.0
 """Seconds for a switchover target with replay lag to catch up, while clients are still being served."""
-REPLAYED_WITHIN = 0.5
+MAX_REPLAY_SECONDS = 0.5
 """A target that needs longer to replay is lagging. After the shutdown it has 1 s (`role.SWITCHOVER_GRACE`) for the
 rest.
 """
@@ -133,8 +133,8 @@ async def depose(instance: Instance) -> None:
         await instance.disarm()
 
 
-async def stop(instance: Instance, why: str, *, timeout: float) -> None:
-    """Do a fast shutdown and leave the Lease unchanged. `why` is reported as the reason for the closed gate.
+async def stop(instance: Instance, cause: str, *, timeout: float) -> None:
+    """Do a fast shutdown and leave the Lease unchanged. `cause` is reported as the reason for the closed gate.
 
     The caller must hold `control` and be inside `intentional_stop`.
     """
@@ -142,7 +142,7 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
     if was_primary:
         instance.leases.authority = 0
         instance.gate.state = "closed"
-        instance.gate.reason = why
+        instance.gate.reason = cause
     if not await instance.server.lifecycle.stop("fast", timeout=timeout) and not await kill_postgres(instance):
         raise MatriarchError("PostgreSQL processes cannot be killed; they are blocked on disk I/O")
     instance.server_role = "stopped"
@@ -152,7 +152,7 @@ async def stop(instance: Instance, why: str, *, timeout: float) -> None:
         await instance.disarm()
 
 
-async def fence(instance: Instance, why: str) -> None:
+async def fence(instance: Instance, cause: str) -> None:
     """Make acknowledging commits impossible, and then report "fenced" so that voters need not wait for any lease.
 
     If the fence cannot be written within 0.5 s, it is not reported. Heartbeats stop instead, and the fencing deadline
@@ -160,7 +160,7 @@ async def fence(instance: Instance, why: str) -> None:
     """
     lease = instance.lease
     assert lease is not None
-    log.warning("fencing at epoch %d: %s", lease.epoch, why)
+    log.warning("fencing at epoch %d: %s", lease.epoch, cause)
     # Start the write now. On a hung disk processes are slow to exit, and the voters are waiting for heartbeats to stop.
     written = asyncio.create_task(_write_fence(instance, lease.epoch))
     if instance.control.locked():
@@ -172,7 +172,7 @@ async def fence(instance: Instance, why: str) -> None:
         await _persist_fence(instance, lease.epoch, written)
         await _report_fenced(instance)
         instance.report.state = "fenced"
-        instance.report.reason = why
+        instance.report.reason = cause
 
 
 async def _persist_fence(
@@ -300,7 +300,7 @@ async def await_replay(instance: Instance, target: Member) -> None:
         if sender is None:
             raise Refused(f"{target.instance} is not streaming; wait until it is", reason="NotStreaming")
         now = clock()
-        if not upto or now - since >= REPLAYED_WITHIN:
+        if not upto or now - since >= MAX_REPLAY_SECONDS:
             since = now
             upto = sender.sent_lsn
         if sender.replay_lsn >= upto:
@@ -353,9 +353,8 @@ async def switchover(
         if not pod_ends:
             await await_replay(instance, target)  # again, because the checkpoint may have taken long
         if not instance.is_holder or instance.server_role == "stopped":
-            raise Unavailable(
-                "this instance is no longer the primary"
-            )  # paused poolers would wait for the successor to step down
+            # Paused poolers would wait for the successor to step down.
+            raise Unavailable("this instance is no longer the primary")
         await poolers.pause(instance)
         await switchover_routing.route_to_target(instance, target, pod_ends=pod_ends or instance.terminating)
         # Without the API server, neither the target nor this instance could continue.

@@ -22,11 +22,11 @@ from matriarch.agent.primary.routing import endpoints
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from matriarch.decide.instance.routing import Joined, read_endpoints
+from matriarch.decide.instance.routing import ReadEndpoints, read_endpoints
 from matriarch.postgres.conninfo import STREAM_ROLE
 
-ASK_EVERY = SECOND
-ASK_WITHIN = 1.0  # seconds
+ASK_INTERVAL = SECOND
+POLL_TIMEOUT = 1.0  # seconds
 
 
 class ReadableReplicas:
@@ -46,30 +46,29 @@ class ReadableReplicas:
         addresses = self._instance.addresses
         assert config is not None
         streaming = {
-            (m.instance, addresses[m.instance])
+            (member.instance, addresses[member.instance])
             for s in senders
             if s.role == STREAM_ROLE
             and s.state == "streaming"
-            and (m := Member.parse(s.application_name)) is not None
-            and m.instance in config.instances
-            and m.instance not in config.delays
-            and m.instance in addresses
+            and (member := Member.parse(s.application_name)) is not None
+            and member.instance in config.instances
+            and member.instance not in config.delays
+            and member.instance in addresses
         }
         self._open &= streaming
         unconfirmed = streaming - self._open
         due = boottime() >= self._next or not unconfirmed <= self._unconfirmed
         if unconfirmed and due and (self._request_task is None or self._request_task.done()):
-            self._next = boottime() + ASK_EVERY
+            self._next = boottime() + ASK_INTERVAL
             self._unconfirmed = unconfirmed
-            self._request_task = asyncio.create_task(
-                self._poll(unconfirmed)
-            )  # in the background, as a replica may not respond
+            # In the background, as a replica may not respond.
+            self._request_task = asyncio.create_task(self._poll(unconfirmed))
         return frozenset(name for name, _ in self._open if not self._instance.is_frozen(name))
 
     async def _poll(self, unconfirmed: set[tuple[str, str]]) -> None:
         for name, address in sorted(unconfirmed):
             try:
-                response = await self._instance.peers.get(name, "/v1/status", timeout=ASK_WITHIN)
+                response = await self._instance.peers.get(name, "/v1/status", timeout=POLL_TIMEOUT)
             except (Unavailable, Refused):
                 continue
             # Older agents always accept clients.
@@ -98,7 +97,7 @@ class Destinations:
         self._readable = ReadableReplicas(instance)
         self._relayed = CascadedReplicas(instance)
         self._routed: tuple[frozenset[str], frozenset[str]] | None = None
-        self._joined: Joined | None = None
+        self._joined: ReadEndpoints | None = None
         self._addresses: dict[str, str] = {}
 
     async def reconcile(self, senders: list[WalSender]) -> None:

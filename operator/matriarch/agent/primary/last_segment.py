@@ -13,7 +13,7 @@ from matriarch.agent.primary.streams import streams_of
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
-from matriarch.decide.ha.switchover_segment import SPARED, begins_segment, end_of_segment, filler
+from matriarch.decide.ha.switchover_segment import RESERVED_BYTES, begins_segment, end_of_segment, filler
 
 BEGIN_WAIT = 10.0
 FILL_WAIT = 3.0
@@ -45,7 +45,7 @@ async def _fill(instance: Instance, target: Member, at: int) -> None:
     The filler is written in small pieces, because commits wait behind each one.
     """
     clock = asyncio.get_running_loop().time
-    end = end_of_segment(at + SPARED)
+    end = end_of_segment(at + RESERVED_BYTES)
     late = clock() + FILL_WAIT
     while (size := filler(end - at)) and clock() < late:
         written = await instance.server.quorum.write_filler(size, timeout=late - clock())

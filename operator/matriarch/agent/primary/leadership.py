@@ -34,8 +34,8 @@ from matriarch.postgres.standby_names import combine_quorums
 
 log = logging.getLogger(__name__)
 
-TICK, CALM = 0.2, 1.0
-"""Seconds between rounds. `CALM` applies while all voters stream and nothing has changed since the last round.
+TICK, STEADY_TICK = 0.2, 1.0
+"""Seconds between rounds. `STEADY_TICK` applies while all voters stream and nothing has changed since the last round.
 
 An update from the API server or a voter's missed heartbeat starts a round immediately.
 """
@@ -46,11 +46,11 @@ CLIENTS_FIRST = SECOND * 2 // 5
 
 Clients reconnect during this time. Any other work, here or in the components that react to it, would slow them down.
 """
-PASSWORDS_EVERY = 10.0
+PASSWORDS_INTERVAL = 10.0
 """Seconds between checks of the mounted Secrets, which the kubelet updates within a minute or two."""
-BOOTSTRAP_EVERY = 5.0
+BOOTSTRAP_INTERVAL = 5.0
 """Seconds between attempts to update the roles and the database. Each writes WAL, even if it finally fails."""
-SYNC_OVERRIDES_EVERY = 300.0
+SYNC_OVERRIDES_INTERVAL = 300.0
 """Seconds between checks of the settings of roles and databases, and of the age of databases."""
 MAX_SEGMENT_SWITCHES = 8
 """The most segment switches made for voters that request WAL past the end of a segment. One record can span several."""
@@ -159,19 +159,19 @@ class Leadership:
             await self._attempt("site slots", maintain_site_slots(instance, site_positions(senders or ())))
         if self._due("labels", 30.0):
             instance.routing.forget_labels()
-        if self._due("synchronous_commit overrides", SYNC_OVERRIDES_EVERY):
+        if self._due("synchronous_commit overrides", SYNC_OVERRIDES_INTERVAL):
             await self._attempt("synchronous_commit overrides", self._check_sync_commit_overrides())
             await self._attempt("transaction ID age", self._check_xid_ages())
             if instance.gate.state == "open":
                 await self._attempt("CONNECT privileges", instance.server.bootstrap.grant_connect(timeout=1.0))
-        if self.bootstrapped and self._due("passwords", PASSWORDS_EVERY):
+        if self.bootstrapped and self._due("passwords", PASSWORDS_INTERVAL):
             self.bootstrapped = not self._has_other_passwords(config)
         late = lease.opened and instance.gate.state != "open"  # opening the gate takes priority
-        if not self.bootstrapped and not late and self._due("bootstrap", BOOTSTRAP_EVERY):
+        if not self.bootstrapped and not late and self._due("bootstrap", BOOTSTRAP_INTERVAL):
             await self._attempt("bootstrap", self._bootstrap())
-        return CALM if self._is_calm(lease, senders) else TICK
+        return STEADY_TICK if self._is_steady(lease, senders) else TICK
 
-    def _is_calm(self, lease: LeaseState, senders: list[WalSender] | None) -> bool:
+    def _is_steady(self, lease: LeaseState, senders: list[WalSender] | None) -> bool:
         before = self._seen
         self._seen = frozenset((s.pid, s.state) for s in senders) if senders is not None else None
         return (

@@ -22,7 +22,7 @@ from matriarch.postgres.conninfo import slot_name
 
 log = logging.getLogger(__name__)
 
-AGAIN = 5 * SECOND
+RETRY_INTERVAL = 5 * SECOND
 COPIES_WAIT = 10 * SECOND
 """How long a planned switchover waits for the target to have copies of the logical slots."""
 
@@ -46,7 +46,7 @@ class LogicalConsumers:
         wanted = synchronized_voters(lease, streaming, self._present)
         if (self._known and wanted == self._present) or boottime() < self._retry_at:
             return
-        self._retry_at = boottime() + AGAIN
+        self._retry_at = boottime() + RETRY_INTERVAL
         await self._set(wanted)
         self._retry_at = 0
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 PORT = 7443
-ANSWER = 0.5
+RESPONSE_TIMEOUT = 0.5
 """Seconds allowed for the round trip."""
 
 
@@ -26,17 +26,17 @@ async def pause(instance: Instance) -> None:
     """Pause all poolers of the write Service. Return when they have paused or the timeout has expired."""
     wait = instance.config.pooler_pause if instance.config is not None else None
     if wait is not None:
-        await _notify_poolers(instance, "pause", {"seconds": wait}, wait + ANSWER)
+        await _notify_poolers(instance, "pause", {"seconds": wait}, wait + RESPONSE_TIMEOUT)
 
 
 async def resume(instance: Instance) -> None:
     """Resume the poolers after an aborted switchover that left this instance primary."""
     if instance.config is not None and instance.config.pooler_pause is not None:
-        await _notify_poolers(instance, "resume", {}, ANSWER)
+        await _notify_poolers(instance, "resume", {}, RESPONSE_TIMEOUT)
 
 
 async def _notify_poolers(instance: Instance, what: str, body: dict[str, Any], timeout: float) -> None:
-    addresses = sorted({e.address for found in instance.poolers.values() for e in found if e.service == "rw"})
+    addresses = sorted({e.address for endpoints in instance.poolers.values() for e in endpoints if e.service == "rw"})
     if not addresses:
         return
     connector = aiohttp.TCPConnector(ssl=instance.peers.tls.client)
@@ -56,7 +56,7 @@ async def _notify_pooler(
                 f"https://{host}:{PORT}/v1/{what}",
                 json=body,
                 server_hostname=f"{env.cluster}-pooler-rw.{env.namespace}.svc",
-                timeout=aiohttp.ClientTimeout(total=None, sock_connect=ANSWER),
+                timeout=aiohttp.ClientTimeout(total=None, sock_connect=RESPONSE_TIMEOUT),
             ) as answer,
         ):
             response = await answer.json(content_type=None)

@@ -49,21 +49,20 @@ class Holder:
     async def reclaim(self) -> float:
         """Swap the Lease to an epoch above every known promise, with this member still as its holder (L1)."""
         instance = self._instance
-        heard = [instance.election.promised, instance.promise_heard]
+        promises = [instance.election.promised, instance.promise_heard]
 
         def again(state: LeaseState) -> LeaseState:
             if state.holder != instance.me:
                 raise LeaseChanged(f"epoch {state.epoch} is held by {state.holder}")
-            return lease_changes.reclaimed(state, heard, new_nonce())
+            return lease_changes.reclaimed(state, promises, new_nonce())
 
         async with instance.control:
             try:
                 state = await instance.leases.change(again)
             except LeaseChanged as e:
                 raise Unavailable(str(e)) from e
-            await persist_promise(
-                instance, state.epoch
-            )  # this member must not vote in an election for the epoch it holds
+            # This member must not vote in an election for the epoch it holds.
+            await persist_promise(instance, state.epoch)
         if instance.primary.switchover.get("state") in ("running", "done"):
             instance.primary.switchover |= {
                 "state": "aborted",
@@ -93,13 +92,14 @@ class Holder:
                 if instance.server.postmaster() is None and (
                     changed := await last_good_config.changed_parameters(instance)
                 ):
-                    why = f"PostgreSQL fails to start since {', '.join(changed)} changed; see its log"
-                    raise Unavailable(why) from e
+                    cause = f"PostgreSQL fails to start since {', '.join(changed)} changed; see its log"
+                    raise Unavailable(cause) from e
                 raise
+            # The server that could not be fenced is gone.
             instance.server_role, instance.fencing.heartbeats_stopped = (
                 "primary",
                 False,
-            )  # the server that could not be fenced is gone
+            )
             log_transition(instance, "start-primary")
         return await self.lead()
 
@@ -127,9 +127,8 @@ class Holder:
         """Claim a new timeline number in the Lease for a holder that runs as a standby."""
         instance = self._instance
         async with instance.control:
-            status = (
-                await instance.poll_postgres()
-            )  # poll again, as a poll that overlapped a promotion reports the old role
+            # Poll again, as a poll that overlapped a promotion reports the old role.
+            status = await instance.poll_postgres()
             if status is None or not status.in_recovery or not instance.is_holder:
                 return 0.1
             await self._claim_from(await instance.position())
@@ -235,7 +234,7 @@ class Holder:
         """Run one round of the primary's duties, or demote the cluster if the spec requests it."""
         instance = self._instance
         if self._demotion.due:
-            await self._demotion.carry_out()
+            await self._demotion.execute()
             return 0.0
         if self.leadership is None:
             lease = instance.lease

@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 EPOCH = "matriarch.dev/epoch"
 LED_BEFORE = "matriarch.dev/led-before"
 """An annotation on the -rw slice with its previous addresses, newest first. A kube-proxy may still route to them."""
-_REMEMBERED = 4
+_MAX_FORMER_ADDRESSES = 4
 ROLE = "matriarch.dev/role"
 PORTS = [{"name": "postgres", "port": 5432, "protocol": "TCP"}]
 
@@ -107,14 +107,14 @@ class Routing:
 
     def is_idle(self, now: int) -> bool:
         """Return whether kube-proxy is expected to apply the next change immediately."""
-        return not self._moved or now >= self._moved + routing.REST
+        return not self._moved or now >= self._moved + routing.PROXY_IDLE_AFTER
 
     def busy(self, now: int) -> bool:
         """Return whether kube-proxy is certainly batching changes, so that one more costs nothing.
 
         There is an uncertain period in which neither this nor `is_idle` is true.
         """
-        return bool(self._moved) and now < self._moved + routing.ROUND
+        return bool(self._moved) and now < self._moved + routing.PROXY_SYNC_PERIOD
 
     async def wait_until_idle(self, *, timeout: float) -> None:
         """Wait until kube-proxy is idle, but no longer than `timeout` seconds if changes keep coming."""
@@ -143,9 +143,9 @@ class Routing:
             *(self._write(f"{self._env.cluster}-{s}", epoch, e, timeout) for s, e in wanted.items()),
             return_exceptions=True,
         )
-        for r in results:
-            if isinstance(r, BaseException):
-                raise r
+        for result in results:
+            if isinstance(result, BaseException):
+                raise result
 
     async def route_writes_here(self, epoch: int, *, timeout: float = 2.0) -> None:
         """Point the write Service to this Pod, and leave the other Services unchanged. Raises as `write` does."""
@@ -188,7 +188,7 @@ class Routing:
             return {}
         now = _addresses({"endpoints": wanted})
         past = dict.fromkeys(a for a in (*_addresses(slice_), *_led_before(slice_)) if a not in now)
-        return {LED_BEFORE: ",".join([*past][:_REMEMBERED])}
+        return {LED_BEFORE: ",".join([*past][:_MAX_FORMER_ADDRESSES])}
 
     async def _read(self, name: str, timeout: float) -> dict[str, Any]:
         slice_ = await self._kube.get("EndpointSlice", self._env.namespace, name, timeout=timeout)
@@ -239,5 +239,5 @@ class Routing:
         if instances is None:
             self._labelled.clear()
         else:
-            for i in instances:
-                self._labelled.pop(i, None)
+            for instance in instances:
+                self._labelled.pop(instance, None)

@@ -25,7 +25,7 @@ from matriarch.postgres.standby_names import UNSATISFIABLE
 
 log = logging.getLogger(__name__)
 
-EXPECTED = 5 * SECOND
+CLIENT_HOLD_TIMEOUT = 5 * SECOND
 """How long a target holds clients without being promoted. PostgreSQL itself holds no client for longer either."""
 
 
@@ -56,7 +56,7 @@ async def expect_clients(instance: Instance, epoch: int, *, ends: bool = False) 
     instance.standby.terminating_epoch = epoch if ends else 0
     if not instance.server.lifecycle.gate_holds_clients():
         return {"waits": False}
-    instance.gate.clients_expected_until = boottime() + EXPECTED
+    instance.gate.clients_expected_until = boottime() + CLIENT_HOLD_TIMEOUT
     await apply_config(instance, UNSATISFIABLE, gate="waits")
     if instance.settings.applied is None:
         raise Unavailable("the cluster configuration has not been read yet")

@@ -13,7 +13,7 @@ from matriarch.decide.instance.replica_repair import grant_clone_permit as permi
 from matriarch.postgres.conninfo import STREAM_ROLE, slot_name
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 
-PERMIT = 60 * SECOND
+PERMIT_LIFETIME = 60 * SECOND
 """The lifetime of a permit. A cloning member renews it in time, and another member may start once it has expired."""
 
 
@@ -28,9 +28,8 @@ async def report_upstream(
     lease = instance.lease
     if lease is None or not instance.is_upstream:
         raise Unavailable(f"{instance.env.instance} is not the primary")
-    if (
-        address and instance.leases.api_unavailable
-    ):  # without the API server, this is the only way to learn a new Pod's address
+    # Without the API server, this is the only way to learn a new Pod's address.
+    if address and instance.leases.api_unavailable:
         instance.addresses[requester] = address
     if frozen:
         instance.primary.frozen_replicas[requester] = boottime()
@@ -41,8 +40,11 @@ async def report_upstream(
     senders = await instance.server.queries.replication()
     streaming = {Member.parse(s.application_name) for s in senders if s.role == STREAM_ROLE and s.state == "streaming"}
     status = instance.postgres.status
+    slot_state = "missing"
+    if slot is not None:
+        slot_state = "lost" if slot.lost else "there"
     return {
-        "slot": "missing" if slot is None else "lost" if slot.lost else "there",
+        "slot": slot_state,
         "oldest_lsn": format_lsn(await instance.server.repair.oldest_wal_lsn()),
         "flushed_lsn": format_lsn(status.position.lsn if status else 0),
         "others": sum(v in streaming for v in lease.voters if v.instance != requester),
@@ -75,7 +77,7 @@ async def request_upstream_report(instance: Instance, holder: Member) -> Primary
 def grant_clone_permit(instance: Instance, requester: str) -> None:
     """On the primary, permit one member at a time to re-clone. Raises Refused while another member has the permit."""
     now = boottime()
-    found = permitted(instance.primary.clone_permits, requester, now, now + PERMIT)
-    if isinstance(found, str):
-        raise Refused(f"{found} is being re-cloned; only one re-clone runs at a time", reason="CloneRunning")
-    instance.primary.clone_permits = found
+    permits = permitted(instance.primary.clone_permits, requester, now, now + PERMIT_LIFETIME)
+    if isinstance(permits, str):
+        raise Refused(f"{permits} is being re-cloned; only one re-clone runs at a time", reason="CloneRunning")
+    instance.primary.clone_permits = permits

@@ -14,8 +14,8 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.conninfo import STREAM_ROLE, slot_name
 
-EVERY = 2 * SECOND
-ROUTES_EVERY = 30 * SECOND
+POLL_INTERVAL = 2 * SECOND
+ROUTES_INTERVAL = 30 * SECOND
 
 
 class Cascade:
@@ -29,11 +29,11 @@ class Cascade:
 
     async def reconcile(self, lease: LeaseState) -> None:
         """Run the duties if they are due. A failure becomes a warning in the status."""
-        if boottime() - self._at > EVERY:
+        if boottime() - self._at > POLL_INTERVAL:
             self._at = boottime()
-            await self._duties(lease)
+            await self._reconcile(lease)
 
-    async def _duties(self, lease: LeaseState) -> None:
+    async def _reconcile(self, lease: LeaseState) -> None:
         instance = self._instance
         config = self._instance.config
         assert config is not None
@@ -43,9 +43,9 @@ class Cascade:
             await instance.server.slots.ensure_slots(others)
             senders = await instance.server.queries.replication()
             streaming = {
-                m.instance
+                member.instance
                 for s in senders
-                if s.role == STREAM_ROLE and s.state == "streaming" and (m := Member.parse(s.application_name))
+                if s.role == STREAM_ROLE and s.state == "streaming" and (member := Member.parse(s.application_name))
             }
             streaming -= {i for i in streaming if i in config.delays or instance.is_frozen(i)}
             readers = [i for i in config.instances if i == own or i in streaming]
@@ -62,7 +62,7 @@ class Cascade:
         assert config is not None
         addresses = {**instance.addresses, instance.env.instance: instance.env.pod_ip}
         wanted = (lease.epoch, tuple(readers), tuple(sorted(addresses.items())))
-        if wanted == self._routed and boottime() - self._routed_at < ROUTES_EVERY:
+        if wanted == self._routed and boottime() - self._routed_at < ROUTES_INTERVAL:
             return
         ends = endpoints(readers, addresses)
         await instance.routing.write(lease.epoch, {"rw": [], "ro": ends, "r": ends})

@@ -45,7 +45,7 @@ STOP_WAIT = 60.0
 """The shutdown waits until streaming replica clusters have the last record, so it gets longer than in a switchover."""
 MAX_SITE_LAG = 128 << 20
 """The most bytes of WAL that another site may lag when a demotion starts."""
-AGAIN = 60 * SECOND
+DEMOTION_RETRY_DELAY = 60 * SECOND
 """How long clients are served after a failed demotion before the next attempt."""
 
 
@@ -80,17 +80,17 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
     rest_of_archive = archive.promotion_blocker(status, wanted=request.forced and not request.enabled)
     own = read_ca_ids(instance.server.paths.secret) if request.token else ()
     here = promotion.PromotionFacts(lease, request, status.position, status.replayed_lsn, rest_of_archive, own)
-    found = promotion.verdict(here)
-    if found.kind != "promote":
-        if found.kind != "none":
+    decision = promotion.verdict(here)
+    if decision.kind != "promote":
+        if decision.kind != "none":
             full = (
                 f"; {disk_space.advice(instance.volume.space, leads=False)}"
                 if instance.volume.space.state == "full"
                 else ""
             )
-            instance.report.site |= {"promotion": found.kind, "message": f"{found.why}{full}".rstrip(".")}
+            instance.report.site |= {"promotion": decision.kind, "message": f"{decision.why}{full}".rstrip(".")}
         return False
-    heard = await _promised(instance)
+    highest_promise = await _highest_promise(instance)
     env = instance.env
     before = instance.config_read.version
     manifest = await instance.kube.get("ConfigMap", env.namespace, f"{env.cluster}-config")
@@ -111,18 +111,18 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
         if base.state.holder != instance.me or polled is None:
             return False
         here = promotion.PromotionFacts(base.state, request, position, polled.replayed_lsn, ca_ids=own)
-        found = promotion.verdict(here)
-        if found.kind != "promote":
+        decision = promotion.verdict(here)
+        if decision.kind != "promote":
             return False
-        epoch = next_epoch(base.state, instance.election.promised, heard)
-        wanted = following.promoted(base.state, epoch, position, new_nonce(), found.token)
+        epoch = next_epoch(base.state, instance.election.promised, highest_promise)
+        wanted = following.promoted(base.state, epoch, position, new_nonce(), decision.token)
         try:
             await instance.leases.swap(base, wanted)
         except LeaseChanged as e:
             raise Unavailable(str(e)) from e
         await persist_promise(instance, epoch)  # this member must not vote for an epoch below the one that it holds
     instance.report.site.clear()
-    log.warning("promoted this cluster at epoch %d: %s", epoch, found.why)
+    log.warning("promoted this cluster at epoch %d: %s", epoch, decision.why)
     return True
 
 
@@ -134,7 +134,7 @@ def read_ca_ids(folder: Path) -> tuple[str, ...]:
         return ()
 
 
-async def _promised(instance: Instance) -> int:
+async def _highest_promise(instance: Instance) -> int:
     """Return the highest promise that any instance reports. A member that promised a higher epoch would not follow."""
     config = instance.config
     others = [i for i in config.instances if i != instance.env.instance] if config is not None else []
@@ -176,19 +176,20 @@ class Demotion:
             and instance.primary.switchover.get("state") != "running"
         )
 
-    async def carry_out(self) -> None:
+    async def execute(self) -> None:
         """Demote the cluster. On failure, raise MatriarchError; this instance then stays primary and retries later.
 
         Between the shutdown and the swap, only another swap can restore its authority. A write with an unknown outcome
         can therefore never publish a token for a cluster that continued writing.
         """
         try:
-            await self._carry_out()
+            await self._demote()
         except MatriarchError:
-            self._not_before = boottime() + AGAIN  # counted from the failure, so that clients are served in between
+            # Counted from the failure, so that clients are served in between.
+            self._not_before = boottime() + DEMOTION_RETRY_DELAY
             raise
 
-    async def _carry_out(self) -> None:
+    async def _demote(self) -> None:
         instance = self._instance
         lease = self._instance.lease
         assert lease is not None
@@ -196,10 +197,9 @@ class Demotion:
         await self._check_logical_slots()
         await self._check_site_lag()
         log.warning("demoting this cluster, as requested by spec.replica.enabled")
-        await instance.server.quorum.checkpoint(
-            timeout=CHECKPOINT_WAIT
-        )  # do most of the work while clients can still write
-        heard = await _promised(instance)
+        # Do most of the work while clients can still write.
+        await instance.server.quorum.checkpoint(timeout=CHECKPOINT_WAIT)
+        highest_promise = await _highest_promise(instance)
         stopping = contextlib.ExitStack()
         try:
             await poolers.pause(instance)
@@ -214,7 +214,7 @@ class Demotion:
                 base = await instance.leases.read(wait=2.0)
                 if base.state.epoch != lease.epoch or base.state.holder != instance.me:
                     raise Unavailable(f"epoch {base.state.epoch} is held by {base.state.holder}")
-                epoch = next_epoch(base.state, instance.election.promised, heard)
+                epoch = next_epoch(base.state, instance.election.promised, highest_promise)
                 await instance.leases.swap(base, following.demoted(base.state, epoch, token, new_nonce()))
                 await instance.disarm()
         except (LeaseChanged, ValueError) as e:
@@ -251,9 +251,9 @@ class Demotion:
         assert config.replica is not None
         instance.report.site.clear()
         archive = config.replica.archive
-        if archive is not None and (why := source.other_system(archive.prefix, lease.system_identifier)):
-            instance.report.site |= {"promotion": "refuse", "message": why}
-            raise Unavailable(why)
+        if archive is not None and (reason := source.other_system(archive.prefix, lease.system_identifier)):
+            instance.report.site |= {"promotion": "refuse", "message": reason}
+            raise Unavailable(reason)
         if not config.replica.host:
             return
         try:
@@ -262,13 +262,13 @@ class Demotion:
             log.warning("cannot identify the source, demoting anyway: %s", e)
             return
         if source_status.system_identifier != lease.system_identifier:
-            why = (
+            reason = (
                 f"this cluster (database system {lease.system_identifier}) can never follow the source "
                 f"{config.replica.host} (database system {source_status.system_identifier}): correct replica.source, "
                 "or set replica.enabled: false"
             )
-            instance.report.site |= {"promotion": "refuse", "message": why}
-            raise Unavailable(why)
+            instance.report.site |= {"promotion": "refuse", "message": reason}
+            raise Unavailable(reason)
 
     async def _check_logical_slots(self) -> None:
         """Raise Unavailable while logical slots exist.
@@ -278,12 +278,12 @@ class Demotion:
         instance = self._instance
         names = await instance.server.logical.all_slot_names()
         if names:
-            why = (
+            reason = (
                 f"the logical slots {', '.join(names)} cannot move to another site: stop their consumers and "
                 "drop the slots; the consumers must start over there"
             )
-            instance.report.site |= {"promotion": "refuse", "message": why}
-            raise Unavailable(why)
+            instance.report.site |= {"promotion": "refuse", "message": reason}
+            raise Unavailable(reason)
         passive = instance.config.nonvoting if instance.config is not None else ()
         for name in instance.other_instances:
             if name in passive:
@@ -293,12 +293,12 @@ class Demotion:
                 copies = (await instance.peers.get(name, "/v1/status", timeout=2.0)).get("logical_slots") or []
             if copies:
                 # PostgreSQL removes them within half a minute, but never on a standby of a standby.
-                why = (
+                reason = (
                     f"{name} still has copies of the logical slots {', '.join(copies)}, which PostgreSQL removes "
                     "automatically"
                 )
-                instance.report.site |= {"promotion": "wait", "message": why}
-                raise Unavailable(why)
+                instance.report.site |= {"promotion": "wait", "message": reason}
+                raise Unavailable(reason)
 
     async def _check_site_lag(self) -> None:
         """Raise Unavailable while a streaming site is far behind.
@@ -313,12 +313,12 @@ class Demotion:
             if not sender.flush_lsn:
                 continue  # it reports no flush position, like pg_receivewal
             if (lag := status.flushed_lsn - sender.flush_lsn) > MAX_SITE_LAG:
-                why = (
+                reason = (
                     f"the other site ({sender.address}) is {lag >> 20} MiB behind: this cluster keeps serving "
                     "clients and is demoted when that site has caught up"
                 )
-                instance.report.site |= {"promotion": "wait", "message": why}
-                raise Unavailable(why)
+                instance.report.site |= {"promotion": "wait", "message": reason}
+                raise Unavailable(reason)
 
     async def _stop_and_create_token(self) -> Token:
         """Shut down cleanly and return the promotion token.
@@ -402,13 +402,13 @@ async def record_new_incarnation(instance: Instance) -> None:
     me = instance.me
     assert me is not None
 
-    def named(s: LeaseState) -> LeaseState:
-        if s.holder == me:
-            return s
-        if s.mode != "follow" or s.holder is None or s.holder.instance != me.instance:
-            raise LeaseChanged(f"epoch {s.epoch} is in mode {s.mode} and held by {s.holder}")
+    def named(state: LeaseState) -> LeaseState:
+        if state.holder == me:
+            return state
+        if state.mode != "follow" or state.holder is None or state.holder.instance != me.instance:
+            raise LeaseChanged(f"epoch {state.epoch} is in mode {state.mode} and held by {state.holder}")
         return following.designated(
-            s, me, next_epoch(s, instance.election.promised, instance.promise_heard), new_nonce()
+            state, me, next_epoch(state, instance.election.promised, instance.promise_heard), new_nonce()
         )
 
     try:
@@ -470,8 +470,8 @@ async def _standbys(instance: Instance) -> dict[Member, WalPosition]:
         except (Unavailable, Refused, KeyError, ValueError):
             return None
 
-    found = dict(f for f in await asyncio.gather(*(of(n) for n in names if n != instance.env.instance)) if f)
+    statuses = dict(f for f in await asyncio.gather(*(of(n) for n in names if n != instance.env.instance)) if f)
     status = await instance.poll_postgres()
     if status is not None and status.in_recovery and instance.me is not None:
-        found[instance.me] = status.position
-    return found
+        statuses[instance.me] = status.position
+    return statuses

@@ -22,7 +22,7 @@ from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres import files
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
-from matriarch.agent.postgres.handle import DISK
+from matriarch.agent.postgres.handle import DISK_TIMEOUT
 from matriarch.agent.ticks import sleep_aligned
 from matriarch.agent.volume.archiving import config_for
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, MIB, ArchiveConfig
@@ -36,11 +36,11 @@ from matriarch.postgres.timeline import Switch
 log = logging.getLogger(__name__)
 
 CLIENT = "/usr/local/bin/matriarch-wal"
-EVERY = 2.0  # seconds between polls
-ANSWER = 20.0
-STALL = 600.0  # seconds that a clone may make no progress, including an outage of the store
-_LINE = 1 << 20  # maximum response size in bytes, enough for the history of many failovers
-_PREFETCH = 64 * MIB
+POLL_INTERVAL = 2.0  # seconds between polls
+RESPONSE_TIMEOUT = 20.0
+STALL_TIMEOUT = 600.0  # seconds that a clone may make no progress, including an outage of the store
+_MAX_RESPONSE_BYTES = 1 << 20  # maximum response size in bytes, enough for the history of many failovers
+_PREFETCH_BYTES = 64 * MIB
 
 
 class SourceArchive:
@@ -83,7 +83,7 @@ class SourceArchive:
     @property
     def last_report(self) -> FollowerReport | None:
         """The reader's latest report, or None if it has not responded recently."""
-        return self._report if time.monotonic() - self._reported_at < 3 * ANSWER else None
+        return self._report if time.monotonic() - self._reported_at < 3 * RESPONSE_TIMEOUT else None
 
     @property
     def problem(self) -> str:
@@ -115,7 +115,7 @@ class SourceArchive:
         try:
             while True:
                 await self._poll()
-                await sleep_aligned(EVERY)
+                await sleep_aligned(POLL_INTERVAL)
         finally:
             await self._stop()
 
@@ -142,7 +142,7 @@ class SourceArchive:
         if not self._read_ahead or lease is None or lease.mode == "follow":
             return
         with contextlib.suppress(MatriarchError, OSError):  # the next poll retries
-            await files.in_thread(DISK, files.remove_tree, self._spool)
+            await files.in_thread(DISK_TIMEOUT, files.remove_tree, self._spool)
             self._read_ahead = False
 
     @property
@@ -174,8 +174,8 @@ class SourceArchive:
     async def _send_command(self, line: str) -> FollowerReport:
         """Send one command to the reader, and record the report that it returns."""
         try:
-            async with asyncio.timeout(ANSWER):
-                reader, writer = await asyncio.open_unix_connection(self._socket, limit=_LINE)
+            async with asyncio.timeout(RESPONSE_TIMEOUT):
+                reader, writer = await asyncio.open_unix_connection(self._socket, limit=_MAX_RESPONSE_BYTES)
                 try:
                     writer.write(f"{line}\n".encode())
                     self._report = decode(FollowerReport, json.loads(await reader.readline()))
@@ -205,13 +205,13 @@ class SourceArchive:
             )
         source_status = self.source()
         ended = report.ended
-        found = (
+        decision = (
             verdict(status.position, lease, source_status, source_status.system_identifier).kind
             if source_status is not None
             else "attach"
         )
-        if found != "attach":  # PostgreSQL fetches nothing more, so the reader never reaches the end
-            ended = report.looked if found == "wait" else None
+        if decision != "attach":  # PostgreSQL fetches nothing more, so the reader never reaches the end
+            ended = report.looked if decision == "wait" else None
         return archive_follower.promotion_wait_reason(
             archive_follower.FollowerProgress(
                 streams,
@@ -219,7 +219,7 @@ class SourceArchive:
                 ended=None if ended is None else ended + now - self._reported_at,
                 failing=report.failing,
                 refusal=report.error if report.refused else "",
-                diverged=found == "rewind",
+                diverged=decision == "rewind",
             )
         )
 
@@ -252,7 +252,7 @@ class SourceArchive:
             try:
                 assert child.stderr is not None
                 while True:
-                    async with asyncio.timeout(STALL):
+                    async with asyncio.timeout(STALL_TIMEOUT):
                         line = (await child.stderr.readline()).decode(errors="replace").strip()
                     if not line:
                         break
@@ -265,7 +265,9 @@ class SourceArchive:
                 if await child.wait() != 0:
                     raise Unavailable(f"cannot clone from the source's archive: {last_error}")
             except TimeoutError:
-                raise Unavailable(f"the clone from the source's archive made no progress for {STALL:g} s") from None
+                raise Unavailable(
+                    f"the clone from the source's archive made no progress for {STALL_TIMEOUT:g} s"
+                ) from None
             finally:
                 with contextlib.suppress(ProcessLookupError):
                     child.kill()
@@ -285,7 +287,7 @@ class SourceArchive:
             own_folder=False,
             key_folder=str(paths.source_key),
             spool=str(self._spool),
-            prefetch=_PREFETCH,
+            prefetch=_PREFETCH_BYTES,
             mode="follow",
         )
 

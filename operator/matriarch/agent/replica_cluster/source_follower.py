@@ -39,16 +39,16 @@ from matriarch.postgres.timeline import Switch
 
 log = logging.getLogger(__name__)
 
-SILENT_STREAM = 10 * SECOND
+STREAM_TIMEOUT = 10 * SECOND
 """After this long without a stream, decide again how to follow the source, which may have failed over."""
-ASK_EVERY = 5 * SECOND
-GONE_AFTER = 300 * SECOND
+ASK_INTERVAL = 5 * SECOND
+WAL_REMOVED_AFTER = 300 * SECOND
 """A source that responds but sends no WAL for this long has probably removed the WAL that is needed."""
 ARCHIVE_IDLE_LIMIT = 600 * SECOND
 """An archive that delivers neither WAL nor an idle record for this long no longer counts as a source."""
 STUCK_AFTER = 60 * SECOND
 """A new timeline in the archive that PostgreSQL has not entered after this long is one it rejects (see `attach`)."""
-RESTART_EVERY = 60 * SECOND
+RESTART_INTERVAL = 60 * SECOND
 """The minimum time between restarts. Each disconnects readers, so a series of changes on the source must share one."""
 
 
@@ -82,8 +82,8 @@ class SourceFollower:
     def upstream(self) -> Upstream:
         """Return the connection parameters of the source. Raises Unavailable if the spec names none."""
         config = self._config()
-        found = config.upstream(self._instance.env)
-        return found if config.archive is None else replace(found, restore_command=self.archive.command)
+        upstream = config.upstream(self._instance.env)
+        return upstream if config.archive is None else replace(upstream, restore_command=self.archive.command)
 
     def first_upstream(self) -> Upstream | None:
         """Return the upstream to start with, which is allowed only right after a clone or rewind from it."""
@@ -137,7 +137,7 @@ class SourceFollower:
             if replays and self._is_stuck(status) and self._source_status is not None:
                 await self._attach(self._source_status.line)
             return 1.0
-        if instance.standby.following == self.key and boottime() - self._streamed_at < SILENT_STREAM:
+        if instance.standby.following == self.key and boottime() - self._streamed_at < STREAM_TIMEOUT:
             return 0.5
         return await self._decide(lease)
 
@@ -154,7 +154,7 @@ class SourceFollower:
             too_low := await instance.server.repair.settings_below_primary()
         ):
             return False  # replay is running, or a user paused it on purpose
-        self._no_restart_before = boottime() + RESTART_EVERY
+        self._no_restart_before = boottime() + RESTART_INTERVAL
         message = (
             f"{instance.env.instance}: replay is paused because the source has a higher {', '.join(too_low)}; "
             "remedy: restart."
@@ -192,7 +192,7 @@ class SourceFollower:
         """Poll the source in the background unless streaming is healthy. The loop must not wait for another site."""
         receiver = status.receiver if status is not None else None
         healthy = receiver is not None and receiver.status == "streaming" and receiver.timeline == lease.timeline
-        if (healthy and self._instance.standby.following == self.key) or boottime() - self._requested_at < ASK_EVERY:
+        if (healthy and self._instance.standby.following == self.key) or boottime() - self._requested_at < ASK_INTERVAL:
             return
         if self._request_task is None or self._request_task.done():
             self._requested_at = boottime()
@@ -212,14 +212,14 @@ class SourceFollower:
         server_error = ""
         if self._config().host:
             try:
-                found = await self._instance.server.source.identify(self.upstream())
+                source_status = await self._instance.server.source.identify(self.upstream())
             except Unavailable as e:
                 if self.archive.settings is None:
                     raise
                 server_error = str(e)
             else:
                 self._server_error = ""
-                return found
+                return source_status
         self._server_error = server_error
         if (shown := self.archive.source()) is None:
             problem = self.archive.problem or "the archive has not been read yet"
@@ -247,12 +247,15 @@ class SourceFollower:
         if source_status is None:
             return 0.5
         assert instance.config is not None
-        found = source.verdict(await instance.position(), lease, source_status, instance.postgres.system_identifier)
-        self._error = found.why if found.kind == "wait" else self.archive.problem if self.archive.settings else ""
-        match found.kind:
+        decision = source.verdict(await instance.position(), lease, source_status, instance.postgres.system_identifier)
+        if decision.kind == "wait":
+            self._error = decision.why
+        else:
+            self._error = self.archive.problem if self.archive.settings else ""
+        match decision.kind:
             case "attach":
                 if (
-                    boottime() - self._streamed_at > GONE_AFTER
+                    boottime() - self._streamed_at > WAL_REMOVED_AFTER
                     and instance.standby.following == self.key
                     and not self._by_archive
                 ):
@@ -263,28 +266,28 @@ class SourceFollower:
                         f"{source.reclone_instructions(instance.config.instances)}"
                     )
                     return 5.0
-                again = boottime() - self._attached < SILENT_STREAM  # however often the loop is woken in between
+                again = boottime() - self._attached < STREAM_TIMEOUT  # however often the loop is woken in between
                 if instance.standby.following == self.key and (self._by_archive or again):
                     return 1.0  # PostgreSQL keeps retrying both the server and the archive by itself
                 if instance.standby.following != self.key:
                     self._streamed_at = boottime()
                 await self._attach(source_status.line)
                 return 1.0
-            case "rewind" if why := instance.data_discard_blocker(lease):
-                self._error = why
+            case "rewind" if reason := instance.data_discard_blocker(lease):
+                self._error = reason
                 return 1.0
             case "rewind" if self._by_archive and self._config().host and not self._config().forced:
-                self._error = f"{found.why}; the rewind starts when {self._config().host} responds"
+                self._error = f"{decision.why}; the rewind starts when {self._config().host} responds"
                 return 1.0
             case "rewind" if self._by_archive:
-                log.warning("%s; re-cloning, because pg_rewind cannot use an archive as its source", found.why)
+                log.warning("%s; re-cloning, because pg_rewind cannot use an archive as its source", decision.why)
                 await self.clone(rewinds=True)
                 return 0.0
             case "rewind" if (pause := self._rewinds.pause(boottime())) > 0:
-                self._error = f"{found.why}; {self._rewinds.why}"
+                self._error = f"{decision.why}; {self._rewinds.why}"
                 return min(pause, 1.0)
             case "rewind":
-                log.warning("%s", found.why)
+                log.warning("%s", decision.why)
                 await self._rewind()
                 return 0.0
             case "wait":
@@ -341,8 +344,8 @@ class SourceFollower:
         instance.report.reason = f"cloning {host}"
         try:
             if not rewinds:
-                made = instance.files.renew_incarnation(instance.env.claim_uid)
-                instance.me = Member(instance.env.instance, made.id)
+                incarnation = instance.files.renew_incarnation(instance.env.claim_uid)
+                instance.me = Member(instance.env.instance, incarnation.id)
             instance.standby.following = None
             await instance.sync_heartbeat()
             if by_archive:
@@ -451,7 +454,9 @@ class SourceFollower:
         if streaming or status.replayed_lsn != self._last_arrival[0] or idle_until > standby.source_idle_until:
             standby.source_idle_until = max(idle_until, standby.source_idle_until)
             self._last_arrival = (status.replayed_lsn, boottime())
-        problem = "" if streaming else self._server_error if replays else self._error
+        problem = ""
+        if not streaming:
+            problem = self._server_error if replays else self._error
         if replays and boottime() - self._last_arrival[1] > ARCHIVE_IDLE_LIMIT:
             replays = False
             problem = (

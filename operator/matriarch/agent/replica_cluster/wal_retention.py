@@ -16,12 +16,12 @@ log = logging.getLogger(__name__)
 
 def site_positions(senders: Iterable[WalSender]) -> dict[str, int]:
     """Return the flushed LSN of each connected replica cluster by slot name; the lowest, if it has several streams."""
-    found: dict[str, int] = {}
+    positions: dict[str, int] = {}
     for sender in senders:
         slot = wal_retention.slot_for(sender.application_name)
         if slot and sender.role == SOURCE_ROLE and sender.state in ("streaming", "catchup") and sender.flush_lsn:
-            found[slot] = min(sender.flush_lsn, found.get(slot, sender.flush_lsn))
-    return found
+            positions[slot] = min(sender.flush_lsn, positions.get(slot, sender.flush_lsn))
+    return positions
 
 
 async def maintain_site_slots(

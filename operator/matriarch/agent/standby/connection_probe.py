@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from matriarch.agent.instance import Instance
 from matriarch.decide.instance import frozen
-from matriarch.decide.instance.frozen import PROBE_EVERY, ProbeAttempt
+from matriarch.decide.instance.frozen import PROBE_INTERVAL, ProbeAttempt
 
 
 class ConnectionProbe:
@@ -22,11 +22,10 @@ class ConnectionProbe:
             self._attempt = None
         elif self._attempt is not None:
             self._attempt = frozen.update_probe(self._attempt, server.repair.context_switches(), now)
-        elif now - self._begun >= PROBE_EVERY:
+        elif now - self._begun >= PROBE_INTERVAL:
             self._begun = now
-            switches = (
-                server.repair.context_switches()
-            )  # read this first, because the postmaster may respond immediately
+            # Read this first, because the postmaster may respond immediately.
+            switches = server.repair.context_switches()
             if switches is not None and server.repair.probe_postmaster():
                 self._attempt = ProbeAttempt(switches, now, now)
         return frozen.frozen_since(self._attempt)

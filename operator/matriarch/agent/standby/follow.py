@@ -36,11 +36,11 @@ from matriarch.postgres.timeline import WalPosition
 
 log = logging.getLogger(__name__)
 
-SILENT_STREAM = 10 * SECOND
+STREAM_TIMEOUT = 10 * SECOND
 """A standby that should be streaming and has not for this long decides again how to follow the primary."""
 
-SLOTS_EVERY = 10 * SECOND
-PATIENCE = 10 * SECOND
+SLOTS_INTERVAL = 10 * SECOND
+VOTER_TIMEOUT = 10 * SECOND
 """Other voters that are unavailable for this long are no longer expected to confirm the new timeline."""
 
 
@@ -72,7 +72,7 @@ class Follower:
             return None
         if not self._receives_wal:
             return None
-        self._copies_slots = self._shall_copy_slots
+        self._copies_slots = self._should_copy_slots
         return self.upstream(self._copied_from, address) if instance.election.promised <= lease.epoch else None
 
     async def step(self) -> float:
@@ -107,9 +107,9 @@ class Follower:
         _, source = self._relay.source(lease.holder, address)
         # Do not re-attach during a promotion. A history file may have arrived before any WAL of its timeline, and
         # querying the position would treat that timeline as abandoned.
-        copies = self._copies_slots == self._shall_copy_slots or lease.promoting is not None
+        copies = self._copies_slots == self._should_copy_slots or lease.promoting is not None
         attached = instance.standby.following == (lease.holder, source) and copies
-        if attached and boottime() - self._streamed_at < SILENT_STREAM:
+        if attached and boottime() - self._streamed_at < STREAM_TIMEOUT:
             instance.report.state = "running"
             if instance.standby.diagnosis is None:
                 instance.report.reason = self._relay.reason
@@ -129,9 +129,9 @@ class Follower:
             instance.report.reason = "replaying the WAL that was written during the clone"
             await self._apply_config()
             return 0.5
-        if why := await self._hold_reason(status):
+        if cause := await self._hold_reason(status):
             instance.report.state = "running"
-            instance.report.reason = why
+            instance.report.reason = cause
             instance.standby.has_followed = (
                 True  # a delayed replica is never elected, so all of its WAL came from a primary
             )
@@ -171,10 +171,11 @@ class Follower:
         if address is None:
             return 0.5
         _, source = self._relay.source(holder, address)
+        # A cascading replica starts at the primary.
         if instance.standby.following in (
             (holder, source),
             (holder, address),
-        ):  # a cascading replica starts at the primary
+        ):
             self._offline_position.reset()
         elif (end := await self._offline_position.end()) is not None:
             return await self._decide(lease, me, holder, address, end=end)
@@ -196,7 +197,7 @@ class Follower:
             lease=lease,
             promised=instance.election.promised,
             rewind_failed=self.repair.rewinds.failed,
-            waited=self._waiting_since > 0 and boottime() - self._waiting_since > PATIENCE,
+            waited=self._waiting_since > 0 and boottime() - self._waiting_since > VOTER_TIMEOUT,
         )
         verdict = attach.verdict(facts)
         if verdict.kind == "wait" and instance.election.promised <= lease.epoch:
@@ -209,9 +210,9 @@ class Follower:
             case "attach":
                 await self._attach(lease, holder, address, ready=end is None)
                 return 0.5
-            case "rewind" if why := instance.data_discard_blocker(lease):
+            case "rewind" if cause := instance.data_discard_blocker(lease):
                 instance.report.state = "waiting"
-                instance.report.reason = why
+                instance.report.reason = cause
                 return 0.5
             case "rewind" if (pause := self.repair.rewinds.pause(boottime())) > 0:
                 instance.report.state = "waiting"
@@ -227,7 +228,7 @@ class Follower:
                 return 0.1
 
     @property
-    def _shall_copy_slots(self) -> bool:
+    def _should_copy_slots(self) -> bool:
         """Whether to copy logical slots. A replica cluster has none, and its promotion does not change the holder."""
         lease = self._instance.lease
         return (lease is None or lease.mode != "follow") and self._instance.copies_slots
@@ -240,7 +241,7 @@ class Follower:
             hostname=env.hostname(source.instance),
             slot=slot_name(env.instance),
             application_name=str(self._instance.me),
-            copies_slots=self._shall_copy_slots,
+            copies_slots=self._should_copy_slots,
         )
 
     async def _attach(self, lease: LeaseState, holder: Member, address: str, *, ready: bool) -> None:
@@ -253,7 +254,7 @@ class Follower:
             # A standby that accepts no connections already had its abandoned timelines removed when it started.
             line = lease.lineage if lease.promoting is None and ready else ()
             source, at = self._relay.source(holder, address)
-            self._copies_slots = self._shall_copy_slots
+            self._copies_slots = self._should_copy_slots
             with instance.intentional_stop():  # removing an abandoned timeline's history restarts the standby
                 await instance.server.following.attach(self.upstream(source, at), line=line)
             instance.standby.following = (holder, at)
@@ -266,7 +267,7 @@ class Follower:
         """Return whether to advance the slots. They retain all WAL since the last time, which the primary does not."""
         is_idle = self._slots_task is None or self._slots_task.done()
         is_urgent = is_idle and should_remove_wal_early(self._instance.volume.space)
-        return boottime() - self._slots_at > (SECOND if is_urgent else SLOTS_EVERY)
+        return boottime() - self._slots_at > (SECOND if is_urgent else SLOTS_INTERVAL)
 
     async def _keep_slots(self, holder: Member) -> None:
         """Keep slots for all other members on a standby too, so that an election winner has the WAL they lack."""
@@ -393,8 +394,8 @@ class Follower:
         instance.report.reason = f"cloning {holder.instance}"
         permit = asyncio.create_task(self.repair.keep_permit()) if again else None
         try:
-            made = instance.files.renew_incarnation(instance.env.claim_uid)
-            instance.me = Member(instance.env.instance, made.id)
+            incarnation = instance.files.renew_incarnation(instance.env.claim_uid)
+            instance.me = Member(instance.env.instance, incarnation.id)
             instance.standby.following = None
             await instance.sync_heartbeat()
             joining = {"member": [instance.me.instance, instance.me.incarnation], "clones": True}
@@ -457,10 +458,9 @@ class Follower:
         lease = self._instance.lease
         if lease is None or lease.holder is None or lease.holder == self._instance.me:
             raise Unavailable("no primary is known to clone from")
-        if why := self._instance.data_discard_blocker(
-            lease
-        ):  # `decide/ha/role.py` checks this for the loop's own clone step
-            raise Unavailable(why)
+        # `decide/ha/role.py` checks this for the loop's own clone step.
+        if reason := self._instance.data_discard_blocker(lease):
+            raise Unavailable(reason)
         await self.clone(lease, lease.holder)
 
     def _progress(self, progress: CloneProgress) -> None:

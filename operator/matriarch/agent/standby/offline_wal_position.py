@@ -16,11 +16,11 @@ from matriarch.postgres.timeline import WalPosition
 
 log = logging.getLogger(__name__)
 
-STILL_FOR = 2 * SECOND
+IDLE_AFTER = 2 * SECOND
 """Replay counts as idle after this long. Active replay is seen working or requesting another file sooner."""
-UNSEEN_FOR = 10 * SECOND
+OBSERVATION_TTL = 10 * SECOND
 """Earlier observations are discarded after this long without a poll."""
-AGAIN_AFTER = 10 * SECOND
+RETRY_INTERVAL = 10 * SECOND
 """The delay between attempts, each of which reads two or more WAL files."""
 
 
@@ -42,16 +42,16 @@ class OfflineWalPosition:
         instance = self._instance
         now = boottime()
         awaited = instance.server.waldump.awaited_segment()
-        known = self._awaited is not None and now - self._polled_at < UNSEEN_FOR
+        known = self._awaited is not None and now - self._polled_at < OBSERVATION_TTL
         self._polled_at = now
         if not known or awaited != self._awaited:
             self.reset()
             self._awaited = awaited
             self._since = now
-        if awaited is None or now - self._since < STILL_FOR:
+        if awaited is None or now - self._since < IDLE_AFTER:
             return None
         if self._request_task is None:
-            if now - self._tried_at < AGAIN_AFTER:
+            if now - self._tried_at < RETRY_INTERVAL:
                 return None
             self._tried_at = now
             async with instance.control:
@@ -61,10 +61,10 @@ class OfflineWalPosition:
         if not self._request_task.done():
             return None
         try:
-            found = self._request_task.result()
+            result = self._request_task.result()
         except (MatriarchError, OSError) as e:
             log.warning("cannot find the end of the local WAL: %s", e)
-            found = None
-        if found is None:
+            result = None
+        if result is None:
             self._request_task = None
-        return found
+        return result

@@ -16,7 +16,7 @@ from matriarch.postgres.lsn import parse_lsn
 
 log = logging.getLogger(__name__)
 
-ASK_EVERY = 2 * SECOND
+ASK_INTERVAL = 2 * SECOND
 RESPONSE_TTL = 5 * SECOND
 """How long a response stays valid. Each request has a timeout of one second."""
 
@@ -86,7 +86,7 @@ class Relay:
     def _poll_in_background(self, lsn: int, now: int) -> None:
         """Poll the relay in the background. It may be down, and the loop must not wait for it."""
         busy = self._request_task is not None and not self._request_task.done()
-        if self._name and not busy and now - self._requested_at >= ASK_EVERY:
+        if self._name and not busy and now - self._requested_at >= ASK_INTERVAL:
             self._requested_at = now
             self._request_task = asyncio.create_task(self._poll_relay(self._name, lsn, now))
 

@@ -31,9 +31,9 @@ from matriarch.postgres.lsn import segment_start
 
 log = logging.getLogger(__name__)
 
-POLL_EVERY = SECOND
-ASK_EVERY = 15 * SECOND
-ASK_SICK_EVERY = 3 * SECOND
+POLL_INTERVAL = SECOND
+ASK_INTERVAL = 15 * SECOND
+UNHEALTHY_POLL_INTERVAL = 3 * SECOND
 GIVE_UP_AFTER = 60 * SECOND
 """A planned re-clone that cannot start for this long is abandoned, so that this member can vote again."""
 
@@ -89,7 +89,7 @@ class ReplicaRepair:
         if instance.config is not self._config:  # earlier crashes do not predict a start with different settings
             self._config = instance.config
             instance.postgres.crashes = [e for e in instance.postgres.crashes if e[1]]
-        if now - self._polled_at < POLL_EVERY and self._planned_clone is None:
+        if now - self._polled_at < POLL_INTERVAL and self._planned_clone is None:
             return self._pause_between_starts(now)
         self._polled_at = now
         await self._observe(status, now)
@@ -97,14 +97,14 @@ class ReplicaRepair:
         self._poll_in_background()
         if self._planned_clone is not None:
             return await self._start_planned_clone(now)
-        found = rules.diagnose(self._observation)
+        diagnosis = rules.diagnose(self._observation)
         history = await self._load_history()
-        if found is None:
+        if diagnosis is None:
             instance.standby.diagnosis = None
             await self._record_healthy(history, now)
             return self._pause_between_starts(now)
         self._healthy_since = 0
-        return await self._repair(found, history, now)
+        return await self._repair(diagnosis, history, now)
 
     def _pause_between_starts(self, now: int) -> float | None:
         """Return the remaining back-off of a crashing standby, so that wake-ups cannot cause a restart loop."""
@@ -123,17 +123,17 @@ class ReplicaRepair:
             return
         self._healthy_since = self._healthy_since or now
         await self._save_history(rules.record_healthy(history, time.time()))
-        if now - self._healthy_since >= rules.NO_LOOP:
+        if now - self._healthy_since >= rules.STABLE_AFTER:
             self._instance.postgres.crashes = [e for e in self._instance.postgres.crashes if e[1]]
 
-    def unreadable(self, why: Corrupt) -> bool:
+    def unreadable(self, reason: Corrupt) -> bool:
         """Return whether to give up on an unreadable data directory: never on the first poll or on the Lease holder."""
         now = boottime()
         since = self._observation.unreadable_since or now
         self._observation = replace(self._observation, now=now, unreadable_since=since)
         if self._instance.is_holder or now - since < rules.UNREADABLE_FOR:
             return False
-        self._report_diagnosis(Diagnosis("DataUnreadable", str(why)), "clone", "")
+        self._report_diagnosis(Diagnosis("DataUnreadable", str(reason)), "clone", "")
         return True
 
     # --- observations -------------------------------------------------------------------------------------------
@@ -143,7 +143,7 @@ class ReplicaRepair:
         before = self._observation
         lease = instance.lease
         server = instance.server_role
-        s = replace(
+        observation = replace(
             before,
             now=now,
             server="standby" if status is not None else "starting" if server != "stopped" else "stopped",
@@ -163,8 +163,8 @@ class ReplicaRepair:
         )
         if status is None:
             title, cpu_seconds = instance.server.repair.startup_process()
-            stalled = title == self._startup[0] and 0 <= cpu_seconds - self._startup[1] < rules.WORK
-            still = before.start_still_since if stalled and s.server == "starting" else now
+            stalled = title == self._startup[0] and 0 <= cpu_seconds - self._startup[1] < rules.PROGRESS_CPU_SECONDS
+            still = before.start_still_since if stalled and observation.server == "starting" else now
             self._startup = self._startup if stalled else (title, cpu_seconds)
             # A running server can also miss a query, and a delayed replica sleeps on old WAL on purpose.
             receives = server == "starting" and instance.server.repair.has_wal_receiver()
@@ -174,8 +174,8 @@ class ReplicaRepair:
                 else None
             )
             self._observation = replace(
-                s,
-                start_still_since=still if s.server == "starting" else 0,
+                observation,
+                start_still_since=still if observation.server == "starting" else 0,
                 has_wal_receiver=receives,
                 awaits_wal_since=before.awaits_wal_since or now if awaited is not None else 0,
                 wanted_lsn=segment_start(awaited[1]) if awaited is not None else 0,
@@ -206,9 +206,8 @@ class ReplicaRepair:
             held = replay.paused and behind and not too_low
             paused = (paused or now) if replay.paused and not held else 0
         has_more = status.received_lsn is None or replayed < received
-        moves = replayed > self._lsns[1] or (
-            replaying and has_more
-        )  # one record can take long, such as a database copy
+        # One record can take long, such as a database copy.
+        moves = replayed > self._lsns[1] or (replaying and has_more)
         catches_up = status.receiver is None and moves
         # A stream that ended in the middle of a record leaves received WAL that is never replayed.
         excused = streaming or catches_up or (behind and has_more and not at_end)
@@ -216,7 +215,7 @@ class ReplicaRepair:
         replays_wal = moves or replayed >= received
         self._lsns = (received, replayed)
         self._observation = replace(
-            s,
+            observation,
             has_wal_receiver=False,
             start_still_since=0,
             awaits_wal_since=0,
@@ -255,10 +254,15 @@ class ReplicaRepair:
 
     def _poll_in_background(self) -> None:
         """Request the primary's report in the background. It may be down, and the loop must not wait for it."""
-        s = self._observation
+        observation = self._observation
         now = boottime()
-        unhealthy = s.no_stream_since or s.frozen_since or self._planned_clone is not None or s.server != "standby"
-        if now - self._requested_at < (ASK_SICK_EVERY if unhealthy else ASK_EVERY) or (
+        unhealthy = (
+            observation.no_stream_since
+            or observation.frozen_since
+            or self._planned_clone is not None
+            or observation.server != "standby"
+        )
+        if now - self._requested_at < (UNHEALTHY_POLL_INTERVAL if unhealthy else ASK_INTERVAL) or (
             self._request_task and not self._request_task.done()
         ):
             return
@@ -267,32 +271,32 @@ class ReplicaRepair:
 
     async def _poll_primary(self) -> None:
         lease = self._instance.lease
-        found: PrimaryReport | None = None
+        report: PrimaryReport | None = None
         if lease is not None and lease.holder is not None and lease.holder != self._instance.me:
-            found = await upstream.request_upstream_report(self._instance, lease.holder)
-        self._source = found
-        self._goal = found.flushed_lsn if found is not None else 0
+            report = await upstream.request_upstream_report(self._instance, lease.holder)
+        self._source = report
+        self._goal = report.flushed_lsn if report is not None else 0
 
     # --- repairs ------------------------------------------------------------------------------------------------
 
-    async def _repair(self, found: Diagnosis, history: RepairHistory, now: int) -> float | None:
+    async def _repair(self, diagnosis: Diagnosis, history: RepairHistory, now: int) -> float | None:
         """Choose and carry out the repair for a diagnosis. The result is as for `examine`."""
         instance = self._instance
         observation = replace(self._observation, busy=instance.server.repair.is_busy())
-        action = rules.choose_repair(found, history, observation, time.time())
-        self._report_diagnosis(found, action.repair, action.why)
+        action = rules.choose_repair(diagnosis, history, observation, time.time())
+        self._report_diagnosis(diagnosis, action.repair, action.why)
         if action.repair == "wait":
             # A stopped server stays down only while a full volume or a crash loop makes a start pointless.
-            if instance.server_role == "stopped" and found.fault == "CrashLoop":
+            if instance.server_role == "stopped" and diagnosis.fault == "CrashLoop":
                 return 2.0
             return self._pause_between_starts(now)
-        message = f"{instance.env.instance}: {found.why}; remedy: {action.repair}."
+        message = f"{instance.env.instance}: {diagnosis.why}; remedy: {action.repair}."
         log.warning("%s", message)
         await self._events.warn("ReplicaRepair", message)
         if action.repair == "clone":
-            self._planned_clone = (found, now)
+            self._planned_clone = (diagnosis, now)
             return await self._start_planned_clone(now)
-        await self._save_history(rules.record_repair(history, found, action.repair, time.time()))
+        await self._save_history(rules.record_repair(history, diagnosis, action.repair, time.time()))
         await self._repair_in_place(action.repair)
         return 0.5
 
@@ -352,7 +356,8 @@ class ReplicaRepair:
         left = rules.clone_pause(await self._load_history(), time.time())
         if left > 0:
             raise Unavailable(
-                f"the next re-clone is allowed in {left:.0f} s (at most {rules.CLONES_A_DAY} a day, with back-off)"
+                f"the next re-clone is allowed in {left:.0f} s (at most {rules.MAX_CLONES_PER_DAY} a day, "
+                "with back-off)"
             )
         await self._join(again=True)
         await self._save_history(rules.clone_begun(await self._load_history(), time.time()))
@@ -374,7 +379,7 @@ class ReplicaRepair:
     async def keep_permit(self) -> None:
         """Renew the permit during a clone, until cancelled."""
         while True:
-            await asyncio.sleep(upstream.PERMIT / SECOND / 4)
+            await asyncio.sleep(upstream.PERMIT_LIFETIME / SECOND / 4)
             with contextlib.suppress(MatriarchError):
                 await self._join(again=True)
 
@@ -409,9 +414,8 @@ class ReplicaRepair:
     async def _load_history(self) -> RepairHistory:
         if self._history is None:
             self._history = _parse(await asyncio.to_thread(self._instance.files.repair_history))
-        self._history = rules.clamp_timestamps(
-            self._history, time.time()
-        )  # every time, because the clock can be corrected at run time
+        # Every time, because the clock can be corrected at run time.
+        self._history = rules.clamp_timestamps(self._history, time.time())
         return self._history
 
     async def _save_history(self, history: RepairHistory) -> None:
@@ -423,20 +427,20 @@ class ReplicaRepair:
         except OSError as e:
             log.warning("cannot save the repair history: %s", e)
 
-    def _report_diagnosis(self, found: Diagnosis, repair: Repair, why: str) -> None:
+    def _report_diagnosis(self, diagnosis: Diagnosis, repair: Repair, cause: str) -> None:
         instance = self._instance
         before = instance.standby.diagnosis or {}
-        since = before.get("since") if before.get("ailment") == found.fault else None
+        since = before.get("since") if before.get("ailment") == diagnosis.fault else None
         instance.standby.diagnosis = {
-            "ailment": found.fault,
-            "why": found.why,
+            "ailment": diagnosis.fault,
+            "why": diagnosis.why,
             "remedy": repair,
-            "note": why,
+            "note": cause,
             "since": since or f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}",
         }
-        instance.report.reason = f"{found.why}; {why or repair}"
-        if (message := f"{found.fault} {repair} {found.why}") != self._last_message and repair == "wait":
-            log.warning("%s: %s (%s)", found.fault, found.why, why)
+        instance.report.reason = f"{diagnosis.why}; {cause or repair}"
+        if (message := f"{diagnosis.fault} {repair} {diagnosis.why}") != self._last_message and repair == "wait":
+            log.warning("%s: %s (%s)", diagnosis.fault, diagnosis.why, cause)
         self._last_message = message
 
 

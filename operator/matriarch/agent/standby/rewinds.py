@@ -10,11 +10,11 @@ from matriarch.agent.postgres.server import Server
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.conninfo import Upstream
 
-FAILURES = 2
+MAX_FAILURES = 2
 """After this many failed rewinds that modified no file, the member is re-cloned instead."""
-REFUSALS = 30
+MAX_REFUSALS = 30
 """This many refused connections are not failures. Clients that reconnect after a failover may fill the source."""
-PAUSE = 10 * SECOND
+RETRY_DELAY = 10 * SECOND
 """The delay after a refused connection. The server keeps running and can vote in the meantime."""
 SOON = SECOND
 """The delay before asking the source again whether it has completed its first checkpoint."""
@@ -29,26 +29,26 @@ class Rewinds:
 
     @property
     def failed(self) -> bool:
-        return self.failures >= FAILURES
+        return self.failures >= MAX_FAILURES
 
     async def may_begin(self, server: Server, source: Upstream) -> bool:
         """Return whether the source is ready for a rewind. Call this first, so that the server keeps running if not."""
         try:
-            why = await server.cloning.rewind_blocker(source)
+            cause = await server.cloning.rewind_blocker(source)
         except Unavailable as e:
             self.record(RewindResult(done=False, refused=True, reason=str(e)), boottime())
             return False
-        if why:  # this ends soon and does not count as a failure
-            self.why, self.not_before = why, boottime() + SOON
-        return not why
+        if cause:  # this ends soon and does not count as a failure
+            self.why, self.not_before = cause, boottime() + SOON
+        return not cause
 
     def record(self, result: RewindResult, now: int) -> None:
-        if result.refused and self.refusals < REFUSALS:
+        if result.refused and self.refusals < MAX_REFUSALS:
             self.refusals += 1
             self.why = result.reason
-            self.not_before = now + PAUSE
+            self.not_before = now + RETRY_DELAY
         elif not result.done:
-            self.failures += FAILURES if result.unusable else 1
+            self.failures += MAX_FAILURES if result.unusable else 1
 
     def pause(self, now: int) -> float:
         """Return the seconds until the next rewind may start."""

@@ -83,20 +83,20 @@ class SupervisorClient:
         Raises Refused if one is already running. A program that cannot be executed produces a ProcessExit with status
         127. `env` is the child's complete environment.
         """
-        answer = await self._call({"op": "start", "name": "postgres", "argv": list(argv), "env": dict(env)}, timeout)
-        return int(answer["pid"])
+        response = await self._call({"op": "start", "name": "postgres", "argv": list(argv), "env": dict(env)}, timeout)
+        return int(response["pid"])
 
     async def state(self, *, timeout: float = 5.0) -> SupervisorState:
         """Return the supervisor's current state, which it serves from memory."""
-        answer = await self._call({"op": "state"}, timeout)
-        last = answer["last_exit"]
+        response = await self._call({"op": "state"}, timeout)
+        last = response["last_exit"]
         return SupervisorState(
-            postgres=answer["postgres"],
+            postgres=response["postgres"],
             last_exit=ProcessExit(last["name"], last["pid"], last["status"]) if last is not None else None,
-            armed=answer["armed"],
-            deadline=answer["deadline"],
-            fences=answer["fences"],
-            terminating=answer["terminating"],
+            armed=response["armed"],
+            deadline=response["deadline"],
+            fences=response["fences"],
+            terminating=response["terminating"],
         )
 
     async def kill_others(self, timeout: float = 5.0) -> bool:
@@ -140,14 +140,14 @@ class SupervisorClient:
 
     async def _call(self, request: dict[str, Any], timeout: float) -> dict[str, Any]:
         identity = next(self._ids)
-        answer: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        self._waiting[identity] = answer
+        response: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._waiting[identity] = response
         try:
             async with asyncio.timeout(timeout):
                 await self._connection.wait_open(timeout)
                 if not await self._connection.send(json.dumps({"id": identity, **request}).encode()):
                     raise Unavailable(f"Cannot send {request['op']!r} to the supervisor: no connection.")
-                reply = await answer
+                reply = await response
         except TimeoutError:
             raise Unavailable(f"The supervisor did not answer {request['op']!r} within {timeout:g} s.") from None
         finally:

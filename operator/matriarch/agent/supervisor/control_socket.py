@@ -135,12 +135,12 @@ class ControlSocket:
         for connection in list(self._connections):
             connection.send(event)
 
-    def close(self, connection: Connection, why: str) -> None:
+    def close(self, connection: Connection, reason: str) -> None:
         if connection.open:
             connection.shut()
             self._connections.remove(connection)
-            if why:
-                self._console.log(f"connection of process {connection.pid} closed: {why}")
+            if reason:
+                self._console.log(f"connection of process {connection.pid} closed: {reason}")
 
     def _accept(self) -> None:
         try:

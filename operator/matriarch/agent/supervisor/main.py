@@ -37,11 +37,12 @@ from matriarch.agent.supervisor.processes import ManagedProcess
 from matriarch.agent.supervisor.selector_loop import on_signals, poll_once
 from matriarch.postgres.volume_lock import VolumeLock
 
-_FARTHEST = 60 * SECOND  # a deadline further ahead than this is a fault and is ignored
+_MAX_DEADLINE_AHEAD = 60 * SECOND  # a deadline further ahead than this is a fault and is ignored
 _LOCK_LIMIT = 60 * SECOND  # covers the previous Pod's grace period and kill
-_SWEEP = 10 * MILLISECOND
+_SWEEP_INTERVAL = 10 * MILLISECOND
 _CONFIRMING_SWEEP = MILLISECOND  # a failover waits for the second empty listing
-_DECIDES = 10 * SECOND  # time for the agent to show life after PostgreSQL exits; it sends a keep-alive every 5 s
+# Time for the agent to show life after PostgreSQL exits; it sends a keep-alive every 5 s.
+_AGENT_REACTION_TIMEOUT = 10 * SECOND
 _STAY_LIMIT = 10 * SECOND  # killed processes that remain for this long are blocked on a disk
 _SUSPENSION_LIMIT = 5 * SECOND  # a raised `failover.silenceTimeout` adds to this
 _POSTGRES_NICE = 19  # relative to the container's other processes only
@@ -133,7 +134,7 @@ class Supervisor:
 
     def _wake_at(self) -> int | None:
         if self._phase != "running":
-            return boottime() + (_SWEEP if self._phase == "ending" else 10 * _SWEEP)
+            return boottime() + (_SWEEP_INTERVAL if self._phase == "ending" else 10 * _SWEEP_INTERVAL)
         instants = [h.start_at if h.pid is None else h.kill_at for h in (self._heartbeat, self._agent)]
         deadline = self._deadline if self._suspended_at is None else self._suspended_at + self._suspension_limit
         optional = (self._sweep_at, self._terminate_at, deadline if self._armed else None)
@@ -223,14 +224,14 @@ class Supervisor:
                 epoch, deadline = watchdog_message.unpack(raw)
                 now = boottime()
                 self._heartbeat.sign_of_life(now)
-                if deadline is None or deadline > now + _FARTHEST:
+                if deadline is None or deadline > now + _MAX_DEADLINE_AHEAD:
                     continue
                 # A restarted heartbeat process knows only an old renewal, which must not move the deadline back.
                 if epoch > self._deadline_epoch or deadline > (self._deadline or 0):
                     self._deadline = max(deadline, self._deadline or 0)
                     self._deadline_epoch = epoch
 
-    def _kill_all(self, why: str) -> None:
+    def _kill_all(self, reason: str) -> None:
         os.kill(-1, signal.SIGKILL)  # before anything else; -1 excludes PID 1 itself
         self._phase, self._ending_since, self._stuck_warnings = "ending", boottime(), 0
         self._armed = False
@@ -241,7 +242,7 @@ class Supervisor:
         self._sweeps = []
         self._sweep_at = None
         self._orphaned.clear()
-        self._console.log(f"killing all processes: {why}")
+        self._console.log(f"killing all processes: {reason}")
 
     def _finish_ending(self, now: int) -> None:
         self._reap()
@@ -296,7 +297,8 @@ class Supervisor:
                 self._postgres = None
                 self._last_exit = {"event": "exit", "name": "postgres", "pid": pid, "status": status}
                 self._control.broadcast(self._last_exit)
-                self._agent.expected(now + _DECIDES)  # voters wait for the agent to act while heartbeats continue
+                # Voters wait for the agent to act while heartbeats continue.
+                self._agent.expected(now + _AGENT_REACTION_TIMEOUT)
             elif pid == self._agent.pid:
                 self._agent.ended(now)
                 self._agent_ended(pid, status, now)
@@ -330,7 +332,7 @@ class Supervisor:
             if sweep.empty == 2 or now >= sweep.until:
                 self._sweeps.remove(sweep)
                 sweep.answer(sweep.empty == 2)
-        pause = _CONFIRMING_SWEEP if any(sweep.empty for sweep in self._sweeps) else _SWEEP
+        pause = _CONFIRMING_SWEEP if any(sweep.empty for sweep in self._sweeps) else _SWEEP_INTERVAL
         self._sweep_at = now + pause if self._orphaned or self._sweeps else None
 
     def _terminate(self) -> None:

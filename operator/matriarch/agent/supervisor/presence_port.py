@@ -47,19 +47,19 @@ class PresencePort:
 
     def _hold(self, connection: socket.socket, address: str) -> None:
         connection.settimeout(0)
-        mine = self._held.setdefault(address, deque())
-        if len(mine) >= MAX_PER_ADDRESS:
-            self._close(mine[0], address)  # a peer whose node vanished never closed its connections
+        connections = self._held.setdefault(address, deque())
+        if len(connections) >= MAX_PER_ADDRESS:
+            self._close(connections[0], address)  # a peer whose node vanished never closed its connections
         elif self._count >= MAX_CONNECTIONS:
             self._console.log(
                 f"presence port: the limit of {MAX_CONNECTIONS} connections is reached; rejected one from {address}"
             )
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
             connection.close()
-            if not mine:
+            if not connections:
                 del self._held[address]
             return
-        self._held.setdefault(address, mine).append(connection)
+        self._held.setdefault(address, connections).append(connection)
         self._count += 1
         self._selector.register(connection, selectors.EVENT_READ, lambda: self._readable(connection, address))
 
@@ -74,7 +74,7 @@ class PresencePort:
         self._selector.unregister(connection)
         connection.close()
         self._count -= 1
-        mine = self._held[address]
-        mine.remove(connection)
-        if not mine:
+        connections = self._held[address]
+        connections.remove(connection)
+        if not connections:
             del self._held[address]

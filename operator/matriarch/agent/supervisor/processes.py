@@ -50,10 +50,10 @@ def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit
 
 def living(*, session: int | None = None) -> list[int]:
     """Return the PIDs of all running processes in this PID namespace, or only in `session`. Zombies are excluded."""
-    found = ((int(name), _stat(int(name))) for name in os.listdir("/proc") if name.isdigit())  # noqa: PTH208 - hot path
+    stats = ((int(name), _stat(int(name))) for name in os.listdir("/proc") if name.isdigit())  # noqa: PTH208 - hot path
     return [
         pid
-        for pid, fields in found
+        for pid, fields in stats
         if len(fields) > 3 and fields[0] not in {b"Z", b"X"} and (session is None or int(fields[3]) == session)
     ]
 

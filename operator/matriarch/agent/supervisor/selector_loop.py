@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable
 
 from matriarch.agent.clock import SECOND, boottime
 
-LONGEST = SECOND // 5
+MAX_WAIT = SECOND // 5
 """The longest wait before the boot-time clock is read again. The selector's own clock stops during a suspend."""
 
 
-def poll_once(selector: selectors.BaseSelector, wake_at: int | None, *, longest: int = LONGEST) -> None:
+def poll_once(selector: selectors.BaseSelector, wake_at: int | None, *, longest: int = MAX_WAIT) -> None:
     """Wait until a descriptor is ready or the boot-time clock reaches `wake_at`, and run the ready handlers.
 
     The data of each registration is its handler, which is called without arguments. If `wake_at` is None, there is no

@@ -14,8 +14,8 @@ from collections.abc import Awaitable, Callable
 
 log = logging.getLogger(__name__)
 
-_FIRST_RETRY = 0.02  # seconds; the server is restarted in about 0.1 s
-_LAST_RETRY = 1.0
+_MIN_RETRY_DELAY = 0.02  # seconds; the server is restarted in about 0.1 s
+_MAX_RETRY_DELAY = 1.0
 
 
 class SeqpacketClient:
@@ -74,7 +74,7 @@ class SeqpacketClient:
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
-        delay = _FIRST_RETRY
+        delay = _MIN_RETRY_DELAY
         while True:
             connection = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
             connection.settimeout(0)
@@ -83,7 +83,7 @@ class SeqpacketClient:
                 self._socket = connection
                 await self._on_open()
                 self._open.set()
-                delay = _FIRST_RETRY
+                delay = _MIN_RETRY_DELAY
                 ended = loop.create_future()
                 # This runs on every heartbeat, so avoid sock_recv, which adds and removes a reader for each message.
                 loop.add_reader(connection, self._read, connection, ended)
@@ -99,7 +99,7 @@ class SeqpacketClient:
                 if was_open:
                     self._on_lost()
             await asyncio.sleep(delay)
-            delay = min(delay * 2, _LAST_RETRY)
+            delay = min(delay * 2, _MAX_RETRY_DELAY)
 
     def _read(self, connection: socket.socket, ended: asyncio.Future[None]) -> None:
         """Deliver one message, or with `newest_only` the last one queued.

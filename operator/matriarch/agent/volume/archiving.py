@@ -30,19 +30,19 @@ from matriarch.repository.spec import ClusterIdentity, StoreSpec
 
 log = logging.getLogger(__name__)
 
-EVERY = 1.0  # seconds between status requests
-ANSWER = 5.0
-SILENCE = 60.0  # seconds without a response after which the archiver is restarted
-LONGEST_PAUSE = 10.0
+POLL_INTERVAL = 1.0  # seconds between status requests
+RESPONSE_TIMEOUT = 5.0
+SILENCE_TIMEOUT = 60.0  # seconds without a response after which the archiver is restarted
+MAX_PAUSE = 10.0
 RESTART_DELAY = 3.0
 """Seconds before the archiver is restarted after it exits.
 
 It is killed together with PostgreSQL, just when a successor is being promoted. Its start takes a second or two on a CPU
 that both may share.
 """
-WARNED_AFTER = 300.0  # seconds
-LAST_WORDS = 5.0  # seconds at Pod termination to archive what PostgreSQL completed while stopping
-_LINE = 1 << 16
+WARN_AFTER = 300.0  # seconds
+FINAL_ARCHIVE_TIMEOUT = 5.0  # seconds at Pod termination to archive what PostgreSQL completed while stopping
+_MAX_LINE_BYTES = 1 << 16
 
 
 class ArchiverProcess:
@@ -59,16 +59,16 @@ class ArchiverProcess:
 
     async def run(self) -> None:
         """Keep the archiver running and poll its status, until cancelled."""
-        pause = EVERY
-        heard = asyncio.get_running_loop().time()
+        pause = POLL_INTERVAL
+        last_response = asyncio.get_running_loop().time()
         while True:
             config = self._instance.config
             settings = config.archive if config is not None else None
             now = asyncio.get_running_loop().time()
-            if settings != self._running_settings or now - heard > SILENCE:
+            if settings != self._running_settings or now - last_response > SILENCE_TIMEOUT:
                 await self.stop()
                 self._running_settings = settings
-                heard = now
+                last_response = now
             if settings is None:
                 self._instance.volume.archive = None
                 self._warn()
@@ -76,14 +76,14 @@ class ArchiverProcess:
                 if self._process is not None:
                     self._instance.volume.archive = None
                     log.warning("the archiver exited with status %s; restarting it", self._process.returncode)
-                    pause = min(2 * pause, LONGEST_PAUSE)
+                    pause = min(2 * pause, MAX_PAUSE)
                     await sleep_aligned(RESTART_DELAY)
                 await self._start(settings)
             else:
                 try:
                     self._instance.volume.archive = {**await self._exchange_status(), "store": settings.name}
-                    heard = now
-                    pause = EVERY
+                    last_response = now
+                    pause = POLL_INTERVAL
                     self._warn()
                     await self._archive_last_segment()
                 except (OSError, ValueError, TimeoutError) as error:
@@ -105,7 +105,7 @@ class ArchiverProcess:
             instance.report.warnings.pop("damaged WAL", None)
 
         since = status.get("failing_since") if status.get("pending") else None
-        if instance.is_holder or since is None or time.time() - float(since) < WARNED_AFTER:
+        if instance.is_holder or since is None or time.time() - float(since) < WARN_AFTER:
             instance.report.warnings.pop("archive", None)
         else:
             instance.report.warnings["archive"] = (
@@ -131,7 +131,7 @@ class ArchiverProcess:
     async def close(self) -> None:
         """When the Pod terminates, wait briefly for the stopped server's last segments, then stop the archiver."""
         with contextlib.suppress(OSError, ValueError, TimeoutError):
-            async with asyncio.timeout(LAST_WORDS):
+            async with asyncio.timeout(FINAL_ARCHIVE_TIMEOUT):
                 while self._process is not None and (await self._exchange_status())["pending"]:  # noqa: ASYNC110 - polls a process
                     await asyncio.sleep(0.1)
         await self.stop()
@@ -186,8 +186,8 @@ class ArchiverProcess:
 
 
 async def send_command(socket: str, line: str) -> str:
-    async with asyncio.timeout(ANSWER):
-        reader, writer = await asyncio.open_unix_connection(socket, limit=_LINE)
+    async with asyncio.timeout(RESPONSE_TIMEOUT):
+        reader, writer = await asyncio.open_unix_connection(socket, limit=_MAX_LINE_BYTES)
         try:
             writer.write(f"{line}\n".encode())
             return (await reader.readline()).decode()

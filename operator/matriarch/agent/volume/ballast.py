@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 VOLUME = Path("/var/lib/matriarch")
 AGENT_RESERVE_BYTES = 1 << 20  # size of the small reserve in bytes
-TRIES = 3
+MAX_ATTEMPTS = 3
 
 
 class Ballast:
@@ -35,12 +35,12 @@ class Ballast:
 
     def measure(self) -> tuple[int, int, int]:
         """Return the volume's total bytes, its free bytes and the size of the ballast."""
-        found = os.statvfs(self.ballast.parent)
+        stat = os.statvfs(self.ballast.parent)
         try:
             kept = self.ballast.stat().st_size
         except FileNotFoundError:
             kept = 0
-        return found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize, kept
+        return stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize, kept
 
     def is_read_only(self) -> bool:
         """Return whether the volume is read-only, as the kernel makes it after disk errors.
@@ -77,7 +77,7 @@ class Ballast:
 
     def retry_if_full(self, write: Callable[[], T]) -> T:
         """Call `write`. If the volume is full, free the small reserve and retry. Raises the last attempt's error."""
-        for left in reversed(range(TRIES)):
+        for left in reversed(range(MAX_ATTEMPTS)):
             try:
                 return write()
             except OSError as e:

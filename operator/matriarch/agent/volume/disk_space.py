@@ -29,9 +29,9 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-DISK = 5.0
-HAND_OVER_EVERY = 60 * SECOND
-ASK_PRIMARY_EVERY = 2 * SECOND
+DISK_TIMEOUT = 5.0
+HAND_OVER_INTERVAL = 60 * SECOND
+PRIMARY_POLL_INTERVAL = 2 * SECOND
 RESTARTPOINT_PAUSE = 1.0
 ENDED_WITHIN = 300 * SECOND
 
@@ -58,7 +58,7 @@ class DiskSpaceMonitor:
                 await self.poll()
             except (MatriarchError, OSError) as e:
                 log.warning("cannot check the volume's free space: %s", e)
-                await asyncio.sleep(DISK)
+                await asyncio.sleep(DISK_TIMEOUT)
                 continue
             await sleep_aligned(rules.poll_interval(self._instance.volume.space))
 
@@ -110,7 +110,7 @@ class DiskSpaceMonitor:
         """Return whether this is a full standby whose primary has stopped writes or will soon."""
         instance = self._instance
         holder = instance.lease.holder if instance.lease is not None else None
-        if holder is None or instance.is_holder or boottime() - self._asked_primary < ASK_PRIMARY_EVERY:
+        if holder is None or instance.is_holder or boottime() - self._asked_primary < PRIMARY_POLL_INTERVAL:
             return False
         if space.state != "full" or not space.ballast_bytes:
             return False
@@ -132,7 +132,7 @@ class DiskSpaceMonitor:
             return replace(now, claim_bytes=claim, directory_bytes=self._reserve.meter.directory_bytes())
         return replace(now, claim_bytes=0, directory_bytes=None)
 
-    async def _disk(self, call: Callable[..., T], *args: Any, timeout: float = DISK) -> T:
+    async def _disk(self, call: Callable[..., T], *args: Any, timeout: float = DISK_TIMEOUT) -> T:
         """Run `call` in its own thread, so that a hung disk blocks no shared one. Raises Unavailable while it hangs."""
         if self._stuck is not None and not self._stuck.done():
             raise Unavailable("the volume is not responding")
@@ -140,8 +140,8 @@ class DiskSpaceMonitor:
         await asyncio.wait({self._stuck}, timeout=timeout)
         if not self._stuck.done():
             raise Unavailable(f"the volume did not respond within {timeout:g} s")
-        found: T = self._stuck.result()
-        return found
+        result: T = self._stuck.result()
+        return result
 
     async def _report(self, before: Space, now: Space) -> None:
         instance = self._instance
@@ -167,12 +167,12 @@ class DiskSpaceMonitor:
         lease = instance.lease
         if lease is None or lease.mode == "alone" or instance.gate.state != "open" or instance.busy:
             return
-        if instance.primary.switchover.get("state") == "running" or boottime() - self._handed_over < HAND_OVER_EVERY:
+        if instance.primary.switchover.get("state") == "running" or boottime() - self._handed_over < HAND_OVER_INTERVAL:
             return
         if await self._recovers_by_itself():
             return
-        found = await asyncio.gather(*(self._space_of(v.instance) for v in lease.voters))
-        to = rules.successor(dict(zip((v.instance for v in lease.voters), found, strict=True)))
+        spaces = await asyncio.gather(*(self._space_of(v.instance) for v in lease.voters))
+        to = rules.successor(dict(zip((v.instance for v in lease.voters), spaces, strict=True)))
         if to is None:
             return
         self._handed_over = boottime()
@@ -219,10 +219,10 @@ async def suspend_streaming(instance: Instance) -> float:
 
 def _temporary(pgdata: Path) -> int:
     """Return the total size in bytes of the temporary files of queries, such as large sorts."""
-    found = 0
+    total = 0
     # Unlike pathlib, os.walk skips directories that vanish.
     for folder, _, names in os.walk(pgdata / "base" / "pgsql_tmp"):
         for name in names:
             with contextlib.suppress(FileNotFoundError):
-                found += Path(folder, name).stat().st_size
-    return found
+                total += Path(folder, name).stat().st_size
+    return total

@@ -13,10 +13,10 @@ from matriarch.decide.instance.disk_space import should_drop_old_wal
 
 log = logging.getLogger(__name__)
 
-EVERY = 20.0
-LONGEST = 600.0
+POLL_INTERVAL = 20.0
+MAX_BACKOFF = 600.0
 """The longest back-off in seconds. If a slot or the archive retains the files, an early retry only writes more WAL."""
-BACKLOG = 2
+MAX_ARCHIVE_BACKLOG = 2
 """The most completed segments that may be waiting for the archiver when more are switched."""
 
 
@@ -25,7 +25,7 @@ class OldTimelineCleanup:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._pause = EVERY
+        self._pause = POLL_INTERVAL
         self._unremovable = 0
 
     async def run(self) -> None:
@@ -35,7 +35,7 @@ class OldTimelineCleanup:
                 await self.poll()
             except (MatriarchError, OSError) as e:
                 log.warning("cannot clean up the WAL of old timelines: %s", e)
-                self._pause = min(2 * self._pause, LONGEST)
+                self._pause = min(2 * self._pause, MAX_BACKOFF)
             await asyncio.sleep(self._pause)
 
     async def poll(self) -> None:
@@ -51,7 +51,7 @@ class OldTimelineCleanup:
             return
         former = await instance.server.datadir.count_old_timeline_segments()
         if not should_drop_old_wal(former, total):
-            self._pause = EVERY
+            self._pause = POLL_INTERVAL
             self._unremovable = 0
             return
         switched = role == "primary" and (former == self._unremovable or await self._switch_segments())
@@ -61,7 +61,7 @@ class OldTimelineCleanup:
         # If switching segments did not help, repeat it only when the count changes. It writes WAL that others must
         # keep.
         self._unremovable = left if switched and left >= former else 0
-        self._pause = EVERY if left < former else min(2 * self._pause, LONGEST)
+        self._pause = POLL_INTERVAL if left < former else min(2 * self._pause, MAX_BACKOFF)
 
     async def _switch_segments(self) -> bool:
         """Switch segments if that helps and invalidates no slot, and return whether they were switched.
@@ -71,7 +71,11 @@ class OldTimelineCleanup:
         instance = self._instance
         pending = int((instance.volume.archive or {}).get("pending") or 0)
         needed = await instance.server.quorum.retained_bytes()
-        if instance.gate.state != "open" or pending > BACKLOG or instance.volume.space.free_bytes < 3 * needed:
+        if (
+            instance.gate.state != "open"
+            or pending > MAX_ARCHIVE_BACKLOG
+            or instance.volume.space.free_bytes < 3 * needed
+        ):
             return False
         if not await instance.server.quorum.slots_are_caught_up():
             return False

@@ -10,7 +10,7 @@ from matriarch.common.errors import MatriarchError
 
 log = logging.getLogger(__name__)
 
-EVERY = 10.0
+POLL_INTERVAL = 10.0
 
 
 class ReplacedData:
@@ -26,7 +26,7 @@ class ReplacedData:
                 await self.poll()
             except (MatriarchError, OSError) as e:
                 log.warning("cannot check or remove the data that a Restore replaced: %s", e)
-            await asyncio.sleep(EVERY)
+            await asyncio.sleep(POLL_INTERVAL)
 
     async def poll(self) -> None:
         """Check once. Delete only if the Lease and the configuration came from the API server, not local copies."""

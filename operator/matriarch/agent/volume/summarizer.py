@@ -25,11 +25,11 @@ from matriarch.common.errors import MatriarchError
 
 log = logging.getLogger(__name__)
 
-EVERY = 30.0  # seconds between polls
-FIRST_REST, LONGEST_REST = 360 * SECOND, 3600 * SECOND
+POLL_INTERVAL = 30.0  # seconds between polls
+FIRST_OFF_PERIOD, MAX_OFF_PERIOD = 360 * SECOND, 3600 * SECOND
 """Bounds of the off period. The first is slightly above the default interval of checkpoints, which remove the WAL."""
-CALM = 600 * SECOND
-"""After this long without an error, the off period is reset to `FIRST_REST`."""
+BACKOFF_RESET_AFTER = 600 * SECOND
+"""After this long without an error, the off period is reset to `FIRST_OFF_PERIOD`."""
 
 
 _DUTY = "summaries"
@@ -45,7 +45,7 @@ class Summarizer:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._failed = False
-        self._off_period = FIRST_REST
+        self._off_period = FIRST_OFF_PERIOD
         self._until = 0  # boot time at which the summarizer is turned on again
         self._on_since = 0
 
@@ -56,7 +56,7 @@ class Summarizer:
                 await self.poll()
             except (MatriarchError, OSError) as e:
                 log.info("WAL summarizer: %s", e)
-            await asyncio.sleep(EVERY)
+            await asyncio.sleep(POLL_INTERVAL)
 
     async def poll(self) -> None:
         """Turn the summarizer off if it has failed in two consecutive polls, and on again after the off period."""
@@ -85,8 +85,8 @@ class Summarizer:
         self._failed = await instance.server.repair.summarizer_failed()
         if not (before and self._failed and instance.settings.summarizer_enabled):
             return
-        again = self._on_since and now - self._on_since < CALM
-        self._off_period = min(2 * self._off_period, LONGEST_REST) if again else FIRST_REST
+        again = self._on_since and now - self._on_since < BACKOFF_RESET_AFTER
+        self._off_period = min(2 * self._off_period, MAX_OFF_PERIOD) if again else FIRST_OFF_PERIOD
         self._until = now + self._off_period
         self._failed = False
         instance.settings.summarizer_enabled = False

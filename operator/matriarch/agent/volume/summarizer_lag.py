@@ -14,9 +14,9 @@ from collections.abc import Awaitable, Callable
 
 from matriarch.common.errors import MatriarchError
 
-EVERY = 60.0
+POLL_INTERVAL = 60.0
 """Seconds between queries."""
-PAUSE = 300.0
+RETRY_DELAY = 300.0
 """Seconds to wait after a query that got no response."""
 
 
@@ -35,7 +35,7 @@ class SummarizerLag:
         """Return the last known lag in bytes, or None. Start a refresh in the background if one is due."""
         now = self._clock()
         if now >= self._next and (self._request_task is None or self._request_task.done()):
-            self._next = now + EVERY
+            self._next = now + POLL_INTERVAL
             self._request_task = asyncio.create_task(self._refresh(), name="summaries")
         return self._known
 
@@ -45,7 +45,7 @@ class SummarizerLag:
             self._known = await self._query()
         except MatriarchError:
             self._known = None if self._silent else self._known
-            self._silent, self._next = True, self._clock() + PAUSE
+            self._silent, self._next = True, self._clock() + RETRY_DELAY
         else:
             self._silent = False
 

@@ -9,14 +9,14 @@ from pydantic import Field
 from matriarch.api.model import Model, Rule, at_least
 from matriarch.common.units import quantity
 
-LEAST = 1 << 20  # bytes per second
+MIN_BYTES_PER_SECOND = 1 << 20  # bytes per second
 
 MAX_RATE = Rule(
     cel=at_least("maxRate", "1Mi"),
     message="maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB takes "
     "over 15 minutes",
     field=".maxRate",
-    broken=lambda s: s.max_rate is not None and quantity(s.max_rate) < LEAST,
+    broken=lambda s: s.max_rate is not None and quantity(s.max_rate) < MIN_BYTES_PER_SECOND,
 )
 
 

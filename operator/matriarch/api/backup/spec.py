@@ -11,8 +11,8 @@ from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, StoreName
 from matriarch.api.model import LIST_ATOMIC, ClusterName, Column, Int64, Kind, Model, Quantity, Resource, Rule, Time
 from matriarch.api.status import AGE, MESSAGE, Failure, OneShot, Progress, Status
 
-WARNINGS = 10  # maximum number in the status
-WARNING_LENGTH = 512
+MAX_WARNINGS = 10  # maximum number in the status
+MAX_WARNING_LENGTH = 512
 
 
 class BackupSpec(OneShot):
@@ -141,8 +141,8 @@ class BackupStatus(Status):
     """The spec of a cluster with members, as JSON. A Restore creates the new cluster from it."""
     warnings: (
         Annotated[
-            list[Annotated[str, Field(max_length=WARNING_LENGTH)]],
-            Field(max_length=WARNINGS, json_schema_extra=LIST_ATOMIC),
+            list[Annotated[str, Field(max_length=MAX_WARNING_LENGTH)]],
+            Field(max_length=MAX_WARNINGS, json_schema_extra=LIST_ATOMIC),
         ]
         | None
     ) = None

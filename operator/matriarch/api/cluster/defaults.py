@@ -17,7 +17,9 @@ from matriarch.api.backup.stores import (
     EncryptionKeyRef,
     source_store,
 )
+from matriarch.api.cluster.bootstrap import ClusterBootstrap
 from matriarch.api.cluster.replica import SourceArchive
+from matriarch.api.cluster.replication import HealthCheck, Replication
 from matriarch.api.cluster.rules import never_primary
 from matriarch.api.cluster.spec import DatabaseClusterSpec
 from matriarch.common.units import quantity
@@ -29,7 +31,7 @@ RETENTION_DAYS = 30
 """Applies when a schedule sets no retention rule."""
 HISTORY_SUCCESSFUL = 7
 HISTORY_FAILED = 3
-LONGEST_LOOK = 10_000
+MAX_HEALTH_TIMEOUT_MS = 10_000
 """Cap on the health check timeout, in milliseconds. A lost node uses all of it, and one reconcile has only a minute."""
 
 
@@ -249,28 +251,29 @@ def backup_key(cluster: str, settings: BackupSettings, store: ClusterStore) -> E
 
 def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:
     """Return the effective settings of the cluster `name`."""
-    replication = spec.replication
+    replication = spec.replication or Replication()
+    health = replication.health_check or HealthCheck()
+    bootstrap = spec.bootstrap or ClusterBootstrap()
+    failover = spec.failover.model_dump(by_alias=True, exclude_none=True) if spec.failover else {}
     backup = spec.backup
-    health = replication.health_check if replication else None
     return ClusterDefaults(
         engine=spec.engine or "postgresql",
         version=spec.version or "",
         mode="primary-replica",
         instances=spec.instances or 1,
         sync=sync_rule(spec),
-        priorities={p.instance: p.priority for p in (replication.priorities if replication else None) or []},
-        delays={d.instance: d.delay_seconds for d in (replication.delayed if replication else None) or []},
-        cascading={c.instance: c.upstream or "" for c in (replication.cascading if replication else None) or []},
-        reads=(replication.reads if replication else None) or "strict",
-        failover={"stallTimeout": "15s", "silenceTimeout": "2s"}
-        | (spec.failover.model_dump(by_alias=True, exclude_none=True) if spec.failover else {}),
-        health_interval_milliseconds=(health.interval_milliseconds if health else None) or 10_000,
-        health_timeout_milliseconds=min((health.timeout_milliseconds if health else None) or 5_000, LONGEST_LOOK),
-        sync_interval_milliseconds=(replication.sync_interval_milliseconds if replication else None) or 30_000,
+        priorities={entry.instance: entry.priority for entry in replication.priorities or []},
+        delays={entry.instance: entry.delay_seconds for entry in replication.delayed or []},
+        cascading={entry.instance: entry.upstream or "" for entry in replication.cascading or []},
+        reads=replication.reads or "strict",
+        failover={"stallTimeout": "15s", "silenceTimeout": "2s"} | failover,
+        health_interval_milliseconds=health.interval_milliseconds or 10_000,
+        health_timeout_milliseconds=min(health.timeout_milliseconds or 5_000, MAX_HEALTH_TIMEOUT_MS),
+        sync_interval_milliseconds=replication.sync_interval_milliseconds or 30_000,
         parameters=without_low_limits(spec.parameters or {}),
         superuser_access=bool(spec.superuser_access),
-        database=(spec.bootstrap.database if spec.bootstrap else None) or "app",
-        owner=(spec.bootstrap.owner if spec.bootstrap else None) or "app",
+        database=bootstrap.database or "app",
+        owner=bootstrap.owner or "app",
         deletion_policy=spec.deletion_policy or "Retain",
         backup_store=backup.stores[0].name if backup and backup.stores else None,
         backup_keys={store.name: backup_key(name, backup, store) for store in backup.stores} if backup else {},

@@ -46,7 +46,7 @@ _POSTGRESQL_ONLY = {
 """The spec fields that SQLite refuses, each with the reason."""
 
 
-def _refuse(path: str, why: str) -> Rule:
+def _refuse(path: str, reason: str) -> Rule:
     parts = path.split(".")
     spec_cel = "dyn(self)" if path == "parameters" else "self"  # see PARAMETERS in postgresql_rules.py
     is_set = " && ".join(f"has({spec_cel}.{'.'.join(parts[: n + 1])})" for n in range(len(parts)))
@@ -59,7 +59,7 @@ def _refuse(path: str, why: str) -> Rule:
 
     return Rule(
         cel=f"!({IS_SQLITE} && {is_set})",
-        message=f"{path} does not apply to engine sqlite, because {why}: remove it",
+        message=f"{path} does not apply to engine sqlite, because {reason}: remove it",
         field=f".{path}",
         broken=broken,
     )

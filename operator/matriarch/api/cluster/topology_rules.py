@@ -36,10 +36,10 @@ def _mode(spec: Any) -> str | None:
     return MODES.get(_value(spec, "replication.mode"))
 
 
-def _refuse(path: str, why: str) -> Rule:
+def _refuse(path: str, reason: str) -> Rule:
     return Rule(
         cel=f"!({_is(None)} && {_has(path)})",
-        message=f"{path} does not apply to a multi-primary or sharded cluster, because {why}: remove it",
+        message=f"{path} does not apply to a multi-primary or sharded cluster, because {reason}: remove it",
         field=f".{path}",
         broken=lambda spec: _mode(spec) is not None and _value(spec, path) is not None,
     )

@@ -32,7 +32,7 @@ _FAR = """
 """
 
 TEMPORARY = "matriarch_restore_"  # Name prefix of databases that a restore is loading. They are never backed up.
-NAMED = 10  # Number of databases that the manifest of a physical backup lists.
+MAX_LISTED_DATABASES = 10  # Number of databases that the manifest of a physical backup lists.
 # Starts the comment on a database that a restore replaced and kept. Such a database is not backed up either.
 REPLACED = "matriarch: replaced by restore "
 BEFORE = "_before_"  # Part of the name of a replaced database.
@@ -58,16 +58,16 @@ async def application_databases(server: Server, session: Session, wanted: tuple[
     The default is all but the built-in templates, and `postgres` only if users have tables in it.
     """
     rows = await _databases(session)
-    found = {r["name"]: DatabaseInfo(r["name"], r["size"]) for r in rows}
+    databases = {r["name"]: DatabaseInfo(r["name"], r["size"]) for r in rows}
     if wanted:
-        if missing := [name for name in wanted if name not in found]:
+        if missing := [name for name in wanted if name not in databases]:
             raise Refused(f"There is no database {missing[0]} on this server.", reason=Reason.BAD_SPEC)
-        return [_loadable(found[name]) for name in wanted]
-    if POSTGRES in found:
+        return [_require_loadable(databases[name]) for name in wanted]
+    if POSTGRES in databases:
         async with server.session(POSTGRES, name="matriarch") as inside:
             if not await has_user_tables(inside):
-                del found[POSTGRES]
-    return [_loadable(database) for database in found.values()]
+                del databases[POSTGRES]
+    return [_require_loadable(database) for database in databases.values()]
 
 
 async def describe_largest(session: Session, facts: ServerFacts, lsn: str) -> tuple[Database, ...]:
@@ -95,7 +95,11 @@ async def describe_largest(session: Session, facts: ServerFacts, lsn: str) -> tu
                         extensions=(),
                         restricted=False,
                     )
-                    for r in (*rows[:NAMED], *(r for r in rows[NAMED:] if r["name"] == "app"))  # the default name
+                    # The default name.
+                    for r in (
+                        *rows[:MAX_LISTED_DATABASES],
+                        *(r for r in rows[MAX_LISTED_DATABASES:] if r["name"] == "app"),
+                    )
                 ]
             )
     # Possible causes are a name in another encoding, or a standby that replays a DROP. If the session was lost, the
@@ -115,7 +119,7 @@ async def _databases(session: Session) -> list[asyncpg.Record]:
     """)  # noqa: S608 - made of constants
 
 
-def _loadable(database: DatabaseInfo) -> DatabaseInfo:
+def _require_loadable(database: DatabaseInfo) -> DatabaseInfo:
     r"""Return the database, or raise Refused (BadSpec) if its name contains a line break.
 
     psql's `\connect` ends at the line break, so the rest of the name would run as commands when the dump is loaded.
@@ -130,7 +134,7 @@ def _loadable(database: DatabaseInfo) -> DatabaseInfo:
     return database
 
 
-async def _closed(session: Session) -> list[str]:
+async def _closed_databases(session: Session) -> list[str]:
     rows = await session.fetch(f"""
         SELECT datname FROM pg_catalog.pg_database
         WHERE {_MADE} AND ((NOT datallowconn AND NOT {_OF_A_RESTORE})
@@ -202,7 +206,7 @@ async def refuse_unsaved(session: Session, names: Sequence[str]) -> None:
 async def omission_warnings(server: Server, session: Session, included: Sequence[str]) -> list[str]:
     """Return warnings about apparent application data that a backup of all databases omits."""
     warnings = []
-    if closed := await _closed(session):
+    if closed := await _closed_databases(session):
         warnings.append(f"Databases that allow no connections are not in the backup: {format_names(closed)}.")
     if POSTGRES not in included and (tables := await _extension_tables_in_postgres(server)):
         warnings.append(
@@ -217,7 +221,7 @@ async def privilege_warnings(server: Server, names: Iterable[str]) -> list[str]:
     warnings = []
     for name in names:
         try:
-            lacks = await _hidden(server, name)
+            lacks = await _unreadable_objects(server, name)
         except NoDatabase:  # Dropped since it was listed. The dump will notice that too.
             continue
         if lacks is None:
@@ -230,7 +234,7 @@ async def privilege_warnings(server: Server, names: Iterable[str]) -> list[str]:
     return warnings
 
 
-async def _hidden(server: Server, name: str) -> list[str] | None:
+async def _unreadable_objects(server: Server, name: str) -> list[str] | None:
     """Describe the objects in the database that this role cannot dump. Return None for a superuser."""
     async with server.session(name, name="matriarch") as session:
         if await session.fetchval("SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user"):
@@ -288,17 +292,17 @@ async def analyze(session: Session, database: str) -> str | None:
 
 async def _analyze_each(session: Session, database: str, names: Sequence[str]) -> str | None:
     failed = []
-    why = ""
+    reason = ""
     for name in names:
         try:
             await session.execute(f"ANALYZE {name}")
         except asyncpg.PostgresError as error:  # After a lost connection, the next ANALYZE raises another error type.
             failed.append(name)
-            why = why or without_row_values(safe_error_text(error))
+            reason = reason or without_row_values(safe_error_text(error))
     if not failed:
         return None
     return (
-        f"ANALYZE of {database} failed for {format_names(failed)}: {why}. If an index calls a function that needs a "
+        f"ANALYZE of {database} failed for {format_names(failed)}: {reason}. If an index calls a function that needs a "
         "search path, set one (ALTER FUNCTION … SET search_path), or autovacuum will fail too."
     )
 

@@ -43,7 +43,7 @@ def require_tool(tool: str, major: int) -> tuple[int, int]:
     """Return the tool's version. Raises Refused (VersionUnsupported) unless it can work with PostgreSQL `major`."""
     path = find_tool(tool, major)
     version = _read_version(path, major)
-    if not _suits(tool, version[0], major):
+    if not _is_compatible(tool, version[0], major):
         needed = "the same version" if tool in _READS_DATA_FILES else "that version or a later one"
         raise tool_error(f"{path} is version {version[0]}, but PostgreSQL {major} needs {needed}.", tool, major)
     return version
@@ -70,10 +70,10 @@ def find_tool(tool: str, major: int | None = None) -> str:
         return on_path
 
     installed = _installed_versions(tool)
-    if major is not None and (suitable := [version for version in installed if _suits(tool, version, major)]):
+    if major is not None and (suitable := [version for version in installed if _is_compatible(tool, version, major)]):
         # An image with several versions has its newest on the PATH, which is no choice of the user.
         is_overruled = major in installed and str(on_path).startswith(f"{_DEBIAN_FOLDER}/")
-        if on_path is None or is_overruled or not _suits(tool, _major_or_zero(on_path), major):
+        if on_path is None or is_overruled or not _is_compatible(tool, _major_or_zero(on_path), major):
             return installed[min(suitable)]
     if on_path:
         return on_path
@@ -94,7 +94,7 @@ def tool_error(problem: str, tool: str, major: int | None) -> Refused:
     return Refused(f"{problem} {advice}", reason=Reason.VERSION_UNSUPPORTED)
 
 
-def _suits(tool: str, version: int, major: int) -> bool:
+def _is_compatible(tool: str, version: int, major: int) -> bool:
     return version == major if tool in _READS_DATA_FILES else version >= major
 
 
@@ -109,14 +109,14 @@ def _is_usable(program: Path) -> bool:
 
 def _installed_versions(tool: str) -> dict[int, str]:
     """Return the tool's path for each major version in the install folders."""
-    found: dict[int, str] = {}
+    versions: dict[int, str] = {}
     for pattern in INSTALL_FOLDERS:
         with contextlib.suppress(OSError):
             for program in filter(_is_usable, Path("/").glob(f"{pattern.lstrip('/')}/{tool}")):
                 named = _VERSION_IN_FOLDER.search(str(program.parent))
                 major = int(named[1]) if named else _major_or_zero(str(program))
-                found.setdefault(major, str(program))
-    return found
+                versions.setdefault(major, str(program))
+    return versions
 
 
 def _major_or_zero(path: str) -> int:

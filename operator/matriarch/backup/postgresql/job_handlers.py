@@ -34,7 +34,7 @@ from matriarch.sql.server import Server
 
 log = logging.getLogger(__name__)
 
-GOING = 20  # Maximum number of expiring backups that a result lists by name.
+MAX_LISTED_EXPIRING = 20  # Maximum number of expiring backups that a result lists by name.
 
 
 async def run_backup(job: Job, task: BackupTask) -> Result:
@@ -152,7 +152,7 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
         tracker=job.tracker,
         stop=job.stop,
         # A Restore resource has closed the connection gate.
-        behind_door=spec.report is not None and task.mode == "in-place",
+        gate_closed=spec.report is not None and task.mode == "in-place",
         is_managed=True,
     )
     done = await restore.restore(request)
@@ -174,15 +174,15 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
     store, folder = job.find_cluster(task.backup)
     opened = find_trusted(store, task.backup, job.keys, task.allow_unencrypted, task.method)
     check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
-    what = opened.body.name
+    subject = opened.body.name
     if opened.body.physical is None:
         check_object(store, opened, job.tracker, job.stop)
     else:
         from matriarch.backup.postgresql.recovery import unpacking
 
         below = unpacking.verify(store, opened, job.tracker, job.stop, keys=job.keys)
-        what += f" and of the {len(below)} backups that it builds on" if below else ""
-    message = f"Every byte of {what} was verified."
+        subject += f" and of the {len(below)} backups that it builds on" if below else ""
+    message = f"Every byte of {subject} was verified."
     backup = replace(describe(store, opened), folder=folder)
     missing = later_writes.after_backup(store, opened.body) if task.backup == "latest" else ""
     return job.completed(message, backup=backup, not_restored=missing)
@@ -213,6 +213,6 @@ def apply_retention(job: Job, rules: Retention) -> Result:
         deleted=(*done.deleted, *before),
         backups=done.kept,
         warnings=(done.frozen,) if done.frozen else (),
-        going=tuple(ExpiringBackup(name=name, after=timestamp(after)) for name, after in soonest[:GOING]),
+        going=tuple(ExpiringBackup(name=name, after=timestamp(after)) for name, after in soonest[:MAX_LISTED_EXPIRING]),
         going_count=len(done.waiting),
     )

@@ -1,6 +1,6 @@
 """Run PostgreSQL client tools such as pg_dump and psql as subprocesses.
 
-Waits on a pipe check the stop flag, and a subprocess that prints nothing for STALL seconds is terminated. A Job
+Waits on a pipe check the stop flag, and a subprocess that prints nothing for STALL_TIMEOUT seconds is terminated. A Job
 therefore exits by itself when it is cancelled or its server has vanished. Writes to a subprocess have no time limit:
 psql reads no input while the server runs a statement, and an index build may take hours. psql detects a vanished server
 through its own TCP keepalives.
@@ -30,11 +30,12 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 
-STALL = 900.0  # Seconds without output after which a subprocess counts as stalled.
-_PIPE = 1 << 20
-_GATHER = 128 << 10  # Bytes. An eighth of the pipe, so that the writer does not block while the reader waits.
-_NAP = 0.0005  # seconds
-_NAPS = 8
+_MAX_ERROR_LENGTH = 600  # characters
+STALL_TIMEOUT = 900.0  # Seconds without output after which a subprocess counts as stalled.
+_PIPE_BYTES = 1 << 20
+_MIN_READ_BYTES = 128 << 10  # Bytes. An eighth of the pipe, so that the writer does not block while the reader waits.
+_READ_DELAY = 0.0005  # seconds
+_MAX_READ_DELAYS = 8
 _QUOTES = re.compile(r"DETAIL:|CONTEXT:|psql:\S+ (WARNING|NOTICE|INFO):")
 """Error fields and notices that may quote row data. A value in them can span several lines."""
 
@@ -84,7 +85,7 @@ class Subprocess:
         for pipe in (self._process.stdin, self._process.stdout):
             if pipe is not None and hasattr(fcntl, "F_SETPIPE_SZ"):
                 with contextlib.suppress(OSError):  # This fails at the user's pipe memory limit. 64 KiB also works.
-                    fcntl.fcntl(pipe.fileno(), fcntl.F_SETPIPE_SZ, _PIPE)
+                    fcntl.fcntl(pipe.fileno(), fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
 
     def copy_out(
         self, write: Callable[[memoryview], None], check_abort: Callable[[], None], *, may_be_silent: bool = False
@@ -92,14 +93,14 @@ class Subprocess:
         """Pass the tool's stdout to `write` in chunks, until end of file.
 
         `check_abort` is called before each chunk, and twice a second while there is no output. It can raise to
-        abort the copy. `may_be_silent` disables the STALL timeout.
+        abort the copy. `may_be_silent` disables STALL_TIMEOUT.
         """
         assert self._process.stdout is not None
         fd = self._process.stdout.fileno()
-        buffer = bytearray(_PIPE)
+        buffer = bytearray(_PIPE_BYTES)
         view = memoryview(buffer)
         while True:
-            self._wait(fd, check_abort, select.POLLIN, limit=None if may_be_silent else STALL)
+            self._wait(fd, check_abort, select.POLLIN, limit=None if may_be_silent else STALL_TIMEOUT)
             _gather(fd)
             count = os.readv(fd, [buffer])
             if count == 0:
@@ -168,19 +169,19 @@ class Subprocess:
                     pipe.close()
 
     @property
-    def complaint(self) -> str:
+    def error_message(self) -> str:
         """Return the tool's error message: the first error lines on stderr, or else the last line."""
         lines = list(self._lines)
         errors = [line for line in lines if re.search(r"\b(error|fatal|ERROR|FATAL)\b", line)]
-        return " ".join(errors[:3] or lines[-1:])[:600] or "no output"
+        return " ".join(errors[:3] or lines[-1:])[:_MAX_ERROR_LENGTH] or "no output"
 
     def _wait(self, fd: int, check_abort: Callable[[], None], event: int, *, limit: float | None) -> None:
-        began = time.monotonic()
+        started = time.monotonic()
         poll = select.poll()
         poll.register(fd, event)
         while not poll.poll(500):
             check_abort()
-            if limit is not None and time.monotonic() - began > limit:
+            if limit is not None and time.monotonic() - started > limit:
                 raise Unavailable(
                     f"{self.tool} made no progress for {limit:.0f} s; check the server and its locks.",
                     reason=Reason.SOURCE_CHANGED,
@@ -206,13 +207,13 @@ def _gather(fd: int) -> None:
     """
     waiting = array.array("i", [0])
     before = 0
-    for _ in range(_NAPS):
+    for _ in range(_MAX_READ_DELAYS):
         fcntl.ioctl(fd, termios.FIONREAD, waiting)
         # If nothing was added, the output has ended or the pipe is full. The pipe may hold only 64 KiB.
-        if waiting[0] == before or waiting[0] >= _GATHER:
+        if waiting[0] == before or waiting[0] >= _MIN_READ_BYTES:
             return
         before = waiting[0]
-        time.sleep(_NAP)
+        time.sleep(_READ_DELAY)
 
 
 def data_major(pgdata: Path) -> int | None:

@@ -23,8 +23,8 @@ import asyncpg
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Server
 
-_NAMED = 5  # Maximum number of subscriptions that a message names.
-_ANSWER = 60.0  # Seconds to wait for publishers.
+_MAX_LISTED = 5  # Maximum number of subscriptions that a message names.
+_PUBLISHER_TIMEOUT = 60.0  # Seconds to wait for publishers.
 
 
 async def disable(
@@ -82,8 +82,8 @@ async def with_slots(session: asyncpg.Connection, databases: Sequence[str]) -> l
 
 def format_subscriptions(found: Sequence[tuple[str, str]]) -> str:
     """Format (database, subscription) pairs as a short list for a message."""
-    more = f" and {len(found) - _NAMED} more" if len(found) > _NAMED else ""
-    return ", ".join(f"{database}.{name}" for database, name in found[:_NAMED]) + more
+    more = f" and {len(found) - _MAX_LISTED} more" if len(found) > _MAX_LISTED else ""
+    return ", ".join(f"{database}.{name}" for database, name in found[:_MAX_LISTED]) + more
 
 
 def warnings(names: str, *, own: bool, left: str = "") -> tuple[str, ...]:
@@ -124,6 +124,6 @@ async def drop(session: asyncpg.Connection, server: Server, database: str) -> No
     if not names:
         return
     # A table whose initial sync never finished may have its own slot, for which PostgreSQL contacts the publisher.
-    async with asyncio.timeout(_ANSWER), server.session(database, name="matriarch restore") as inside:
+    async with asyncio.timeout(_PUBLISHER_TIMEOUT), server.session(database, name="matriarch restore") as inside:
         for (name,) in names:
             await inside.execute(f"DROP SUBSCRIPTION {quote(name)}")

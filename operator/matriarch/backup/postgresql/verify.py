@@ -32,7 +32,7 @@ UNOPENED = {
     Reason.UNENCRYPTED: "not encrypted although a key was given, so it cannot be authenticated",
 }
 """Reasons why a backup cannot be opened, so that it is not known to be either intact or damaged."""
-_AT_ONCE = 8  # Number of small objects read concurrently.
+_PARALLEL_READS = 8  # Number of small objects read concurrently.
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +152,7 @@ def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict
     A slot is authenticated only if its encryption key was given. For other slots, only the format is checked.
     """
     given = [key for key in keys if key.opens]
-    found = dict[str, str]()
+    faults = dict[str, str]()
 
     def slot(key: str, raw: bytes) -> None:
         _, dek, name = key.split("/")
@@ -175,8 +175,8 @@ def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict
         except Refused:
             return  # Written by a later version, or encrypted with another key.
         except (Corrupt, ValueError, KeyError, TypeError, RecursionError) as error:
-            found[key] = str(error) if isinstance(error, Corrupt) else "it cannot be read"
+            faults[key] = str(error) if isinstance(error, Corrupt) else "it cannot be read"
 
     items = [(e.key, slot) for e in store.list("keys")] + [(e.key, tombstone) for e in store.list("tombstones")]
-    work(items, _AT_ONCE, lambda: one, stop)
-    return found
+    work(items, _PARALLEL_READS, lambda: one, stop)
+    return faults

@@ -25,7 +25,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import require_intact
 
-_SHOWN = 100  # characters of a value that a message shows
+_MAX_VALUE_LENGTH = 100  # characters of a value that a message shows
 _STEPS_BETWEEN_POLLS = 10_000
 
 
@@ -119,11 +119,11 @@ def _run_query(connection: apsw.Connection, query: DrillQuery, stop: StopFlag) -
 
 
 def _compare(connection: apsw.Connection, query: DrillQuery) -> str | None:
-    found = connection.execute(f"SELECT CAST((\n{query.sql.strip().rstrip(';')}\n) AS TEXT)").get
-    if found == query.expect or (found, query.expect) in (("1", "true"), ("0", "false")):
+    actual = connection.execute(f"SELECT CAST((\n{query.sql.strip().rstrip(';')}\n) AS TEXT)").get
+    if actual == query.expect or (actual, query.expect) in (("1", "true"), ("0", "false")):
         return None
-    shown = "nothing" if found is None else repr(found[:_SHOWN])
-    return f"it returned {shown} instead of {(query.expect or '')[:_SHOWN]!r}"
+    shown = "nothing" if actual is None else repr(actual[:_MAX_VALUE_LENGTH])
+    return f"it returned {shown} instead of {(query.expect or '')[:_MAX_VALUE_LENGTH]!r}"
 
 
 def _find_false(connection: apsw.Connection, query: DrillQuery) -> str | None:

@@ -58,12 +58,12 @@ def _processes_using(path: Path) -> list[str]:
             return [f"process {pid}" for pid in listed.stdout.split()]
         return []
     status = path.stat()
-    found = []
+    processes = []
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # the process ended, or belongs to another user
             if any(_refers_to(link, path.name, status) for link in (process / "fd").iterdir()):
-                found.append(f"process {process.name} ({(process / 'comm').read_text(errors='replace').strip()})")
-    return found
+                processes.append(f"process {process.name} ({(process / 'comm').read_text(errors='replace').strip()})")
+    return processes
 
 
 def _refers_to(link: Path, name: str, status: os.stat_result) -> bool:

@@ -35,15 +35,15 @@ LOCK_TIMEOUT = 600.0  # seconds that a restore waits for the Pod's integrity che
 
 async def run_backup(job: Job, task: BackupTask) -> Result:
     """Back up the file, then remove what interrupted backups left in the store."""
-    return await _run_to_its_end(lambda: _back_up(job, task))
+    return await _run_to_completion(lambda: _back_up(job, task))
 
 
 async def run_restore(job: Job, task: RestoreTask) -> Result:
     """Replace the file by a backup or a point in time. In place, the old file is kept: it may hold unsaved writes."""
-    return await _run_to_its_end(lambda: _restore(job, task))
+    return await _run_to_completion(lambda: _restore(job, task))
 
 
-async def _run_to_its_end(work: Callable[[], Result]) -> Result:
+async def _run_to_completion(work: Callable[[], Result]) -> Result:
     """Run `work` in a thread. After SIGTERM it cleans up and fails, unless it has passed the point of no return."""
     thread = asyncio.ensure_future(asyncio.to_thread(work))
     try:

@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 CHECK_INTERVAL = 3600.0  # seconds
 RECHECK_INTERVAL = 60.0  # seconds, after a check that failed
 BUSY_TIMEOUT = 1.0  # seconds
-_LISTED = 10  # replaced files in one report
+_MAX_LISTED = 10  # replaced files in one report
 _RESTORE = "Restore in place with inPlace.skipSafetyBackup: true."
 
 
@@ -64,7 +64,7 @@ class Monitor:
             fault=self._fault,
             checked_at=self._checked_at,
             shipping=read_state(Path(RUN_FOLDER)) if Path(RUN_FOLDER).is_dir() else None,
-            replaced_files=tuple(sorted(map(str, self.path.parent.glob(f"{self.path.name}.before-*"))))[:_LISTED],
+            replaced_files=tuple(sorted(map(str, self.path.parent.glob(f"{self.path.name}.before-*"))))[:_MAX_LISTED],
         )
 
     def _check(self, inode: int) -> None:

@@ -196,8 +196,8 @@ class _TableCopier:
 
 
 def _read_layout(connection: apsw.Connection, name: str) -> _Layout:
-    def unsupported(why: str) -> Refused:
-        return Refused(f"{quote(name)} {why}.", reason=Reason.UNSUPPORTED_TABLE)
+    def unsupported(cause: str) -> Refused:
+        return Refused(f"{quote(name)} {cause}.", reason=Reason.UNSUPPORTED_TABLE)
 
     query = "SELECT type, wr, strict FROM pragma_table_list(?) WHERE schema = 'backup'"
     kind, without_rowid, strict = connection.execute(query, (name,)).get

@@ -36,13 +36,13 @@ def promote(name: str, instance: str, namespace: str | None, *, yes: bool, timeo
         obj = await cluster.get_replicated_cluster(kube, here, name)
         return plan_takeover(obj, instance, await _lease(kube, here, name))
 
-    found = cluster.call(read_choice, namespace)
-    note(printable(describe_data_loss(found)))
+    choice = cluster.call(read_choice, namespace)
+    note(printable(describe_data_loss(choice)))
     confirm(f"Make {instance} the primary of {name} and accept this data loss?", yes=yes)
 
     async def ask(kube: Kube, here: str) -> Object:
         # The timestamp makes a repeated request for the same epoch distinct.
-        request = f"{instance}@{found.epoch}@{int(time.time())}"
+        request = f"{instance}@{choice.epoch}@{int(time.time())}"
         result = await request_promotion(kube, here, name, TAKEOVER, request, timeout)
         if result.get("state") != "done":
             raise Refused(f"The promotion failed: {result.get('message')}", reason="TakeoverRefused")
@@ -78,14 +78,14 @@ def plan_takeover(obj: Object, instance: str, lease: LeaseState | None) -> Takeo
 def describe_data_loss(c: TakeoverChoice) -> str:
     """Describe the possible data loss for the confirmation prompt."""
     if c.known is None:
-        how = f"it is unknown how much more {c.holder} and any lost replicas had"
+        extent = f"it is unknown how much more {c.holder} and any lost replicas had"
     elif c.known > c.lsn:
         lost = f"{size(c.known - c.lsn)} of WAL"
-        how = f"{c.holder} last reported {format_lsn(c.known)}, so at least {lost} will be lost"
+        extent = f"{c.holder} last reported {format_lsn(c.known)}, so at least {lost} will be lost"
     else:
-        how = f"{c.holder} had no more at its last report, up to 10 s before it failed"
+        extent = f"{c.holder} had no more at its last report, up to 10 s before it failed"
     return (
-        f"{c.instance} has the writes up to {format_lsn(c.lsn)}; {how}. If {c.holder} is unreachable but "
+        f"{c.instance} has the writes up to {format_lsn(c.lsn)}; {extent}. If {c.holder} is unreachable but "
         "still running, anything that clients write to it will also be lost. Make sure that it has stopped."
     )
 
@@ -93,7 +93,7 @@ def describe_data_loss(c: TakeoverChoice) -> str:
 async def _lease(kube: Kube, namespace: str, name: str) -> LeaseState | None:
     """Read the Lease state. Return None if it is missing or unreadable; the loss is then reported as unknown."""
     try:
-        found = await kube.get("Lease", namespace, name)
-        return lease_codec.from_manifest(found).state if found is not None else None
+        lease = await kube.get("Lease", namespace, name)
+        return lease_codec.from_manifest(lease).state if lease is not None else None
     except (Forbidden, ValueError):
         return None

@@ -58,8 +58,8 @@ async def request_promotion(
     await cluster.annotate(kube, namespace, name, annotation, request)
     note(printable(f"requested the promotion of {request.partition('@')[0]}"))
     progress = ProgressNotes()
-    async for found in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
-        status = found.get("status", {})
+    async for resource in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
+        status = resource.get("status", {})
         result: Object = status.get("switchover") or {}
         if (status.get("handled") or {}).get(_HANDLED[annotation]) == request:
             if result.get("state") != "running":

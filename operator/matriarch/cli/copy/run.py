@@ -108,8 +108,8 @@ def _read_script(file: Path, *, for_sqlite: bool) -> ScrubScript:
 
 def _choose_database(backup: OpenedManifest, name: str | None) -> Database:
     databases = backup.details.databases
-    if len(chosen := [each for each in databases if name in (None, each.name)]) != 1:
-        listed = ", ".join(each.name for each in databases) or "only roles"
+    if len(chosen := [database for database in databases if name in (None, database.name)]) != 1:
+        listed = ", ".join(database.name for database in databases) or "only roles"
         raise Refused(f"Choose one database with --database. {backup.body.name} has: {listed}.", reason=Reason.BAD_SPEC)
     return chosen[0]
 

@@ -128,8 +128,8 @@ def _run_successfully(shell: Shell, arguments: str) -> None:
 
 
 def _require_rows(shell: Shell, expected: shop.Rows) -> None:
-    if (found := shop.read_rows(shell.folder / _DATABASE)) != expected:
-        raise _failed(f"the sample has {_describe(found)}, which differ from the original {_describe(expected)}")
+    if (actual := shop.read_rows(shell.folder / _DATABASE)) != expected:
+        raise _failed(f"the sample has {_describe(actual)}, which differ from the original {_describe(expected)}")
 
 
 def _describe(rows: shop.Rows) -> str:

@@ -46,26 +46,26 @@ class BackupFacts:
 
 
 def check_backups(facts: BackupFacts) -> list[Check]:
-    found: dict[str, list[Check]] = {name: [] for name in _NEXT_STEPS}
+    by_name: dict[str, list[Check]] = {name: [] for name in _NEXT_STEPS}
     for problem in facts.problems:
         name = _check_for(problem.reason)
         logs = f" See `kubectl logs job/{facts.failed_job}`." if facts.failed_job else ""
         step = _STEPS_BY_REASON.get(problem.reason) or _NEXT_STEPS[name] + logs
-        found[name].append(Check(name, "fail", problem.message, step))
-    found["logs"] += _log_checks(facts)
+        by_name[name].append(Check(name, "fail", problem.message, step))
+    by_name["logs"] += _log_checks(facts)
     if facts.store is None:
         return [
             check
-            for name, checks in found.items()
+            for name, checks in by_name.items()
             for check in checks or [Check(name, "skip", "The store has not been reached.")]
         ]
     access = "Backups can be written." if facts.is_writable else "The store can be read. Only a backup tests writing."
     age = "" if facts.latest_age is None else f", {duration(facts.latest_age)} old"
     return [
-        *or_pass("store", found["store"], f"{facts.store} is reachable."),
-        *or_pass("permissions", found["permissions"], access),
-        *(found["space"] or [_space_check(facts)]),
-        *or_pass("logs", found["logs"], f"The newest good backup is {facts.latest}{age}."),
+        *or_pass("store", by_name["store"], f"{facts.store} is reachable."),
+        *or_pass("permissions", by_name["permissions"], access),
+        *(by_name["space"] or [_space_check(facts)]),
+        *or_pass("logs", by_name["logs"], f"The newest good backup is {facts.latest}{age}."),
     ]
 
 

@@ -81,9 +81,9 @@ def _log_checks(facts: MigrationFacts) -> Iterator[Check]:
     if facts.run is not None:
         step = f"kubectl logs job/{facts.job}" if facts.job else f"kubectl describe migration {facts.resource}"
         yield Check("logs", "fail", facts.run.message, step)
-    how = "the annotation matriarch.dev/resolve" if facts.resource else "`matriarch migrate resolve`"
+    method = "the annotation matriarch.dev/resolve" if facts.resource else "`matriarch migrate resolve`"
     for name, error in history.failed:
-        step = f"Repair the database and mark the migration with {how}, or restore the backup."
+        step = f"Repair the database and mark the migration with {method}, or restore the backup."
         yield Check("logs", "fail", f"{name} failed. {error}".strip(), step)
     if history.invalid_indexes:
         detail = f"An interrupted build left invalid indexes: {listed(history.invalid_indexes)}."

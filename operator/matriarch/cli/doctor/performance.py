@@ -44,7 +44,9 @@ def check_performance(facts: PerformanceFacts) -> list[Check]:
 def _check_for(finding_id: str) -> str:
     if finding_id in _QUERIES or "query" in finding_id or "statement" in finding_id:
         return "queries"
-    return "indexes" if "index" in finding_id else "locks" if finding_id in _LOCKS else "resources"
+    if "index" in finding_id:
+        return "indexes"
+    return "locks" if finding_id in _LOCKS else "resources"
 
 
 def _finding_checks(name: str, findings: list[Finding]) -> Iterator[Check]:

@@ -37,7 +37,7 @@ def audit_cluster(name: str, namespace: str | None) -> Audit:
         for member in (each["cluster"] for each in members):
             note(printable(f"auditing {member}"))
             try:
-                result += _of_member(member, await _audit_one(kube, await get_cluster(kube, here, member)))
+                result += _label_with_member(member, await _audit_one(kube, await get_cluster(kube, here, member)))
             except MatriarchError as error:
                 result += Audit.unreadable(member, error)
         return result
@@ -53,8 +53,8 @@ async def audit_secret_policy(kube: Kube) -> Audit:
     return Audit.of(secret_policy_findings(bindings))
 
 
-def _of_member(member: str, result: Audit) -> Audit:
-    findings = tuple(replace(each, evidence={"member": member, **each.evidence}) for each in result.findings)
+def _label_with_member(member: str, result: Audit) -> Audit:
+    findings = tuple(replace(finding, evidence={"member": member, **finding.evidence}) for finding in result.findings)
     return Audit(findings, tuple(f"{member}: {line}" for line in result.not_checked))
 
 

@@ -21,7 +21,7 @@ from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, printable, sh
 from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
-from matriarch.common.stalls import DAY, LONGEST
+from matriarch.common.stalls import DAY, MAX_RUN_SECONDS
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.recoverable import recovery_windows
 from matriarch.decide.cluster import stale_status
@@ -76,10 +76,10 @@ def is_true(obj: Object, kind: str) -> bool:
 
 
 async def get_cluster(kube: Kube, namespace: str, name: str) -> Object:
-    found = await kube.get("DatabaseCluster", namespace, name)
-    if found is None:
+    cluster = await kube.get("DatabaseCluster", namespace, name)
+    if cluster is None:
         raise Refused(f"There is no DatabaseCluster {name} in namespace {namespace}.", reason="NotFound")
-    return found
+    return cluster
 
 
 async def get_current_cluster(kube: Kube, namespace: str, name: str) -> Object:
@@ -89,12 +89,12 @@ async def get_current_cluster(kube: Kube, namespace: str, name: str) -> Object:
 
 async def get_replicated_cluster(kube: Kube, namespace: str, name: str) -> Object:
     """Like `get_cluster`, but refuse a cluster without replicas of its own."""
-    found = await get_cluster(kube, namespace, name)
-    if found.get("spec", {}).get("engine") == "sqlite":
+    cluster = await get_cluster(kube, namespace, name)
+    if cluster.get("spec", {}).get("engine") == "sqlite":
         raise Refused(f"{name} has engine sqlite, which has no replicas to promote.", reason="UnsupportedByEngine")
-    if known := ", ".join(member["cluster"] for member in members(found)):
+    if known := ", ".join(member["cluster"] for member in members(cluster)):
         raise Refused(f"Each member of {name} has its own primary. Name one of them: {known}.", reason="HasMembers")
-    return found
+    return cluster
 
 
 async def poll(
@@ -108,14 +108,14 @@ async def poll(
     outage = ProgressNotes()
     while time.monotonic() < deadline:
         try:
-            found = await kube.get(kind, namespace, name)
+            resource = await kube.get(kind, namespace, name)
         except Unavailable as error:
             outage.update(f"{error}; retrying, the operation continues in Kubernetes")
         else:
-            if found is None:
+            if resource is None:
                 raise Refused(f"{kind} {name} was deleted.", reason="NotFound")
             outage = ProgressNotes()
-            yield found
+            yield resource
         await asyncio.sleep(interval or POLL_SECONDS)
 
 
@@ -146,7 +146,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
         scope = None if all_namespaces else here
         clusters = await kube.list("DatabaseCluster", scope)
         leases = await list_leases(kube, scope)
-        return [stale_status.corrected(each, leases) for each in clusters]
+        return [stale_status.corrected(cluster, leases) for cluster in clusters]
 
     found = call(work, namespace)
     if as_json:
@@ -248,7 +248,9 @@ def lag_age(status: Object, now: datetime) -> str:
 
 
 def _ready_label(entry: Object, *, stale: bool) -> str:
-    return "unknown" if stale else "ready" if entry.get("ready") else "not ready"
+    if stale:
+        return "unknown"
+    return "ready" if entry.get("ready") else "not ready"
 
 
 def _member_lines(topology: Object, *, stale: bool) -> list[str]:
@@ -292,12 +294,12 @@ def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
         await get_cluster(kube, here, name)
         return [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == name]
 
-    found = call(work, namespace)
-    found.sort(key=lambda b: b["metadata"].get("creationTimestamp") or "", reverse=True)
+    backups = call(work, namespace)
+    backups.sort(key=lambda b: b["metadata"].get("creationTimestamp") or "", reverse=True)
     if as_json:
-        show_json(found)
+        show_json(backups)
     else:
-        show(render_backups(found))
+        show(render_backups(backups))
 
 
 def render_backups(found: list[Object]) -> str:
@@ -324,27 +326,27 @@ def _warnings(backup: Object) -> list[str]:
 
 
 def make_backup(name: str, options: BackupOptions, *, is_method_given: bool) -> None:
-    how: Object = {"incremental": {"maxIncrements": options.max_increments}} if options.incremental else {}
+    method_fields: Object = {"incremental": {"maxIncrements": options.max_increments}} if options.incremental else {}
     if options.form == "directory":
-        how |= {"format": "directory", "jobs": options.jobs}
+        method_fields |= {"format": "directory", "jobs": options.jobs}
     if options.max_rate is not None:
-        how["maxRate"] = options.max_rate
+        method_fields["maxRate"] = options.max_rate
     if options.store:
-        how["store"] = options.store
+        method_fields["store"] = options.store
     obj: Object = {
         "apiVersion": API,
         "kind": "Backup",
         "metadata": {"name": f"{name}-{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"},
-        "spec": {"cluster": name, "method": options.method, **how},
+        "spec": {"cluster": name, "method": options.method, **method_fields},
     }
 
     async def work(kube: Kube, here: str) -> Object:
         if members(await get_cluster(kube, here, name)) and not is_method_given and options.form != "directory":
             obj["spec"]["method"] = "physical"  # a cluster with members has no other
         obj["metadata"]["namespace"] = here
-        made = await kube.create(obj)
-        note(f"requested backup {made['metadata']['name']}")
-        return await wait_for(kube, made, options.timeout) if options.wait else made
+        created = await kube.create(obj)
+        note(f"requested backup {created['metadata']['name']}")
+        return await wait_for(kube, created, options.timeout) if options.wait else created
 
     _report_result(call(work, options.namespace, interrupted=cancel_hint(obj)), options)
 
@@ -412,8 +414,8 @@ def make_restore(
         obj["metadata"]["namespace"] = here
         if options.dry_run:
             return obj
-        made = await create_restore(kube, obj)
-        return await wait_for(kube, made, options.timeout) if options.wait else made
+        created = await create_restore(kube, obj)
+        return await wait_for(kube, created, options.timeout) if options.wait else created
 
     done = call(work, options.namespace, interrupted=cancel_hint(obj))
     if options.dry_run:
@@ -424,14 +426,14 @@ def make_restore(
 
 async def create_restore(kube: Kube, restore: Object) -> Object:
     """Create the Restore. Raises Refused if an older CRD has dropped a field that narrows it."""
-    made = await kube.create(restore)
+    created = await kube.create(restore)
     metadata = restore["metadata"]
-    if dropped := sorted(restore["spec"].keys() - made["spec"].keys()):
-        await kube.delete("Restore", metadata["namespace"], metadata["name"], uid=made["metadata"]["uid"])
+    if dropped := sorted(restore["spec"].keys() - created["spec"].keys()):
+        await kube.delete("Restore", metadata["namespace"], metadata["name"], uid=created["metadata"]["uid"])
         message = f"The installed Restore CRD has no field {dropped[0]}. Upgrade the operator and its CRDs."
         raise Refused(message, reason="VersionUnsupported")
     note(f"requested restore {metadata['name']}")
-    return made
+    return created
 
 
 async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
@@ -447,15 +449,15 @@ async def wait_for(kube: Kube, obj: Object, timeout: float | None) -> Object:
     meta = obj["metadata"]
     progress = ProgressNotes()
     is_default = timeout is None
-    timeout = LONGEST if timeout is None else timeout
+    timeout = MAX_RUN_SECONDS if timeout is None else timeout
     status = None
     changed_at = time.monotonic()
-    async for found in poll(kube, kind, meta["namespace"], meta["name"], timeout):
-        if is_true(found, "Complete") or is_true(found, "Failed"):
-            return found
-        progress.update(progress_line(found))
-        if found.get("status") != status:
-            status = found.get("status")
+    async for resource in poll(kube, kind, meta["namespace"], meta["name"], timeout):
+        if is_true(resource, "Complete") or is_true(resource, "Failed"):
+            return resource
+        progress.update(progress_line(resource))
+        if resource.get("status") != status:
+            status = resource.get("status")
             changed_at = time.monotonic()
         elif is_default and time.monotonic() - changed_at > DAY:
             raise Unavailable(f"{kind} {meta['name']} has reported no progress for a day. It continues in Kubernetes.")

@@ -37,13 +37,13 @@ _DEPENDANTS = {
 def diagnose(name: str, namespace: str | None, areas: Sequence[Area]) -> dict[Area, list[Check]]:
     async def work(kube: PodClient, here: str) -> dict[Area, list[Check]]:
         cluster = await get_current_cluster(kube, here, name)
-        found = {
+        by_area = {
             area: await _check_area(kube, cluster, area) + await _check_dependants(kube, cluster, area)
             for area in areas
         }
         if stale := condition(cluster, stale_status.CONDITION):
-            found[areas[0]].insert(0, Check("status", "warn", stale["message"], "Check the operator's Pods and log."))
-        return found
+            by_area[areas[0]].insert(0, Check("status", "warn", stale["message"], "Check the operator's Pods and log."))
+        return by_area
 
     return call(work, namespace, interrupted="nothing was changed")
 
@@ -56,17 +56,17 @@ async def _check_area(kube: PodClient, cluster: Object, area: Area) -> list[Chec
     kind = "Backup" if area == "backups" else "Migration"
     metadata = cluster["metadata"]
     try:
-        found = [
+        resources = [
             obj for obj in await kube.list(kind, metadata["namespace"]) if obj["spec"]["cluster"] == metadata["name"]
         ]
     except Forbidden:
         return [Check("access", "fail", f"You may not list {kind}s.", f"Ask for the permission to `list` {area}.")]
     if area == "backups":
         origin = check_predecessor(cluster) + check_restores(cluster, await _restores(kube, metadata["namespace"]))
-        return origin + check_backups(backup_facts(cluster, found, datetime.now(UTC)))
+        return origin + check_backups(backup_facts(cluster, resources, datetime.now(UTC)))
     return [
-        replace(check, detail=f"{migration['metadata']['name']}: {check.detail}") if len(found) > 1 else check
-        for migration in found
+        replace(check, detail=f"{migration['metadata']['name']}: {check.detail}") if len(resources) > 1 else check
+        for migration in resources
         for check in check_migrations(
             await _with_backup_state(kube, metadata["namespace"], migration_facts(cluster, migration))
         )
@@ -86,10 +86,10 @@ async def _check_dependants(kube: Kube, cluster: Object, area: Area) -> list[Che
     kind, name, check = _DEPENDANTS[area]
     metadata = cluster["metadata"]
     try:
-        found = await kube.list(kind, metadata["namespace"])
+        resources = await kube.list(kind, metadata["namespace"])
     except (Forbidden, NotFound):
         return [Check(name, "skip", f"{kind}s cannot be listed.", "`matriarch status` shows their faults too.")]
-    return [result for obj in found if obj["spec"]["cluster"] == metadata["name"] for result in check(obj)]
+    return [result for obj in resources if obj["spec"]["cluster"] == metadata["name"] for result in check(obj)]
 
 
 def _faults(obj: Object) -> dict[str, Problem]:
@@ -108,8 +108,8 @@ def check_predecessor(cluster: Object) -> list[Check]:
     next_step = "`matriarch backups --store STORE` lists the folders with their dates and sizes."
     if phase in ("Searching", "Restoring") and "Stalled" in faults:
         return [Check("predecessor", "fail", faults["Stalled"].message, next_step)]
-    found = faults.get("PredecessorFound")
-    return [Check("predecessor", "warn", found.message, next_step)] if found else []
+    fault = faults.get("PredecessorFound")
+    return [Check("predecessor", "warn", fault.message, next_step)] if fault else []
 
 
 def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:

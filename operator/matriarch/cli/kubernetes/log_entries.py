@@ -11,6 +11,7 @@ from typing import Any
 
 from matriarch.cli.terminal import printable
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.common.typed_time import to_rfc3339
 from matriarch.common.units import parse_duration
 
@@ -52,7 +53,7 @@ def parse_entry(line: str, pod: str, container: str, previous: Entry | None) -> 
     try:
         time = datetime.fromisoformat(stamp).astimezone(UTC)
     except ValueError:
-        raise Unavailable(line[:300]) from None
+        raise Unavailable(line[:MAX_ERROR_EXCERPT]) from None
     text = text.removesuffix("\r")
     try:
         fields = json.loads(text) if text.startswith("{") else None

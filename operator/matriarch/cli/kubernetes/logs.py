@@ -129,10 +129,10 @@ class LogReader:
                     note(printable(f"warning: cannot read the log of {container.pod}: {error}"))
             return entries
 
-        found = await asyncio.gather(*map(read, containers))
-        if any(len(entries) == tail for entries in found):
+        by_container = await asyncio.gather(*map(read, containers))
+        if any(len(entries) == tail for entries in by_container):
             note(f"showing the last {tail} lines of each container; --tail changes that")
-        return sorted((entry for entries in found for entry in entries), key=lambda entry: entry.time)
+        return sorted((entry for entries in by_container for entry in entries), key=lambda entry: entry.time)
 
     async def follow(self, emit: Callable[[Entry], None]) -> None:
         """Emit new entries until cancelled. A stream that ends or fails is opened again at the next poll."""

@@ -51,18 +51,18 @@ def last_report(name: str, namespace: str | None) -> RunReport:
 async def _find_schedule(kube: Kube, namespace: str, name: str) -> Object | None:
     schedules = await kube.list(KIND, namespace)
     named = [schedule for schedule in schedules if schedule["metadata"]["name"] == name]
-    found = named or [schedule for schedule in schedules if schedule["spec"]["cluster"] == name]
-    if len(found) > 1:
-        names = ", ".join(schedule["metadata"]["name"] for schedule in found)
+    matching = named or [schedule for schedule in schedules if schedule["spec"]["cluster"] == name]
+    if len(matching) > 1:
+        names = ", ".join(schedule["metadata"]["name"] for schedule in matching)
         raise Refused(f"Cluster {name} has several MaintenanceSchedules. Name one of them: {names}.", reason="BadSpec")
-    return found[0] if found else None
+    return matching[0] if matching else None
 
 
 @contextlib.asynccontextmanager
 async def _schedule(kube: Kube, namespace: str, name: str) -> AsyncIterator[Object]:
     """Yield the schedule. A cluster without one gets a suspended schedule for the duration of the block."""
-    if (found := await _find_schedule(kube, namespace, name)) is not None:
-        yield found
+    if (existing := await _find_schedule(kube, namespace, name)) is not None:
+        yield existing
         return
     await get_cluster(kube, namespace, name)
     note(f"{name} has no MaintenanceSchedule, so no clean-up is declared and the report is not kept")

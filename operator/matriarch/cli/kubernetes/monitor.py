@@ -16,6 +16,7 @@ from matriarch.cli.kubernetes.cluster import call, get_current_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER, TOKEN_KEY
@@ -83,13 +84,13 @@ class Monitor:
             secret = await self.kube.get("Secret", self.namespace, name) or {}
             if token := base64.b64decode((secret.get("data") or {}).get(TOKEN_KEY, "")).strip():
                 return await self.report(token.decode("latin-1"))
-            why = f"The Secret {name} does not exist yet, or has no token."
+            reason = f"The Secret {name} does not exist yet, or has no token."
         except Forbidden:
-            why = f"It needs the permission to `get` the Secret {name} in the namespace {self.namespace}."
+            reason = f"It needs the permission to `get` the Secret {name} in the namespace {self.namespace}."
         except MatriarchError as error:  # For example, the Pod has not received a new token yet.
-            why = str(error)
+            reason = str(error)
         plain = await self.report()
-        return replace(plain, notes=(*plain.notes, f"Query text is hidden. {why}"))
+        return replace(plain, notes=(*plain.notes, f"Query text is hidden. {reason}"))
 
     async def read(self, kind: type[T], path: str, token: str | None = None) -> T:
         # The API server does not verify the Pod's certificate, and passes the token's header on.
@@ -106,7 +107,9 @@ class Monitor:
                 return from_document(kind, document)
             raise self._error(status, document)
         except (ValueError, AttributeError):
-            raise self._unreachable(body[:300].decode(errors="replace") if status != 200 else "invalid JSON") from None
+            raise self._unreachable(
+                body[:MAX_ERROR_EXCERPT].decode(errors="replace") if status != 200 else "invalid JSON"
+            ) from None
 
     def _error(self, status: int, document: Any) -> MatriarchError:
         reason = str(document.get("reason") or "Unavailable")

@@ -23,7 +23,7 @@ from matriarch.repository.records import status as status_of
 from matriarch.resources import names
 
 POLL_SECONDS = 1.0
-PATIENCE = 360.0  # seconds in which the Import neither copies nor compares
+STALL_TIMEOUT = 360.0  # seconds in which the Import neither copies nor compares
 _STAGES = {
     "check": "Checked",
     "start": "Following",
@@ -52,16 +52,16 @@ class ImportArguments:
 
 def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, timeout: float | None = None) -> None:
     action = arguments.action
-    found = call(lambda kube, here: _find(kube, here, arguments), namespace, interrupted="nothing was changed")
-    if found is not None and action in _QUESTIONS:
+    resource = call(lambda kube, here: _find(kube, here, arguments), namespace, interrupted="nothing was changed")
+    if resource is not None and action in _QUESTIONS:
         if action == "cutover":
-            terminal.warn(*status_of(found).get("warnings", ()))
-        closing = status_of(found).get("closing", "") if action in ("cutover", "rollback") else ""
+            terminal.warn(*status_of(resource).get("warnings", ()))
+        closing = status_of(resource).get("closing", "") if action in ("cutover", "rollback") else ""
         terminal.confirm(terminal.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
 
     async def execute(kube: Kube, here: str) -> Object:
         try:
-            return await asyncio.wait_for(_execute(kube, here, arguments, found), timeout)
+            return await asyncio.wait_for(_execute(kube, here, arguments, resource), timeout)
         except TimeoutError:
             raise Unavailable(f"`{action}` timed out, and may still complete. See `{kubectl()} get imports`.") from None
 
@@ -117,14 +117,14 @@ async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Objec
             return None
         advice = f"Create one with `matriarch import start {name} --url URL`."
         raise Refused(f"{name} has no Import in namespace {namespace}. {advice}", reason="NotFound")
-    found = min(named, key=lambda each: (is_finished(each), each["metadata"]["name"] != name))
-    own = found["metadata"]["name"]
-    phase = status_of(found).get("phase", "NotStarted")
-    if arguments.source and arguments.source != await _source_of(kube, namespace, found):
+    chosen = min(named, key=lambda each: (is_finished(each), each["metadata"]["name"] != name))
+    own = chosen["metadata"]["name"]
+    phase = status_of(chosen).get("phase", "NotStarted")
+    if arguments.source and arguments.source != await _source_of(kube, namespace, chosen):
         raise Refused(f"Import {own} has another source. Leave out --url, or delete that Import.", reason="BadSpec")
     if not can_request(_STAGES.get(action, action), phase):
         raise Refused(f"`{action}` does not apply to Import {own} in phase {phase}.", reason="WrongImportPhase")
-    return found
+    return chosen
 
 
 async def _source_of(kube: Kube, namespace: str, resource: Object) -> str:
@@ -202,7 +202,7 @@ async def _wait(
     kube: Kube, namespace: str, name: str, is_done: Callable[[Object], bool], *, is_quiet: bool = False
 ) -> Object:
     """`is_done` receives an empty object once the Import is deleted."""
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + STALL_TIMEOUT
     progress = ProgressNotes()
     while time.monotonic() < deadline:
         await asyncio.sleep(POLL_SECONDS)
@@ -215,5 +215,5 @@ async def _wait(
         if working and not is_quiet:
             progress.update(working["message"])
         if working.get("reason") in PROGRESSING:
-            deadline = time.monotonic() + PATIENCE
+            deadline = time.monotonic() + STALL_TIMEOUT
     raise Unavailable(f"The request stays in effect, but makes no progress. See `{kubectl()} describe import {name}`.")

@@ -90,16 +90,16 @@ def hide_credentials(text: str) -> str:
 def redact_text(text: str) -> str:
     """Hide credentials, quoted SQL and quoted values in a message. Quoted names of tables, files and Pods stay."""
     text = hide_credentials(text)[:_MAX_TEXT]
-    if found := _QUOTATION.search(text):
-        text = f"{text[: found.start('rest')].rstrip()} {HIDDEN}".lstrip()
+    if match := _QUOTATION.search(text):
+        text = f"{text[: match.start('rest')].rstrip()} {HIDDEN}".lstrip()
     return _QUOTED.sub(lambda quoted: quoted["name"] or HIDDEN, text)
 
 
 def _harmless_start(message: str) -> str:
-    found = _HARMLESS_START.match(message)
-    if found is None:
+    match = _HARMLESS_START.match(message)
+    if match is None:
         return HIDDEN
-    return message if found[0] == message else f"{found[0]} {HIDDEN}"
+    return message if match[0] == message else f"{match[0]} {HIDDEN}"
 
 
 def runs_users_sql(obj: Object) -> bool:

@@ -75,8 +75,8 @@ def report(name: str, namespace: str | None, file: Path | None, *, as_json: bool
         return bundle
 
     bundle = call(work, namespace, interrupted="no file was written")
-    for part, why in bundle.skipped.items():
-        note(printable(f"skipped {part}: {why}"))
+    for part, reason in bundle.skipped.items():
+        note(printable(f"skipped {part}: {reason}"))
     show_result(
         {"file": str(path), "contents": sorted(bundle.files), "skipped": bundle.skipped}, str(path), as_json=as_json
     )
@@ -145,11 +145,11 @@ async def _add_resources(bundle: Bundle, kube: PodClient, cluster: Object) -> li
     """Add the cluster's objects and their events, and return its Pods."""
     name = cluster["metadata"]["name"]
     namespace = cluster["metadata"]["namespace"]
-    found: dict[str, list[Object]] = {}
+    by_kind: dict[str, list[Object]] = {}
 
     def if_related(restore: Object) -> Object | None:
         source = (restore["spec"]["source"].get("backup") or {}).get("name")
-        from_own_backup = any(backup["metadata"]["name"] == source for backup in found.get("Backup", ()))
+        from_own_backup = any(backup["metadata"]["name"] == source for backup in by_kind.get("Backup", ()))
         return restore if from_own_backup or restore["spec"]["target"]["cluster"] == name else None
 
     def if_own(obj: Object) -> Object | None:
@@ -171,9 +171,9 @@ async def _add_resources(bundle: Bundle, kube: PodClient, cluster: Object) -> li
         ("leases", "Lease", {CLUSTER_LABEL: name}, None),
     ):
         with bundle.part(part):
-            found[kind] = await kube.list(kind, namespace, labels, keep=keep)
-            bundle.add_objects(part, found[kind])
-    known = {(kind, obj["metadata"]["name"]) for kind, objects in found.items() for obj in objects}
+            by_kind[kind] = await kube.list(kind, namespace, labels, keep=keep)
+            bundle.add_objects(part, by_kind[kind])
+    known = {(kind, obj["metadata"]["name"]) for kind, objects in by_kind.items() for obj in objects}
     known |= {("DatabaseCluster", name), *(("Pod", f"{name}-{number}") for number in range(1, 10))}
 
     def if_known(event: Object) -> Object | None:
@@ -182,7 +182,7 @@ async def _add_resources(bundle: Bundle, kube: PodClient, cluster: Object) -> li
 
     with bundle.part("events"):
         bundle.add_objects("events", await kube.list("Event", namespace, keep=if_known))
-    return found.get("Pod", [])
+    return by_kind.get("Pod", [])
 
 
 async def _add_logs(bundle: Bundle, kube: PodClient, namespace: str, pods: list[Object]) -> None:

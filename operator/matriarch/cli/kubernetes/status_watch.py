@@ -28,7 +28,7 @@ def watch(name: str, namespace: str | None, *, as_json: bool) -> None:
 
 async def watch_status(kube: Kube, namespace: str, name: str, *, as_json: bool, redraw: bool) -> None:
     """Redraw the status, or print it whenever it changes. Raise Refused when the cluster is deleted."""
-    began = datetime.now(UTC)
+    started = datetime.now(UTC)
     shown = None
     failing = False
     while True:
@@ -43,7 +43,7 @@ async def watch_status(kube: Kube, namespace: str, name: str, *, as_json: bool, 
             failing = True
         else:
             # With a fixed time, the growing age of the last backup is not a change.
-            state = json.dumps(cluster) if as_json else render_status(cluster, began)
+            state = json.dumps(cluster) if as_json else render_status(cluster, started)
             now = datetime.now(UTC)
             if redraw or state != shown:
                 heading = f"{_CLEAR_SCREEN if redraw else ''}{now:%Y-%m-%d %H:%M:%S} UTC"

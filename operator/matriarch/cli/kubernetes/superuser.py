@@ -17,7 +17,7 @@ from matriarch.common.handshake import load_pair
 from matriarch.resources import names
 from matriarch.sql.sessions import Connection, open_session
 
-_CERTIFICATE_LIFE = timedelta(hours=1)
+_CERTIFICATE_LIFETIME = timedelta(hours=1)
 
 
 class _InstanceTunnel(Tunnel):
@@ -37,9 +37,8 @@ async def superuser_credentials(kube: PodClient, namespace: str, cluster: str) -
     authority = await kube.get("Secret", namespace, names.authority(cluster))
     job_tls = await kube.get("Secret", namespace, names.backup_tls(cluster))  # includes the CA of `spec.tls`
     sources = names.password_sources(await kube.get("DatabaseCluster", namespace, cluster))
-    superuser = await kube.get(
-        "Secret", namespace, names.superuser_secret(cluster, sources)
-    )  # only with `superuserAccess`
+    # Only with `superuserAccess`.
+    superuser = await kube.get("Secret", namespace, names.superuser_secret(cluster, sources))
     signer = pki.Pair(pki.text(authority, "tls.crt"), pki.text(authority, "tls.key"))
     if not pki.key_matches(signer) or not pki.text(job_tls, "ca.crt"):
         raise Unavailable(
@@ -48,7 +47,7 @@ async def superuser_credentials(kube: PodClient, namespace: str, cluster: str) -
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname = False  # the certificate has only in-cluster names
     tls.load_verify_locations(cadata=pki.text(job_tls, "ca.crt"))
-    load_pair(tls, pki.issue(signer, "postgres", (), datetime.now(UTC), _CERTIFICATE_LIFE, server=False))
+    load_pair(tls, pki.issue(signer, "postgres", (), datetime.now(UTC), _CERTIFICATE_LIFETIME, server=False))
     return pki.text(superuser, "password").strip(), tls
 
 

@@ -108,7 +108,7 @@ class Tunnel:
 
     async def _connect(self, client: _Client | None) -> None:
         """Serve a client, and retry until a server replies. Without a client, only check that a port-forward opens."""
-        began = time.monotonic()
+        started = time.monotonic()
         announced = False
         while True:
             try:
@@ -129,7 +129,7 @@ class Tunnel:
             except MatriarchError as error:
                 if client is not None and (client.pod is not None or client.reader.at_eof()):
                     return  # the session has ended, and the client reports that itself
-                if time.monotonic() - began >= self._timeout:
+                if time.monotonic() - started >= self._timeout:
                     raise Unavailable(
                         f"No {self.role} of {self._cluster} was reachable within {self._timeout:g} s ({error}). "
                         f"See `matriarch status {self._cluster}`.",
@@ -144,8 +144,9 @@ class Tunnel:
         if pods := await self._pods_of(self._cluster):
             return pods
         cluster = await self._kube.get("DatabaseCluster", self._namespace, self._cluster)
-        for member in client_members(cluster) if cluster else ():
-            pods += await self._pods_of(member)
+        if cluster:
+            for member in client_members(cluster):
+                pods += await self._pods_of(member)
         return pods
 
     async def _pods_of(self, cluster: str) -> list[str]:

@@ -54,10 +54,10 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
         backup = choose_source(await kubernetes.get_cluster(kube, here, name), await kube.list("Backup", here))
         restore["metadata"]["namespace"] = here
         restore["spec"]["source"] = {"backup": {"name": backup}}
-        made = await kubernetes.create_restore(kube, restore)
-        fetch = asyncio.create_task(_fetch_report(kube, here, made["metadata"]["name"], token))
+        created = await kubernetes.create_restore(kube, restore)
+        fetch = asyncio.create_task(_fetch_report(kube, here, created["metadata"]["name"], token))
         try:
-            finished = await kubernetes.wait_for(kube, made, options.timeout)
+            finished = await kubernetes.wait_for(kube, created, options.timeout)
             await asyncio.wait([fetch], timeout=1)
             return finished, fetch.result() if fetch.done() else None
         finally:
@@ -106,9 +106,10 @@ async def _fetch_report(kube: PodClient, namespace: str, restore: str, token: by
     while True:
         try:
             job = status(await kube.get("Restore", namespace, restore) or {}).get("job")
-            for pod in await kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": job}) if job else ():
-                if status(pod).get("phase") == "Running" and (line := await _read_report(kube, pod, token)):
-                    return decode(UndoReport, json.loads(line))
+            if job:
+                for pod in await kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": job}):
+                    if status(pod).get("phase") == "Running" and (line := await _read_report(kube, pod, token)):
+                        return decode(UndoReport, json.loads(line))
         except (Forbidden, ValueError) as error:
             terminal.note(terminal.printable(f"warning: cannot fetch the report: {error}"))
             return None

@@ -26,10 +26,10 @@ def compare(name: str, namespace: str | None, *, as_json: bool, timeout: float) 
 
 
 def repair(name: str, namespace: str | None, source: str, *, yes: bool, as_json: bool, timeout: float) -> None:
-    found = cluster.call(lambda kube, here: _get_writers(kube, here, name), namespace)
+    resource = cluster.call(lambda kube, here: _get_writers(kube, here, name), namespace)
     writer = source.strip().lower().removeprefix(f"{name}-")
-    check_repair(found, writer)
-    if result := _comparison(found).get("result"):
+    check_repair(resource, writer)
+    if result := _comparison(resource).get("result"):
         note(f"The comparison of {ago(result['comparedAt'])} found:\n{_findings(result) or 'nothing'}")
     confirm(f"Back up all writers of {name}, pause writes, and discard every row that differs from {writer}?", yes=yes)
     request = f"{writer}@{secrets.token_hex(4)}"
@@ -42,9 +42,11 @@ def repair(name: str, namespace: str | None, source: str, *, yes: bool, as_json:
 
 def home(name: str, namespace: str | None, to: str | None, *, as_json: bool, timeout: float) -> None:
     async def work(kube: Kube, here: str) -> Object:
-        found = await _get_writers(kube, here, name)
+        resource = await _get_writers(kube, here, name)
         return (
-            found if to is None else await move_home(kube, found, to.strip().lower().removeprefix(f"{name}-"), timeout)
+            resource
+            if to is None
+            else await move_home(kube, resource, to.strip().lower().removeprefix(f"{name}-"), timeout)
         )
 
     writer = cluster.call(work, namespace)["status"]["topology"].get("homeWriter")
@@ -75,15 +77,15 @@ async def move_home(kube: Kube, obj: Object, writer: str, timeout: float) -> Obj
     change = {"spec": {"replication": {"multiPrimary": {"homeWriter": writer}}}}
     generation = (await kube.patch("DatabaseCluster", namespace, name, change))["metadata"]["generation"]
     progress = ProgressNotes()
-    async for found in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
-        if found["spec"]["replication"].get("multiPrimary", {}).get("homeWriter") != writer:
+    async for resource in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
+        if resource["spec"]["replication"].get("multiPrimary", {}).get("homeWriter") != writer:
             raise Refused("Another client changed homeWriter. With GitOps, change it in Git.", reason="Superseded")
-        if found["status"]["observedGeneration"] < generation:
+        if resource["status"]["observedGeneration"] < generation:
             continue
-        if found["status"]["topology"].get("homeWriter") == writer:
-            return found
-        if not cluster.is_true(found, "Ready"):
-            progress.update(cluster.condition(found, "Ready").get("message", ""))
+        if resource["status"]["topology"].get("homeWriter") == writer:
+            return resource
+        if not cluster.is_true(resource, "Ready"):
+            progress.update(cluster.condition(resource, "Ready").get("message", ""))
     raise Unavailable(f"The home has not moved within {timeout:g} s. The operator keeps trying. {progress.last}")
 
 
@@ -101,10 +103,10 @@ def check_repair(obj: Object, writer: str) -> None:
 
 
 async def _get_writers(kube: Kube, namespace: str, name: str) -> Object:
-    found = await cluster.get_cluster(kube, namespace, name)
-    if not any(member["role"] == "writer" for member in members(found)):
+    resource = await cluster.get_cluster(kube, namespace, name)
+    if not any(member["role"] == "writer" for member in members(resource)):
         raise Refused(f"{name} has no writers. Name a running multi-primary cluster.", reason="UnsupportedByMode")
-    return found
+    return resource
 
 
 async def request_run(kube: Kube, namespace: str, name: str, annotation: str, request: str, timeout: float) -> Object:
@@ -113,12 +115,12 @@ async def request_run(kube: Kube, namespace: str, name: str, annotation: str, re
     progress = ProgressNotes()
     accepted = False
     idle_seconds = 0.0
-    async for found in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
-        run = _comparison(found).get("run") or {}
+    async for resource in cluster.poll(kube, "DatabaseCluster", namespace, name, timeout, POLL_SECONDS):
+        run = _comparison(resource).get("run") or {}
         accepted = run.get("request") == request
         if accepted and not is_running(run):
-            return found
-        if not accepted and (found["metadata"].get("annotations") or {}).get(annotation) != request:
+            return resource
+        if not accepted and (resource["metadata"].get("annotations") or {}).get(annotation) != request:
             raise Refused(f"A newer request replaced this one. See `matriarch status {name}`.", reason="Superseded")
         idle_seconds = 0 if is_running(run) else idle_seconds + POLL_SECONDS  # An API outage does not count.
         if idle_seconds > RESPONSE_TIMEOUT:

@@ -52,16 +52,16 @@ def is_auxiliary(name: str) -> bool:
 def distinct(candidates: Sequence[Candidate]) -> list[Candidate]:
     """Return one candidate for each database, the most likely first."""
     ranked = [
-        replace(each, rank=Rank.AUXILIARY) if any(_gives_way(each, other) for other in candidates) else each
+        replace(each, rank=Rank.AUXILIARY) if any(_is_superseded_by(each, other) for other in candidates) else each
         for each in candidates
     ]
-    found: dict[DatabaseIdentity, Candidate] = {}
+    by_identity: dict[DatabaseIdentity, Candidate] = {}
     for each in sorted(ranked, key=lambda each: each.rank):
-        found.setdefault(each.identity, each)
-    return list(found.values())
+        by_identity.setdefault(each.identity, each)
+    return list(by_identity.values())
 
 
-def _gives_way(candidate: Candidate, other: Candidate) -> bool:
+def _is_superseded_by(candidate: Candidate, other: Candidate) -> bool:
     """Return whether `other` is a better description of the same server."""
     if candidate.rank is Rank.CONVENTIONAL or other.rank is Rank.AUXILIARY or not other.identity.server:
         return False

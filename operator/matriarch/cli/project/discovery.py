@@ -60,7 +60,7 @@ class Discovery:
         is_settled = bool(self.candidates)
         for file in sorted(filter(is_source, self._files), key=_reading_order):
             self._add_source(file)
-        if all(each.rank > Rank.CONFIGURED for each in self.candidates):
+        if all(candidate.rank > Rank.CONFIGURED for candidate in self.candidates):
             for file in self._files_above():
                 self._add_source(file)
         if not is_settled and self._tool is not None and self._tool.name == "Django":
@@ -68,7 +68,7 @@ class Discovery:
                 self._add_django(self._tool)
         self._add_exported()
         self._add_sqlite_files()
-        self.candidates = [self._with_reference(each) for each in self.candidates]
+        self.candidates = [self._with_reference(candidate) for candidate in self.candidates]
 
     def _with_reference(self, candidate: Candidate) -> Candidate:
         """Django's answer or an exported URL often comes from a dotenv file, which every command can read."""
@@ -116,12 +116,12 @@ class Discovery:
             if setting.literal:
                 self._add_setting(Reference(file), setting.literal, Rank.CONVENTIONAL)
                 return
-            if setting.variable and (found := project.lookup(setting.variable) or local.lookup(setting.variable)):
-                url = found.value.strip()
-                if found.file:
-                    reference = Reference(Path(found.file), found.name)
+            if setting.variable and (variable := project.lookup(setting.variable) or local.lookup(setting.variable)):
+                url = variable.value.strip()
+                if variable.file:
+                    reference = Reference(Path(variable.file), variable.name)
                     self._add_setting(
-                        reference, read_urls(self._root, reference.file).get(found.name, url), Rank.CONVENTIONAL
+                        reference, read_urls(self._root, reference.file).get(variable.name, url), Rank.CONVENTIONAL
                     )
                 else:
                     self._add(Candidate(url, "the environment"))

@@ -31,16 +31,16 @@ class EarlierBackups:
 
 def read_earlier_backups(specs: Sequence[StoreSpec], *, must_respond: bool) -> list[EarlierBackups]:
     """Return the stores that have backups. Unless a store `must_respond`, its failure is left to later steps."""
-    found = []
+    earlier = []
     for spec in specs:
         if spec.local is not None and not Path(spec.local.path).exists():
             continue
         try:
-            found.append(_read_store(spec))
+            earlier.append(_read_store(spec))
         except MatriarchError:
             if must_respond:
                 raise
-    return [each for each in found if each.manifests]
+    return [each for each in earlier if each.manifests]
 
 
 def _read_store(spec: StoreSpec) -> EarlierBackups:
@@ -58,7 +58,7 @@ def _read_store(spec: StoreSpec) -> EarlierBackups:
 def warn_if_newest_has_shrunk(specs: Sequence[StoreSpec]) -> None:
     """A newly migrated database has a few rows too, so compare sizes. The rows may have been deleted on purpose."""
     earlier = read_earlier_backups(specs, must_respond=False)
-    bodies = [manifest.body for found in earlier for manifest in found.manifests if manifest.body.kind == "logical"]
+    bodies = [manifest.body for backups in earlier for manifest in backups.manifests if manifest.body.kind == "logical"]
     bodies.sort(key=lambda body: body.finished, reverse=True)
     if larger := next((body for body in bodies if body.rows > 2 * bodies[0].rows), None):
         warn(
@@ -69,10 +69,10 @@ def warn_if_newest_has_shrunk(specs: Sequence[StoreSpec]) -> None:
 
 def describe_next_steps(earlier: Sequence[EarlierBackups], *, has_database: bool) -> str:
     lines = [""]
-    for found in earlier:
-        newest = max((manifest.body for manifest in found.manifests), key=lambda body: body.finished)
+    for backups in earlier:
+        newest = max((manifest.body for manifest in backups.manifests), key=lambda body: body.finished)
         lines.append(
-            f"{found.store} already has {counted(found.count, 'backup')}. "
+            f"{backups.store} already has {counted(backups.count, 'backup')}. "
             f"The newest was taken {ago(newest.finished)}, and has {counted(newest.rows, 'row')}."
         )
     lines.append("No new backup was taken." if has_database else "The database does not exist yet.")

@@ -116,23 +116,23 @@ def _plan_database(project: Project, given: Candidate | None, new: _Additions) -
     url_file = project.lookup("DATABASE_URL_FILE")
     saved = project.database(None, quiet=True) if project.is_initialized or url_file else None
     if saved is not None:
-        found = Candidate(saved.url, saved.file or "the environment")
-        if given is not None and given.identity != found.identity:
+        candidate = Candidate(saved.url, saved.file or "the environment")
+        if given is not None and given.identity != candidate.identity:
             usage(f"The saved settings name {saved.address}, and are not overwritten. Edit {PROJECT_FILE}.")
     elif project.is_initialized and url_file is None:
         project.database(None)  # This reports why DATABASE_FROM cannot be followed.
         expected = project.get("DATABASE_FROM") or "DATABASE_URL in .env"
         usage(f"The database is not set. Set {expected}, or edit {PROJECT_FILE}. Then run `matriarch init` again.")
     else:
-        found = given or choose_database(project.root, detect_tool(project.root))
-        require_published_port(project.root, found)
-    note(printable(f"Database:   {DatabaseChoice(found.url).address}, from {found.origin}"))
+        candidate = given or choose_database(project.root, detect_tool(project.root))
+        require_published_port(project.root, candidate)
+    note(printable(f"Database:   {DatabaseChoice(candidate.url).address}, from {candidate.origin}"))
     if saved is None:
-        _plan_database_setting(project, found, new, is_given=given is not None)
+        _plan_database_setting(project, candidate, new, is_given=given is not None)
     exported = os.environ.get("DATABASE_URL", "").strip()
-    if exported and given is not None and exported != found.url:
+    if exported and given is not None and exported != candidate.url:
         warn("The exported DATABASE_URL overrides the saved database. Unset it before the next command.")
-    return found
+    return candidate
 
 
 def _plan_database_setting(project: Project, found: Candidate, new: _Additions, *, is_given: bool) -> None:
@@ -239,10 +239,10 @@ def _plan_key(project: Project, earlier: Sequence[EarlierBackups], new: _Additio
 
 
 def _require_no_other_key(earlier: Sequence[EarlierBackups], path: Path) -> None:
-    for found in earlier:
-        if found.is_encrypted:
+    for backups in earlier:
+        if backups.is_encrypted:
             raise Refused(
-                f"{found.store} already has backups, which a new key could not restore. Copy their key to {path}, or "
+                f"{backups.store} already has backups, which a new key could not restore. Copy their key to {path}, or "
                 "set BACKUP_ENCRYPTION_KEY. Then run `matriarch init` again, and `matriarch restore` to bring the data "
                 "back. For another database, choose another store.",
                 reason=Reason.KEY_MISSING,

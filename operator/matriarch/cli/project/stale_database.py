@@ -47,8 +47,8 @@ def require_current_database(project: Project, url: str) -> None:
 
 def has_saved_copy(project: Project) -> bool:
     """Return whether the database comes from a URL of Matriarch's own, which does not follow the application."""
-    found = project.lookup(*DATABASE_NAMES)
-    return found is not None and found.file == PROJECT_FILE and found.name != "DATABASE_FROM"
+    setting = project.lookup(*DATABASE_NAMES)
+    return setting is not None and setting.file == PROJECT_FILE and setting.name != "DATABASE_FROM"
 
 
 def steps_after_move(project: Project) -> str:
@@ -118,7 +118,7 @@ def _changed_setting(project: Project, database: DatabaseChoice) -> str | None:
 def _named_databases(project: Project) -> list[NamedDatabase]:
     """Return the main database settings of `.env` and `.env.local`, and the one that DATABASE_FROM follows."""
     followed = (project.get("DATABASE_FROM") or "").partition(":")[2]
-    found = {}
+    databases = {}
     for file in (Path(".env"), Path(".env.local")):
         with contextlib.suppress(OSError, Refused):
             for setting in read_dotenv(project.root / file, with_exported=False):
@@ -127,8 +127,8 @@ def _named_databases(project: Project) -> list[NamedDatabase]:
                     database = DatabaseChoice(resolve(project.root, reference), str(reference))
                     _ = database.address  # This raises for an invalid URL.
                     is_complete = "engine" in setting.names or "name" not in setting.names
-                    found[setting.variable] = NamedDatabase(database, is_complete)
-    return list(found.values())
+                    databases[setting.variable] = NamedDatabase(database, is_complete)
+    return list(databases.values())
 
 
 def _label(project: Project, database: DatabaseChoice) -> str:

@@ -13,19 +13,19 @@ from matriarch.web.backend import Selection
 
 
 def show_status(*, as_json: bool) -> None:
-    found = terminal.run(_read(read_settings(ServeOptions())), line=lambda: "Reading the database and the stores")
-    available, backups, *problems = found["conditions"]
+    status = terminal.run(_read(read_settings(ServeOptions())), line=lambda: "Reading the database and the stores")
+    available, backups, *problems = status["conditions"]
     rows = [
-        ("Health", found["health"]),
+        ("Health", status["health"]),
         *(("Database", each["message"]) for each in (available, *problems)),
         ("Backups", backups["message"]),
-        *(("Store", address) for address in found["stores"]),
-        *(("Migrations", each["message"]) for each in found["migrations"]),
+        *(("Store", address) for address in status["stores"]),
+        *(("Migrations", each["message"]) for each in status["migrations"]),
     ]
-    terminal.show_result(found, terminal.table(rows[0], rows[1:]), as_json=as_json)
+    terminal.show_result(status, terminal.table(rows[0], rows[1:]), as_json=as_json)
     if backups["reason"] in ("NoBackup", "Overdue"):
         terminal.note("Run `matriarch backup` now, and keep `matriarch serve` running for the scheduled ones.")
-    if found["health"] != "healthy":
+    if status["health"] != "healthy":
         raise SystemExit(terminal.Exit.DEGRADED)
 
 

@@ -59,14 +59,14 @@ async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnos
     claims = {each["metadata"]["name"]: each for each in await kube.list("PersistentVolumeClaim", namespace)}
     owners = {(claim["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL, "") for claim in claims.values()}
     cluster = None
-    if (found := clusters.get(request.cluster)) is not None:
-        staleness = condition(await with_current_status(kube, found), stale_status.CONDITION)
+    if (resource := clusters.get(request.cluster)) is not None:
+        staleness = condition(await with_current_status(kube, resource), stale_status.CONDITION)
         if staleness.get("reason") == stale_status.LEASE_AHEAD:
             note(printable(f"warning: {staleness['message']} The plan rests on it: check that the operator runs."))
-        cluster = read_cluster(found)
+        cluster = read_cluster(resource)
         instances = [
-            await _read_instance(kube, found, name, claims.get(name))
-            for name in names.instances(request.cluster, found["spec"].get("instances", 1))
+            await _read_instance(kube, resource, name, claims.get(name))
+            for name in names.instances(request.cluster, resource["spec"].get("instances", 1))
         ]
         if request.scenario is Scenario.CORRUPTION and not cluster.sqlite:
             instances = await asyncio.gather(*(_with_checksum_failures(kube, namespace, each) for each in instances))
@@ -87,17 +87,17 @@ async def diagnose_peer(other: Kube, address: SiteAddress, kube: Kube, namespace
     """Read the first site through `other`. Its successor is in `namespace` of `kube`."""
     own = await kube.get("Secret", namespace, names.replica_tls(successor))
     try:
-        found = await other.get("DatabaseCluster", address.namespace, address.name)
+        resource = await other.get("DatabaseCluster", address.namespace, address.name)
     except Unavailable as error:
         note(printable(f"cannot reach the first site: {error}"))
         return Peer(address=address, answers=False)
     trusts = True
-    if secret := (found or {}).get("spec", {}).get("replica", {}).get("source", {}).get("secret"):
+    if secret := (resource or {}).get("spec", {}).get("replica", {}).get("source", {}).get("secret"):
         copy = await other.get("Secret", address.namespace, secret["name"])
         trusts = bool(set(authorities(pki.text(copy, "ca.crt"))) & set(authorities(pki.text(own, "ca.crt"))))
     return Peer(
         address=address,
-        cluster=read_cluster(found) if found is not None else None,
+        cluster=read_cluster(resource) if resource is not None else None,
         trusts_successor=trusts,
         routed_services=await _routed_services(other, address.namespace),
     )

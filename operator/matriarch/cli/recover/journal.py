@@ -39,11 +39,11 @@ def journal_name(cluster: str, procedure: str) -> str:
 
 async def read_journal(kube: Kube, namespace: str, cluster: str, procedure: str) -> Journal | None:
     name = journal_name(cluster, procedure)
-    found = await kube.get("ConfigMap", namespace, name)
-    if found is None:
+    config_map = await kube.get("ConfigMap", namespace, name)
+    if config_map is None:
         return None
     try:
-        return _decode(json.loads(found["data"][_KEY]), found["metadata"]["resourceVersion"])
+        return _decode(json.loads(config_map["data"][_KEY]), config_map["metadata"]["resourceVersion"])
     except (KeyError, TypeError, ValueError) as error:
         raise Refused(
             f"The ConfigMap {name} is not a recovery journal of this release. Delete or rename it.", reason="NameTaken"

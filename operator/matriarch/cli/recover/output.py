@@ -35,7 +35,12 @@ def format_outcome(journal: Journal) -> str:
 def to_document(journal: Journal) -> Object:
     plan = journal.plan
     results = journal.results
-    state = "Failed" if journal.failure else "Complete" if not journal.is_open else "Started" if results else "Planned"
+    if journal.failure:
+        state = "Failed"
+    elif not journal.is_open:
+        state = "Complete"
+    else:
+        state = "Started" if results else "Planned"
     steps: list[Object] = [
         {"action": step.action, "subject": step.subject, "description": step.describe()} for step in plan.steps
     ]

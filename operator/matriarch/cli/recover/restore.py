@@ -27,12 +27,16 @@ def restore_manifest(namespace: str, step: RecoveryStep) -> Object:
 async def restore(context: Context, step: RecoveryStep) -> StepResult:
     kube = context.kube
     name = step.details["name"]
-    found = await kube.get("Restore", context.namespace, name)
-    found = await wait_for(kube, found or await kube.create(restore_manifest(context.namespace, step)), context.timeout)
-    if is_true(found, "Failed"):
-        failure = condition(found, "Failed")
+    existing = await kube.get("Restore", context.namespace, name)
+    existing = await wait_for(
+        kube, existing or await kube.create(restore_manifest(context.namespace, step)), context.timeout
+    )
+    if is_true(existing, "Failed"):
+        failure = condition(existing, "Failed")
         raise StepFailed(f"Restore {name} failed: {failure.get('message')}", reason=failure.get("reason", "Failed"))
-    return done(f"Restore {name}: {condition(found, 'Complete').get('message')}", loss_seconds=restore_loss(found))
+    return done(
+        f"Restore {name}: {condition(existing, 'Complete').get('message')}", loss_seconds=restore_loss(existing)
+    )
 
 
 async def verify(context: Context, step: RecoveryStep) -> StepResult:

@@ -29,12 +29,12 @@ _DEMOTE = {"spec": {"replica": {"enabled": True, "promotionToken": None, "promot
 @asynccontextmanager
 async def _first_site(context: Context, step: RecoveryStep) -> AsyncIterator[Context]:
     address = SiteAddress(**step.details["peer"])
-    there = replace(context, namespace=address.namespace, cluster=address.name)
+    site_context = replace(context, namespace=address.namespace, cluster=address.name)
     if address.context is None:
-        yield there
+        yield site_context
         return
     async with connect(address.context) as kube:
-        yield replace(there, kube=kube)
+        yield replace(site_context, kube=kube)
 
 
 async def _read(site: Context) -> Object:
@@ -131,8 +131,8 @@ async def route_clients(context: Context, step: RecoveryStep) -> StepResult:
     if "peer" in step.details:
         try:
             async with _first_site(context, step) as first:
-                found = await first.kube.get("DatabaseCluster", first.namespace, first.cluster) or {}
-                host = found.get("spec", {}).get("replica", {}).get("source", {}).get("host", "")
+                resource = await first.kube.get("DatabaseCluster", first.namespace, first.cluster) or {}
+                host = resource.get("spec", {}).get("replica", {}).get("source", {}).get("host", "")
                 if step.details["peer"]["context"] is None:
                     host = names.write_host(context.cluster, context.namespace)
                 notes += await _publish(first, step, host, None)

@@ -18,10 +18,11 @@ from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.responses import NAMESPACE
 from matriarch.cli.serve.settings import Settings
-from matriarch.cli.serve.store_reader import STORE_PATIENCE, StoreContents, StoreReader
+from matriarch.cli.serve.store_reader import STORE_TIMEOUT, StoreContents, StoreReader
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.common.cache import Cached
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.text_limits import MAX_ECHOED_INPUT
 from matriarch.insights.source import Source
 from matriarch.migrations.database import open_database
 from matriarch.migrations.plan import read_plan
@@ -97,9 +98,9 @@ class LocalBackend:
 
     async def migrations(self, selection: Selection) -> models.Migrations:
         self._check(selection)
-        found = await self._migrations.get()
-        up_to_date = bool(found) and found[0]["upToDate"]
-        return {"upToDate": up_to_date, "cluster": self.name, "namespace": NAMESPACE, "migrations": found}
+        migrations = await self._migrations.get()
+        up_to_date = bool(migrations) and migrations[0]["upToDate"]
+        return {"upToDate": up_to_date, "cluster": self.name, "namespace": NAMESPACE, "migrations": migrations}
 
     async def backups(self, selection: Selection, limit: int) -> models.Backups:
         self._check(selection)
@@ -113,8 +114,8 @@ class LocalBackend:
         unstored = [
             responses.backup(self.name, each) for each in self._operations.of_kind("Backup") if not each.manifest
         ]
-        found = sorted([*unstored, *stored], key=lambda each: each["created"] or "", reverse=True)
-        return {"total": len(found), "backups": found[:limit]}
+        listed = sorted([*unstored, *stored], key=lambda each: each["created"] or "", reverse=True)
+        return {"total": len(listed), "backups": listed[:limit]}
 
     async def backup_health(self, selection: Selection) -> models.Health:
         self._check(selection)
@@ -158,12 +159,14 @@ class LocalBackend:
         for _, stored in await self.repository.stored():
             if responses.backup_name(stored.manifest) == name:
                 return responses.stored_backup(self.name, stored)
-        raise Refused(f"There is no backup {name[:80]}.", reason="NotFound")
+        raise Refused(f"There is no backup {name[:MAX_ECHOED_INPUT]}.", reason="NotFound")
 
     async def restore(self, namespace: str | None, name: str) -> models.Restore:
         self._check(Selection(namespace))
         if (operation := self._operations.find("Restore", name)) is None:
-            raise Refused(f"There was no restore {name[:80]} since the server started.", reason="NotFound")
+            raise Refused(
+                f"There was no restore {name[:MAX_ECHOED_INPUT]} since the server started.", reason="NotFound"
+            )
         return responses.restore(self.name, operation)
 
     async def submit(self, selection: Selection, request: ResourceRequest) -> models.Backup | models.Restore:
@@ -258,10 +261,10 @@ class LocalBackend:
             health = responses.backup_health(self.name, StoreContents(problem=NO_STORE), (), policy, datetime.now(UTC))
             health["conditions"][0]["reason"] = "NoStore"
             return health
-        found = await asyncio.gather(*(self._store_health(store, may_be_stale=may_be_stale) for store in stores))
+        by_store = await asyncio.gather(*(self._store_health(store, may_be_stale=may_be_stale) for store in stores))
         # The advice for these two is to take a backup, which another store's problem may prevent.
         minor = ("NoBackup", "Overdue")
-        return min(found, key=lambda health: (health["healthy"], health["conditions"][0]["reason"] in minor))
+        return min(by_store, key=lambda health: (health["healthy"], health["conditions"][0]["reason"] in minor))
 
     async def _store_health(self, store: StoreReader, *, may_be_stale: bool) -> models.Health:
         contents = await (store.recent_contents() if may_be_stale else store.contents.get())
@@ -280,7 +283,7 @@ class LocalBackend:
         except MatriarchError as error:
             return error
         preconditions = self.repository.preconditions[store]
-        errors = await preconditions.latest(STORE_PATIENCE) if may_be_stale else None
+        errors = await preconditions.latest(STORE_TIMEOUT) if may_be_stale else None
         if errors is None:
             errors = await preconditions.get()
         return next(iter(errors), None)

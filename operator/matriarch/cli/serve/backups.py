@@ -37,7 +37,7 @@ from matriarch.repository.stores.factory import open_store
 
 SCHEDULE = "serve"
 """The schedule's name in manifests. Retention deletes only backups that carry it."""
-SILENT_STORE = 20.0  # seconds; one store that hangs must not make a restore from another time out
+STORE_TIMEOUT = 20.0  # seconds; one store that hangs must not make a restore from another time out
 PRECONDITIONS_MAX_AGE = 30.0  # seconds; each run queries the catalogs, and tries a write to the store
 
 
@@ -81,7 +81,7 @@ class Backups:
 
     async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
         """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
-        limit = SILENT_STORE if len(self.stores) > 1 else None
+        limit = STORE_TIMEOUT if len(self.stores) > 1 else None
         contents = await asyncio.gather(*(store.contents_within(limit) for store in self.stores))
         if contents and not any(each.readable for each in contents):
             raise Unavailable(str(contents[0].problem), reason="StoreUnavailable")

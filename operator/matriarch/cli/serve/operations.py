@@ -17,7 +17,7 @@ from matriarch.repository.manifest import Manifest
 from matriarch.web import models
 from matriarch.web.responses import timestamp
 
-REMEMBERED = 200
+MAX_OPERATIONS = 200
 
 log = logging.getLogger(__name__)
 
@@ -42,9 +42,9 @@ class Operation:
 
 class Operations:
     def __init__(self, on_finished: Callable[[Operation], None]) -> None:
-        self.recent: deque[Operation] = deque(maxlen=REMEMBERED)
+        self.recent: deque[Operation] = deque(maxlen=MAX_OPERATIONS)
         """Newest first, like `events`."""
-        self.events: deque[models.Event] = deque(maxlen=REMEMBERED)
+        self.events: deque[models.Event] = deque(maxlen=MAX_OPERATIONS)
         self._on_finished = on_finished
         self._task: asyncio.Task[None] | None = None
 

@@ -68,7 +68,9 @@ class PostgresDatabase:
         own = node(self._server.address, "master-1", "replica" if server["standby"] else "primary")
         own["lsn"] = server["lsn"]
         nodes = [own, *(_replica(row, number, own["name"]) for number, row in enumerate(replicas, 1))]
-        mode = "quorum" if any(each["voter"] for each in nodes) else "async" if replicas else "alone"
+        mode = "async" if replicas else "alone"
+        if any(each["voter"] for each in nodes):
+            mode = "quorum"
         storage: models.Storage = {"volumeBytes": None, "databaseBytes": server["size"], "freeBytes": None}
         return Probe(server["version"], nodes, storage, "follow" if server["standby"] else mode, server["closed"])
 

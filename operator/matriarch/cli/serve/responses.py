@@ -16,7 +16,7 @@ from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.names import parse_timestamp
 from matriarch.web import models
-from matriarch.web.responses import LATE, occurrence, timestamp
+from matriarch.web.responses import OVERDUE_AFTER, occurrence, timestamp
 from matriarch.web.routes import BACKUPS, RESTORES
 
 NAMESPACE = "local"
@@ -144,7 +144,7 @@ def backup_health(
     elif newest is None:
         reason = "NoBackup"
         message = "The store has no backup that `serve` can restore. Take one."
-    elif is_overdue(contents, policy, now - LATE) and not (attempts and attempts[0].state == "Running"):
+    elif is_overdue(contents, policy, now - OVERDUE_AFTER) and not (attempts and attempts[0].state == "Running"):
         reason = "Overdue"
         message = f"The newest backup, from {finished(newest)}, is older than the schedule allows."
     else:
@@ -170,10 +170,11 @@ def migration(name: str, plan: Plan, now: datetime) -> models.Migration:
     blocking = next((state for state in ("Failed", "Changed", "Missing") if plan.names(state)), None)
     reason = "UpToDate" if plan.up_to_date else f"Migration{blocking or 'Pending'}"
     summary = f"{len(applied)} of {len(plan.migrations)} migrations are applied."
+    outdated_state = "Failed" if blocking else "Pending"
     return {
         "name": name,
         "upToDate": plan.up_to_date,
-        "state": "Ready" if plan.up_to_date else "Failed" if blocking else "Pending",
+        "state": "Ready" if plan.up_to_date else outdated_state,
         "reason": reason,
         "message": summary if plan.up_to_date else f"{summary} See `matriarch migrate status`.",
         "checked": timestamp(now),

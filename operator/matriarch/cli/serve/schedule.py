@@ -12,8 +12,8 @@ from matriarch.cli.serve.settings import BackupPolicy
 from matriarch.common.backoff import backoff
 
 POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended
-FIRST_RETRY = timedelta(seconds=10)
-LONGEST_RETRY = timedelta(hours=1)
+FIRST_RETRY_DELAY = timedelta(seconds=10)
+MAX_RETRY_DELAY = timedelta(hours=1)
 
 
 async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> None:
@@ -42,5 +42,5 @@ async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> 
             await operation.ended.wait()
             pending = operation.pending_stores
             attempts = attempts + 1
-            not_before = datetime.now(UTC) + backoff(attempts, FIRST_RETRY, LONGEST_RETRY)
+            not_before = datetime.now(UTC) + backoff(attempts, FIRST_RETRY_DELAY, MAX_RETRY_DELAY)
         await asyncio.sleep(POLL_SECONDS)

@@ -28,8 +28,8 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
 STORE_MAX_AGE = 2.0  # seconds
-STORE_PATIENCE = 0.5  # seconds for which the overview waits for a slow store
-DATABASE_PATIENCE = 5.0  # seconds to identify the database
+STORE_TIMEOUT = 0.5  # seconds for which the overview waits for a slow store
+DATABASE_TIMEOUT = 5.0  # seconds to identify the database
 INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
 
 
@@ -71,7 +71,7 @@ class StoreReader:
             return StoreContents(problem=f"{self.address} did not respond in time.", readable=False)
 
     async def recent_contents(self) -> StoreContents:
-        return await self.contents.latest(STORE_PATIENCE) or await self.contents.get()
+        return await self.contents.latest(STORE_TIMEOUT) or await self.contents.get()
 
     async def _read_store(self) -> StoreContents:
         try:
@@ -80,7 +80,7 @@ class StoreReader:
             return StoreContents(problem=str(error), readable=False)
         if len(folders) > 1:
             with contextlib.suppress(MatriarchError, TimeoutError):  # The backups of a lost database must be listed.
-                async with asyncio.timeout(DATABASE_PATIENCE):
+                async with asyncio.timeout(DATABASE_TIMEOUT):
                     self._own_folder = await folder_for_backup(self.spec, self.open_folder, self._url)
         own = folders.pop(self._own_folder if self._own_folder in folders else next(iter(folders)))
         return replace(own, others=tuple(backup for other in folders.values() for backup in other.backups))
@@ -128,17 +128,17 @@ class _FolderReader:
         keys = self._policy.keys
         key = (time.monotonic() // INSPECTION_MAX_AGE, list(self._store.list(catalog.CHECKS)))
         earlier = self._inspected if key == self._inspection_key else {}
-        found = dict(earlier)
+        inspected = dict(earlier)
         ids = [manifest.body.id for manifest in known.manifests]
         inspector = Inspector(self._store, known, keys)
         for backup in map(inspector.inspect, known.manifests) if earlier else inspector.inspect_all(known, {}):
-            found[backup.id] = backup
-            if backup.is_good and found.keys() >= set(ids):
+            inspected[backup.id] = backup
+            if backup.is_good and inspected.keys() >= set(ids):
                 break
-        backups = tuple(found[backup_id] for backup_id in ids)
-        if found != earlier:
+        backups = tuple(inspected[backup_id] for backup_id in ids)
+        if inspected != earlier:
             archive = restorable_now(self._store, keys, backups)
             self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
-        self._inspected = found
+        self._inspected = inspected
         self._inspection_key = key
         return backups

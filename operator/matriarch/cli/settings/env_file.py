@@ -68,12 +68,12 @@ def read_variables(
     earlier: dict[str, str] = {}
     scope = ChainMap(dict(environment), earlier) if environment_wins else ChainMap(earlier, dict(environment))
     for path, content in files:
-        for found in _assignments(decode(content)):
-            name = found.name.upper() if found.name.upper().startswith(PREFIXES) else found.name
-            if (value := _expand(found, scope, earlier)) is not None:
+        for assignment in _assignments(decode(content)):
+            name = assignment.name.upper() if assignment.name.upper().startswith(PREFIXES) else assignment.name
+            if (value := _expand(assignment, scope, earlier)) is not None:
                 earlier[name] = value
-            has_bare_hash = not found.quote and "#" in (found.value or "")
-            yield Variable(name, value or "", path, found.line, _problem(found, value), has_bare_hash)
+            has_bare_hash = not assignment.quote and "#" in (assignment.value or "")
+            yield Variable(name, value or "", path, assignment.line, _problem(assignment, value), has_bare_hash)
 
 
 def parse_env_files(
@@ -94,8 +94,8 @@ def parse_env_files(
     return values, warnings
 
 
-def _problem(found: _Assignment, value: str | None) -> str | None:
-    if found.value is None:
+def _problem(assignment: _Assignment, value: str | None) -> str | None:
+    if assignment.value is None:
         return "cannot be read. Write NAME=VALUE, and close any quote at the end of the value."
     if value is None:
         return (
@@ -154,21 +154,21 @@ def _line_end(text: str, start: int) -> int:
     return len(text) if end < 0 else end
 
 
-def _expand(found: _Assignment, variables: Mapping[str, str], in_files: Container[str]) -> str | None:
+def _expand(assignment: _Assignment, variables: Mapping[str, str], in_files: Container[str]) -> str | None:
     """Resolve escapes and references. Return None if that is impossible, so that no reference becomes a passphrase."""
-    if found.value is None or found.quote not in ("", '"'):
-        return found.value
+    if assignment.value is None or assignment.quote not in ("", '"'):
+        return assignment.value
 
     def substitute(match: re.Match[str]) -> str:
         if escaped := match["escaped"]:
-            return escaped.replace("n", "\n") if found.quote else match[0]
+            return escaped.replace("n", "\n") if assignment.quote else match[0]
         value: str | None = variables.get(match["name"] or "") or match["default"]
         return variables[match["name"] or ""] if value is None else value
 
     try:
-        if whole := re.fullmatch(r"\$([A-Za-z_]\w*)", found.value):
+        if whole := re.fullmatch(r"\$([A-Za-z_]\w*)", assignment.value):
             return variables[whole[1]]
-        return _SUBSTITUTION.sub(substitute, _add_braces(found.value, variables, in_files))
+        return _SUBSTITUTION.sub(substitute, _add_braces(assignment.value, variables, in_files))
     except KeyError:
         return None
 

@@ -125,8 +125,8 @@ class Project:
                 if self.is_initialized:
                     raise bad_value(problem) from None
                 warn(problem)
-        found = list(read_variables(contents, os.environ, environment_wins=True))
-        return [{each.name: each for each in found if each.file == name} for name, _ in reversed(contents)]
+        variables = list(read_variables(contents, os.environ, environment_wins=True))
+        return [{each.name: each for each in variables if each.file == name} for name, _ in reversed(contents)]
 
     def _layers(self) -> Iterator[dict[str, Variable]]:
         yield {name: Variable(name, value) for name, value in os.environ.items()}
@@ -134,18 +134,18 @@ class Project:
 
     def lookup(self, *names: str) -> Variable | None:
         """Return the one of these variables that takes precedence. An empty one counts as unset."""
-        found = (layer[name] for layer in self._layers() for name in names if name in layer)
-        return next((each for each in found if each.problem or each.text.strip()), None)
+        settings = (layer[name] for layer in self._layers() for name in names if name in layer)
+        return next((each for each in settings if each.problem or each.text.strip()), None)
 
     def get(self, *names: str) -> str | None:
-        return found.value.strip() if (found := self.lookup(*names)) else None
+        return setting.value.strip() if (setting := self.lookup(*names)) else None
 
     def values(self, names: Iterable[str]) -> dict[str, str]:
         return {name: value for name in names if (value := self.get(name))}
 
     def names(self, prefixes: str | tuple[str, ...]) -> list[str]:
-        found = {name for layer in self._layers() for name in layer if name.startswith(prefixes)}
-        return sorted(filter(self.lookup, found))
+        names = {name for layer in self._layers() for name in layer if name.startswith(prefixes)}
+        return sorted(filter(self.lookup, names))
 
     @property
     def saved_names(self) -> list[str]:
@@ -160,15 +160,15 @@ class Project:
         """Return the database of --url or of the settings, and report one that comes from a file."""
         if url := flag or os.environ.get("DATABASE_URL"):
             return DatabaseChoice(url)
-        if (found := self.lookup(*DATABASE_NAMES)) is None:
+        if (setting := self.lookup(*DATABASE_NAMES)) is None:
             return None
-        if found.name == "DATABASE_FROM":
-            return self._follow(found.value.strip(), quiet=quiet)
-        url = found.value.strip()
-        file = found.file
-        if found.name == "DATABASE_URL_FILE":
+        if setting.name == "DATABASE_FROM":
+            return self._follow(setting.value.strip(), quiet=quiet)
+        url = setting.value.strip()
+        file = setting.file
+        if setting.name == "DATABASE_URL_FILE":
             try:
-                url, file = read_file(self.path(found)).decode(errors="replace").strip(), url
+                url, file = read_file(self.path(setting)).decode(errors="replace").strip(), url
             except OSError as error:  # as in a fresh clone
                 if not quiet:
                     warn(f"Cannot read DATABASE_URL_FILE, {quoted(url)}: {error.strerror}. Set DATABASE_URL.")
@@ -223,13 +223,13 @@ class Project:
 
     def application_variables(self, folder: Path) -> list[dict[str, str]]:
         """Return the variables of each dotenv file in the root and in `folder`, on top of the `.env` beside it."""
-        found = []
+        variables = []
         for place in dict.fromkeys((self.root, self.root / "prisma", folder.absolute())):
             for path in sorted(place.glob("*")):
                 if is_dotenv(path.name):
                     with contextlib.suppress(OSError):
-                        found.append(read_values(place / ".env", path))
-        return found
+                        variables.append(read_values(place / ".env", path))
+        return variables
 
     def require_database(self, flag: str | None) -> DatabaseChoice:
         return self.database(flag) or usage(NO_DATABASE)
@@ -256,8 +256,8 @@ class Project:
 
     @property
     def migrations(self) -> Path | None:
-        found = self.beside_flags().lookup("MATRIARCH_MIGRATIONS")
-        return Path(os.path.relpath(self.path(found))) if found else None
+        setting = self.beside_flags().lookup("MATRIARCH_MIGRATIONS")
+        return Path(os.path.relpath(self.path(setting))) if setting else None
 
     @property
     def tool(self) -> Literal["prisma", "sql"] | None:

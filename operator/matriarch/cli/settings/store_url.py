@@ -106,7 +106,7 @@ def _azure(text: str, endpoint: str | None) -> AzureStore:
             reason=Reason.BAD_SPEC,
         )
     url = rf"(?i:azure)://(?P<account>{azure.ACCOUNT})/(?P<container>{azure.CONTAINER})(/(?P<prefix>[^#]*))?"
-    if (found := re.fullmatch(url, text)) is None:
+    if (match := re.fullmatch(url, text)) is None:
         raise Refused(
             "The value of --store is not a valid Azure URL. Use azure://account/container/prefix, with the names of "
             "the account and the container in lower case.",
@@ -118,9 +118,9 @@ def _azure(text: str, endpoint: str | None) -> AzureStore:
     if endpoint and not re.fullmatch(azure.ENDPOINT, endpoint):
         raise Refused("The Azure endpoint is invalid. Use the account's URL, without a query.", reason=Reason.BAD_SPEC)
     return AzureStore(
-        account=found["account"],
-        container=found["container"],
-        prefix=unquote(found["prefix"] or "").strip("/"),
+        account=match["account"],
+        container=match["container"],
+        prefix=unquote(match["prefix"] or "").strip("/"),
         endpoint=endpoint or None,
         credentials="",
     )

@@ -61,16 +61,16 @@ def _directory(path: Path) -> StoreSpec:
 
 
 def _listed_stores(project: Project, endpoint: str | None) -> list[StoreSpec]:
-    if (found := project.lookup("BACKUP_STORE")) is None:
+    if (setting := project.lookup("BACKUP_STORE")) is None:
         return []
     stores = []
-    for text in filter(None, map(str.strip, found.value.split(","))):
+    for text in filter(None, map(str.strip, setting.value.split(","))):
         try:
             spec = parse_store(text, _s3_endpoint(project, endpoint) if text.startswith("s3:") else endpoint)
         except Refused as error:
-            raise bad_value(str(error).replace("--store", found.name)) from None
+            raise bad_value(str(error).replace("--store", setting.name)) from None
         is_path = spec.local is not None and not text.startswith("file:/")
-        stores.append(_directory(project.path(found, text.removeprefix("file:"))) if is_path else spec)
+        stores.append(_directory(project.path(setting, text.removeprefix("file:"))) if is_path else spec)
     return stores
 
 
@@ -106,12 +106,12 @@ def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec
 
 
 def _gcs_credentials(project: Project) -> str:
-    if (found := project.lookup("BACKUP_GCS_KEY_FILE")) is None:
+    if (setting := project.lookup("BACKUP_GCS_KEY_FILE")) is None:
         return ""
     try:
-        return in_memory({"key.json": read_file(project.path(found)).decode("utf-8-sig", "replace")})
+        return in_memory({"key.json": read_file(project.path(setting)).decode("utf-8-sig", "replace")})
     except OSError as error:
-        message = f"Cannot read {found.name}, {quoted(found.value)}: {error.strerror}. Correct the path."
+        message = f"Cannot read {setting.name}, {quoted(setting.value)}: {error.strerror}. Correct the path."
         raise bad_value(message) from None
 
 
@@ -138,13 +138,13 @@ def read_keys(project: Project, files: Sequence[Path], *, required: bool = True)
     Unless it is `required`, the project's key file may be missing, as in a fresh clone.
     """
     keys = [Kek.read(path) for path in files]
-    found = Project(project.root, env_files=()).lookup(ENVIRONMENT) if files else project.lookup(*KEY_NAMES)
-    if found is not None and found.name == ENVIRONMENT:
-        if (stored := backup.stored_key(found.value)) != found.value:
+    setting = Project(project.root, env_files=()).lookup(ENVIRONMENT) if files else project.lookup(*KEY_NAMES)
+    if setting is not None and setting.name == ENVIRONMENT:
+        if (stored := backup.stored_key(setting.value)) != setting.value:
             warn(f"{ENVIRONMENT} is not a 32-byte key, so it is used as a passphrase.")
         keys.append(backup.parse_key(stored))
-    elif found is not None and (required or os.access(project.path(found), os.R_OK)):
-        keys.append(Kek.read(project.path(found)))
+    elif setting is not None and (required or os.access(project.path(setting), os.R_OK)):
+        keys.append(Kek.read(project.path(setting)))
     return tuple({key.id: key for key in keys}.values())
 
 
@@ -158,14 +158,14 @@ def replaced_by(spec: StoreSpec, project: Project) -> list[str]:
 def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[str]:
     """Describe the settings that have no effect. `overridden` are those that --store replaces."""
     given = project.names("BACKUP_")
-    found = []
+    unused = []
     for name in sorted({*given, *project.saved_names} - _KNOWN):
         similar = "".join(f" Did you mean {each}?" for each in difflib.get_close_matches(name.upper(), _KNOWN, 1, 0.8))
-        found.append(f"{name} is not a known setting, and is not used.{similar}")
+        unused.append(f"{name} is not a known setting, and is not used.{similar}")
     if replaced := sorted(_KNOWN.intersection(overridden)):
-        found.append(f"Because --store is given, these settings are not used: {', '.join(replaced)}.")
+        unused.append(f"Because --store is given, these settings are not used: {', '.join(replaced)}.")
         if "BACKUP_S3_ACCESS_KEY" in replaced:
-            found[-1] += " The keys apply only to the bucket in BACKUP_S3_BUCKET."
+            unused[-1] += " The keys apply only to the bucket in BACKUP_S3_BUCKET."
     for name, needed in (
         ("BACKUP_S3_REGION", ("BACKUP_S3_BUCKET",)),
         ("BACKUP_S3_ENDPOINT", ("BACKUP_S3_BUCKET", "BACKUP_STORE")),
@@ -173,12 +173,12 @@ def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[st
         ("BACKUP_AZURE_ACCOUNT", ("BACKUP_AZURE_CONTAINER",)),
     ):
         if name in given and name not in replaced and not project.lookup(*needed):
-            found.append(f"{name} is not used, because {needed[0]} is not set.")
+            unused.append(f"{name} is not used, because {needed[0]} is not set.")
     if key := project.lookup(*KEY_NAMES):
-        found += [f"{name} is not used, because {key.name} is set." for name in {*KEY_NAMES} & {*given} - {key.name}]
+        unused += [f"{name} is not used, because {key.name} is set." for name in {*KEY_NAMES} & {*given} - {key.name}]
     in_local_file = Project(project.root, env_files=(".env.local",)).names("BACKUP_")
     if unread := sorted(_KNOWN.intersection(in_local_file).difference(given)):
-        found.append(f"These settings in .env.local are not used: {', '.join(unread)}. Move them to .env.")
+        unused.append(f"These settings in .env.local are not used: {', '.join(unread)}. Move them to .env.")
     if replication := project.names("REPLICATION_"):
-        found.append(f"Only `matriarch import-settings` uses {', '.join(replication)}.")
-    return found
+        unused.append(f"Only `matriarch import-settings` uses {', '.join(replication)}.")
+    return unused

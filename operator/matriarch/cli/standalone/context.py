@@ -161,7 +161,7 @@ class StoreAccess:
         if self._options.store is not None:
             overridden = stores.replaced_by(self.spec, project)
             for name, is_on in (("BACKUP_ENCRYPTION", self.encrypts), ("BACKUP_COMPRESSION", self.compresses)):
-                if is_on and (found := project.lookup(name)) and not BOOLEANS.get(found.text.strip().lower()):
+                if is_on and (setting := project.lookup(name)) and not BOOLEANS.get(setting.text.strip().lower()):
                     overridden.append(name)
         warn(*stores.unused_settings(project, overridden))
 

@@ -44,6 +44,7 @@ from matriarch.repository.stores.base import clock_warnings
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
 
+_MAX_LISTED = 10  # items that are reported individually
 HISTORY_TIMEOUT = 20  # seconds
 
 
@@ -233,7 +234,9 @@ def _read_store(spec: StoreSpec, project: Project) -> BackupFacts:
         if not writable:
             problems.append(Problem(Reason.PERMISSION_DENIED, f"{spec.local.path} is not writable."))
         facts = replace(facts, is_writable=writable, free_bytes=shutil.disk_usage(spec.local.path).free)
-    return replace(facts, problems=tuple(problems), warnings=tuple(Problem("", text) for text in warnings[:10]))
+    return replace(
+        facts, problems=tuple(problems), warnings=tuple(Problem("", text) for text in warnings[:_MAX_LISTED])
+    )
 
 
 async def _performance_facts(url: str) -> PerformanceFacts:

@@ -10,7 +10,7 @@ from matriarch.cli.terminal import printable, table
 from matriarch.common.errors import MatriarchError
 from matriarch.migrations.check import CheckReport
 
-_LONGEST_COMMENT = 60_000  # GitHub accepts 65,536 characters.
+_MAX_COMMENT_LENGTH = 60_000  # GitHub accepts 65,536 characters.
 
 
 def format_text(report: CheckReport, error: MatriarchError | None) -> str:
@@ -32,7 +32,9 @@ def format_markdown(report: CheckReport, error: MatriarchError | None) -> str:
         parts.append("\n".join(map(_row, [head, ["---"] * len(head), *rehearsal_rows(report.rehearsal)])))
     parts += [_section("Warnings", _warnings(report)), _section("Not checked", report.not_checked)]
     text = "\n\n".join(filter(None, parts))
-    return text if len(text) <= _LONGEST_COMMENT else f"{text[:_LONGEST_COMMENT]}\n\nThe rest is in the JSON output."
+    return (
+        text if len(text) <= _MAX_COMMENT_LENGTH else f"{text[:_MAX_COMMENT_LENGTH]}\n\nThe rest is in the JSON output."
+    )
 
 
 def _verdict(report: CheckReport, error: MatriarchError | None) -> str:

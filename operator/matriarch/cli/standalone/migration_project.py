@@ -48,25 +48,25 @@ def choose_command(
     if words and tool != "command":
         usage("To run a command, write --tool command -- COMMAND.")
     folder = Path()
-    found = None
+    detected = None
     if not words:
         project = Project.find()
         folder = project.root if directory is None else package_folder(directory.absolute()) or project.root
-        found = tool_in(folder) if directory or project.migrations else detect_tool(folder)
-        if found == PRISMA_8:
+        detected = tool_in(folder) if directory or project.migrations else detect_tool(folder)
+        if detected == PRISMA_8:
             applies = (tool or project.tool) != "sql" and not (directory and any(directory.rglob("*.sql")))
         else:
             applies = not (tool or directory or project.tool or project.migrations)
-        if found is None or not found.command or not (applies or tool == "command"):
+        if detected is None or not detected.command or not (applies or tool == "command"):
             return (
                 usage("--tool command needs a command, as in -- alembic upgrade head.") if tool == "command" else None
             )
-        words = found.command
-        folder /= found.folder
-        note(f"using {found.label}: {shlex.join(words)}")
+        words = detected.command
+        folder /= detected.folder
+        note(f"using {detected.label}: {shlex.join(words)}")
     from matriarch.migrations.other_tools.local_command import LocalCommand
 
-    is_django = found is not None and found.name == "Django"
+    is_django = detected is not None and detected.name == "Django"
     settings = _application_settings(url, folder.absolute())
     return LocalCommand(tuple(words), folder, timeouts, url, redirects_django=is_django, settings=settings)
 

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from matriarch.migrations.rehearsal import Rehearsal
 
 REHEARSAL_COLUMNS = ("REHEARSED", "DURATION", "STRONGEST LOCK", "CHANGED", "LOST")
-_RECENT = 10  # applied migrations that the status lists
+_MAX_LISTED_APPLIED = 10  # applied migrations that the status lists
 _COMPARED = "Compared: the rows and constraints from before the deploy, and the triggers of rebuilt tables."
 _KINDS = {"Destructive": "destructive", "Locking": "locks a table", "NotAtomic": "not atomic", "MayFail": "may fail"}
 _NOTES = {"Changed": "the file differs from what was applied", "Missing": "applied, but not in the directory"}
@@ -24,7 +24,7 @@ _NOTES = {"Changed": "the file differs from what was applied", "Missing": "appli
 def format_status(plan: Plan) -> str:
     if not plan.migrations:
         return "There are no migrations."
-    older = set(plan.names("Applied")[:-_RECENT])
+    older = set(plan.names("Applied")[:-_MAX_LISTED_APPLIED])
     listed = [migration for migration in plan.migrations if migration.name not in older]
     rows = [(migration.name, migration.state, _note(migration)) for migration in listed]
     first = [(f"({len(older)} earlier)", "Applied", "")] if older else []
@@ -72,7 +72,7 @@ def rehearsal_rows(rehearsal: Rehearsal) -> Sequence[Sequence[str]]:
     rows = []
     for migration in rehearsal.migrations:
         lock = migration.lock
-        held = "none" if lock is None else f"{lock.mode} on {lock.table}" if lock.table else lock.mode
+        held = "none" if lock is None else lock.description
         unknown = [f"unknown for {name}, which cannot be read" for name in migration.not_compared]
         lost = "; ".join([*migration.describe_lost(), *unknown]) or "nothing"
         changed = "; ".join(migration.describe_changed()) or ("unknown" if unknown else "none")

@@ -65,7 +65,7 @@ async def reconcile_autoscaler(key: Key, env: Env) -> float | None:
     if (settings := cluster.spec.autoscaling) is None:
         await report_part(env, resource, MANAGER, [CONDITION], [], autoscaling=None)
         return None
-    state = _Round(cluster, resource["spec"].get("instances", 1), env.now(), _in_force(resource, cluster))
+    state = _Round(cluster, resource["spec"].get("instances", 1), env.now(), _effective_decisions(resource, cluster))
     try:
         await _decide(state, settings, await find_monitor(env, resource), env)
         first = next(iter(state.obstacles), None)
@@ -82,7 +82,7 @@ async def reconcile_autoscaler(key: Key, env: Env) -> float | None:
     return INTERVAL
 
 
-def _in_force(resource: Object, effective: DatabaseCluster) -> Object:
+def _effective_decisions(resource: Object, effective: DatabaseCluster) -> Object:
     """Return the recorded decisions, without those that the spec has switched off or overtaken since."""
     decided = dict(resource.get("status", {}).get("autoscaling") or {})
     settings = resource["spec"]["autoscaling"]
@@ -116,8 +116,8 @@ async def _forecast(monitor: Monitor) -> Forecasts:
 
 
 async def _claims(cluster: DatabaseCluster, env: Env) -> dict[str, Claim]:
-    found = await env.kube.list("PersistentVolumeClaim", cluster.metadata.namespace, {CLUSTER_LABEL: cluster.name})
-    return {claim["metadata"]["name"]: cluster_facts.claim(claim) for claim in found}
+    claims = await env.kube.list("PersistentVolumeClaim", cluster.metadata.namespace, {CLUSTER_LABEL: cluster.name})
+    return {claim["metadata"]["name"]: cluster_facts.claim(claim) for claim in claims}
 
 
 def _grow_volumes(

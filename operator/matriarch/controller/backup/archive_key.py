@@ -26,20 +26,24 @@ async def ensure(view: ClusterView, env: Env) -> ApiError | None:
     If a policy, a quota or a webhook rejects the Secret, the error is returned instead of raised, so that the reconcile
     can still recreate a lost Pod.
     """
-    b = view.blueprint
-    wanted = b.defaults.wal_archive
-    key = b.defaults.backup_keys[wanted.name] if wanted is not None else None
-    if wanted is None or key is None or key.name != encryption_key.generated_secret_name(b.name):
+    blueprint = view.blueprint
+    desired = blueprint.defaults.wal_archive
+    key = blueprint.defaults.backup_keys[desired.name] if desired is not None else None
+    if desired is None or key is None or key.name != encryption_key.generated_secret_name(blueprint.name):
         return None
-    if is_searching(b.cluster) or await env.kube.get("Secret", b.namespace, key.name) is not None:
+    if is_searching(blueprint.cluster) or await env.kube.get("Secret", blueprint.namespace, key.name) is not None:
         return None
-    place = store.StoreLocation(store=wanted.store, folder="", key=key, cluster=b.name)
+    place = store.StoreLocation(store=desired.store, folder="", key=key, cluster=blueprint.name)
     try:
         await encryption_key.ensure(
-            env.kube, b.namespace, b.name, place, await backups_of(env.kube, b.namespace, b.name)
+            env.kube,
+            blueprint.namespace,
+            blueprint.name,
+            place,
+            await backups_of(env.kube, blueprint.namespace, blueprint.name),
         )
     except (Forbidden, Invalid, WebhookUnavailable) as e:
-        return None if wanted.waits else e
+        return None if desired.waits else e
     return None
 
 

@@ -18,6 +18,7 @@ from matriarch.api.backup.stores import BackupStore
 from matriarch.api.cluster.defaults import ClusterDefaults, WalArchiveDefaults, wal_archive
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.view import ERASING
@@ -37,9 +38,9 @@ from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
-WITHIN = timedelta(seconds=60)
+ARCHIVE_START_TIMEOUT = timedelta(seconds=60)
 """How long a physical Backup waits for the archive that starts with it. This usually takes a few seconds."""
-PODS_WITHIN = timedelta(minutes=10)
+POD_REPLACEMENT_TIMEOUT = timedelta(minutes=10)
 """How long it waits for Pods to be replaced, when the running Pods lack the credentials for the archive."""
 
 
@@ -50,10 +51,12 @@ def with_effective_archive(
 
     `notes` are the Lease's annotations.
     """
-    return _in_force(cluster, defaults, _noted(cluster) or _on_lease(notes or {}))
+    return _effective_defaults(cluster, defaults, _state_from_status(cluster) or _state_from_lease(notes or {}))
 
 
-def _in_force(cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoArchiveState | None) -> ClusterDefaults:
+def _effective_defaults(
+    cluster: DatabaseCluster, defaults: ClusterDefaults, begun: AutoArchiveState | None
+) -> ClusterDefaults:
     wal = defaults.wal_archive
     spec = cluster.spec.backup
     if wal is not None and _is_refused(cluster, begun):
@@ -80,8 +83,12 @@ def _is_refused(cluster: DatabaseCluster, begun: AutoArchiveState | None) -> boo
 
 def for_backups(cluster: DatabaseCluster, defaults: ClusterDefaults) -> ClusterDefaults:
     """Return the same as `with_effective_archive`, except that `wal_archive` is None until the archive has started."""
-    found = with_effective_archive(cluster, defaults)
-    return replace(found, wal_archive=None) if found.wal_archive is not None and found.wal_archive.waits else found
+    effective = with_effective_archive(cluster, defaults)
+    return (
+        replace(effective, wal_archive=None)
+        if effective.wal_archive is not None and effective.wal_archive.waits
+        else effective
+    )
 
 
 async def next_archive_status(
@@ -89,23 +96,23 @@ async def next_archive_status(
 ) -> Object | None:
     """Return the new value of `status.backup.archive`. `open_` holds the cluster's unfinished Backups."""
     asked = wal_archive(cluster.spec)
-    begun = _noted(cluster)
+    begun = _state_from_status(cluster)
     if begun is None and _buckets(cluster):
         lease = await env.kube.get("Lease", cluster.metadata.namespace, cluster.metadata.name)
-        begun = _on_lease(annotations_of(lease))
-    wal = _in_force(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
+        begun = _state_from_lease(annotations_of(lease))
+    wal = _effective_defaults(cluster, replace(defaults, wal_archive=asked), begun).wal_archive
     facts = _collect_facts(cluster, wal, open_, env)
     if asked is not None and not asked.waits:
-        found = step_requested(begun, facts, (wal or asked).name, cluster.metadata.generation)
-        return _status(found) if found is not None else None
+        next_state = step_requested(begun, facts, (wal or asked).name, cluster.metadata.generation)
+        return _status(next_state) if next_state is not None else None
     can = wants_to_begin(begun, facts) and not _outdated(cluster) and await _can_begin(cluster, defaults, env)
-    found = step(begun, facts, can_begin=can)
-    if found is None:
+    next_state = step(begun, facts, can_begin=can)
+    if next_state is None:
         return None
-    if found.works and wal is not None and not await _is_read_here(cluster, defaults, wal, env):
-        why = f"the key of store {wal.name} is a public key, and archiving must decrypt stored WAL to compare it."
-        found = AutoArchiveState(store=wal.name, gave_up=facts.now, why=why)
-    return _status(found)
+    if next_state.works and wal is not None and not await _can_decrypt(cluster, defaults, wal, env):
+        reason = f"the key of store {wal.name} is a public key, and archiving must decrypt stored WAL to compare it."
+        next_state = AutoArchiveState(store=wal.name, gave_up=facts.now, why=reason)
+    return _status(next_state)
 
 
 async def wait_for_archive(
@@ -116,15 +123,22 @@ async def wait_for_archive(
     If the backup began first, the WAL that follows its end would be missing from the archive.
     """
     asked = wal_archive(cluster.spec)
-    made = parse_time(backup["metadata"]["creationTimestamp"])
-    if asked is None or not asked.waits or cluster.status.wal_archive is not None or not _into(backup, cluster, asked):
+    created_at = parse_time(backup["metadata"]["creationTimestamp"])
+    if (
+        asked is None
+        or not asked.waits
+        or cluster.status.wal_archive is not None
+        or not _targets_store(backup, cluster, asked)
+    ):
         return None
-    begun = _noted(cluster)
+    begun = _state_from_status(cluster)
     facts = _collect_facts(cluster, None, open_, env)
     if begun is not None and begun.works and not begun.proven:
-        late = facts.now - (begun.since or facts.now) > WITHIN
+        late = facts.now - (begun.since or facts.now) > ARCHIVE_START_TIMEOUT
     else:
-        late = not wants_to_begin(begun, facts) or made is None or facts.now - made > PODS_WITHIN
+        late = (
+            not wants_to_begin(begun, facts) or created_at is None or facts.now - created_at > POD_REPLACEMENT_TIMEOUT
+        )
     if late or not await _can_begin(cluster, defaults, env):
         return None
     message = "Waiting for WAL archiving to start, so that no WAL is missing after this backup."
@@ -135,7 +149,7 @@ async def wait_for_archive(
 
 def abandon_reason(cluster: DatabaseCluster) -> str:
     """Return why the archive was abandoned, or an empty string if it was not."""
-    begun = _noted(cluster)
+    begun = _state_from_status(cluster)
     asked = wal_archive(cluster.spec)
     if begun is None or begun.works or asked is None or not (asked.waits or _is_refused(cluster, begun)):
         return ""
@@ -148,10 +162,10 @@ def _collect_facts(
     """Collect the facts for the automatic archive's rules. `wal` is the effective archive."""
     default = wal_archive(cluster.spec)
     archive = cluster.status.wal_archive
-    made = [
+    creation_times = [
         parse_time(b["metadata"]["creationTimestamp"])
         for b in open_
-        if default is not None and b["spec"].get("method") == "physical" and _into(b, cluster, default)
+        if default is not None and b["spec"].get("method") == "physical" and _targets_store(b, cluster, default)
     ]
     true = {c.type for c in cluster.status.conditions if c.status == "True"}
     stored = (
@@ -162,7 +176,7 @@ def _collect_facts(
         now=env.now(),
         buckets=tuple(_buckets(cluster)),
         default=default.name if default is not None else None,
-        backup=max((time for time in made if time is not None), default=None),
+        backup=max((time for time in creation_times if time is not None), default=None),
         stored=stored,
         failing=not idle and cluster.status.primary is not None and not _outdated(cluster),
         pressure="VolumePressure" in true,
@@ -189,9 +203,9 @@ def _buckets(cluster: DatabaseCluster) -> dict[str, BackupStore]:
     return {store.name: store for store in backup.stores if store.local is None}
 
 
-def _into(backup: Object, cluster: DatabaseCluster, wanted: WalArchiveDefaults) -> bool:
+def _targets_store(backup: Object, cluster: DatabaseCluster, desired: WalArchiveDefaults) -> bool:
     stores = cluster.spec.backup.stores if cluster.spec.backup is not None else []
-    return (backup["spec"].get("store") or (stores[0].name if stores else "")) == wanted.name
+    return (backup["spec"].get("store") or (stores[0].name if stores else "")) == desired.name
 
 
 async def _can_begin(cluster: DatabaseCluster, defaults: ClusterDefaults, env: Env) -> bool:
@@ -200,10 +214,10 @@ async def _can_begin(cluster: DatabaseCluster, defaults: ClusterDefaults, env: E
     if wal is None:
         return False
     needs = await backup_store.needs(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
-    return check_dependencies(needs) is None and await _is_read_here(cluster, defaults, wal, env)
+    return check_dependencies(needs) is None and await _can_decrypt(cluster, defaults, wal, env)
 
 
-async def _is_read_here(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults, env: Env) -> bool:
+async def _can_decrypt(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveDefaults, env: Env) -> bool:
     return await backup_store.can_decrypt(env.kube, cluster.metadata.namespace, _place(cluster, defaults, wal))
 
 
@@ -211,7 +225,7 @@ def _place(cluster: DatabaseCluster, defaults: ClusterDefaults, wal: WalArchiveD
     return StoreLocation(store=wal.store, folder="", key=defaults.backup_keys[wal.name], cluster=cluster.metadata.name)
 
 
-def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
+def _state_from_status(cluster: DatabaseCluster) -> AutoArchiveState | None:
     found = cluster.status.backup.archive if cluster.status.backup is not None else None
     if found is None:
         archive = cluster.status.wal_archive
@@ -231,20 +245,20 @@ def _noted(cluster: DatabaseCluster) -> AutoArchiveState | None:
     )
 
 
-def _on_lease(notes: Mapping[str, str]) -> AutoArchiveState | None:
+def _state_from_lease(notes: Mapping[str, str]) -> AutoArchiveState | None:
     """Return the archive state on the Lease, for a resource that was recreated or restored without its status."""
     store = notes.get(names.ARCHIVES_TO) if ERASING not in notes else None  # erased data leaves no archive to continue
     return AutoArchiveState(store=store, proven=True) if store else None
 
 
 def _status(begun: AutoArchiveState) -> dict[str, Any]:
-    found = {
+    fields = {
         "store": begun.store,
         "proven": begun.proven or None,
         "begunAt": rfc3339(begun.since),
         "failingSince": rfc3339(begun.failing_since),
         "gaveUpAt": rfc3339(begun.gave_up),
         "refusedGeneration": begun.refused_generation,
-        "message": begun.why[:1024] or None,
+        "message": begun.why[:MAX_STATUS_TEXT] or None,
     }
-    return without_none(found)
+    return without_none(fields)

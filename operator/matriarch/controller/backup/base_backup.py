@@ -9,10 +9,10 @@ controller. `bootstrap.fromStore` and a major upgrade create their first Backup 
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import dataclass
 from datetime import datetime
 
+from matriarch.common.digests import short_digest
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext, creation_order, is_base, is_finished
 from matriarch.controller.bootstrap.state import BootstrapPhase
@@ -182,10 +182,10 @@ def _replacement(context: BackupContext) -> _Replacement | None:
 
 def _has_backups_of_replaced_data(context: BackupContext) -> bool:
     """Detect a major upgrade, or a physical in-place restore whose Restore was deleted."""
-    made = parse_time(context.cluster.metadata.creation_timestamp) if context.cluster is not None else None
+    created_at = parse_time(context.cluster.metadata.creation_timestamp) if context.cluster is not None else None
     own = {b["metadata"]["name"] for b in context.own}
     ended = (status_time(b, "finishedAt") for b in context.backups if b["metadata"]["name"] not in own)
-    return made is not None and any(time is not None and time > made for time in ended)
+    return created_at is not None and any(time is not None and time > created_at for time in ended)
 
 
 def _good_backups(context: BackupContext, replacement: _Replacement) -> list[Object]:
@@ -242,7 +242,7 @@ def _series(context: BackupContext, cause: object) -> str:
     """Return the ID that all attempts for one cause share."""
     assert context.cluster is not None
     identity = f"{context.cluster.metadata.uid}/{context.cluster.status.system_identifier}/{cause}"
-    return hashlib.sha256(identity.encode()).hexdigest()[:6]
+    return short_digest(identity, length=6)
 
 
 def _attempt(backup: Object) -> str:

@@ -32,7 +32,7 @@ from matriarch.repository import names, records
 from matriarch.resources.jobs.job import labels
 
 PINNED_LABEL = "matriarch.dev/pinned"
-CHOOSES_WITHIN = timedelta(days=7)
+RESTORE_CHECK_TIMEOUT = timedelta(days=7)
 """The longest that a Restore's check can take. Retention waits this long for a check, and no longer if it hangs."""
 OF_CLUSTER = "ClusterBackups"
 """The kind of the queue key that stands for all Backups of one cluster."""
@@ -102,9 +102,9 @@ class BackupContext:
         Backups of data that a physical in-place Restore replaced.
         """
         identifier = self.cluster.status.system_identifier if self.cluster is not None else None
-        made = parse_time(self.cluster.metadata.creation_timestamp) if self.cluster is not None else None
+        created_at = parse_time(self.cluster.metadata.creation_timestamp) if self.cluster is not None else None
         folder = backup_store.folder(self.namespace, self.name, identifier) if identifier else None
-        return tuple(b for b in self.backups if not _of_others(status_of(b), made, folder))
+        return tuple(b for b in self.backups if not _is_of_other_data(status_of(b), created_at, folder))
 
     @property
     def restoring(self) -> Object | None:
@@ -115,8 +115,8 @@ class BackupContext:
 async def gather(namespace: str, name: str, env: Env) -> BackupContext:
     """Read the context for one reconcile. Jobs and Secrets are read later, for each Backup that needs them."""
     now = env.now()
-    found = await env.kube.get("DatabaseCluster", namespace, name)
-    cluster = DatabaseCluster.model_validate(with_reported_version(found)) if found is not None else None
+    resource = await env.kube.get("DatabaseCluster", namespace, name)
+    cluster = DatabaseCluster.model_validate(with_reported_version(resource)) if resource is not None else None
     ours = tuple(sorted(await backups_of(env.kube, namespace, name), key=creation_order))
     restores = await env.kube.list("Restore", namespace)
     schedules = await env.kube.list("BackupSchedule", namespace)
@@ -125,7 +125,7 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
         namespace=namespace,
         name=name,
         now=now,
-        cluster_object=found,
+        cluster_object=resource,
         cluster=cluster,
         defaults=auto_archive.for_backups(cluster, fill(name, cluster.spec)) if cluster is not None else None,
         backups=ours,
@@ -135,12 +135,12 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
         ),
         schedules=tuple(s for s in schedules if s["spec"]["cluster"] == name),
         proven=tuple(sorted(records.verified_backup_ids(ours, restores, schedules))),
-        read=(*being_read(ours, restores), *rollback_backups(migrations, ours)),
+        read=(*needed_by_restores(ours, restores), *rollback_backups(migrations, ours)),
         choosing=next((r["metadata"]["name"] for r in restores if is_choosing(r, now)), ""),
     )
 
 
-def _of_others(status: Mapping[str, Any], made: datetime | None, folder: str | None) -> bool:
+def _is_of_other_data(status: Mapping[str, Any], created_at: datetime | None, folder: str | None) -> bool:
     """Return whether a Backup belongs to data other than the cluster's current data.
 
     It does if it is in another folder, and either finished before the cluster was created or records a different system
@@ -151,7 +151,7 @@ def _of_others(status: Mapping[str, Any], made: datetime | None, folder: str | N
     if status.get("folder") == folder:
         return False
     replaced = folder is not None and system is not None and not folder.endswith(f"-{system}")
-    return replaced or (ended is not None and made is not None and ended < made)
+    return replaced or (ended is not None and created_at is not None and ended < created_at)
 
 
 def is_pinned(backup: Object) -> bool:
@@ -159,51 +159,52 @@ def is_pinned(backup: Object) -> bool:
     return labels_of(backup).get(PINNED_LABEL) == "true"
 
 
-def being_read(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[str, ...]:
+def needed_by_restores(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[str, ...]:
     """Return the ids of the backups that unfinished Restores need.
 
     A Restore that has not checked its backup yet only names a Backup resource, and may stay in that state for a long
     time.
     """
     by_record = {b["metadata"]["name"]: status_of(b).get("id") for b in backups}
-    found: set[str] = set()
+    backup_ids: set[str] = set()
     for restore in restores:
         if is_finished(restore):
             continue
         if restore["spec"].get("inPlace") and status_of(restore).get("safetyBackup"):
-            found.update(by_record.get(name) or "" for name in safety_backups(restore))
+            backup_ids.update(by_record.get(name) or "" for name in safety_backups(restore))
         if chosen := names.parse(status_of(restore).get("backupName") or ""):
-            found.add(chosen.id)
+            backup_ids.add(chosen.id)
         elif record := restore["spec"]["source"].get("backup"):
-            found.add(by_record.get(record["name"]) or "")
+            backup_ids.add(by_record.get(record["name"]) or "")
         else:
-            found.add(_named(restore))
-    return tuple(sorted(found - {""}))
+            backup_ids.add(_requested_backup(restore))
+    return tuple(sorted(backup_ids - {""}))
 
 
 def is_choosing(restore: Object, now: datetime) -> bool:
     """Return whether only the Restore's check can determine its backup, and that check may still be running."""
     known = status_of(restore).get("backupName") or restore["spec"]["source"].get("backup")
-    is_open = "undo" in restore["spec"] or not (known or _named(restore))  # an undo chooses by the transaction
-    return is_open and not is_finished(restore) and now - creation_time(restore) < CHOOSES_WITHIN
+    # An undo chooses by the transaction.
+    is_open = "undo" in restore["spec"] or not (known or _requested_backup(restore))
+    return is_open and not is_finished(restore) and now - creation_time(restore) < RESTORE_CHECK_TIMEOUT
 
 
-def _named(restore: Object) -> str:
+def _requested_backup(restore: Object) -> str:
     """Return the backup id or Backup name in `source.store.backupId`.
 
     Return an empty string for `latest` or an abbreviation, which could refer to a different backup later.
     """
-    wanted = (restore["spec"]["source"].get("store") or {}).get("backupId") or ""
-    if exact := names.parse(wanted):
+    desired = (restore["spec"]["source"].get("store") or {}).get("backupId") or ""
+    if exact := names.parse(desired):
         return exact.id
-    return "" if wanted == "latest" or names.is_short(wanted) else wanted
+    return "" if desired == "latest" or names.is_short(desired) else desired
 
 
-def cluster_store_location(context: BackupContext, wanted: str | None) -> StoreLocation | None:
+def cluster_store_location(context: BackupContext, desired: str | None) -> StoreLocation | None:
     """Return the location of the named store in the cluster's current spec. The default is the first store."""
     cluster = context.cluster
     defaults = context.defaults
-    store = next((s for s in context.stores if wanted in (None, s.name)), None)
+    store = next((s for s in context.stores if desired in (None, s.name)), None)
     if cluster is None or defaults is None or store is None:
         return None
     identifier = cluster.status.system_identifier
@@ -215,55 +216,55 @@ def cluster_store_location(context: BackupContext, wanted: str | None) -> StoreL
     )
 
 
-def beside_archive(context: BackupContext, place: StoreLocation | None) -> bool:
+def is_archive_location(context: BackupContext, location: StoreLocation | None) -> bool:
     """Return whether the cluster currently archives WAL to this location.
 
     A restore reads only one store. The folder must match too, because a cluster whose files were replaced continues in
     a new folder.
     """
     archive = cluster_store_location(context, context.archive.name) if context.archive else None
-    if place is None or archive is None or not archive.folder:
+    if location is None or archive is None or not archive.folder:
         return False
-    return backup_store.address(archive) == backup_store.address(place)
+    return backup_store.address(archive) == backup_store.address(location)
 
 
 def is_base(context: BackupContext, backup: Object) -> bool:
     """Return whether the cluster's current WAL archive can be replayed onto this complete Backup."""
-    place = backup_store.location_of(Backup.model_validate(backup))
-    return backup["spec"].get("method") == "physical" and beside_archive(context, place)
+    location = backup_store.location_of(Backup.model_validate(backup))
+    return backup["spec"].get("method") == "physical" and is_archive_location(context, location)
 
 
-async def ensure_key(env: Env, context: BackupContext, place: StoreLocation) -> None:
+async def ensure_key(env: Env, context: BackupContext, location: StoreLocation) -> None:
     if context.cluster is None or not is_searching(context.cluster):  # a predecessor needs its own key back
-        await encryption_key.ensure(env.kube, context.namespace, context.name, place, context.backups)
+        await encryption_key.ensure(env.kube, context.namespace, context.name, location, context.backups)
 
 
 async def prepare(env: Env, context: BackupContext, place: StoreLocation) -> None:
     """Create the operator-managed encryption key, and create or expand the claim of a local store."""
     await ensure_key(env, context, place)
-    wanted = backup_store.desired_claim(place, context.namespace, labels(context.name, "store"))
-    if wanted is None:
+    desired = backup_store.desired_claim(place, context.namespace, labels(context.name, "store"))
+    if desired is None:
         return
-    there = await env.kube.get(wanted["kind"], context.namespace, wanted["metadata"]["name"])
-    if there is not None:
-        await encryption_key.protect_from_pruning(env.kube, there, wanted["metadata"]["labels"])
-        await _grow(env, context, there, wanted)
+    existing = await env.kube.get(desired["kind"], context.namespace, desired["metadata"]["name"])
+    if existing is not None:
+        await encryption_key.protect_from_pruning(env.kube, existing, desired["metadata"]["labels"])
+        await _grow(env, context, existing, desired)
         return
     try:
-        await create_if_absent(env, wanted)
+        await create_if_absent(env, desired)
     except (Forbidden, Invalid) as e:  # a quota or a policy; whatever needs the claim reports it as missing
         if context.cluster_object is not None:
-            message = f"Cannot create the backup store volume {wanted['metadata']['name']}: {e}"
+            message = f"Cannot create the backup store volume {desired['metadata']['name']}: {e}"
             await env.recorder.record(context.cluster_object, "StoreNotMade", message, kind="Warning")
 
 
-async def _grow(env: Env, context: BackupContext, there: Object, wanted: Object) -> None:
+async def _grow(env: Env, context: BackupContext, existing: Object, desired: Object) -> None:
     """Expand the claim if the spec asks for more. Kubernetes cannot shrink a claim, and resizes only bound ones."""
-    name = wanted["metadata"]["name"]
-    size = wanted["spec"]["resources"]["requests"]["storage"]
-    ours = there["metadata"].get("labels", {}).items() >= wanted["metadata"]["labels"].items()
-    bound = status_of(there).get("phase") == "Bound"
-    if not ours or not bound or quantity(size) <= quantity(there["spec"]["resources"]["requests"]["storage"]):
+    name = desired["metadata"]["name"]
+    size = desired["spec"]["resources"]["requests"]["storage"]
+    ours = existing["metadata"].get("labels", {}).items() >= desired["metadata"]["labels"].items()
+    bound = status_of(existing).get("phase") == "Bound"
+    if not ours or not bound or quantity(size) <= quantity(existing["spec"]["resources"]["requests"]["storage"]):
         return
     merge = {"spec": {"resources": {"requests": {"storage": size}}}}
     try:

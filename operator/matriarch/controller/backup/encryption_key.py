@@ -44,23 +44,23 @@ def find_dependent_backup(secret: str, backups: Iterable[Object]) -> str | None:
 
 def needs(backups: Iterable[Object]) -> list[KeyDependency]:
     """Return the Secret that each complete, encrypted Backup depends on."""
-    found = []
+    dependencies = []
     for backup in backups:
         status = status_of(backup)
         secret = (status.get("keySecret") or {}).get("name")
         if secret and status.get("phase") == Phase.COMPLETE:
-            found.append(KeyDependency(backup["metadata"]["name"], secret))
-    return found
+            dependencies.append(KeyDependency(backup["metadata"]["name"], secret))
+    return dependencies
 
 
-async def present(kube: Kube, namespace: str, needed: Iterable[KeyDependency]) -> frozenset[str]:
+async def existing_secrets(kube: Kube, namespace: str, needed: Iterable[KeyDependency]) -> frozenset[str]:
     """Return the names of the needed Secrets that exist, are not empty and are not being deleted."""
-    found = set()
+    existing = set()
     for name in {need.secret for need in needed}:
         secret = await kube.get("Secret", namespace, name)
         if secret is not None and secret.get("data") and not secret["metadata"].get("deletionTimestamp"):
-            found.add(name)
-    return frozenset(found)
+            existing.add(name)
+    return frozenset(existing)
 
 
 async def ids(kube: Kube, namespace: str, backups: Iterable[Object], current: Mapping[str, str]) -> frozenset[str]:
@@ -70,7 +70,7 @@ async def ids(kube: Kube, namespace: str, backups: Iterable[Object], current: Ma
     store, and Jobs test only the current key. An earlier Secret with a passphrase is assumed to be unchanged.
     """
     labels_by_entry: dict[tuple[str, str], str | None] = {}
-    found = set()
+    key_ids = set()
     for backup in backups:
         status = status_of(backup)
         ref = status.get("keySecret") or {}
@@ -80,27 +80,27 @@ async def ids(kube: Kube, namespace: str, backups: Iterable[Object], current: Ma
         if entry not in labels_by_entry:
             labels_by_entry[entry] = fingerprint(await kube.get("Secret", namespace, entry[0]), entry[1])
         if labels_by_entry[entry] != PASSPHRASE:
-            found.add(labels_by_entry[entry])
+            key_ids.add(labels_by_entry[entry])
         elif current.get((status.get("store") or {}).get("name", "")) != ref["name"]:
-            found.add(status.get("keyId"))
-    return frozenset(key for key in found if key is not None)
+            key_ids.add(status.get("keyId"))
+    return frozenset(key for key in key_ids if key is not None)
 
 
-async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation, backups: Iterable[Object]) -> None:
+async def ensure(kube: Kube, namespace: str, cluster: str, location: StoreLocation, backups: Iterable[Object]) -> None:
     """Generate the key if the operator manages it and no Backup depends on an earlier one.
 
     A Secret with a user-chosen name must be created by the user.
     """
-    if place.key is None or place.key.name != generated_secret_name(cluster) or (place.key.key or KEY) != KEY:
+    if location.key is None or location.key.name != generated_secret_name(cluster) or (location.key.key or KEY) != KEY:
         return
-    there = await kube.get("Secret", namespace, place.key.name)
-    if there is not None:
-        await protect_from_pruning(kube, there, labels(cluster, "key"))
-    if there is not None or find_dependent_backup(place.key.name, backups):
+    existing = await kube.get("Secret", namespace, location.key.name)
+    if existing is not None:
+        await protect_from_pruning(kube, existing, labels(cluster, "key"))
+    if existing is not None or find_dependent_backup(location.key.name, backups):
         return
     key = Kek.generate()
     metadata = {
-        "name": place.key.name,
+        "name": location.key.name,
         "namespace": namespace,
         "labels": labels(cluster, "key"),
         "annotations": {KEY_ID: key.id, **KEPT},
@@ -113,40 +113,40 @@ async def ensure(kube: Kube, namespace: str, cluster: str, place: StoreLocation,
     log.info("generated encryption key %s for the backups of %s/%s", key.id, namespace, cluster)
 
 
-async def protect_from_pruning(kube: Kube, there: Object, ours: Mapping[str, str]) -> ApiError | None:
+async def protect_from_pruning(kube: Kube, existing: Object, ours: Mapping[str, str]) -> ApiError | None:
     """Add the annotations that prevent pruning to an object that an earlier operator version created without them.
 
     `ours` holds the labels that identify the object as the operator's. If a policy or a webhook rejects the patch, the
     error is returned instead of raised, because nothing depends on the patch.
     """
-    metadata = there["metadata"]
+    metadata = existing["metadata"]
     annotations = (metadata.get("annotations") or {}).items()
     if (metadata.get("labels") or {}).items() >= ours.items() and not annotations >= KEPT.items():
         change = {"metadata": {"annotations": KEPT}}
         try:
-            await kube.patch(there["kind"], metadata["namespace"], metadata["name"], change)
+            await kube.patch(existing["kind"], metadata["namespace"], metadata["name"], change)
         except (Forbidden, Invalid, WebhookUnavailable) as e:
             return e
     return None
 
 
 def report_lost_key(
-    needs: tuple[JobDependency, ...], place: StoreLocation, cluster: str, backups: Iterable[Object]
+    needs: tuple[JobDependency, ...], location: StoreLocation, cluster: str, backups: Iterable[Object]
 ) -> tuple[JobDependency, ...]:
     """Report a missing generated key as `KeyLost` if backups depend on it, with a message that explains the risk."""
-    if place.key is None or place.key.name != generated_secret_name(cluster):
+    if location.key is None or location.key.name != generated_secret_name(cluster):
         return needs
-    holder = find_dependent_backup(place.key.name, backups)
+    holder = find_dependent_backup(location.key.name, backups)
     if holder is None:
         return needs
     lost = (
-        f"Secret {place.key.name} is missing, and backups such as Backup {holder} cannot be decrypted without "
+        f"Secret {location.key.name} is missing, and backups such as Backup {holder} cannot be decrypted without "
         "its key. Restore the Secret from your copy. Without a copy, those backups are lost: delete their "
         "Backup resources, and a new key is generated."
     )
     return tuple(
         replace(need, found=frozenset(need.keys), problem=lost, reason="KeyLost")
-        if need.name == place.key.name and need.found is None
+        if need.name == location.key.name and need.found is None
         else need
         for need in needs
     )

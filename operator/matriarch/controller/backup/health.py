@@ -70,36 +70,36 @@ async def report(env: Env, context: BackupContext) -> None:
     if cluster is None or context.cluster is None or cluster["metadata"].get("deletionTimestamp"):
         METRICS.clusters.pop((context.namespace, context.name), None)
         return
-    if (place := cluster_store_location(context, None)) is not None and not context.has_members:
-        await prepare(env, context, place)
+    if (location := cluster_store_location(context, None)) is not None and not context.has_members:
+        await prepare(env, context, location)
     keys = await store_keys.read_store_keys(env, context)
-    healthy = _healthy(context)
+    healthy = _healthy_condition(context)
     # A parent has no store folder or archive. Its members report those themselves.
     with_data = replace(context, cluster=None, defaults=None) if context.has_members else context
     aims = objectives.evaluate_objectives(context, await parent_facts(context, env) if context.has_members else None)
-    tended = await store_maintenance.maintain_stores(env, with_data)
-    gone = await store_keys.missing_key_condition(env, context, keys, tended.stores)
-    wanted = [
+    maintenance = await store_maintenance.maintain_stores(env, with_data)
+    gone = await store_keys.missing_key_condition(env, context, keys, maintenance.stores)
+    desired = [
         healthy,
         *keys.conditions,
         *([gone] if gone else []),
-        *_restoring(context),
+        *_restoring_conditions(context),
         *aims.conditions,
-        *tended.conditions,
+        *maintenance.conditions,
     ]
     summary = _summary(context, keys)
     if with_data.defaults is not None and (
         begun := await auto_archive.next_archive_status(context.cluster, with_data.defaults, context.open, env)
     ):
         summary["archive"] = begun
-    if tended.stores:
-        summary["stores"] = store_keys.with_key_ids(tended.stores, keys)
+    if maintenance.stores:
+        summary["stores"] = store_keys.with_key_ids(maintenance.stores, keys)
     if (bases := archive_bases.find(context)) is not None:
         summary["bases"] = bases
-    there = status_of(cluster)
+    current_status = status_of(cluster)
     METRICS.clusters[context.namespace, context.name] = {
         **backup_gauges(
-            there,
+            current_status,
             summary,
             context.backups,
             (healthy.status, healthy.reason),
@@ -111,23 +111,26 @@ async def report(env: Env, context: BackupContext) -> None:
     if context.hibernates:  # no backup is due, so the age of the last one must not raise an alert
         METRICS.clusters[context.namespace, context.name].pop("matriarch_backup_last_success_timestamp_seconds", None)
     try:
-        if not await report_part(env, cluster, MANAGER, TYPES, wanted, backup=summary, objectives=aims.status):
+        if not await report_part(env, cluster, MANAGER, TYPES, desired, backup=summary, objectives=aims.status):
             return
     except NotFound:
         return  # the cluster was deleted meanwhile
-    if any(summary.get(key) != (there.get("backup") or {}).get(key) for key in ("archive", "bases", "coveredUntil")):
+    if any(
+        summary.get(key) != (current_status.get("backup") or {}).get(key)
+        for key in ("archive", "bases", "coveredUntil")
+    ):
         # The first backup waits for the instances to archive, and the recovery window and point for a backup.
         env.enqueue("DatabaseCluster", context.namespace, context.name)
-    if tended.has_result:  # the conditions above do not reflect it yet
+    if maintenance.has_result:  # the conditions above do not reflect it yet
         env.enqueue(OF_CLUSTER, context.namespace, context.name)
 
 
-def _healthy(context: BackupContext) -> Condition:
+def _healthy_condition(context: BackupContext) -> Condition:
     failed = _newest(context, Phase.FAILED)
     complete = _newest(context, Phase.COMPLETE)
     suspect = _newest(context, Phase.COMPLETE, suspect=True)
     defect = backup_defect(suspect) if suspect and is_unrestorable(suspect) else None
-    due, broken = _due(context)
+    due, broken = _last_due_times(context)
     failure = status_of(failed)
     status, reason, message = backup_health(
         HealthFacts(
@@ -153,10 +156,10 @@ def _healthy(context: BackupContext) -> Condition:
 
 
 def _archives(context: BackupContext) -> bool | None:
-    place = cluster_store_location(context, None)
+    location = cluster_store_location(context, None)
     if context.has_members:
         return None
-    if context.defaults is None or context.is_sqlite or place is None or place.store.local is not None:
+    if context.defaults is None or context.is_sqlite or location is None or location.store.local is not None:
         return None
     settings = context.cluster.spec.backup if context.cluster is not None else None
     if settings is not None and settings.wal_archive is not None and settings.wal_archive.enabled is False:
@@ -164,7 +167,7 @@ def _archives(context: BackupContext) -> bool | None:
     return context.defaults.wal_archive is not None
 
 
-def _restoring(context: BackupContext) -> list[Condition]:
+def _restoring_conditions(context: BackupContext) -> list[Condition]:
     """Return the Restoring condition while a Restore runs.
 
     A new cluster accepts connections before its data is loaded, so clients must wait for this condition to disappear.
@@ -180,19 +183,19 @@ def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
     complete = _newest(context, Phase.COMPLETE)
     failed = _newest(context, Phase.FAILED)
     status = status_of(complete)
-    place = cluster_store_location(context, None)
+    location = cluster_store_location(context, None)
     success = status_time(complete, "finishedAt")
     failure = status_time(failed, "finishedAt")
-    found = {
+    fields = {
         "lastBackup": complete["metadata"]["name"] if complete else None,
         "lastBackupName": status.get("backupName"),
         "coveredUntil": rfc3339(objectives.objective_facts(context).covered_until),
         "lastSuccessAt": rfc3339(success),
         "lastFailureAt": rfc3339(failure),
         "store": (status.get("store") or {}).get("name"),
-        "keyId": keys.ids.get(place.store.name) if place is not None else None,
+        "keyId": keys.ids.get(location.store.name) if location is not None else None,
     }
-    return without_none(found)
+    return without_none(fields)
 
 
 def _newest(context: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
@@ -211,12 +214,12 @@ def _newest(context: BackupContext, phase: Phase, *, suspect: bool = False) -> O
     return max(ended, key=lambda b: (str(status_time(b, "finishedAt")), b["metadata"]["name"]), default=None)
 
 
-def _due(context: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
+def _last_due_times(context: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
     """Return when each schedule was last due, and why any broken schedule will never run.
 
     A run counts as due only if its backup should have completed by now.
     """
-    found: dict[str, datetime | None] = {}
+    due_times: dict[str, datetime | None] = {}
     broken: dict[str, str] = {}
     for schedule in context.schedules:
         spec = schedule["spec"]
@@ -228,8 +231,8 @@ def _due(context: BackupContext) -> tuple[dict[str, datetime | None], dict[str, 
             continue
         last = fires.last
         since = cron.counts_from(BackupSchedule.model_validate(schedule), context.now)
-        found[schedule["metadata"]["name"]] = last if last is not None and last > since else None
-    return found, broken
+        due_times[schedule["metadata"]["name"]] = last if last is not None and last > since else None
+    return due_times, broken
 
 
 def _succeeded(schedule: Object, context: BackupContext) -> datetime | None:
@@ -239,8 +242,8 @@ def _succeeded(schedule: Object, context: BackupContext) -> datetime | None:
     """
     name = schedule["metadata"]["name"]
     method = schedule["spec"].get("method") or "logical"
-    place = cluster_store_location(context, schedule["spec"].get("store"))
-    store = place.store.name if place is not None else None
+    location = cluster_store_location(context, schedule["spec"].get("store"))
+    store = location.store.name if location is not None else None
     times = [status_time(schedule, "lastSuccess")]
     for backup in context.backups:
         made_by = labels_of(backup).get(SCHEDULE_LABEL)

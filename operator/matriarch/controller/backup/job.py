@@ -22,7 +22,7 @@ from matriarch.resources.jobs.job import PGDATA, JobTemplate, logical_memory
 
 
 def backup_job(
-    env: Env, backup: Object, context: BackupContext, place: StoreLocation, name: str, member: str | None = None
+    env: Env, backup: Object, context: BackupContext, location: StoreLocation, name: str, member: str | None = None
 ) -> JobTemplate:
     """Return the template of the Job that takes the backup named in the status.
 
@@ -32,15 +32,17 @@ def backup_job(
     status = backup["status"]
     primary = backup["spec"].get("target") == "primary"
     # A safety backup must read the primary, because a standby may not have replayed every acknowledged commit.
-    all_of_it = primary and not {RESTORE, MIGRATION}.isdisjoint(metadata.get("annotations") or {})
+    needs_every_commit = primary and not {RESTORE, MIGRATION}.isdisjoint(metadata.get("annotations") or {})
     write = names.write_host(context.name, context.namespace)
     read = names.read_host(context.name, context.namespace)
-    prefer: Prefer = "primary-only" if all_of_it else "primary" if primary else "standby"
+    prefer: Prefer = "primary" if primary else "standby"
+    if needs_every_commit:
+        prefer = "primary-only"
     server = ServerSpec(hosts=(write,) if primary else (read, write), prefer=prefer)
     if member is not None:
         host = names.member_host(context.name, context.namespace, member)
-        server = ServerSpec(hosts=(host,), prefer="primary-only" if all_of_it else "any")
-    may_increment = member is not None and not needs_full_backup(context.own, place.store.name)
+        server = ServerSpec(hosts=(host,), prefer="primary-only" if needs_every_commit else "any")
+    may_increment = member is not None and not needs_full_backup(context.own, location.store.name)
     task = job_spec.BackupTask(
         name=status["backupName"],
         method=backup["spec"].get("method") or "logical",
@@ -50,14 +52,14 @@ def backup_job(
         max_increments=increments(backup["spec"]) if may_increment else None,
         incremental_only=INCREMENTAL_ONLY in (metadata.get("annotations") or {}),
         compression=status.get("compression") != "none",
-        encryption=place.key is not None,
+        encryption=location.key is not None,
         scheduled_for=(metadata.get("annotations") or {}).get(SCHEDULED_FOR),
         resource=metadata["name"],
         schedule=(metadata.get("labels") or {}).get(SCHEDULE_LABEL),
-        sweep=not store.deletes_apart(place),
+        sweep=not store.has_delete_credentials(location),
     )
     max_rate = backup["spec"].get("maxRate")
-    template = job_template(env, context, place, task, name=name, owner=backup, server=server, max_rate=max_rate)
+    template = job_template(env, context, location, task, name=name, owner=backup, server=server, max_rate=max_rate)
     if context.cluster is not None:
         volume = int(quantity(context.cluster.spec.storage.size))
         compressed = status.get("compression") != "none"
@@ -70,6 +72,6 @@ def backup_job(
 
 def increments(spec: Object) -> int | None:
     """Return the maximum number of incremental backups in a chain, or None if the spec asks for a full backup."""
-    if (wanted := spec.get("incremental")) is None:
+    if (desired := spec.get("incremental")) is None:
         return None
-    return int(wanted.get("maxIncrements") or MAX_INCREMENTS)
+    return int(desired.get("maxIncrements") or MAX_INCREMENTS)

@@ -36,23 +36,25 @@ def evaluate_objectives(context: BackupContext, facts: ObjectiveFacts | None = N
     rpo = facts.rpo
     rto = facts.rto
     lost = exposure(facts)
-    figures = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
+    gauges = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
     if rpo is None and rto is None:
-        return ObjectivesStatus((), None, figures)
-    found = check_objectives(facts)
-    figures["matriarch_objectives_missed"] = float(found.status == "False")
+        return ObjectivesStatus((), None, gauges)
+    compliance = check_objectives(facts)
+    gauges["matriarch_objectives_missed"] = float(compliance.status == "False")
     if rpo is not None:
-        figures["matriarch_objective_rpo_seconds"] = float(rpo)
+        gauges["matriarch_objective_rpo_seconds"] = float(rpo)
     if rto is not None:
-        figures["matriarch_objective_rto_seconds"] = float(rto)
+        gauges["matriarch_objective_rto_seconds"] = float(rto)
     return ObjectivesStatus(
-        (Condition("ObjectivesMet", found.status, found.reason, found.message),), _status(found, rpo, rto), figures
+        (Condition("ObjectivesMet", compliance.status, compliance.reason, compliance.message),),
+        _status(compliance, rpo, rto),
+        gauges,
     )
 
 
 def _status(found: Compliance, rpo: int | None, rto: int | None) -> dict[str, Any]:
     drill = found.drill
-    made = {
+    fields = {
         "rpoSeconds": rpo,
         "rtoSeconds": rto,
         "measuredRpoSeconds": None if drill is None or drill.rpo is None else round(drill.rpo),
@@ -60,7 +62,7 @@ def _status(found: Compliance, rpo: int | None, rto: int | None) -> dict[str, An
         "measuredAt": rfc3339(drill.finished) if drill is not None else None,
         "schedule": drill.schedule if drill is not None else None,
     }
-    return without_none(made)
+    return without_none(fields)
 
 
 def objective_facts(context: BackupContext) -> ObjectiveFacts:
@@ -72,9 +74,9 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
         archive = context.cluster.status.wal_archive
         conditions = {condition.type: condition.status for condition in context.cluster.status.conditions}
 
-    lost_stores = _lost(context)
+    lost_stores = _stores_with_losses(context)
     has_gap = conditions.get(wal_gaps.TYPE) == "False"
-    drills = [_measured(schedule) for schedule in context.schedules]
+    drills = [_drill_measurement(schedule) for schedule in context.schedules]
     schedules_with_drills = [schedule for schedule in context.schedules if "drill" in schedule["spec"]]
     return ObjectiveFacts(
         now=context.now,
@@ -111,7 +113,7 @@ def _first_name(schedules: Iterable[Object]) -> str | None:
     return min((schedule["metadata"]["name"] for schedule in schedules), default=None)
 
 
-def _lost(context: BackupContext) -> set[str]:
+def _stores_with_losses(context: BackupContext) -> set[str]:
     """Return the names of the stores that have lost data.
 
     None of their backups count, because it is not always known which are missing, and the rest may have been altered.
@@ -120,7 +122,7 @@ def _lost(context: BackupContext) -> set[str]:
     return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
 
 
-def _measured(schedule: Object) -> DrillMeasurement | None:
+def _drill_measurement(schedule: Object) -> DrillMeasurement | None:
     last = latest(status_of(schedule), asked="drill" in schedule["spec"])
     finished = parse_time((last or {}).get("finishedAt"))
     if last is None or finished is None:

@@ -88,29 +88,29 @@ async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> fl
     backup = await run_once.mark_started(env, backup)
     metadata = backup["metadata"]
     status = status_of(backup)
-    place = await _place(backup, context, env)
+    location = await _place(backup, context, env)
     begun_already = bool(status.get("backupName"))
     needs: tuple[JobDependency, ...] = ()
-    if place is not None and not begun_already:
-        needs = await backup_store.needs(env.kube, context.namespace, place)
-        needs = encryption_key.report_lost_key(needs, place, context.name, context.backups)
-    made = int(status.get("attempt") or 0)
-    name = job_name(context.name, "backup", metadata["uid"], made)
+    if location is not None and not begun_already:
+        needs = await backup_store.needs(env.kube, context.namespace, location)
+        needs = encryption_key.report_lost_key(needs, location, context.name, context.backups)
+    jobs_created = int(status.get("attempt") or 0)
+    name = job_name(context.name, "backup", metadata["uid"], jobs_created)
     job_status = ABSENT
-    if made:
+    if jobs_created:
         job_status = await read_job(env, context.namespace, name, metadata["uid"], context.now)
     member: str | Verdict | None = None
     if backup["spec"].get("method") == "physical" and job_status.job is None and not context.is_sqlite:
         member = await source_members.choose_for(backup, context, env)
     facts = _facts(
-        backup, context, place, needs, await _why_it_waits(job_status, place, env, context.namespace), member
+        backup, context, location, needs, await _with_wait_reason(job_status, location, env, context.namespace), member
     )
     async with admission(env, context.namespace, context.name, needed=not begun_already) as operations:
         plan = plan_backup(replace(facts, holder=holder_of(backup, context, operations)))
-        if plan.make_job and place is not None:  # an earlier reconcile has recorded the backup's name and store
-            plan = await _make(env, backup, context, place, plan, facts, member if isinstance(member, str) else None)
+        if plan.make_job and location is not None:  # an earlier reconcile has recorded the backup's name and store
+            plan = await _make(env, backup, context, location, plan, facts, member if isinstance(member, str) else None)
         await clean_up(env, job_status, delete=plan.drop_job)
-        begun = _begin(backup, context, place) if plan.begin and place is not None else {}
+        begun = _begin(backup, context, location) if plan.begin and location is not None else {}
         written = backup_status(backup, plan, now=context.now, job=name, begun=begun, report=job_status.report)
         await _write(env, backup, written, exclusive=plan.begin)
     await _record_events(env, backup, plan)
@@ -123,36 +123,38 @@ async def _make(
     env: Env,
     backup: Object,
     context: BackupContext,
-    place: StoreLocation,
+    location: StoreLocation,
     plan: BackupPlan,
     facts: BackupFacts,
     member: str | None,
 ) -> BackupPlan:
     """Create the Job and return the plan, or a revised plan if the Job is rejected."""
-    name = job_name(context.name, "backup", backup["metadata"]["uid"], plan.jobs_made)
+    name = job_name(context.name, "backup", backup["metadata"]["uid"], plan.jobs_created)
     try:
-        await create_job(env, backup_job(env, backup, context, place, name, member))
+        await create_job(env, backup_job(env, backup, context, location, name, member))
     except (*REFUSALS, WebhookUnavailable) as e:  # reported, and retried for a while
         plan = refused(facts, str(e))
         await env.recorder.record(backup, plan.verdict.reason, plan.verdict.message, kind="Warning")
     return plan
 
 
-async def _why_it_waits(job_status: JobStatus, place: StoreLocation | None, env: Env, namespace: str) -> JobStatus:
+async def _with_wait_reason(
+    job_status: JobStatus, location: StoreLocation | None, env: Env, namespace: str
+) -> JobStatus:
     """Report a missing prerequisite as the reason why the Job waits.
 
     The Pod's status does not name a Secret that was deleted after the backup began.
     """
-    if job_status.job is None or not job_status.job.waiting or place is None:
+    if job_status.job is None or not job_status.job.waiting or location is None:
         return job_status
-    lacks = await backup_store.missing_prerequisite(env.kube, namespace, place, deleting=False)
+    lacks = await backup_store.missing_prerequisite(env.kube, namespace, location, deleting=False)
     return replace(job_status, job=replace(job_status.job, waiting=lacks or job_status.job.waiting))
 
 
 def _facts(
     backup: Object,
     context: BackupContext,
-    place: StoreLocation | None,
+    location: StoreLocation | None,
     needs: tuple[JobDependency, ...],
     job_status: JobStatus,
     member: str | Verdict | None,
@@ -168,9 +170,9 @@ def _facts(
         phase=Phase(status["phase"]) if status.get("phase") else None,
         backup_id=status.get("backupName"),
         heard=parse_time((status.get("progress") or {}).get("updatedAt")),
-        jobs_made=int(status.get("attempt") or 0),
+        jobs_created=int(status.get("attempt") or 0),
         job_seen=bool(status.get("job")),
-        cluster=_cluster_facts(backup, context, place, member),
+        cluster=_cluster_facts(backup, context, location, member),
         needs=needs,
         holder=None,
         job=job_status.job,
@@ -181,7 +183,7 @@ def _facts(
 
 
 def _cluster_facts(
-    backup: Object, context: BackupContext, place: StoreLocation | None, member: str | Verdict | None
+    backup: Object, context: BackupContext, location: StoreLocation | None, member: str | Verdict | None
 ) -> ClusterFacts | None:
     if context.cluster is None:
         return None
@@ -193,13 +195,13 @@ def _cluster_facts(
         deleting=context.cluster.metadata.deletion_timestamp is not None,
         # The backup's folder is named after the system identifier, so a backup cannot start without one.
         ready_instances=(status.ready_instances or 0) if status.system_identifier else 0,
-        refusal=unsupported if place is not None else _missing_store(backup, context),
+        refusal=unsupported if location is not None else _missing_store(backup, context),
         no_member=member if isinstance(member, Verdict) else None,
     )
 
 
 def _missing_store(backup: Object, context: BackupContext) -> Verdict:
-    wanted = backup["spec"].get("store")
+    desired = backup["spec"].get("store")
     if not context.stores:
         message = (
             f"DatabaseCluster {context.name} has no backup store: set its spec.backup.stores, then create a new Backup."
@@ -207,7 +209,7 @@ def _missing_store(backup: Object, context: BackupContext) -> Verdict:
         return Verdict.stalled("NoStore", message)
     known = ", ".join(store.name for store in context.stores)
     message = (
-        f"DatabaseCluster {context.name} has no store {wanted!r}, only {known}. Create a new Backup with one of them."
+        f"DatabaseCluster {context.name} has no store {desired!r}, only {known}. Create a new Backup with one of them."
     )
     return Verdict.stalled("UnknownStore", message)
 
@@ -217,13 +219,13 @@ async def _place(backup: Object, context: BackupContext, env: Env) -> StoreLocat
     parsed = Backup.model_validate(backup)
     if parsed.status.backup_name and parsed.status.store is not None:
         return backup_store.location_of(parsed)
-    place = cluster_store_location(context, parsed.spec.store)
-    if place is not None:
-        await prepare(env, context, place)
-    return place
+    location = cluster_store_location(context, parsed.spec.store)
+    if location is not None:
+        await prepare(env, context, location)
+    return location
 
 
-def _begin(backup: Object, context: BackupContext, place: StoreLocation) -> Mapping[str, Any]:
+def _begin(backup: Object, context: BackupContext, location: StoreLocation) -> Mapping[str, Any]:
     """Return the status fields that are chosen once, when the backup begins.
 
     They are written with a resourceVersion precondition, before any Job exists.
@@ -232,19 +234,19 @@ def _begin(backup: Object, context: BackupContext, place: StoreLocation) -> Mapp
     physical = backup["spec"].get("method") == "physical"
     folder = physical or backup["spec"].get("format") == "directory"
     compressed = context.defaults is None or context.defaults.compression == "gzip"
-    file = name.file(compressed=compressed, encrypted=place.key is not None, sqlite=context.is_sqlite)
+    file = name.file(compressed=compressed, encrypted=location.key is not None, sqlite=context.is_sqlite)
     chosen: dict[str, Any] = {
         "id": name.id,
         "backupName": str(name) if folder else file,
         "startedAt": rfc3339(context.now),
         # The key is recorded below as `keySecret`, whether it is the store's own or the cluster's.
-        "store": place.store.model_dump(by_alias=True, exclude_none=True, exclude={"encryption"}),
-        "folder": place.folder,
-        "encrypted": place.key is not None,
+        "store": location.store.model_dump(by_alias=True, exclude_none=True, exclude={"encryption"}),
+        "folder": location.folder,
+        "encrypted": location.key is not None,
         "compression": "zstd" if physical else "gzip" if compressed else "none",
     }
-    if place.key is not None:
-        chosen["keySecret"] = place.key.model_dump(by_alias=True, exclude_none=True)
+    if location.key is not None:
+        chosen["keySecret"] = location.key.model_dump(by_alias=True, exclude_none=True)
     return chosen
 
 

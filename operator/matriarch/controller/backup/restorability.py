@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable
 
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.env import Env
 from matriarch.decide.backup.outcome import UNRESTORABLE, backup_chain, blames_backup, is_unrestorable
@@ -36,7 +37,7 @@ async def record_attempt(env: Env, namespace: str, file: str | None, report: Res
         else:
             message = f"{attempt} could not restore {tried['metadata']['name']} ({report.reason}): {report.message}"
             affected = [b for b in backups if not is_unrestorable(b) and tried in backup_chain(b, backups)]
-            await _annotate(env, affected, message[:1024])
+            await _annotate(env, affected, message[:MAX_STATUS_TEXT])
 
 
 async def record_inspection(env: Env, backups: Iterable[Object], report: Result | None) -> None:

@@ -22,23 +22,23 @@ async def choose_for(backup: Object, context: BackupContext, env: Env) -> str | 
     defaults = context.defaults
     if cluster is None or defaults is None:
         return None
-    found = []
+    candidates = []
     store = await _store_claim(backup, context, env)
     for status in cluster.status.instance_statuses:
         claim = await env.kube.get("PersistentVolumeClaim", context.namespace, status.name)
-        found.append(candidate(status, claim, delayed=status.name in defaults.delays, store=store))
+        candidates.append(candidate(status, claim, delayed=status.name in defaults.delays, store=store))
     leadership = cluster.status.leadership
     attempt = max(1, int((backup.get("status") or {}).get("attempt") or 1))
     number = (leadership.number if leadership is not None else None) or 0
-    chosen = choose(found, number=number, primary=backup["spec"].get("target") == "primary", attempt=attempt)
+    chosen = choose(candidates, number=number, primary=backup["spec"].get("target") == "primary", attempt=attempt)
     if isinstance(chosen, Verdict):
         return chosen
     return await auto_archive.wait_for_archive(backup, cluster, defaults, context.open, env) or chosen
 
 
 async def _store_claim(backup: Object, context: BackupContext, env: Env) -> Object | None:
-    place = cluster_store_location(context, backup["spec"].get("store"))
-    name = backup_store.claim(place) if place is not None else None
+    location = cluster_store_location(context, backup["spec"].get("store"))
+    name = backup_store.claim(location) if location is not None else None
     return await env.kube.get("PersistentVolumeClaim", context.namespace, name) if name is not None else None
 
 

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from matriarch.api.backup.spec import WARNING_LENGTH, WARNINGS, BackupStatus
+from matriarch.api.backup.spec import MAX_WARNING_LENGTH, MAX_WARNINGS, BackupStatus
+from matriarch.common.text_limits import MAX_CONDITION_MESSAGE
 from matriarch.decide.backup.plan import BackupPlan
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
@@ -26,16 +27,16 @@ def one_shot_status(resource: Object, phase: Phase, verdict: Verdict, now: datet
     Besides Ready, Reconciling and Stalled, a finished one gets Complete or Failed, so that `kubectl wait
     --for=condition=Complete` works.
     """
-    wanted = readiness_conditions(verdict)
+    desired = readiness_conditions(verdict)
     ending: Object = {"finishedAt": rfc3339(now)} if phase.over else {}
     if phase is Phase.COMPLETE:
-        wanted.append(Condition("Complete", "True", verdict.reason, verdict.message))
+        desired.append(Condition("Complete", "True", verdict.reason, verdict.message))
         if verdict.reason == "Suspect":
-            wanted.append(Condition("Suspect", "True", "PageChecksums", verdict.message))
+            desired.append(Condition("Suspect", "True", "PageChecksums", verdict.message))
     elif phase is Phase.FAILED:
-        wanted.append(Condition("Failed", "True", verdict.reason, verdict.message))
-        ending["error"] = {"reason": verdict.reason, "message": verdict.message[:4096]}
-    return common_status(resource, phase, [*wanted, *more], now) | ending
+        desired.append(Condition("Failed", "True", verdict.reason, verdict.message))
+        ending["error"] = {"reason": verdict.reason, "message": verdict.message[:MAX_CONDITION_MESSAGE]}
+    return common_status(resource, phase, [*desired, *more], now) | ending
 
 
 def backup_status(
@@ -50,8 +51,8 @@ def backup_status(
     """Return the whole status that the controller applies. `begun` holds the fields chosen when the backup begins."""
     status = {key: value for key, value in status_of(backup).items() if key not in JOBS_OWN}
     status |= {**begun, **one_shot_status(backup, plan.phase, plan.verdict, now)}
-    if plan.jobs_made:
-        status["attempt"] = plan.jobs_made
+    if plan.jobs_created:
+        status["attempt"] = plan.jobs_created
     if plan.job_seen and job is not None:
         status["job"] = job
     elif not plan.finished:
@@ -60,7 +61,7 @@ def backup_status(
     if plan.phase is Phase.COMPLETE and report is not None and report.backup is not None:
         status |= result_fields(report.backup)
         if report.warnings:
-            status["warnings"] = [warning[:WARNING_LENGTH] for warning in report.warnings[:WARNINGS]]
+            status["warnings"] = [warning[:MAX_WARNING_LENGTH] for warning in report.warnings[:MAX_WARNINGS]]
     return without_none(status)
 
 
@@ -80,7 +81,7 @@ def restored_size(status: BackupStatus) -> int:
 
 def result_fields(backup: result.BackupResult) -> dict[str, Any]:
     """Convert the engine's result for a complete backup into status fields."""
-    found = {
+    fields = {
         "id": backup.id,
         "backupName": backup.name,
         "location": backup.location,
@@ -103,8 +104,8 @@ def result_fields(backup: result.BackupResult) -> dict[str, Any]:
         "physical": _physical(backup.physical) if backup.physical is not None else None,
     }
     if is_sqlite_backup(backup.name):
-        found |= dict.fromkeys(("lsn", "timeline", "postgresVersion"))
-    return without_none(found)
+        fields |= dict.fromkeys(("lsn", "timeline", "postgresVersion"))
+    return without_none(fields)
 
 
 def _physical(found: result.PhysicalResult) -> dict[str, Any]:

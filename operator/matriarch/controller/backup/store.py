@@ -81,12 +81,12 @@ def with_archive_keys(place: StoreLocation, cluster: DatabaseCluster | None) -> 
     return replace(place, earlier=tuple(key for key in cluster.status.archive_keys or () if key != place.key))
 
 
-def claim_name(place: StoreLocation) -> str:
+def claim_name(location: StoreLocation) -> str:
     """Return the name of a local store's PersistentVolumeClaim, whether user-supplied or operator-created."""
-    local = place.store.local
+    local = location.store.local
     if local is None:
-        raise ValueError(f"store {place.store.name} is not local")
-    return local.claim_name or f"{place.cluster}-store-{place.store.name}"
+        raise ValueError(f"store {location.store.name} is not local")
+    return local.claim_name or f"{location.cluster}-store-{location.store.name}"
 
 
 def spec(place: StoreLocation) -> repository_spec.StoreSpec:
@@ -97,12 +97,18 @@ def spec(place: StoreLocation) -> repository_spec.StoreSpec:
     return repository_spec.StoreSpec.of(settings).below(place.folder)
 
 
-def restore_source(place: StoreLocation, method: str | None, backup_id: str | None) -> Object:
+def restore_source(location: StoreLocation, method: str | None, backup_id: str | None) -> Object:
     """Return the `source` of a Restore that reads from this location."""
-    bucket = place.store.model_dump(by_alias=True, exclude_none=True, include=set(BUCKET_KINDS))
-    key = place.key.model_dump(by_alias=True, exclude_none=True) if place.key else None
-    fields = {"cluster": place.folder, "method": method, "backupId": backup_id, "keySecret": key, "asOf": place.as_of}
-    return {"store": (bucket or {"local": {"claimName": claim_name(place)}}) | without_none(fields)}
+    bucket = location.store.model_dump(by_alias=True, exclude_none=True, include=set(BUCKET_KINDS))
+    key = location.key.model_dump(by_alias=True, exclude_none=True) if location.key else None
+    fields = {
+        "cluster": location.folder,
+        "method": method,
+        "backupId": backup_id,
+        "keySecret": key,
+        "asOf": location.as_of,
+    }
+    return {"store": (bucket or {"local": {"claimName": claim_name(location)}}) | without_none(fields)}
 
 
 def address(place: StoreLocation) -> str:
@@ -112,9 +118,9 @@ def address(place: StoreLocation) -> str:
     return f"{claim_name(place)}:/{place.folder}"
 
 
-def key_names(place: StoreLocation) -> tuple[str, ...]:
+def key_names(location: StoreLocation) -> tuple[str, ...]:
     """Return the names of the files in a Job's key folder."""
-    return (KEY_FILE,) if place.key is not None else ()
+    return (KEY_FILE,) if location.key is not None else ()
 
 
 def lock_advice(store: BackupStore, days: int, what: str) -> str:
@@ -142,9 +148,9 @@ async def match_spelling(kube: Kube, namespace: str, mounts: tuple[SecretFiles, 
     return tuple(matched)
 
 
-def deletes_apart(place: StoreLocation) -> bool:
+def has_delete_credentials(location: StoreLocation) -> bool:
     """Return whether the store has separate credentials for deletion."""
-    return place.store.s3 is not None and place.store.s3.delete_credentials is not None
+    return location.store.s3 is not None and location.store.s3.delete_credentials is not None
 
 
 def claim(place: StoreLocation) -> str | None:
@@ -159,25 +165,25 @@ async def needs(
 
     `deleting` selects the credentials for a Job that deletes.
     """
-    found: list[JobDependency] = []
+    dependencies: list[JobDependency] = []
     name = place.store.name
     for files in store_files(place, deleting=deleting):
         there = await kube.get("Secret", namespace, files.secret)
-        what = "CA" if "ca.crt" in files.files.values() else "credentials"
+        purpose = "CA" if "ca.crt" in files.files.values() else "credentials"
         keys = tuple(files.spelled_as(_entries(there)).files)
-        need = _secret(files.secret, f"the {what} of store {name}", keys, there)
-        if what == "credentials" and _is_a_clusters(there):
+        need = _secret(files.secret, f"the {purpose} of store {name}", keys, there)
+        if purpose == "credentials" and _is_cluster_secret(there):
             need = replace(
                 need, problem=f"Secret {files.secret} belongs to a cluster: use a Secret that holds only {need.holds}."
             )
-        found.append(need)
+        dependencies.append(need)
     if place.store.local is not None:
-        wanted = claim_name(place)
-        there = await kube.get("PersistentVolumeClaim", namespace, wanted)
-        found.append(
+        desired = claim_name(place)
+        there = await kube.get("PersistentVolumeClaim", namespace, desired)
+        dependencies.append(
             JobDependency(
                 kind="PersistentVolumeClaim",
-                name=wanted,
+                name=desired,
                 holds=f"the backups of store {name}",
                 found=None if there is None else frozenset(),
             )
@@ -186,27 +192,27 @@ async def needs(
         secret = await kube.get("Secret", namespace, place.key.name)
         entry = place.key.key or KEY
         need = _secret(place.key.name, "the backup encryption key", (entry,), secret)
-        found.append(_with_key_problem(need, entry, secret))
-    return tuple(found)
+        dependencies.append(_with_key_problem(need, entry, secret))
+    return tuple(dependencies)
 
 
-async def can_decrypt(kube: Kube, namespace: str, place: StoreLocation) -> bool:
+async def can_decrypt(kube: Kube, namespace: str, location: StoreLocation) -> bool:
     """Return whether the location's key can decrypt what it encrypts, which is false only for a public key.
 
     A missing or invalid key does not count as a public key.
     """
-    if place.key is None:
+    if location.key is None:
         return True
-    secret = await kube.get("Secret", namespace, place.key.name)
-    return not isinstance(read_key(secret, place.key.key), PublicKey)
+    secret = await kube.get("Secret", namespace, location.key.name)
+    return not isinstance(read_key(secret, location.key.key), PublicKey)
 
 
-async def missing_prerequisite(kube: Kube, namespace: str, place: StoreLocation, *, deleting: bool = True) -> str:
+async def missing_prerequisite(kube: Kube, namespace: str, location: StoreLocation, *, deleting: bool = True) -> str:
     """Return a sentence that names a Job's missing prerequisite, or an empty string if none is missing.
 
     The Pod's own status only reports that its container is being created.
     """
-    missing = check_dependencies(await needs(kube, namespace, place, deleting=deleting))
+    missing = check_dependencies(await needs(kube, namespace, location, deleting=deleting))
     return missing.message if missing else ""
 
 
@@ -242,7 +248,7 @@ def desired_claim(place: StoreLocation, namespace: str, labels: dict[str, str]) 
     }
 
 
-def _is_a_clusters(secret: Object | None) -> bool:
+def _is_cluster_secret(secret: Object | None) -> bool:
     """Return whether the Secret is a cluster's own, and so holds a password, a private key or the backup key.
 
     Such a Secret must not serve as store credentials, which are sent to the store's endpoint regardless of who runs it.
@@ -256,8 +262,8 @@ def _entries(secret: Object | None) -> frozenset[str]:
     return frozenset(key for key, value in ((secret or {}).get("data") or {}).items() if value)
 
 
-def _secret(name: str, holds: str, keys: tuple[str, ...], there: Object | None) -> JobDependency:
-    entries = None if there is None else _entries(there)
+def _secret(name: str, holds: str, keys: tuple[str, ...], existing: Object | None) -> JobDependency:
+    entries = None if existing is None else _entries(existing)
     return JobDependency(kind="Secret", name=name, holds=holds, keys=keys, found=entries)
 
 

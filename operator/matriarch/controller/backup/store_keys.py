@@ -31,28 +31,37 @@ async def read_store_keys(env: Env, context: BackupContext) -> Keys:
     The operator's key is generated as soon as any store refers to it, so that the user can save a copy before the first
     backup.
     """
-    places = [place for store in context.stores if (place := cluster_store_location(context, store.name)) is not None]
+    places = [
+        location for store in context.stores if (location := cluster_store_location(context, store.name)) is not None
+    ]
     secrets: dict[str, Object | None] = {}
-    for place in places:
-        if place.key is not None and place.key.name not in secrets:
-            await ensure_key(env, context, place)
-            secrets[place.key.name] = await env.kube.get("Secret", context.namespace, place.key.name)
+    for location in places:
+        if location.key is not None and location.key.name not in secrets:
+            await ensure_key(env, context, location)
+            secrets[location.key.name] = await env.kube.get("Secret", context.namespace, location.key.name)
     ids = {}
-    made = encryption_key.generated_secret_name(context.name)
-    for place in places:
-        if place.key is not None and (found := encryption_key.fingerprint(secrets[place.key.name], place.key.key)):
-            ids[place.store.name] = found
-    of_stores = [_store_key(place, secrets) for place in places]
+    generated_name = encryption_key.generated_secret_name(context.name)
+    for location in places:
+        if location.key is not None and (
+            fingerprint := encryption_key.fingerprint(secrets[location.key.name], location.key.key)
+        ):
+            ids[location.store.name] = fingerprint
+    of_stores = [_store_key(location, secrets) for location in places]
     return Keys(
-        ids, tuple(encryption_conditions(of_stores, made=made, saved=encryption_key.is_marked_saved(secrets.get(made))))
+        ids,
+        tuple(
+            encryption_conditions(
+                of_stores, made=generated_name, saved=encryption_key.is_marked_saved(secrets.get(generated_name))
+            )
+        ),
     )
 
 
-def _store_key(place: StoreLocation, secrets: Mapping[str, Object | None]) -> StoreKey:
-    if place.key is None:
-        return StoreKey(place.store.name, None)
-    key = read_key(secrets[place.key.name], place.key.key)
-    return StoreKey(place.store.name, place.key.name, key_warning(key) if key is not None else None)
+def _store_key(location: StoreLocation, secrets: Mapping[str, Object | None]) -> StoreKey:
+    if location.key is None:
+        return StoreKey(location.store.name, None)
+    key = read_key(secrets[location.key.name], location.key.key)
+    return StoreKey(location.store.name, location.key.name, key_warning(key) if key is not None else None)
 
 
 async def missing_key_condition(
@@ -63,19 +72,21 @@ async def missing_key_condition(
     `stores` holds the entries for `status.backup.stores`, as the maintenance Jobs reported them.
     """
     needed = encryption_key.needs(context.backups)
-    gone = encryption.check_key_secrets(needed, await encryption_key.present(env.kube, context.namespace, needed))
+    gone = encryption.check_key_secrets(
+        needed, await encryption_key.existing_secrets(env.kube, context.namespace, needed)
+    )
     others = Counter[str]()
     for store in stores:
         others.update({other["keyId"]: other["backups"] for other in store.get("otherKeys") or ()})
     if gone is not None or not others:
         return gone
     current = {
-        name: place.key.name
+        name: location.key.name
         for name in keys.ids
-        if (place := cluster_store_location(context, name)) is not None and place.key is not None
+        if (location := cluster_store_location(context, name)) is not None and location.key is not None
     }
-    there = await encryption_key.ids(env.kube, context.namespace, context.backups, current)
-    return encryption.check_key_ids(others, there | set(keys.ids.values()))
+    key_ids = await encryption_key.ids(env.kube, context.namespace, context.backups, current)
+    return encryption.check_key_ids(others, key_ids | set(keys.ids.values()))
 
 
 def with_key_ids(stores: Iterable[Mapping[str, Any]], keys: Keys) -> list[dict[str, Any]]:

@@ -15,9 +15,10 @@ from typing import Any
 from matriarch.api.backup.spec import Backup
 from matriarch.api.backup.stores import BackupStore
 from matriarch.api.cluster.status import StoreStatus
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup import store_status
-from matriarch.controller.backup.context import BackupContext, beside_archive, cluster_store_location
+from matriarch.controller.backup.context import BackupContext, cluster_store_location, is_archive_location
 from matriarch.controller.backup.restorability import record_inspection
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.backup.store_status import ACCEPT
@@ -33,7 +34,7 @@ from matriarch.jobs import spec as job_spec
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
 
-AT_MOST = 500
+MAX_CHECKED_BACKUPS = 500
 """The maximum number of backups that a Job checks for, taking the newest. Its payload is one environment variable."""
 
 
@@ -52,25 +53,25 @@ async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
     if cluster is None or cluster.spec.backup is None or cluster.metadata.deletion_timestamp is not None:
         return MaintenanceState()
     known = {entry.name: entry for entry in (cluster.status.backup.stores if cluster.status.backup else None) or ()}
-    found = []
+    states = []
     for store in cluster.spec.backup.stores:
-        place = cluster_store_location(context, store.name)
-        if place is None or not place.folder:
+        location = cluster_store_location(context, store.name)
+        if location is None or not location.folder:
             continue
         remembered = known.get(store.name)
         entry = remembered.model_dump(by_alias=True, exclude_none=True) if remembered is not None else {}
-        entry = await _maintain_store(env, context, place, entry)
+        entry = await _maintain_store(env, context, location, entry)
         if entry.get("run"):
-            found.append(entry)
-    has_result = any(e["name"] in known and e.get("lookedAt") != known[e["name"]].looked_at for e in found)
-    return MaintenanceState(tuple(found), tuple(store_status.conditions(context, found)), has_result)
+            states.append(entry)
+    has_result = any(e["name"] in known and e.get("lookedAt") != known[e["name"]].looked_at for e in states)
+    return MaintenanceState(tuple(states), tuple(store_status.conditions(context, states)), has_result)
 
 
 async def _maintain_store(
-    env: Env, context: BackupContext, place: StoreLocation, entry: dict[str, Any]
+    env: Env, context: BackupContext, location: StoreLocation, entry: dict[str, Any]
 ) -> dict[str, Any]:
-    store = place.store
-    where = backup_store.address(place)
+    store = location.store
+    where = backup_store.address(location)
     if entry.get("place") != where and entry:  # the store has moved, and the entry describes the old location
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(context.now)}
     entry |= {"name": store.name, "place": where}
@@ -84,11 +85,11 @@ async def _maintain_store(
         await clean_up(env, job_status)
         entry = store_status.with_job_result(entry, job_status, context.now)
         if not entry.get("finishedAt") and (
-            lacks := await backup_store.missing_prerequisite(env.kube, context.namespace, place)
+            lacks := await backup_store.missing_prerequisite(env.kube, context.namespace, location)
         ):
-            entry["error"] = lacks[:1024]
+            entry["error"] = lacks[:MAX_STATUS_TEXT]
     if due(_facts(context, store, entry, here)):
-        entry = await _start(env, context, place, entry, here)
+        entry = await _start(env, context, location, entry, here)
     return entry
 
 
@@ -111,7 +112,7 @@ def _facts(
         filled=bool(here) or (_archives_to(context, store) and _newest_stored(context) is not None),
         newest_backup=newest(parse_time(b.status.finished_at) for b in here),
         busy=_busy(context),
-        asked=_accepts(context, entry),
+        asked=_is_loss_accepted(context, entry),
         last=last,
     )
 
@@ -132,7 +133,7 @@ def _newest_stored(context: BackupContext) -> str | None:
     return archive.last_segment if archive is not None else None
 
 
-def _accepts(context: BackupContext, entry: Mapping[str, Any]) -> bool:
+def _is_loss_accepted(context: BackupContext, entry: Mapping[str, Any]) -> bool:
     """Return whether a user has acknowledged this particular loss with an annotation that is not yet processed."""
     annotations = context.cluster.metadata.annotations if context.cluster is not None else {}
     since = entry.get("lostSince")
@@ -145,68 +146,70 @@ def _complete(context: BackupContext) -> list[Backup]:
 
 
 def _where(backup: Backup) -> str:
-    place = backup_store.location_of(backup)
-    assert place is not None
-    return backup_store.address(place)
+    location = backup_store.location_of(backup)
+    assert location is not None
+    return backup_store.address(location)
 
 
 async def _start(
-    env: Env, context: BackupContext, place: StoreLocation, entry: dict[str, Any], here: list[Backup]
+    env: Env, context: BackupContext, location: StoreLocation, entry: dict[str, Any], here: list[Backup]
 ) -> dict[str, Any]:
     """Create a maintenance Job, and return the store's updated status entry.
 
     The Job is created before the status names it. After a crash in between, it is created again under the same name.
     """
-    if _accepts(context, entry):
+    if _is_loss_accepted(context, entry):
         forgotten = ("sequence", "newestBackup", "manifestSha256", "newestSegment")
         accepted = {"accepted": entry["lostSince"], "acceptedSequence": entry.get("sequence") or 0}
         entry = {k: v for k, v in entry.items() if k not in forgotten} | accepted
     run = int(entry.get("run") or 0) + 1
-    wanted = context.archive
-    archives = _archives_to(context, place.store)
+    desired = context.archive
+    archives = _archives_to(context, location.store)
     task = job_spec.MaintenanceTask(
         # On the first check of a location, the last archived segment may be in the previous location.
         expected=expected(entry, here, _newest_stored(context) if archives and entry.get("lookedAt") else None),
         wal=archives,
-        window_days=wanted.window_days if archives and wanted else 0,
-        delete=archives and wanted is not None and wanted.expires,
-        sweep=backup_store.deletes_apart(place),
-        elsewhere=_elsewhere(context, place) if archives else (),
+        window_days=desired.window_days if archives and desired else 0,
+        delete=archives and desired is not None and desired.expires,
+        sweep=backup_store.has_delete_credentials(location),
+        elsewhere=_start_lsns_in_other_stores(context, location) if archives else (),
     )
     entry = {k: v for k, v in entry.items() if k != "finishedAt"} | {"run": run, "startedAt": rfc3339(context.now)}
     assert context.cluster_object is not None
-    keyed = backup_store.with_archive(place, context.cluster) if archives else place
+    keyed = backup_store.with_archive(location, context.cluster) if archives else location
     try:
-        name = _name(context, place.store.name, run)
+        name = _name(context, location.store.name, run)
         await create_job(env, job_template(env, context, keyed, task, name=name, owner=context.cluster_object))
     except REFUSALS as e:
         return store_status.failed(entry, f"Cannot create the Job: {e}", context.now)
     return entry
 
 
-def recorded_contents(context: BackupContext, place: StoreLocation) -> repository_spec.ExpectedStore:
+def recorded_contents(context: BackupContext, location: StoreLocation) -> repository_spec.ExpectedStore:
     """Return the store's expected contents, for another kind of Job that deletes from it."""
-    entry = _entry(context, place)
-    where = backup_store.address(place)
+    entry = _entry(context, location)
+    where = backup_store.address(location)
     here = [b for b in _complete(context) if _where(b) == where]
     return expected(entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}, here, None)
 
 
-def _entry(context: BackupContext, place: StoreLocation) -> StoreStatus | None:
+def _entry(context: BackupContext, location: StoreLocation) -> StoreStatus | None:
     """Return the entry for this location in `status.backup.stores`."""
     stores = context.cluster.status.backup.stores if context.cluster and context.cluster.status.backup else None
-    return next((e for e in stores or () if e.place == backup_store.address(place)), None)
+    return next((e for e in stores or () if e.place == backup_store.address(location)), None)
 
 
-def window_of(context: BackupContext, place: StoreLocation) -> int | None:
+def window_of(context: BackupContext, location: StoreLocation) -> int | None:
     """Return the recovery window in days if this location holds, or once held, the cluster's WAL archive.
 
     When the archive moves, the data needed for recovery targets within the window stays in the old location.
     """
-    wanted = context.archive
-    entry = _entry(context, place)
-    had = entry is not None and entry.wal is not None
-    return wanted.window_days if wanted is not None and (had or beside_archive(context, place)) else None
+    desired = context.archive
+    entry = _entry(context, location)
+    had_archive = entry is not None and entry.wal is not None
+    return (
+        desired.window_days if desired is not None and (had_archive or is_archive_location(context, location)) else None
+    )
 
 
 def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> repository_spec.ExpectedStore:
@@ -229,17 +232,17 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
     return repository_spec.ExpectedStore(
         head=head,
         wal=max(segments, default=None),
-        backups=tuple(records[-AT_MOST:]),
+        backups=tuple(records[-MAX_CHECKED_BACKUPS:]),
         accepted=entry.get("acceptedSequence") or 0,
     )
 
 
-def _elsewhere(context: BackupContext, place: StoreLocation) -> tuple[str, ...]:
+def _start_lsns_in_other_stores(context: BackupContext, location: StoreLocation) -> tuple[str, ...]:
     """Return the start LSNs of physical backups in other stores, whose restores may need WAL from this archive.
 
     Backups from before an in-place restore are excluded. They use the archive of their own database system.
     """
-    where = backup_store.address(place)
+    where = backup_store.address(location)
     system = identity(context).system_identifier
     starts = (
         b.status.physical.start_lsn

@@ -9,11 +9,12 @@ from typing import Any
 from matriarch.api.backup.schedule import BackupScheduleSpec
 from matriarch.api.cluster.defaults import RETENTION_DAYS, retention
 from matriarch.common.progress import size
+from matriarch.common.text_limits import MAX_CONDITION_MESSAGE, MAX_SHORT_TEXT, MAX_STATUS_TEXT
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.schedule.cron import kept_days
-from matriarch.decide.backup.retention import DAYS_AT_LEAST
+from matriarch.decide.backup.retention import MIN_DAYS
 from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import parse_time, rfc3339, without_none
@@ -22,6 +23,7 @@ from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.decide.waits import WaitState
 from matriarch.jobs import result
 
+_MAX_LISTED = 20  # items that are reported individually
 ACCEPT = "matriarch.dev/accept-store"
 """The cluster annotation with which a user acknowledges a store's data loss. Its value is `<store>@<lostSince>`."""
 
@@ -33,17 +35,17 @@ def with_job_result(entry: dict[str, Any], job_status: JobStatus, now: datetime)
     if job.state is WaitState.ABSENT:
         return failed(entry, "The Job was deleted before its result was read.", now)
     if job.state is WaitState.RUNNING:
-        return entry | {"error": job.message[:1024]} if job.message else entry
+        return entry | {"error": job.message[:MAX_STATUS_TEXT]} if job.message else entry
     if job.state is WaitState.FAILED or report is None or report.tend is None:
         return failed(entry, job.message, now)
     return _succeeded(entry, report.tend, now)
 
 
-def failed(entry: dict[str, Any], why: str, now: datetime) -> dict[str, Any]:
+def failed(entry: dict[str, Any], reason: str, now: datetime) -> dict[str, Any]:
     return entry | {
         "finishedAt": rfc3339(now),
         "failures": int(entry.get("failures") or 0) + 1,
-        "error": why[:1024],
+        "error": reason[:MAX_STATUS_TEXT],
     }
 
 
@@ -57,7 +59,7 @@ def _succeeded(entry: dict[str, Any], found: result.MaintenanceResult, now: date
         since = entry.get("lostSince")
         if since is None or since == entry.get("accepted"):  # a loss after an accepted one must be accepted separately
             since = at
-        new |= {"lost": [text[:1024] for text in found.lost[:20]], "lostSince": since}
+        new |= {"lost": [text[:MAX_STATUS_TEXT] for text in found.lost[:_MAX_LISTED]], "lostSince": since}
         if found.head is not None:  # accepting the loss accepts every gap up to this sequence number
             new["sequence"] = max(entry.get("sequence") or 0, found.head.sequence)
     else:
@@ -78,58 +80,60 @@ def _succeeded(entry: dict[str, Any], found: result.MaintenanceResult, now: date
     return new
 
 
-def _wal(before: Mapping[str, Any], found: result.WalResult, at: str) -> dict[str, Any]:
+def _wal(before: Mapping[str, Any], wal: result.WalResult, at: str) -> dict[str, Any]:
     status: dict[str, Any] = {
-        "step": found.step,
-        "goingFiles": found.going,
-        "goingBytes": found.going_bytes,
-        "keptFiles": found.kept,
-        "keptBytes": found.kept_bytes,
-        "keptFrom": found.before,
-        "keptFor": found.because[:256] or None,
-        "nextAt": rfc3339(found.again),
-        "frozen": found.frozen[:1024] if found.frozen else None,
-        "frozenSince": (before.get("frozenSince") or at) if found.frozen else None,
-        "gaps": None if found.gaps is None else [_gap(gap) for gap in found.gaps],
-        "gapsUnknown": found.unsure,
-        "oldestBackupAt": rfc3339(found.oldest_backup),
-        "oldestBackupSchedule": found.oldest_schedule,
+        "step": wal.step,
+        "goingFiles": wal.going,
+        "goingBytes": wal.going_bytes,
+        "keptFiles": wal.kept,
+        "keptBytes": wal.kept_bytes,
+        "keptFrom": wal.before,
+        "keptFor": wal.because[:MAX_SHORT_TEXT] or None,
+        "nextAt": rfc3339(wal.again),
+        "frozen": wal.frozen[:MAX_STATUS_TEXT] if wal.frozen else None,
+        "frozenSince": (before.get("frozenSince") or at) if wal.frozen else None,
+        "gaps": None if wal.gaps is None else [_gap(gap) for gap in wal.gaps],
+        "gapsUnknown": wal.unsure,
+        "oldestBackupAt": rfc3339(wal.oldest_backup),
+        "oldestBackupSchedule": wal.oldest_schedule,
     }
     deletion = {k: before[k] for k in ("deletedFiles", "deletedBytes", "deletedAt") if k in before}
-    if found.deleted:
-        deletion = {"deletedFiles": found.deleted, "deletedBytes": found.deleted_bytes, "deletedAt": at}
+    if wal.deleted:
+        deletion = {"deletedFiles": wal.deleted, "deletedBytes": wal.deleted_bytes, "deletedAt": at}
     return without_none(status) | deletion
 
 
-def _recoverable(found: result.WalResult, checked_at: str) -> dict[str, Any]:
-    if found.bases is None:
+def _recoverable(wal: result.WalResult, checked_at: str) -> dict[str, Any]:
+    if wal.bases is None:
         return {}
     return {
         "checkedAt": checked_at,
-        "windows": [{"since": rfc3339(since), "until": rfc3339(until)} for since, until in found.windows],
+        "windows": [{"since": rfc3339(since), "until": rfc3339(until)} for since, until in wal.windows],
         "bases": [
             {"id": base.id, "finishedAt": rfc3339(base.finished), "timeline": base.timeline, "lsn": base.lsn}
-            for base in found.bases
+            for base in wal.bases
         ],
     }
 
 
 def _gap(found: result.GapResult) -> dict[str, Any]:
-    return without_none({"since": rfc3339(found.since), "lacking": found.lacking[:256], "until": rfc3339(found.until)})
+    return without_none(
+        {"since": rfc3339(found.since), "lacking": found.lacking[:MAX_SHORT_TEXT], "until": rfc3339(found.until)}
+    )
 
 
 def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
     found = []
     if stores:
-        found.append(_intact(context.name, stores))
-    wanted = context.archive
-    if wanted is not None:
-        entry = next((e for e in stores if e["name"] == wanted.name), {})
+        found.append(_intact_condition(context.name, stores))
+    desired = context.archive
+    if desired is not None:
+        entry = next((e for e in stores if e["name"] == desired.name), {})
         wal = entry.get("wal") or {}
         status, reason, message = expiry_verdict(
             Expiry(
                 now=context.now,
-                automatic=wanted.expires,
+                automatic=desired.expires,
                 ran=bool(wal),
                 frozen=wal.get("frozen"),
                 frozen_since=parse_time(wal.get("frozenSince")),
@@ -137,11 +141,11 @@ def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Con
                 error=entry.get("error") or "",
                 outcome=_outcome(wal),
                 oldest_backup=parse_time(wal.get("oldestBackupAt")),
-                needed_days=_needed_days(context, wanted.window_days),
+                needed_days=_needed_days(context, desired.window_days),
                 holder=_holder(context, wal),
             )
         )
-        found.append(Condition("WalExpiry", status, reason, message[:4096]))
+        found.append(Condition("WalExpiry", status, reason, message[:MAX_CONDITION_MESSAGE]))
         if (gap := archive_bases.reported_gap(context)) is not None:
             found.append(wal_gaps.condition([gap]))
         elif (gaps := _archive_gaps(wal)) is not None:
@@ -152,20 +156,20 @@ def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Con
 def _needed_days(context: BackupContext, window_days: int) -> int:
     """The backup at the start of the window is up to twice as old as the window."""
     specs = [BackupScheduleSpec.model_validate(schedule["spec"]) for schedule in context.schedules]
-    rules = [kept_days(spec, context.now, least_count=DAYS_AT_LEAST) for spec in specs if spec.method == "physical"]
+    rules = [kept_days(spec, context.now, least_count=MIN_DAYS) for spec in specs if spec.method == "physical"]
     return max(RETENTION_DAYS, 2 * window_days, *rules, *(retention(spec).store_days or 0 for spec in specs))
 
 
 def _holder(context: BackupContext, wal: Mapping[str, Any]) -> str:
     if (schedule := wal.get("oldestBackupSchedule")) is None:
-        why = "belongs to no schedule"
+        reason = "belongs to no schedule"
     elif any(each["metadata"]["name"] == schedule for each in context.schedules):
-        why = f"is pinned or was the last to be verified, or the retention of BackupSchedule {schedule} is on hold"
+        reason = f"is pinned or was the last to be verified, or the retention of BackupSchedule {schedule} is on hold"
     else:
-        why = f"belongs to BackupSchedule {schedule}, which no longer exists"
+        reason = f"belongs to BackupSchedule {schedule}, which no longer exists"
     return (
         f"{size(wal.get('keptBytes') or 0)} of WAL are kept for {wal.get('keptFor')}. The oldest physical backup, "
-        f"from {wal.get('oldestBackupAt')}, {why}. Set retention.storeDays on a physical BackupSchedule, or run "
+        f"from {wal.get('oldestBackupAt')}, {reason}. Set retention.storeDays on a physical BackupSchedule, or run "
         "`matriarch delete-backup`."
     )
 
@@ -189,7 +193,7 @@ def _outcome(wal: Mapping[str, Any]) -> str:
     return f"{wal['goingFiles']} files ({size(wal.get('goingBytes') or 0)}) are no longer needed{when}; {kept}"
 
 
-def _intact(cluster: str, stores: list[dict[str, Any]]) -> Condition:
+def _intact_condition(cluster: str, stores: list[dict[str, Any]]) -> Condition:
     for entry in stores:
         if entry.get("lost"):
             more = f" And {len(entry['lost']) - 1} more." if len(entry["lost"]) > 1 else ""
@@ -199,11 +203,11 @@ def _intact(cluster: str, stores: list[dict[str, Any]]) -> Condition:
                 "docs/runbooks/MatriarchBackupStoreLost.md. To acknowledge the loss after investigating: "
                 f"kubectl annotate dbc {cluster} --overwrite {ACCEPT}={entry['name']}@{entry['lostSince']}"
             )
-            return Condition("StoreIntact", "False", "BackupsLost", message[:4096])
+            return Condition("StoreIntact", "False", "BackupsLost", message[:MAX_CONDITION_MESSAGE])
     for entry in stores:
         if entry.get("failures"):
             message = f"Store {entry['name']} could not be checked: {entry.get('error', '')}"
-            return Condition("StoreIntact", "Unknown", "NotChecked", message[:4096])
+            return Condition("StoreIntact", "Unknown", "NotChecked", message[:MAX_CONDITION_MESSAGE])
     if not all(entry.get("lookedAt") for entry in stores):
         return Condition("StoreIntact", "Unknown", "FirstLook", "The stores are being checked for the first time.")
     return Condition("StoreIntact", "True", "Intact", "No store has lost a backup or WAL.")

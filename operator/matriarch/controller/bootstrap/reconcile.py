@@ -47,6 +47,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
+_UID_DIGITS = 10  # enough to keep generated names apart
 POLL = 2.0
 STALLED_POLL = 10.0
 READY_WAITS = timedelta(minutes=5)
@@ -114,8 +115,8 @@ def _interrupted(view: ClusterView) -> Verdict | None:
 
 
 async def _read_restore(view: ClusterView, env: Env) -> Restore | None:
-    found = await env.kube.get("Restore", view.blueprint.namespace, child_name(view.blueprint.cluster))
-    return Restore.model_validate(found) if found is not None else None
+    restore = await env.kube.get("Restore", view.blueprint.namespace, child_name(view.blueprint.cluster))
+    return Restore.model_validate(restore) if restore is not None else None
 
 
 async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdict:
@@ -128,15 +129,15 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
         major=int(view.blueprint.defaults.version),
         volume_bytes=view.facts.desired.storage,
     )
-    found = await search.run_jobs(env, context, "search")
-    choice = found.obstacle or choose(found.results, request)
+    searched = await search.run_jobs(env, context, "search")
+    choice = searched.obstacle or choose(searched.results, request)
     if isinstance(choice, Verdict):
         stalled = next((c for c in cluster.status.conditions if c.type == "Stalled"), None)
         if choice.standing is Readiness.STALLED:
             await search.repeat_old_searches(env, context)
             if stalled is None or stalled.reason != choice.reason:
                 await env.recorder.record(view.resource, choice.reason, choice.message, kind="Warning")
-        elif found.running and stalled is not None and stalled.observed_generation == cluster.metadata.generation:
+        elif searched.running and stalled is not None and stalled.observed_generation == cluster.metadata.generation:
             return Verdict.stalled(stalled.reason, stalled.message or "")  # until the new search has ended
         return choice
     if choice is None:
@@ -167,17 +168,17 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
 
 def child_name(cluster: DatabaseCluster) -> str:
     """Return the name of both the Restore and the Backup."""
-    return f"{cluster.name}-bootstrap-{cluster.metadata.uid.replace('-', '')[:10]}"
+    return f"{cluster.name}-bootstrap-{cluster.metadata.uid.replace('-', '')[:_UID_DIGITS]}"
 
 
 def restore_manifest(context: BackupContext, choice: Choice) -> Object:
     cluster = context.cluster
-    place = cluster_store_location(context, choice.store)
-    found = choice.candidate
+    location = cluster_store_location(context, choice.store)
+    candidate = choice.candidate
     assert cluster is not None
-    assert place is not None
-    source = restore_source(replace(place, folder=found.folder), found.method, found.backup or None)
-    target = {"recoveryTarget": {"to": "latest"}} if found.method == "physical" else {}
+    assert location is not None
+    source = restore_source(replace(location, folder=candidate.folder), candidate.method, candidate.backup or None)
+    target = {"recoveryTarget": {"to": "latest"}} if candidate.method == "physical" else {}
     return {
         "kind": "Restore",
         "metadata": child_metadata(cluster.reference, child_name(cluster), {BOOTSTRAP_OF: cluster.metadata.uid}),
@@ -237,9 +238,9 @@ def _with_result(status: BootstrapStatus, restore: Restore | None) -> BootstrapS
 
 
 async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, env: Env) -> Plan:
-    b = view.blueprint
+    blueprint = view.blueprint
     name = child_name(view.blueprint.cluster)
-    context = await gather(b.namespace, b.name, env)
+    context = await gather(blueprint.namespace, blueprint.name, env)
     if context.cluster is None:
         return plan
     waiting = _not_ready(plan, "FirstBackup", f"The data is restored; waiting for its first Backup, {name}.")
@@ -251,7 +252,7 @@ async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, 
         except REFUSALS as error:
             warning = f"Backup {name} was refused ({error}). New writes cannot be restored until there is a backup."
         else:
-            env.enqueue(OF_CLUSTER, b.namespace, b.name)
+            env.enqueue(OF_CLUSTER, blueprint.namespace, blueprint.name)
             return waiting
     elif not is_finished(backup) and context.now - creation_time(backup) < READY_WAITS:
         return waiting

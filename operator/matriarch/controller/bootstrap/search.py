@@ -77,31 +77,34 @@ async def repeat_old_searches(env: Env, context: BackupContext) -> None:
 
 async def _locations(env: Env, context: BackupContext, action: Action) -> list[StoreLocation]:
     """Return the root of each store that may hold earlier backups."""
-    found = []
+    locations = []
     for each in context.stores:
-        place = cluster_store_location(context, each.name)
-        assert place is not None
+        location = cluster_store_location(context, each.name)
+        assert location is not None
         if each.local is not None and (each.local.claim_name is None or action == "list"):
             # A volume that is not provisioned yet is empty, and a Job would bind it to an arbitrary node.
-            claim = await env.kube.get("PersistentVolumeClaim", context.namespace, store.claim_name(place))
+            claim = await env.kube.get("PersistentVolumeClaim", context.namespace, store.claim_name(location))
             if claim is None or not claim["spec"].keys() & {"volumeName", "dataSource", "dataSourceRef"}:
                 continue
-        found.append(replace(place, folder="", key=place.key if action == "search" else None))
-    return found
+        locations.append(replace(location, folder="", key=location.key if action == "search" else None))
+    return locations
 
 
-async def _job_name(env: Env, context: BackupContext, place: StoreLocation, action: Action) -> str:
+async def _job_name(env: Env, context: BackupContext, location: StoreLocation, action: Action) -> str:
     """Return a name that changes with the spec and the Secrets, so that a correction starts a new Job at once."""
     assert context.cluster is not None
-    inputs = [context.cluster.metadata.uid, context.cluster.metadata.generation, place.store.name]
-    for name in [*(files.secret for files in store.store_files(place)), *([place.key.name] if place.key else [])]:
+    inputs = [context.cluster.metadata.uid, context.cluster.metadata.generation, location.store.name]
+    for name in [
+        *(files.secret for files in store.store_files(location)),
+        *([location.key.name] if location.key else []),
+    ]:
         secret = await env.kube.get("Secret", context.namespace, name)
         inputs.append(secret["metadata"]["resourceVersion"] if secret else "")
     return job_name(context.name, _PURPOSES[action], hashlib.sha256(repr(inputs).encode()).hexdigest(), 1)
 
 
 async def _run_job(
-    env: Env, context: BackupContext, place: StoreLocation, action: Action, name: str
+    env: Env, context: BackupContext, location: StoreLocation, action: Action, name: str
 ) -> tuple[SearchResult | Verdict, bool]:
     """Return the outcome so far, and whether the Job is still running."""
     cluster = context.cluster
@@ -114,15 +117,15 @@ async def _run_job(
     if status.job is not None:
         await clean_up(env, status)
         return _outcome(name, status, context.now), status.active
-    key = place.key.name if place.key else None
+    key = location.key.name if location.key else None
     if key == generated_secret_name(context.name) and await env.kube.get("Secret", context.namespace, key) is None:
-        place = replace(place, key=None)  # it is generated only once the store has proved to be empty
-    if missing := check_dependencies(await store.needs(env.kube, context.namespace, place)):
+        location = replace(location, key=None)  # it is generated only once the store has proved to be empty
+    if missing := check_dependencies(await store.needs(env.kube, context.namespace, location)):
         return missing, False
     requested = cluster.spec.bootstrap.from_folder if cluster.spec.bootstrap and action != "list" else None
     task = PredecessorTask(action=action, requested=requested, database=defaults.database, key_secret=key)
     try:
-        template = job_template(env, context, place, task, name=name, owner=owner)
+        template = job_template(env, context, location, task, name=name, owner=owner)
         # `spec.image` may be older than this kind of Job, which needs nothing from it.
         await create_job(env, replace(template, image=image(env, None)))
     except REFUSALS as error:
@@ -142,8 +145,8 @@ def _outcome(name: str, status: JobStatus, now: datetime) -> SearchResult | Verd
 
 async def _jobs(env: Env, context: BackupContext, action: Action) -> list[Object]:
     labels = {names.BACKUP_OF_LABEL: context.name, "matriarch.dev/job": "predecessor"}
-    found = await env.kube.list("Job", context.namespace, labels)
-    return [job for job in found if job["metadata"]["name"].startswith(f"{context.name}-{_PURPOSES[action]}-")]
+    jobs = await env.kube.list("Job", context.namespace, labels)
+    return [job for job in jobs if job["metadata"]["name"].startswith(f"{context.name}-{_PURPOSES[action]}-")]
 
 
 async def _delete(env: Env, job: Object) -> None:

@@ -14,10 +14,10 @@ from matriarch.kube.client import Object
 MANAGER = "matriarch-bootstrap"
 
 
-async def write_status(env: Env, cluster: Object, status: BootstrapStatus, *wanted: Condition) -> None:
+async def write_status(env: Env, cluster: Object, status: BootstrapStatus, *desired: Condition) -> None:
     change: Object = {"bootstrap": status.model_dump(by_alias=True, exclude_none=True)}
-    if wanted := (*wanted, *_loss_conditions(cluster, status)):
-        change["conditions"] = next_conditions(cluster, wanted, env.now())
+    if desired := (*desired, *_loss_conditions(cluster, status)):
+        change["conditions"] = next_conditions(cluster, desired, env.now())
     await apply_status(env, cluster, change, manager=MANAGER, if_same="uid")
 
 

@@ -26,7 +26,7 @@ from matriarch.resources.members import PARENT_LABEL
 KIND = "PredecessorCheck"  # the kind of a queue key; its name is the cluster's
 CONDITION = "PredecessorFound"
 IGNORE = "matriarch.dev/ignore-predecessor"
-NEW_FOR = timedelta(days=1)
+MAX_CLUSTER_AGE = timedelta(days=1)
 """Older clusters are not checked, so that an upgrade of the operator does not start a Job for each."""
 _POLL = 30.0  # seconds; the end of a Job also causes a reconcile
 
@@ -43,7 +43,7 @@ def _needs_check(cluster: Object, now: datetime) -> bool:
     return (
         bool(spec.get("backup") and status.get("systemIdentifier"))
         and (status.get("bootstrap") or {}).get("phase") in (None, BootstrapPhase.SEARCHING)  # the option was removed
-        and now - creation_time(cluster) < NEW_FOR
+        and now - creation_time(cluster) < MAX_CLUSTER_AGE
         and not spec.get("replica")
         and RESTORED_BY not in (metadata.get("annotations") or {})
         and PARENT_LABEL not in (metadata.get("labels") or {})
@@ -64,12 +64,12 @@ async def check_for_predecessor(key: Key, env: Env) -> float | None:
     if not _needs_check(cluster, context.now):
         return None
     listed = await search.run_jobs(env, context, "list")
-    found = [choice for choice in merge(listed.results) if choice.candidate.method is not None]
-    if listed.obstacle is not None and not found:
+    choices = [choice for choice in merge(listed.results) if choice.candidate.method is not None]
+    if listed.obstacle is not None and not choices:
         return _POLL  # a failed Job is repeated when its time to live ends, or its store or Secret changes
-    if found and not _is_resolved(cluster, context):
-        message = _advice(context, found)
-        status = status.model_copy(update={"store": found[0].store, "folder": found[0].candidate.folder})
+    if choices and not _is_resolved(cluster, context):
+        message = _advice(context, choices)
+        status = status.model_copy(update={"store": choices[0].store, "folder": choices[0].candidate.folder})
         await write_status(env, cluster, status, Condition(CONDITION, "True", "NotRestored", message))
         await env.recorder.record(cluster, CONDITION, message, kind="Warning")
     else:

@@ -29,10 +29,9 @@ from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
 from matriarch.decide.cluster.actions import (
     Action,
-    Announce,
+    AdoptPod,
     Apply,
     BeginSwitchover,
-    Certify,
     CreateClaim,
     CreateLease,
     CreatePod,
@@ -42,12 +41,13 @@ from matriarch.decide.cluster.actions import (
     FinishErasure,
     ForgetErasure,
     GrowClaim,
+    IssueCertificates,
     KeepPasswords,
     Label,
     MakePassword,
     MoveBootstrap,
-    NotePolicy,
-    Own,
+    RecordDeletionPolicy,
+    RecordEvent,
     Remove,
     ReplaceClaim,
     RestartPostgres,
@@ -73,7 +73,7 @@ log = logging.getLogger(__name__)
 
 async def execute_action(action: Action, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
     namespace = view.blueprint.namespace
-    if not isinstance(action, Announce | Apply):
+    if not isinstance(action, RecordEvent | Apply):
         log.info("%s/%s: %s", namespace, view.blueprint.name, action)
     match action:
         case Apply(ref):
@@ -81,13 +81,13 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
         case Label(Ref(kind, name)):
             labels = {"metadata": {"labels": ownership.labels(view, action.ref)}}
             view.existing[action.ref] = await env.kube.patch(kind, namespace, name, labels)
-        case Own(instance):
-            await _own(instance, view, env)
+        case AdoptPod(instance):
+            await _adopt_pod(instance, view, env)
         case Remove(Ref(kind, name)):
-            there = view.existing.get(action.ref)
-            uid = there["metadata"]["uid"] if there is not None else None
+            existing = view.existing.get(action.ref)
+            uid = existing["metadata"]["uid"] if existing is not None else None
             await env.kube.delete(kind, namespace, name, uid=uid)
-        case Certify(certificates):
+        case IssueCertificates(certificates):
             await cluster_certificates.apply_certificate_plan(certificates, view, env)
         case MakePassword(secret, event):
             password = passwords.saved_password(view, secret) or new_password()
@@ -104,7 +104,7 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
             await _restore_lease(state, view, env)
         case Resume(restore):
             await _swap(lambda state: lease_changes.resumed(state, restore), view, env)
-        case NotePolicy():
+        case RecordDeletionPolicy():
             assert view.lease_object is not None
             await _note_policy(view.lease_object["metadata"]["uid"], view, env)
         case MoveBootstrap(instance):
@@ -117,11 +117,11 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
             await _finish_erasure(view, env)
         case CreateClaim(instance, size):
             # Create the claim instead of applying it. Otherwise the later apply of its annotations would drop the spec.
-            made = await env.kube.create(claim(view.blueprint, instance, size_text(size)))
-            view.existing[Ref("PersistentVolumeClaim", instance)] = made
+            created = await env.kube.create(claim(view.blueprint, instance, size_text(size)))
+            view.existing[Ref("PersistentVolumeClaim", instance)] = created
         case GrowClaim(instance):
-            wanted = view.blueprint.cluster.spec.storage.size
-            merge = {"spec": {"resources": {"requests": {"storage": wanted}}}}
+            desired = view.blueprint.cluster.spec.storage.size
+            merge = {"spec": {"resources": {"requests": {"storage": desired}}}}
             await env.kube.patch("PersistentVolumeClaim", namespace, instance, merge)
         case CreatePod(instance):
             # an earlier create succeeded but its response was lost; the next reconcile sees it
@@ -129,12 +129,12 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
                 await env.kube.create(_new_pod(instance, view))
         case DeletePod(instance, uid, why, replaced, upgrade):
             if replaced:
-                if not _could_begin(instance, view):
+                if not _has_pod_prerequisites(instance, view):
                     return memory  # the new Pod could not start, and the cause is already reported
                 await _dry_run_pod(instance, view, env)
                 if upgrade:
                     await env.upgrades.recall(env.kube, env.settings.watch_namespace)
-                if not await _begins(view, env, upgrade=upgrade):
+                if not await _try_start_replacement(view, env, upgrade=upgrade):
                     if upgrade:  # other clusters took the slots; the retry sees that this one waits and reports Ready
                         raise Unavailable(
                             f"other clusters are being updated first: the replacement of Pod {instance} must wait"
@@ -157,7 +157,7 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
             return await _switchover(action, view, env, memory)
         case TakeOver():
             return await _take_over(action, view, env, memory)
-        case Announce(reason, message, warning):
+        case RecordEvent(reason, message, warning):
             await env.recorder.record(view.resource, reason, message, kind="Warning" if warning else "Normal")
     return memory
 
@@ -167,7 +167,7 @@ def _new_pod(instance: str, view: ClusterView) -> Object:
     return pod(view.blueprint, instance, uid, view.architectures.get(instance) or cluster_architecture(view))
 
 
-def _could_begin(instance: str, view: ClusterView) -> bool:
+def _has_pod_prerequisites(instance: str, view: ClusterView) -> bool:
     """Return whether the objects that the instance's next Pod needs exist.
 
     The claim may have been deleted while the current Pod runs. A foreign Secret with the name of the application Secret
@@ -178,14 +178,14 @@ def _could_begin(instance: str, view: ClusterView) -> bool:
     return all(ref in view.existing for ref in own) and (app in view.existing or app in view.facts.taken)
 
 
-async def _begins(view: ClusterView, env: Env, *, upgrade: bool) -> bool:
+async def _try_start_replacement(view: ClusterView, env: Env, *, upgrade: bool) -> bool:
     """Return whether this cluster may replace a Pod now, and register the start if so.
 
     This repeats the plan's check because clusters are reconciled concurrently. Another cluster may have taken the last
     upgrade slot, or become the canary for the image.
     """
     if len(view.blueprint.instances) == 1 and view.facts.serving:  # an instance that is down risks nothing
-        await env.trials.pass_on(view.blueprint.image, view.now, env.kube, env.settings)
+        await env.trials.choose_successor(view.blueprint.image, view.now, env.kube, env.settings)
     key = Key("DatabaseCluster", view.blueprint.namespace, view.blueprint.name)
     if upgrade and env.upgrades.crowded(key, view.now, env.settings.updates_at_once):
         return False
@@ -208,7 +208,7 @@ async def _dry_run_pod(instance: str, view: ClusterView, env: Env) -> None:
         return  # the name conflict is checked last, so admission has passed
     except Forbidden as e:
         # The old Pod still counts against the quota.
-        if not quota.fits_instead(str(e), view.existing[Ref("Pod", instance)]):
+        if not quota.fits_as_replacement(str(e), view.existing[Ref("Pod", instance)]):
             raise
     except Invalid as e:
         if "dry run" not in str(e):  # this text marks a webhook that does not support dry runs
@@ -230,31 +230,33 @@ async def _apply(obj: Object, ref: Ref, view: ClusterView, env: Env) -> None:
 
 
 async def _create_lease(begun: LeaseState, view: ClusterView, env: Env) -> None:
-    made = await env.kube.create(_lease(begun, view))
-    await _note_policy(made["metadata"]["uid"], view, env)
+    created = await env.kube.create(_lease(begun, view))
+    await _note_policy(created["metadata"]["uid"], view, env)
 
 
 async def _note_policy(uid: str, view: ClusterView, env: Env) -> None:
-    b = view.blueprint
-    note = {"metadata": {"uid": uid, "annotations": lease_notes(b, uid)}}
-    view.lease = lease_codec.from_manifest(await env.kube.patch("Lease", b.namespace, b.name, note))
+    blueprint = view.blueprint
+    note = {"metadata": {"uid": uid, "annotations": lease_notes(blueprint, uid)}}
+    view.lease = lease_codec.from_manifest(await env.kube.patch("Lease", blueprint.namespace, blueprint.name, note))
 
 
 async def _restore_lease(state: LeaseState, view: ClusterView, env: Env) -> None:
     """Replace the observed Lease, or create one if there was none. A concurrent write causes a conflict."""
-    made = _lease(state, view)
+    manifest = _lease(state, view)
     if (old := view.lease_object) is None:
-        view.lease = lease_codec.from_manifest(await env.kube.create(made))
+        view.lease = lease_codec.from_manifest(await env.kube.create(manifest))
         return
     meta = old["metadata"]
-    made["metadata"] |= {k: meta[k] for k in ("uid", "resourceVersion", "finalizers", "ownerReferences") if meta.get(k)}
-    made["metadata"]["labels"] = {**(meta.get("labels") or {}), **made["metadata"]["labels"]}
-    made["metadata"]["annotations"] = {**(meta.get("annotations") or {}), **made["metadata"]["annotations"]}
-    view.lease = lease_codec.from_manifest(await env.kube.replace(made))
+    manifest["metadata"] |= {
+        k: meta[k] for k in ("uid", "resourceVersion", "finalizers", "ownerReferences") if meta.get(k)
+    }
+    manifest["metadata"]["labels"] = {**(meta.get("labels") or {}), **manifest["metadata"]["labels"]}
+    manifest["metadata"]["annotations"] = {**(meta.get("annotations") or {}), **manifest["metadata"]["annotations"]}
+    view.lease = lease_codec.from_manifest(await env.kube.replace(manifest))
 
 
 def _lease(state: LeaseState, view: ClusterView) -> Object:
-    made = lease_codec.to_manifest(
+    manifest = lease_codec.to_manifest(
         state,
         cluster=view.blueprint.name,
         namespace=view.blueprint.namespace,
@@ -262,8 +264,8 @@ def _lease(state: LeaseState, view: ClusterView) -> Object:
         labels=names.labels(view.blueprint.name),
         resource_version="",
     )
-    made["metadata"]["annotations"] |= lease_notes(view.blueprint)
-    return made
+    manifest["metadata"]["annotations"] |= lease_notes(view.blueprint)
+    return manifest
 
 
 async def _swap(derive: Callable[[LeaseState], LeaseState], view: ClusterView, env: Env) -> None:
@@ -291,9 +293,9 @@ async def delete_kept_secrets(namespace: str, cluster: str, env: Env) -> None:
     """
     logins = (*names.both_names(names.app_secret(cluster)), *names.both_names(names.superuser_secret(cluster)))
     for secret in (*logins, names.authority(cluster)):
-        there = await env.kube.get("Secret", namespace, secret)
-        if there is not None and labels_of(there).get(names.CLUSTER_LABEL) == cluster:
-            await env.kube.delete("Secret", namespace, secret, uid=there["metadata"]["uid"])
+        existing = await env.kube.get("Secret", namespace, secret)
+        if existing is not None and labels_of(existing).get(names.CLUSTER_LABEL) == cluster:
+            await env.kube.delete("Secret", namespace, secret, uid=existing["metadata"]["uid"])
 
 
 async def _delete_claim(instance: str, uid: str, view: ClusterView, env: Env) -> None:
@@ -326,7 +328,7 @@ async def _replace_claim(instance: str, uid: str, view: ClusterView, env: Env) -
     await env.recorder.record(view.resource, "VolumeDeleted", message, kind="Normal")
 
 
-async def _own(instance: str, view: ClusterView, env: Env) -> None:
+async def _adopt_pod(instance: str, view: ClusterView, env: Env) -> None:
     """Add the owner reference to a Pod.
 
     A rejection is only logged, because only a node drain needs the reference and the next Pod is created with it.
@@ -357,13 +359,13 @@ async def _switchover(action: BeginSwitchover, view: ClusterView, env: Env, memo
     except (Refused, Unavailable) as e:
         text = f"Switchover to {action.to} ({action.why}) did not start: {e}"
         await env.recorder.record(view.resource, "SwitchoverRefused", text, kind="Warning")
-        return _aborted(memory, e, view)
+        return _with_aborted_switchover(memory, e, view)
     message = f"Switching over from {action.holder} to {action.to} ({action.why})."
     await env.recorder.record(view.resource, "SwitchingOver", message, kind="Normal")
     return memory
 
 
-def _aborted(memory: SavedState, problem: Exception, view: ClusterView) -> SavedState:
+def _with_aborted_switchover(memory: SavedState, problem: Exception, view: ClusterView) -> SavedState:
     assert memory.switchover is not None
     failed = replace(memory.switchover, state="aborted", finished=view.now, message=str(problem))
     return replace(memory, switchover=failed)
@@ -377,7 +379,7 @@ async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: Save
     except (Refused, Unavailable) as e:
         text = f"Forced takeover by {action.to} failed: {e}"
         await env.recorder.record(view.resource, "TakeoverRefused", text, kind="Warning")
-        return _aborted(memory, e, view)
+        return _with_aborted_switchover(memory, e, view)
     lost = "its former volume" if action.to == view.facts.holder else view.facts.holder
     text = f"{action.to} took over from {lost} by force. See the PossibleLoss condition for what may be lost."
     await env.recorder.record(view.resource, "TakenOver", text, kind="Warning")
@@ -386,8 +388,8 @@ async def _take_over(action: TakeOver, view: ClusterView, env: Env, memory: Save
 
 def _agent(view: ClusterView, instance: str) -> tuple[AgentCredentials, str, str]:
     """Return the credentials, name and address for a call to an instance's agent. Raises Unavailable."""
-    found = view.facts.get(instance)
+    instance_facts = view.facts.get(instance)
     agent_credentials = view.agent_credentials
-    if agent_credentials is None or found is None or found.pod is None or not found.pod.ip:
+    if agent_credentials is None or instance_facts is None or instance_facts.pod is None or not instance_facts.pod.ip:
         raise Unavailable(f"{instance} has no address")
-    return agent_credentials, instance, found.pod.ip
+    return agent_credentials, instance, instance_facts.pod.ip

@@ -17,20 +17,26 @@ from matriarch.resources.jobs.job import labels
 
 async def read_architectures(view: ClusterView, env: Env) -> dict[str, str]:
     """Return the architecture of each instance for which it is known."""
-    found = {}
+    architectures = {}
     for name in sorted(view.there):
         claim = view.existing.get(Ref("PersistentVolumeClaim", name), {"metadata": {}})
         recorded = (claim["metadata"].get("annotations") or {}).get(names.ARCHITECTURE)
         if architecture := recorded or view.answers.get(name, {}).get("architecture"):
-            found[name] = str(architecture)
+            architectures[name] = str(architecture)
     lease = view.lease.state if view.lease is not None else None
-    if not found and lease is not None and lease.epoch == 0 and lease.filling is not None and lease.filling.done:
+    if (
+        not architectures
+        and lease is not None
+        and lease.epoch == 0
+        and lease.filling is not None
+        and lease.filling.done
+    ):
         # A Restore's Job has filled the first volume, and no instance has run yet.
         for pod in await env.kube.list("Pod", view.blueprint.namespace, labels(view.blueprint.name, "restore")):
             result = pod_result(pod)
             if result is not None and result.recover is not None and result.recover.architecture:
-                found[lease.bootstrap] = result.recover.architecture
-    return found
+                architectures[lease.bootstrap] = result.recover.architecture
+    return architectures
 
 
 def cluster_architecture(view: ClusterView) -> str | None:

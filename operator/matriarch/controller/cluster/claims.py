@@ -15,7 +15,7 @@ from matriarch.controller.jobs.lifecycle import expire_soon
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
-_READ_WITHIN = 10
+_READ_TIMEOUT = 10
 """Seconds allowed for copying a Job's result into a status. If the result is missed, the next Job reports it again."""
 
 
@@ -27,8 +27,8 @@ async def delete_claim(namespace: str, cluster: str, name: str, uid: str, env: E
     await env.kube.delete("PersistentVolumeClaim", namespace, name, uid=uid)
     with suppress(MatriarchError):  # on failure, the claim stays until the Jobs expire as usual
         for job in await env.kube.list("Job", namespace, {names.BACKUP_OF_LABEL: cluster}):
-            if _mounts(job, name) and job["spec"].get("ttlSecondsAfterFinished", math.inf) > _READ_WITHIN:
-                await expire_soon(env, job, _READ_WITHIN)
+            if _mounts(job, name) and job["spec"].get("ttlSecondsAfterFinished", math.inf) > _READ_TIMEOUT:
+                await expire_soon(env, job, _READ_TIMEOUT)
 
 
 def _mounts(job: Object, claim: str) -> bool:

@@ -24,13 +24,13 @@ from matriarch.resources import names
 
 log = logging.getLogger(__name__)
 
-_AGAIN = 2.0  # seconds
-_LONGEST = 63  # maximum length of a label value; no object can belong to a cluster with a longer name
+_RETRY_INTERVAL = 2.0  # seconds
+_MAX_LABEL_LENGTH = 63  # maximum length of a label value; no object can belong to a cluster with a longer name
 
 
 async def sweep(key: Key, env: Env) -> float | None:
     """Run one clean-up step. Return the seconds until the next step, or None when the clean-up is complete."""
-    if len(key.name) > _LONGEST:
+    if len(key.name) > _MAX_LABEL_LENGTH:
         return None
     labels = {names.CLUSTER_LABEL: key.name}
     pods, claims, lease = await asyncio.gather(
@@ -47,18 +47,19 @@ async def sweep(key: Key, env: Env) -> float | None:
             await env.kube.delete("Pod", key.namespace, pod["metadata"]["name"], uid=pod["metadata"]["uid"])
     if claims and is_sqlite_claim(claims[0]):
         await sweep_volume(key, claims[0], env)
-        return _AGAIN if pods else None
-    for claim in claims if not erase and _never_began(lease) else ():
-        if never_provisioned(claim):
-            await env.kube.delete(
-                "PersistentVolumeClaim", key.namespace, claim["metadata"]["name"], uid=claim["metadata"]["uid"]
-            )
+        return _RETRY_INTERVAL if pods else None
+    if not erase and _never_held_data(lease):
+        for claim in claims:
+            if never_provisioned(claim):
+                await env.kube.delete(
+                    "PersistentVolumeClaim", key.namespace, claim["metadata"]["name"], uid=claim["metadata"]["uid"]
+                )
     if not erase:
         if claims and _policies(claims) == {"Delete"}:
             log.warning(
                 "%s was deleted, but its volumes are kept: the Lease does not confirm the deletion policy Delete", key
             )
-        return _AGAIN if pods else None
+        return _RETRY_INTERVAL if pods else None
     return await _erase(key, env, pods, claims, lease)
 
 
@@ -73,7 +74,7 @@ def is_to_be_erased(claims: list[Object], lease: Object | None) -> bool:
     return _policies([*claims, lease]) == {"Delete"}
 
 
-def _never_began(lease: Object | None) -> bool:
+def _never_held_data(lease: Object | None) -> bool:
     """Return whether the cluster never held data, according to its original Lease.
 
     A copied Lease proves nothing, because claims may be restored from a copy ahead of their resource.
@@ -102,7 +103,7 @@ async def _erase(key: Key, env: Env, pods: list[Object], claims: list[Object], l
             log.warning("%s was deleted with the deletion policy Delete: deleting volume %s", key, name)
             await delete_claim(key.namespace, key.name, name, uid, env)
     if pods or claims:
-        return _AGAIN
+        return _RETRY_INTERVAL
     await delete_kept_secrets(key.namespace, key.name, env)
     if lease is not None:
         await env.kube.delete("Lease", key.namespace, key.name, uid=lease["metadata"]["uid"])

@@ -22,7 +22,7 @@ from matriarch.resources import names
 
 log = logging.getLogger(__name__)
 
-_AGAIN = 1.0  # seconds
+_RETRY_INTERVAL = 1.0  # seconds
 
 
 @reconciles("Election")
@@ -41,16 +41,16 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
     if lease.filling is not None:
         return None  # a Restore stopped the primary, and elections are suspended meanwhile
     pods = {p["metadata"]["name"]: facts.pod(p) for p in found}
-    why = _gone(pods.get(lease.holder.instance))
+    cause = _failure_sign(pods.get(lease.holder.instance))
     others = {n: p for n, p in pods.items() if n != lease.holder.instance and p.running and p.ip and not p.terminating}
-    if why is None or not others:
+    if cause is None or not others:
         return None
     credentials = agent_credentials(
         key.namespace, key.name, await env.kube.get("Secret", key.namespace, names.authority(key.name))
     )
     if credentials is None:
         return None
-    reason = f"{lease.holder.instance}: {why}"
+    reason = f"{lease.holder.instance}: {cause}"
     log.info("%s/%s: asking %s for an election: %s", key.namespace, key.name, ", ".join(sorted(others)), reason)
     calls = (env.agents.elect(credentials, name, p.ip, reason) for name, p in others.items())
     for problem in await asyncio.gather(*calls, return_exceptions=True):
@@ -58,10 +58,10 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
             log.info("%s", problem)
         elif isinstance(problem, BaseException):
             raise problem
-    return _AGAIN
+    return _RETRY_INTERVAL
 
 
-def _gone(pod: Pod | None) -> str | None:
+def _failure_sign(pod: Pod | None) -> str | None:
     """Return the sign of failure that Kubernetes shows for the primary's Pod, or None if the Pod is ready."""
     if pod is None:
         return "its Pod no longer exists"

@@ -15,11 +15,11 @@ from matriarch.controller.env import Env
 from matriarch.decide.cluster.actions import (
     Action,
     Apply,
-    Certify,
     CreateClaim,
     CreatePod,
     DeletePod,
     GrowClaim,
+    IssueCertificates,
     KeepPasswords,
     Label,
     MakePassword,
@@ -31,11 +31,11 @@ from matriarch.kube.errors import ApiError, Forbidden, Invalid, WebhookUnavailab
 from matriarch.resources import names
 
 
-class NotGrown(ApiError):  # noqa: N818 - named after the outcome
+class ExpansionRejected(ApiError):  # noqa: N818 - named after the outcome
     """The API server rejected the expansion of the volume of `instance`."""
 
     def __init__(self, instance: str, error: ApiError) -> None:
-        super().__init__(str(error), status=error.status, reason=error.reason, said=error.said)
+        super().__init__(str(error), status=error.status, reason=error.reason, server_message=error.server_message)
         self.instance = instance
 
 
@@ -50,7 +50,7 @@ async def execute(plan: Plan, view: ClusterView, env: Env) -> tuple[SavedState, 
     refused = None
     for independent, group in groupby(plan.actions, key=lambda a: _is_independent(a, view)):
         if independent:
-            refused = await _side_by_side(list(group), view, env, refused)
+            refused = await _execute_concurrently(list(group), view, env, refused)
             continue
         for action in group:
             try:
@@ -62,7 +62,7 @@ async def execute(plan: Plan, view: ClusterView, env: Env) -> tuple[SavedState, 
     return memory, refused
 
 
-async def _side_by_side(
+async def _execute_concurrently(
     actions: list[Action], view: ClusterView, env: Env, refused: ApiError | None
 ) -> ApiError | None:
     """Execute independent actions concurrently, in stages.
@@ -96,7 +96,7 @@ async def _side_by_side(
         for action, result in zip(together, results, strict=True):
             if isinstance(result, Forbidden | Invalid | WebhookUnavailable) and not _is_needed(action, view):
                 if isinstance(action, GrowClaim) and not isinstance(result, WebhookUnavailable):
-                    refused = refused or NotGrown(action.instance, result)  # any other error takes precedence
+                    refused = refused or ExpansionRejected(action.instance, result)  # any other error takes precedence
                 else:
                     refused = result
             elif isinstance(result, BaseException):
@@ -106,10 +106,10 @@ async def _side_by_side(
 
 def _is_independent(action: Action, view: ClusterView) -> bool:
     """Return whether the action can run concurrently with others."""
-    return isinstance(action, Apply | CreateClaim | CreatePod | GrowClaim) or _is_for_some(action, view)
+    return isinstance(action, Apply | CreateClaim | CreatePod | GrowClaim) or _is_non_blocking(action, view)
 
 
-def _is_for_some(action: Action, view: ClusterView) -> bool:
+def _is_non_blocking(action: Action, view: ClusterView) -> bool:
     """Return whether at most some Pods or clients depend on the action, so that the rest can continue without it.
 
     This is never true for a new cluster, where nothing is running yet.
@@ -117,7 +117,7 @@ def _is_for_some(action: Action, view: ClusterView) -> bool:
     match action:
         case Label() | Remove():
             return view.lease is not None
-        case Certify() | KeepPasswords() | MakePassword():
+        case IssueCertificates() | KeepPasswords() | MakePassword():
             return view.lease is not None and view.authority is not None
     return False
 

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import Any, Literal
 
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT, MAX_STATUS_TEXT
 from matriarch.common.units import quantity
 from matriarch.decide.cluster.facts import (
     Agent,
@@ -32,11 +33,12 @@ from matriarch.resources import names
 from matriarch.resources.claim import VERSION
 from matriarch.resources.pod import CONTAINER
 
+_MAX_AGENT_MESSAGE = 512  # characters
 Object = Mapping[str, Any]
 
 LONG_BACK_OFF = 40
 """The container restart back-off, in seconds, from which recreating the Pod is faster than waiting for the kubelet."""
-TOKEN_RENEWED = timedelta(hours=1)
+TOKEN_LIFETIME = timedelta(hours=1)
 """The lifetime of a Pod's token. The kubelet renews it after 80% of this time, even if it became invalid earlier."""
 
 _decode_lease = lru_cache(maxsize=1)(decode)  # the agents of a cluster usually report the same text
@@ -79,23 +81,23 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
         node=obj["spec"].get("nodeName") or "",
         ip=status.get("podIP") or "",
         waiting=_waiting(state, conditions.get("PodScheduled") or {}),
-        killed=_waits_after_a_kill(own),
+        killed=_is_backing_off_after_kill(own),
         oom_killed_at=parse_time(ended.get("finishedAt")) if ended.get("reason") == "OOMKilled" else None,
         cpu_limit=str(((own_spec.get("resources") or {}).get("limits") or {}).get("cpu") or ""),
     )
 
 
-def locked_out(pod: Object, account: Object | None, answer: Object | None, now: datetime) -> bool:
+def locked_out(pod: Object, account: Object | None, response: Object | None, now: datetime) -> bool:
     """Return whether the Pod's token may still belong to a deleted ServiceAccount.
 
-    `account` is the current ServiceAccount. `answer` is the agent's status, which reports whether the agent can reach
+    `account` is the current ServiceAccount. `response` is the agent's status, which reports whether the agent can reach
     the API server.
     """
-    if answer is not None and answer.get("api_away") is False:
+    if response is not None and response.get("api_away") is False:
         return False
-    made = parse_time(account["metadata"].get("creationTimestamp")) if account is not None else None
-    began = parse_time(pod["metadata"].get("creationTimestamp"))
-    return made is not None and began is not None and began < made and now - made < TOKEN_RENEWED
+    created_at = parse_time(account["metadata"].get("creationTimestamp")) if account is not None else None
+    started = parse_time(pod["metadata"].get("creationTimestamp"))
+    return created_at is not None and started is not None and started < created_at and now - created_at < TOKEN_LIFETIME
 
 
 def own_container(status: Object, container: str = CONTAINER) -> Object:
@@ -115,7 +117,7 @@ def is_ready(status: Object, container: str = CONTAINER) -> bool:
     return conditions.get("Ready") == "True"
 
 
-def _waits_after_a_kill(container: Object) -> bool:
+def _is_backing_off_after_kill(container: Object) -> bool:
     """Return whether the container was killed with SIGKILL and is now in a long restart back-off.
 
     A container that exited by itself or ran out of memory does not count, because it would fail again in a new Pod.
@@ -131,9 +133,9 @@ def _waits_after_a_kill(container: Object) -> bool:
 
 def _waiting(state: Object, scheduled: Object) -> str:
     for key in ("waiting", "terminated"):
-        if found := state.get(key):
-            return ": ".join(t for t in (found.get("reason"), (found.get("message") or "")[:200]) if t)
-    return (scheduled.get("message") or "")[:300] if scheduled.get("status") == "False" else ""
+        if details := state.get(key):
+            return ": ".join(t for t in (details.get("reason"), (details.get("message") or "")[:200]) if t)
+    return (scheduled.get("message") or "")[:MAX_ERROR_EXCERPT] if scheduled.get("status") == "False" else ""
 
 
 def claim(obj: Object) -> Claim:
@@ -158,7 +160,7 @@ def claim(obj: Object) -> Claim:
         capacity=int(quantity(capacity)) if capacity else None,
         resize_failed=any(state.endswith(("ResizeError", "ResizeInfeasible", "ResizeFailed")) for state in states),
         resizing="; ".join(
-            f"{c['type']}{': ' if c.get('message') else ''}{(c.get('message') or '')[:300]}"
+            f"{c['type']}{': ' if c.get('message') else ''}{(c.get('message') or '')[:MAX_ERROR_EXCERPT]}"
             for c in status.get("conditions") or ()
             if c.get("status") == "True"
         ),
@@ -171,9 +173,9 @@ def never_provisioned(claim: Object) -> bool:
     Such a claim is deleted so that the next resource of this name can request different storage.
     """
     spec = claim["spec"]
-    brings = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
+    data_source = spec.get("volumeName") or spec.get("dataSource") or spec.get("dataSourceRef")
     pending = status_of(claim).get("phase") == "Pending"
-    return pending and not brings and "deletionTimestamp" not in claim["metadata"]
+    return pending and not data_source and "deletionTimestamp" not in claim["metadata"]
 
 
 def is_sqlite_claim(obj: Object) -> bool:
@@ -191,63 +193,63 @@ def pooler(obj: Object) -> Pooler:
         ready=int(status.get("readyReplicas") or 0),
         current=int(status.get("updatedReplicas") or 0) if seen else 0,
         # The message begins with the name of the rejected Pod, which differs in each attempt.
-        refusal=next((c.get("message", "").split(" is forbidden: ")[-1][:300] for c in failures), ""),
+        refusal=next((c.get("message", "").split(" is forbidden: ")[-1][:MAX_ERROR_EXCERPT] for c in failures), ""),
     )
 
 
-def agent(answer: Object) -> Agent:
+def agent(response: Object) -> Agent:
     """Parse an agent's InstanceStatus. Fields that an older agent omits get neutral defaults."""
-    switchover = answer.get("switchover") or {}
-    pending = answer.get("pending_restart") or {}
-    fault = answer.get("illness") or {}
-    disk = answer.get("disk") or {}
+    switchover = response.get("switchover") or {}
+    pending = response.get("pending_restart") or {}
+    fault = response.get("illness") or {}
+    disk = response.get("disk") or {}
     return Agent(
-        role=_ROLES.get(answer.get("role", ""), "none"),
-        state=str(answer.get("state") or "unknown"),
-        ready=bool(answer.get("ready")),
-        reason=str(answer.get("reason") or ""),
-        gate_open=answer.get("door") == "open",
-        gate_reason=str(answer.get("door_reason") or ""),
-        incarnation=str(answer.get("incarnation") or ""),
-        voter=bool(answer.get("voter")),
-        streaming=bool(answer.get("streaming")),
-        to_replay=int(answer.get("lag_bytes") or 0),
-        outdated=str(answer.get("outdated") or ""),
-        starved_since=parse_time(answer.get("starved_since")),
-        lsn=parse_lsn(answer.get("lsn") or "0/0"),
-        replayed_lsn=parse_lsn(answer.get("replayed_lsn") or "0/0"),
-        lag_seconds=float(answer.get("lag_seconds") or 0.0),
-        config_generation=int(answer.get("config_generation") or 0),
+        role=_ROLES.get(response.get("role", ""), "none"),
+        state=str(response.get("state") or "unknown"),
+        ready=bool(response.get("ready")),
+        reason=str(response.get("reason") or ""),
+        gate_open=response.get("door") == "open",
+        gate_reason=str(response.get("door_reason") or ""),
+        incarnation=str(response.get("incarnation") or ""),
+        voter=bool(response.get("voter")),
+        streaming=bool(response.get("streaming")),
+        to_replay=int(response.get("lag_bytes") or 0),
+        outdated=str(response.get("outdated") or ""),
+        starved_since=parse_time(response.get("starved_since")),
+        lsn=parse_lsn(response.get("lsn") or "0/0"),
+        replayed_lsn=parse_lsn(response.get("replayed_lsn") or "0/0"),
+        lag_seconds=float(response.get("lag_seconds") or 0.0),
+        config_generation=int(response.get("config_generation") or 0),
         pending={str(k): (str(v.get("from", "")), str(v.get("to", ""))) for k, v in pending.items()},
         streams=tuple(
             Stream(str(s["instance"]), str(s.get("incarnation")), str(s.get("state")), s.get("lag_bytes"))
-            for s in answer.get("streams") or ()
+            for s in response.get("streams") or ()
         ),
         switchover=(str(switchover["to"]), str(switchover.get("state")), str(switchover.get("message") or ""))
         if switchover.get("to")
         else None,
-        site=_site(answer.get("site")),
-        warnings=tuple(map(str, answer.get("warnings") or ())),
+        site=_site(response.get("site")),
+        warnings=tuple(map(str, response.get("warnings") or ())),
         fault=ReplicaFault(*(str(fault.get(k) or "") for k in ("ailment", "why", "remedy", "note"))) if fault else None,
         volume=str(disk.get("state") or "ok"),
         writes_stopped=bool(disk.get("writes_stopped")),
         read_only=bool(disk.get("read_only")),
-        lease=_known_lease(answer.get("lease")),
-        kept_data=tuple(map(str, answer.get("kept_data") or ()))[:32],
-        promised=int(answer.get("promised") or 0),
-        fenced=int(answer.get("fenced") or 0),
-        refusal=str(answer.get("refusal") or "")[:512],
-        slow=str(answer.get("slow") or ""),
-        stuck=str(answer.get("stuck") or "")[:512],
+        lease=_known_lease(response.get("lease")),
+        kept_data=tuple(map(str, response.get("kept_data") or ()))[:32],
+        promised=int(response.get("promised") or 0),
+        fenced=int(response.get("fenced") or 0),
+        refusal=str(response.get("refusal") or "")[:_MAX_AGENT_MESSAGE],
+        slow=str(response.get("slow") or ""),
+        stuck=str(response.get("stuck") or "")[:_MAX_AGENT_MESSAGE],
         free_bytes=disk.get("free_bytes") if disk.get("total_bytes") else None,
         total_bytes=disk.get("total_bytes") or None,
         used_bytes=disk.get("used_bytes", disk.get("total_bytes", 0) - disk.get("free_bytes", 0)),
         shared_disk=bool(disk.get("shared")),
-        logical_slots=frozenset(answer.get("logical_slots") or ()),
-        archive=_archive(answer.get("archive")),
-        claim=str(answer.get("claim_uid") or ""),
-        closed_by=str(answer.get("closed_by") or ""),
-        crash=str(answer.get("crash") or ""),
+        logical_slots=frozenset(response.get("logical_slots") or ()),
+        archive=_archive(response.get("archive")),
+        claim=str(response.get("claim_uid") or ""),
+        closed_by=str(response.get("closed_by") or ""),
+        crash=str(response.get("crash") or ""),
     )
 
 
@@ -260,7 +262,7 @@ def _archive(report: Object | None) -> Archive | None:
         last_segment=str(report.get("last_name") or ""),
         last_lsn=str(report.get("last_lsn") or ""),
         last_stored=report.get("last_at"),
-        error=str(report.get("error") or "")[:1024],
+        error=str(report.get("error") or "")[:MAX_STATUS_TEXT],
         reason=str(report.get("reason") or ""),
         store=str(report.get("store") or ""),
     )

@@ -25,13 +25,13 @@ def fingerprint(answers: Mapping[str, Mapping[str, Any]]) -> int:
     return hash(marshal.dumps(stable, _WITHOUT_REFERENCES))
 
 
-def _stable_fields(answer: Mapping[str, Any]) -> dict[str, Any]:
+def _stable_fields(response: Mapping[str, Any]) -> dict[str, Any]:
     return {
-        **answer,
+        **response,
         **_POSITIONS,
-        "summaries_behind_bytes": answer.get("summaries_behind_bytes") is None,
-        "lease": text_without_wal_positions(str(answer.get("lease"))),
-        "streams": [stream | _STREAM for stream in answer.get("streams") or ()],
-        "disk": (answer.get("disk") or {}) | {"free_bytes": None, "used_bytes": None},
-        "archive": (answer.get("archive") or {}) | _ARCHIVE,
+        "summaries_behind_bytes": response.get("summaries_behind_bytes") is None,
+        "lease": text_without_wal_positions(str(response.get("lease"))),
+        "streams": [stream | _STREAM for stream in response.get("streams") or ()],
+        "disk": (response.get("disk") or {}) | {"free_bytes": None, "used_bytes": None},
+        "archive": (response.get("archive") or {}) | _ARCHIVE,
     }

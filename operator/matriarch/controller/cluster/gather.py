@@ -34,7 +34,7 @@ from matriarch.controller.cluster.objects.drift import (
     has_stale_annotations,
     has_stale_pooler_entries,
     has_stale_source_ranges,
-    is_there,
+    is_subset,
 )
 from matriarch.controller.cluster.spec import (
     desired_cluster,
@@ -90,9 +90,9 @@ async def resource_of(key: Key, env: Env) -> Object | None:
     While the CRD is missing or not served, every DatabaseCluster appears to be deleted. Raises Unavailable in that
     case.
     """
-    found = await env.kube.get("DatabaseCluster", key.namespace, key.name)
-    if found is not None:
-        return found
+    resource = await env.kube.get("DatabaseCluster", key.namespace, key.name)
+    if resource is not None:
+        return resource
     try:
         others = await env.kube.list("DatabaseCluster", key.namespace)
     except NotFound as e:
@@ -115,7 +115,7 @@ async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = (""
     """
     view = await _gather(resource, env, closed_by)
     refused = view.facts.refusals
-    if refused and (accepted := _accepted(view)) is not None:
+    if refused and (accepted := _last_accepted_spec(view)) is not None:
         before = await _gather({**resource, "spec": accepted}, env, closed_by, accepted=True)
         if not before.facts.refusals:
             before.facts = replace(before.facts, rejected=refused)
@@ -123,10 +123,10 @@ async def gather(resource: Object, env: Env, *, closed_by: tuple[str, str] = (""
     return view
 
 
-def _accepted(view: ClusterView) -> Object | None:
+def _last_accepted_spec(view: ClusterView) -> Object | None:
     """Return the last accepted spec of this resource. A spec of an earlier resource with the same name is ignored."""
-    found = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name))) or {}
-    data = found.get("data") or {}
+    config_map = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name))) or {}
+    data = config_map.get("data") or {}
     try:
         published = json.loads(data.get(KEY) or "null")
         spec = json.loads(data.get(ACCEPTED) or "null")
@@ -201,9 +201,9 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, *advice)))
     without = tuple(s for s in credential_secrets(blueprint) if not desired_password(view, s))
     await plan_own_certificate(view, env)
-    wanted = desired_objects(view, instances, valid=not refused)
+    desired = desired_objects(view, instances, valid=not refused)
     authority, leaves = certificates_of(view, now)
-    view.wanted = wanted
+    view.wanted = desired
     view.facts = replace(
         facts,
         lease=view.lease.state if view.lease is not None else None,
@@ -212,8 +212,10 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         refusals=tuple(refused),
         missing=tuple(
             ref
-            for ref, obj in wanted.items()
-            if not (is_there(comparable(obj), existing.get(ref)) or env.rewritten.expected(obj, existing.get(ref), now))
+            for ref, obj in desired.items()
+            if not (
+                is_subset(comparable(obj), existing.get(ref)) or env.rewritten.expected(obj, existing.get(ref), now)
+            )
             or has_stale_pooler_entries(obj, existing.get(ref))
             or has_stale_annotations(obj, existing.get(ref))
             or has_stale_source_ranges(obj, existing.get(ref), MANAGER)
@@ -224,7 +226,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         unowned=ownership.unowned(view),
         certificates=plan_certificates(authority, leaves, now),
         poolers=tuple(cluster_facts.pooler(obj) for ref, obj in existing.items() if ref.kind == "Deployment"),
-        config_generation=generation_of(wanted[Ref("ConfigMap", names.config(key.name))]),
+        config_generation=generation_of(desired[Ref("ConfigMap", names.config(key.name))]),
         restore_problem=restore_problem,
         restore_name=view.restore_name or view.facts.desired.restore_name,
         closed_for=closed_for,
@@ -242,14 +244,15 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     return view
 
 
-async def _pooler_pods(b: Blueprint, env: Env) -> tuple[str, ...]:
+async def _pooler_pods(blueprint: Blueprint, env: Env) -> tuple[str, ...]:
     """Return the pooler Pods that the agents may mark as not ready. A new Pod raises an event on its Deployment.
 
     The EndpointSlices also name them, but agents can write slices, and must not choose their own permissions.
     """
-    if b.defaults.pooler is None or b.defaults.pooler.instances < 2:
+    if blueprint.defaults.pooler is None or blueprint.defaults.pooler.instances < 2:
         return ()
-    pods = await env.kube.list("Pod", b.namespace, names.pooler_selector(b.name, ""))  # of both Services
+    # Of both Services.
+    pods = await env.kube.list("Pod", blueprint.namespace, names.pooler_selector(blueprint.name, ""))
     return tuple(sorted(pod["metadata"]["name"] for pod in pods))
 
 
@@ -297,28 +300,28 @@ async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, A
 
 def _instances(view: ClusterView, taken: tuple[Ref, ...]) -> tuple[Instance, ...]:
     """Return the facts of all desired and all existing instances."""
-    b = view.blueprint
-    account = view.existing.get(Ref("ServiceAccount", b.name))
-    found = []
-    for name in sorted({*b.instances, *view.there}, key=names.ordinal):
+    blueprint = view.blueprint
+    account = view.existing.get(Ref("ServiceAccount", blueprint.name))
+    instances = []
+    for name in sorted({*blueprint.instances, *view.there}, key=names.ordinal):
         pod = view.existing.get(Ref("Pod", name))
         claim = view.existing.get(Ref("PersistentVolumeClaim", name))
-        answer = view.answers.get(name)
-        agent = cluster_facts.agent(answer) if answer is not None else None
-        found.append(
+        response = view.answers.get(name)
+        agent = cluster_facts.agent(response) if response is not None else None
+        instances.append(
             Instance(
                 name=name,
-                wanted_hash=pod_hash(b, name),
+                wanted_hash=pod_hash(blueprint, name),
                 pod=replace(
                     cluster_facts.pod(pod, agent),
-                    locked_out=cluster_facts.locked_out(pod, account, answer, view.now),
-                    lacks_archive_secrets=not archive.is_mounted(b, pod),
+                    locked_out=cluster_facts.locked_out(pod, account, response, view.now),
+                    lacks_archive_secrets=not archive.is_mounted(blueprint, pod),
                 )
                 if pod is not None
                 else None,
                 claim=cluster_facts.claim(claim) if claim is not None else None,
                 agent=agent,
-                taken=any(ref in taken for ref in ownership.needs(b.name, name)),
+                taken=any(ref in taken for ref in ownership.needs(blueprint.name, name)),
             )
         )
-    return tuple(found)
+    return tuple(instances)

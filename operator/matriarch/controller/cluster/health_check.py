@@ -48,11 +48,11 @@ KIND = "HealthCheck"
 PROGRESS = "Progress"
 FULL_RECONCILES_PER_SECOND = 2.0  # clusters settle only if full reconciles would be more frequent than this
 SECONDS_PER_CLUSTER = 2.0  # between two periodic full reconciles, for all settled clusters together
-LONGEST_INTERVAL = 1800.0  # seconds between two full reconciles of a cluster, however many there are
+MAX_INTERVAL = 1800.0  # seconds between two full reconciles of a cluster, however many there are
 OWN_CERTIFICATE_INTERVAL = 60.0  # seconds between full reconciles with `spec.tls`, whose Secret is not watched
 GIVEN_PASSWORD_INTERVAL = 60.0  # the same with `spec.passwords`
 
-_LONGEST_UNDECIDED = 30.0  # seconds, even with a longer sync interval
+_MAX_DECISION_INTERVAL = 30.0  # seconds, even with a longer sync interval
 _BATCH = 0.25  # seconds; the checks within this time share a wake-up
 _GATHERED = ("ready", "api_away", "architecture", "config_generation", "pending_restart")
 """The fields of an agent's status from which `gather` derives other facts, which a health check cannot update."""
@@ -62,7 +62,7 @@ def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: 
     """Start health checks after a full reconcile, if they can replace the next ones. Return the seconds until that."""
     if requeue is None or len(env.settled) <= requeue * FULL_RECONCILES_PER_SECOND:
         return requeue
-    interval = min(len(env.settled) * SECONDS_PER_CLUSTER, LONGEST_INTERVAL)
+    interval = min(len(env.settled) * SECONDS_PER_CLUSTER, MAX_INTERVAL)
     if view.certificate_condition is not None or view.server_certificate != ServerCertificate():
         interval = min(interval, OWN_CERTIFICATE_INTERVAL)
     if view.blueprint.cluster.password_sources:
@@ -74,17 +74,17 @@ def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: 
     own_status = status.own_fields(view.resource.get("status") or {})
     credentials = status_credentials(view)
     env.settled[key] = SettledCluster(
-        view=_remembered(view, own_status),
+        view=_trimmed_view(view, own_status),
         resource=_with_status(view.resource, own_status),
         credentials=credentials,
         addresses=agent_addresses(view) if credentials is not None else {},
         gathered=_gathered(view.answers),
     )
     env.health_checks.add_after(key._replace(kind=KIND), requeue)
-    return _until_turn(key, interval)
+    return _seconds_until_slot(key, interval)
 
 
-def _remembered(view: ClusterView, own_status: Object) -> ClusterView:
+def _trimmed_view(view: ClusterView, own_status: Object) -> ClusterView:
     """Return the view without the large parts that a health check replaces or does not read."""
     cluster = view.blueprint.cluster
     unused: Object = {"conditions": [], "instance_statuses": [], "effective": None, "endpoints": None}
@@ -104,7 +104,7 @@ def _remembered(view: ClusterView, own_status: Object) -> ClusterView:
     )
 
 
-def _until_turn(key: Key, interval: float) -> float:
+def _seconds_until_slot(key: Key, interval: float) -> float:
     """Return the seconds until the key's fixed point in each interval, which spreads out work that began in a burst."""
     return interval - (time.monotonic() + zlib.crc32(str(key).encode()) * _BATCH) % interval
 
@@ -133,17 +133,17 @@ async def check_health(check: Key, env: Env) -> float | None:
     if (current := fingerprint(answers)) != settled.fingerprint or _is_decision_due(settled, env.now()):
         if (unchanged := _decide_again(key, settled, answers, env)) is None:
             return None
-        view, plan, wanted = unchanged
+        view, plan, desired = unchanged
         requeue = plan.requeue
-        settled.fingerprint = current if _is_at_rest(view, plan) else None
+        settled.fingerprint = current if _is_settled(view, plan) else None
         settled.decided_at = view.now
-        METRICS.progress[key.namespace, key.name] = _progress_gauges(view, wanted)
+        METRICS.progress[key.namespace, key.name] = _progress_gauges(view, desired)
         # The last write followed its own decision, so it is always a little less than a whole interval ago.
-        if status.is_progress_due(view, view.resource["status"], wanted, env, early=interval / 2):
+        if status.is_progress_due(view, view.resource["status"], desired, env, early=interval / 2):
             env.queue.add(key._replace(kind=PROGRESS), urgent=False)
     if settled.view.blueprint.cluster.spec.backup is not None:
         env.queue.add_after(key._replace(kind=OF_CLUSTER), CHECK_INTERVAL)
-    return _until_turn(check, interval) if requeue == interval else requeue
+    return _seconds_until_slot(check, interval) if requeue == interval else requeue
 
 
 @reconciles(PROGRESS)
@@ -156,15 +156,15 @@ async def report_progress(report: Key, env: Env) -> None:
         answers = await _poll_agents(settled, env)
     if env.settled.get(key) is not settled or (unchanged := _decide_again(key, settled, answers, env)) is None:
         return
-    view, _, wanted = unchanged
+    view, _, desired = unchanged
     try:
-        written = await status.write(view.resource, wanted, env, if_unchanged=True)
+        written = await status.write(view.resource, desired, env, if_unchanged=True)
     except (ApiError, Unavailable):
         written = None
     if written is None:  # the resource has changed or is deleted, or the API server is unavailable
         env.queue.add(key, urgent=False)
     else:
-        settled.resource = _with_status(written, wanted)
+        settled.resource = _with_status(written, desired)
 
 
 def _decide_again(
@@ -175,15 +175,15 @@ def _decide_again(
     plan = _plan(view)
     held_until = view.facts.restarts_held_until
     before = view.resource["status"]
-    wanted = status.desired_status(view, plan.verdict, plan.memory)
+    desired = status.desired_status(view, plan.verdict, plan.memory)
     window_opened = held_until is not None and held_until <= view.now
-    if plan.actions or window_opened or _gathered(answers) != settled.gathered or status.has_changed(before, wanted):
+    if plan.actions or window_opened or _gathered(answers) != settled.gathered or status.has_changed(before, desired):
         env.queue.add(key)
         return None
-    return view, plan, wanted
+    return view, plan, desired
 
 
-def _is_at_rest(view: ClusterView, plan: Plan) -> bool:
+def _is_settled(view: ClusterView, plan: Plan) -> bool:
     """Return whether the cluster is ready and waits for nothing, so that the same answers lead to the same plan."""
     is_ready = plan.verdict.standing is Readiness.READY and plan.requeue == view.facts.desired.health_interval
     return is_ready and not upgrade.unfinished(view.facts)
@@ -191,7 +191,7 @@ def _is_at_rest(view: ClusterView, plan: Plan) -> bool:
 
 def _is_decision_due(settled: SettledCluster, now: datetime) -> bool:
     """Return whether this is the health check that is nearest to a sync interval after the last decision."""
-    interval = min(settled.view.blueprint.defaults.sync_interval_milliseconds / 1000, _LONGEST_UNDECIDED)
+    interval = min(settled.view.blueprint.defaults.sync_interval_milliseconds / 1000, _MAX_DECISION_INTERVAL)
     latest = interval - settled.view.facts.desired.health_interval / 2
     return settled.decided_at is None or not 0 <= (now - settled.decided_at).total_seconds() < latest
 
@@ -231,7 +231,7 @@ def _updated_view(key: Key, settled: SettledCluster, answers: dict[str, Mapping[
 
 
 def _gathered(answers: Mapping[str, Mapping[str, Any]]) -> dict[str, list[Any]]:
-    return {instance: [answer.get(name) for name in _GATHERED] for instance, answer in answers.items()}
+    return {instance: [response.get(name) for name in _GATHERED] for instance, response in answers.items()}
 
 
 def _with_status(resource: Object, own_status: Object) -> str:

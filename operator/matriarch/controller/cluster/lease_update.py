@@ -26,9 +26,9 @@ async def update_lease(
         metadata = read.manifest["metadata"]
         text = lease_codec.encode(lease_changes.revised(read.state, change(read.state)))
         annotations = {**metadata["annotations"], lease_codec.ANNOTATION: text, **(notes or {})}
-        wanted = {**read.manifest, "metadata": {**metadata, "annotations": annotations}}
+        desired = {**read.manifest, "metadata": {**metadata, "annotations": annotations}}
         try:
-            return lease_codec.from_manifest(await kube.replace(wanted))
+            return lease_codec.from_manifest(await kube.replace(desired))
         except Conflict:
             if not retries or (renewed := await _read_renewed(kube, read)) is None:
                 raise

@@ -15,7 +15,7 @@ from matriarch.kube.client import Object
 _QUOTA_ERROR = re.compile(r"exceeded quota: [^,]+, requested: (\S+), used: (\S+), limited: (\S+?)\.?(?:\s|$)")
 
 
-def fits_instead(refusal: str, pod: Object) -> bool:
+def fits_as_replacement(refusal: str, pod: Object) -> bool:
     """Return whether the rejected Pod would fit the quota in place of `pod`. False for any other kind of error."""
     if "exceeded quota" not in refusal:
         return False

@@ -16,11 +16,11 @@ from matriarch.controller.bootstrap import unrestored
 from matriarch.controller.bootstrap.reconcile import advance_bootstrap
 from matriarch.controller.cluster import dependants
 from matriarch.controller.cluster.cleanup import sweep
-from matriarch.controller.cluster.execute import NotGrown, execute
+from matriarch.controller.cluster.execute import ExpansionRejected, execute
 from matriarch.controller.cluster.gather import gather, resource_of
 from matriarch.controller.cluster.health_check import settle
 from matriarch.controller.cluster.objects.metadata import sync_metadata
-from matriarch.controller.cluster.replica_sync import advance_sync, sooner_while_running
+from matriarch.controller.cluster.replica_sync import advance_sync, shorten_requeue_delay
 from matriarch.controller.cluster.spec import Unreadable
 from matriarch.controller.cluster.status import refuse, report
 from matriarch.controller.cluster.view import ClusterView
@@ -39,7 +39,7 @@ from matriarch.decide.cluster import hibernation, planned_steps, rollout, upgrad
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.cluster.volume_growth import not_grown
+from matriarch.decide.cluster.volume_growth import with_rejected_expansion
 from matriarch.decide.maintenance.window import closed_until
 from matriarch.decide.major_upgrade.facts import Phase, UpgradeStep
 from matriarch.decide.verdict import Readiness, Verdict
@@ -50,8 +50,8 @@ from matriarch.resources.names import labels
 log = logging.getLogger(__name__)
 
 
-REFUSED_AGAIN = 30.0  # seconds until a rejected write is retried; other changes trigger their own reconcile
-MEANWHILE = 5.0
+REJECTED_RETRY_DELAY = 30.0  # seconds until a rejected write is retried; other changes trigger their own reconcile
+SHORT_RETRY_DELAY = 5.0
 
 
 @reconciles("DatabaseCluster")
@@ -98,7 +98,7 @@ async def _reconcile(key: Key, env: Env) -> float | None:
         if operations:
             view.facts = replace(view.facts, operations=operations)
             plan = decide(view.facts, view.now)
-        return await _carry_out(key, resource, view, plan, env)
+        return await _execute_plan(key, resource, view, plan, env)
 
 
 def _may_stop_instances(view: ClusterView, plan: Plan) -> bool:
@@ -111,7 +111,7 @@ def _may_stop_instances(view: ClusterView, plan: Plan) -> bool:
     )
 
 
-async def _carry_out(key: Key, resource: Object, view: ClusterView, plan: Plan, env: Env) -> float | None:
+async def _execute_plan(key: Key, resource: Object, view: ClusterView, plan: Plan, env: Env) -> float | None:
     plan = replace(plan, verdict=rollout.note_hold(view.facts, plan.verdict))
     plan = await advance_bootstrap(view, plan, env)
     plan = await advance_upgrade(resource, view, plan, env)
@@ -133,16 +133,26 @@ async def _carry_out(key: Key, resource: Object, view: ClusterView, plan: Plan, 
         raise
     failed = None
     if refused is not None:
-        failed = _not_grown(refused, plan, view) if isinstance(refused, NotGrown) else write_refused(refused)
+        failed = (
+            _rejected_expansion_verdict(refused, plan, view)
+            if isinstance(refused, ExpansionRejected)
+            else write_refused(refused)
+        )
     if await report(view, plan, memory, env, failed=failed):
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # update the backup conditions as well
-    if isinstance(refused, NotGrown) and plan.verdict.standing is Readiness.WORKING:
-        return MEANWHILE  # the volume may never grow, and other work is in progress
+    if isinstance(refused, ExpansionRejected) and plan.verdict.standing is Readiness.WORKING:
+        return SHORT_RETRY_DELAY  # the volume may never grow, and other work is in progress
     if isinstance(refused, WebhookUnavailable):
-        return MEANWHILE  # the webhook is usually just restarting
-    return settle(key, view, plan, sooner_while_running(view, plan.requeue), env) if refused is None else REFUSED_AGAIN
+        return SHORT_RETRY_DELAY  # the webhook is usually just restarting
+    return (
+        settle(key, view, plan, shorten_requeue_delay(view, plan.requeue), env)
+        if refused is None
+        else REJECTED_RETRY_DELAY
+    )
 
 
-def _not_grown(error: NotGrown, plan: Plan, view: ClusterView) -> Verdict:
+def _rejected_expansion_verdict(error: ExpansionRejected, plan: Plan, view: ClusterView) -> Verdict:
     claim = view.existing.get(Ref("PersistentVolumeClaim", error.instance)) or {"spec": {}}
-    return not_grown(view.facts, plan.verdict, error.instance, claim["spec"].get("storageClassName") or "", error.said)
+    return with_rejected_expansion(
+        view.facts, plan.verdict, error.instance, claim["spec"].get("storageClassName") or "", error.server_message
+    )

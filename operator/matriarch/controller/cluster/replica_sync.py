@@ -9,6 +9,7 @@ import logging
 from dataclasses import replace
 
 from matriarch.common.errors import MatriarchError
+from matriarch.common.text_limits import MAX_SHORT_TEXT, MAX_STATUS_TEXT
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster import replica_sync as rules
@@ -25,7 +26,7 @@ log = logging.getLogger(__name__)
 
 async def advance_sync(view: ClusterView, env: Env) -> Object | None:
     """Take the next step of the requested synchronization, and return `status.sync`."""
-    request = annotations_of(view.resource).get(names.SYNC, "")[:256]
+    request = annotations_of(view.resource).get(names.SYNC, "")[:MAX_SHORT_TEXT]
     if not request:
         return None
     sync = _load(view, request)
@@ -35,7 +36,7 @@ async def advance_sync(view: ClusterView, env: Env) -> Object | None:
     status = {
         "request": sync.request,
         "state": sync.state,
-        "message": sync.message[:1024],
+        "message": sync.message[:MAX_STATUS_TEXT],
         "deadline": rfc3339(sync.deadline),
         "primary": sync.primary,
         "targetLsn": format_lsn(sync.target_lsn) if sync.target_lsn is not None else None,
@@ -44,7 +45,7 @@ async def advance_sync(view: ClusterView, env: Env) -> Object | None:
     return without_none(status)
 
 
-def sooner_while_running(view: ClusterView, requeue: float | None) -> float | None:
+def shorten_requeue_delay(view: ClusterView, requeue: float | None) -> float | None:
     """Shorten the seconds until the next reconcile while a synchronization is running."""
     if view.sync is None or view.sync["state"] != "running":
         return requeue

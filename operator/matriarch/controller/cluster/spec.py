@@ -11,6 +11,7 @@ from matriarch.api.backup.stores import BackupStore
 from matriarch.api.cluster.defaults import ClusterDefaults
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError
+from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.common.units import quantity
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup import store as backup_store
@@ -29,7 +30,7 @@ from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.members import PARENT_LABEL
 
-_RESERVED = 10  # connections reserved for the superuser and the agent
+_RESERVED_CONNECTIONS = 10  # connections reserved for the superuser and the agent
 
 
 def parse(resource: Object) -> DatabaseCluster:
@@ -61,65 +62,65 @@ def findings(defaults: ClusterDefaults, *, own_image: bool) -> list[parameters.F
         return []  # an unknown version, which validation has already rejected
 
 
-def _noted(annotation: str | None) -> str | None:
+def _truncate_annotation(annotation: str | None) -> str | None:
     """Truncate an annotation to the length of the status field that records it as handled."""
-    return annotation if annotation is None else annotation[:256]
+    return annotation if annotation is None else annotation[:MAX_SHORT_TEXT]
 
 
-def desired_cluster(b: Blueprint) -> DesiredCluster:
-    d = b.defaults
-    spec = b.cluster.spec
-    annotations = b.cluster.metadata.annotations
+def desired_cluster(blueprint: Blueprint) -> DesiredCluster:
+    defaults = blueprint.defaults
+    spec = blueprint.cluster.spec
+    annotations = blueprint.cluster.metadata.annotations
     restore_name, _, restore = annotations.get(names.FILLED_BY, "").partition("/")
-    restore_name, restore = awaited_restore(b.cluster, "physical") or (restore_name, restore)
+    restore_name, restore = awaited_restore(blueprint.cluster, "physical") or (restore_name, restore)
     return DesiredCluster(
-        cluster=b.name,
-        instances=b.instances,
-        number=d.sync.number,
-        required=d.sync.durability == "required",
-        asynchronous=d.sync.mode == "async",
+        cluster=blueprint.name,
+        instances=blueprint.instances,
+        number=defaults.sync.number,
+        required=defaults.sync.durability == "required",
+        asynchronous=defaults.sync.mode == "async",
         loss_seen=annotations.get(LOSS_SEEN),
         primary=spec.primary,
-        request=_noted(annotations.get(names.SWITCHOVER)),
-        takeover=_noted(annotations.get(names.TAKEOVER)),
+        request=_truncate_annotation(annotations.get(names.SWITCHOVER)),
+        takeover=_truncate_annotation(annotations.get(names.TAKEOVER)),
         restart=annotations.get(names.RESTART) or None,  # on a Pod, an empty value is the same as none
-        priorities=d.priorities,
-        nonvoting=tuple(sorted((*d.delays, *d.cascading))),
+        priorities=defaults.priorities,
+        nonvoting=tuple(sorted((*defaults.delays, *defaults.cascading))),
         storage=int(quantity(spec.storage.size)),
-        health_interval=d.health_interval_milliseconds / 1000,
-        advice=tuple(filter(None, _advice(b))),
-        poolers=tuple(names.pooler_service(b.name, suffix) for suffix in d.pooler.suffixes)
-        if d.pooler is not None
+        health_interval=defaults.health_interval_milliseconds / 1000,
+        advice=tuple(filter(None, _advice(blueprint))),
+        poolers=tuple(names.pooler_service(blueprint.name, suffix) for suffix in defaults.pooler.suffixes)
+        if defaults.pooler is not None
         else (),
-        replica=d.replica is not None and d.replica.enabled,
-        source=d.replica.source if d.replica is not None else "",
-        archives=d.wal_archive is not None and not d.wal_archive.waits,
-        archive_trouble=auto_archive.abandon_reason(b.cluster),
+        replica=defaults.replica is not None and defaults.replica.enabled,
+        source=defaults.replica.source if defaults.replica is not None else "",
+        archives=defaults.wal_archive is not None and not defaults.wal_archive.waits,
+        archive_trouble=auto_archive.abandon_reason(blueprint.cluster),
         restore_name=restore_name,
         restore=restore,
         storage_class=spec.storage.storage_class_name,
         hibernate=bool(spec.hibernate),
         autoscales_storage=spec.autoscaling is not None and spec.autoscaling.storage is not None,
-        delayed=tuple(d.delays),
-        temporary=b.temporary_instance,
+        delayed=tuple(defaults.delays),
+        temporary=blueprint.temporary_instance,
     )
 
 
-def source_conflicts(b: Blueprint) -> list[str]:
+def source_conflicts(blueprint: Blueprint) -> list[str]:
     """Return an error for each store in which a replica cluster would write into its source's folder.
 
     A replica cluster has its source's system identifier. If its name and namespace also match, so does its folder.
     """
-    archive = b.defaults.replica.archive if b.defaults.replica is not None else None
+    archive = blueprint.defaults.replica.archive if blueprint.defaults.replica is not None else None
     system = re.search(r"-(\d+)$", archive.folder) if archive is not None else None
     if archive is None or system is None:
         return []
-    own = backup_store.folder(b.namespace, b.name, system[1])
+    own = backup_store.folder(blueprint.namespace, blueprint.name, system[1])
     followed = _address(archive.store, archive.folder)
     return [
         f"spec.backup.stores: {store.name} resolves to {archive.folder}, where the source writes, because "
         "this cluster has the source's name and namespace; give the store another prefix"
-        for store in (b.cluster.spec.backup.stores if b.cluster.spec.backup else ())
+        for store in (blueprint.cluster.spec.backup.stores if blueprint.cluster.spec.backup else ())
         if store.local is None and _address(store, own) == followed
     ]
 
@@ -136,60 +137,65 @@ def _number(defaults: ClusterDefaults, name: str) -> Decimal:
         return Decimal(0)
 
 
-def module_advice(b: Blueprint) -> list[str]:
+def module_advice(blueprint: Blueprint) -> list[str]:
     """Name the parameters of unloaded modules, except those with which a Restore holds every possible scheduler."""
-    own = {name: value for name, value in b.defaults.parameters.items() if HOLD_PARAMETERS.get(name) != value}
-    return unloaded_module_advice(own, b.preload.libraries)
+    own = {name: value for name, value in blueprint.defaults.parameters.items() if HOLD_PARAMETERS.get(name) != value}
+    return unloaded_module_advice(own, blueprint.preload.libraries)
 
 
-def _advice(b: Blueprint) -> list[str]:
-    found = module_advice(b)
-    passwords = b.cluster.spec.passwords
-    if passwords is not None and passwords.superuser is not None and not b.defaults.superuser_access:
-        found.append("spec.passwords.superuser is unused: set superuserAccess: true to let postgres log in with it.")
-    if len(b.instances) == 2 and b.defaults.sync.durability == "required":
-        found.append("With two instances and durability required, writes wait whenever either instance is unavailable.")
-    limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources is not None else None) or {}
-    if "memory" in limits and _number(b.defaults, "shared_buffers") * 8192 >= quantity(limits["memory"]) * 3 / 4:
-        found.append(
+def _advice(blueprint: Blueprint) -> list[str]:
+    advice = module_advice(blueprint)
+    passwords = blueprint.cluster.spec.passwords
+    if passwords is not None and passwords.superuser is not None and not blueprint.defaults.superuser_access:
+        advice.append("spec.passwords.superuser is unused: set superuserAccess: true to let postgres log in with it.")
+    if len(blueprint.instances) == 2 and blueprint.defaults.sync.durability == "required":
+        advice.append(
+            "With two instances and durability required, writes wait whenever either instance is unavailable."
+        )
+    limits = (blueprint.cluster.spec.resources.limits if blueprint.cluster.spec.resources is not None else None) or {}
+    if (
+        "memory" in limits
+        and _number(blueprint.defaults, "shared_buffers") * 8192 >= quantity(limits["memory"]) * 3 / 4
+    ):
+        advice.append(
             f"shared_buffers takes most or all of the memory limit of {limits['memory']}: PostgreSQL is "
             "OOM-killed when the buffers fill. A quarter of the limit is usual."
         )
-    slot_bytes = _number(b.defaults, "max_slot_wal_keep_size") * 2**20
-    if not 0 <= slot_bytes <= quantity(b.cluster.spec.storage.size) / 2:
-        found.append(
+    slot_bytes = _number(blueprint.defaults, "max_slot_wal_keep_size") * 2**20
+    if not 0 <= slot_bytes <= quantity(blueprint.cluster.spec.storage.size) / 2:
+        advice.append(
             "max_slot_wal_keep_size allows more than half of the volume: an unavailable replica or a forgotten slot "
             "can fill it, which stops writes."
         )
-    if _number(b.defaults, "max_wal_size") * 2**20 > quantity(b.cluster.spec.storage.size) / 2:
-        found.append("max_wal_size allows more than half of the volume: a bulk load can fill it, which stops writes.")
-    if b.cluster.spec.tls is None and lacks_ecdsa_cipher(b.defaults.parameters):
-        found.append(
+    if _number(blueprint.defaults, "max_wal_size") * 2**20 > quantity(blueprint.cluster.spec.storage.size) / 2:
+        advice.append("max_wal_size allows more than half of the volume: a bulk load can fill it, which stops writes.")
+    if blueprint.cluster.spec.tls is None and lacks_ecdsa_cipher(blueprint.defaults.parameters):
+        advice.append(
             "ssl_ciphers has no cipher for the cluster's ECDSA certificate, so TLS 1.2 clients cannot connect: "
             "add ECDHE-ECDSA-AES256-GCM-SHA384."
         )
-    if (archive := b.defaults.wal_archive) is not None and not archive.waits:
-        found.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))
-        found.append(_split_store_advice(b, archive.name))
-    if (d := b.defaults.pooler) is not None:
-        most = d.instances * d.max_connections
-        limit = b.defaults.parameters.get("max_connections", str(SHARED_DEFAULTS["max_connections"]))
-        if limit.isdigit() and most > int(limit) - _RESERVED:
-            found.append(
-                f"{d.instances} poolers may open {most} connections for each user of each database, but "
+    if (archive := blueprint.defaults.wal_archive) is not None and not archive.waits:
+        advice.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))
+        advice.append(_split_store_advice(blueprint, archive.name))
+    if (pooler_defaults := blueprint.defaults.pooler) is not None:
+        most = pooler_defaults.instances * pooler_defaults.max_connections
+        limit = blueprint.defaults.parameters.get("max_connections", str(SHARED_DEFAULTS["max_connections"]))
+        if limit.isdigit() and most > int(limit) - _RESERVED_CONNECTIONS:
+            advice.append(
+                f"{pooler_defaults.instances} poolers may open {most} connections for each user of each database, but "
                 f"max_connections is {limit}: lower maxConnections or raise max_connections."
             )
-        if d.pool_mode == "session":
-            found.append("With poolMode session, a switchover closes client connections.")
-    return found
+        if pooler_defaults.pool_mode == "session":
+            advice.append("With poolMode session, a switchover closes client connections.")
+    return advice
 
 
-def _split_store_advice(b: Blueprint, archive: str) -> str:
+def _split_store_advice(blueprint: Blueprint, archive: str) -> str:
     """Return a warning if WAL and backups go to different stores although the spec does not ask for that.
 
     This happens when another store is inserted at the front of the list after archiving began.
     """
-    settings = b.cluster.spec.backup
+    settings = blueprint.cluster.spec.backup
     if settings is None or (settings.wal_archive is not None and settings.wal_archive.store is not None):
         return ""
     first = settings.stores[0]
@@ -204,28 +210,32 @@ def _split_store_advice(b: Blueprint, archive: str) -> str:
 
 def version_conflicts(resource: Object, cluster: DatabaseCluster) -> list[str]:
     """Return an error if the resource asks for a lower version than `cluster`, which has the version of the data."""
-    wanted = str(resource["spec"].get("version"))
-    found = cluster.spec.version
-    if wanted not in VERSIONS or found is None or int(wanted) >= int(found):
+    desired = str(resource["spec"].get("version"))
+    requested = cluster.spec.version
+    if desired not in VERSIONS or requested is None or int(desired) >= int(requested):
         return []
-    return [f"spec.version: the volumes hold data of PostgreSQL {found}, which {wanted} cannot read; set that version"]
+    return [
+        f"spec.version: the volumes hold data of PostgreSQL {requested}, which {desired} cannot read; set that version"
+    ]
 
 
-def volume_conflicts(b: Blueprint, instances: tuple[Instance, ...], *, upgraded: bool = False) -> list[str]:
+def volume_conflicts(blueprint: Blueprint, instances: tuple[Instance, ...], *, upgraded: bool = False) -> list[str]:
     """Return the errors of a spec that conflicts with the existing volumes.
 
     The CRD schema only validates updates of one resource, so it misses a resource that is recreated over old volumes.
     `upgraded` means that the Lease records the version, which the PVCs then follow.
     """
-    found = [
+    conflicts = [
         f"spec.engine: PVC {i.name} holds a SQLite database; set engine: sqlite, or give the cluster another name"
         for i in instances
         if i.claim is not None and i.claim.sqlite
     ]
-    other = {i.claim.version for i in instances if i.claim is not None and i.claim.version} - {b.defaults.version}
+    other = {i.claim.version for i in instances if i.claim is not None and i.claim.version} - {
+        blueprint.defaults.version
+    }
     if other and not upgraded:
-        found.append(
+        conflicts.append(
             f"spec.version: the volumes hold data of PostgreSQL {', '.join(sorted(other))}, "
-            f"which {b.defaults.version} cannot read; set that version"
+            f"which {blueprint.defaults.version} cannot read; set that version"
         )
-    return found
+    return conflicts

@@ -14,6 +14,7 @@ from typing import Any
 
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.common.jsonclass import decode
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.bootstrap.state import unavailable_while_empty
 from matriarch.controller.cluster.architecture import cluster_architecture
 from matriarch.controller.cluster.view import ClusterView
@@ -79,10 +80,10 @@ async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *,
     """Write the status if it changed, and return whether it was written. `failed` overrides the plan's verdict."""
     resource = view.resource
     before = own_fields(status_of(resource))
-    wanted = desired_status(view, failed or plan.verdict, memory)
-    if not has_changed(before, wanted) and not is_progress_due(view, before, wanted, env):
+    desired = desired_status(view, failed or plan.verdict, memory)
+    if not has_changed(before, desired) and not is_progress_due(view, before, desired, env):
         return False
-    view.resource = await write(resource, wanted, env) or resource
+    view.resource = await write(resource, desired, env) or resource
     return True
 
 
@@ -93,7 +94,7 @@ def has_changed(before: Object, wanted: Object) -> bool:
 
 def is_progress_due(view: ClusterView, before: Object, wanted: Object, env: Env, *, early: float = 0.0) -> bool:
     """Return whether the constantly changing values have changed, and are due in at most `early` seconds."""
-    if _moving(before) == _moving(wanted):
+    if _volatile_fields(before) == _volatile_fields(wanted):
         return False
     if (reported := parse_time(before.get("reportedAt"))) is None:
         return True
@@ -114,9 +115,9 @@ def _offset(view: ClusterView) -> float:
 async def refuse(resource: Object, verdict: Verdict, env: Env) -> None:
     """Report in the status why a resource cannot be reconciled, when no view of it could be built."""
     before = own_fields(status_of(resource))
-    wanted = before | common_status(resource, verdict.reason, readiness_conditions(verdict), env.now())
-    if wanted != before:
-        await write(resource, wanted, env)
+    desired = before | common_status(resource, verdict.reason, readiness_conditions(verdict), env.now())
+    if desired != before:
+        await write(resource, desired, env)
 
 
 async def write(resource: Object, status: Object, env: Env, *, if_unchanged: bool = False) -> Object | None:
@@ -134,26 +135,28 @@ async def write(resource: Object, status: Object, env: Env, *, if_unchanged: boo
 
 def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> Object:
     """Return the desired status."""
-    b = view.blueprint
+    blueprint = view.blueprint
     facts = view.facts
     before = status_of(view.resource)
     lease = facts.lease
-    mine = [i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in b.instances]
+    instances = [
+        i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in blueprint.instances
+    ]
     holder = view.answers.get(facts.holder or "")
     continuous = _continuous_wal(holder)
     own_conditions = [*_conditions(facts, verdict, memory, view.now), *filter(None, [view.certificate_condition])]
-    own_conditions = unavailable_while_empty(b.cluster, own_conditions)
+    own_conditions = unavailable_while_empty(blueprint.cluster, own_conditions)
     status: Object = {
         **common_status(view.resource, phase(verdict), own_conditions, view.now),
-        "instances": sum(i.pod is not None for i in mine),
-        "readyInstances": sum(_is_pod_ready(i) for i in mine),
-        "volumeSize": size_text(max((i.claim.requested for i in mine if i.claim is not None), default=0)),
+        "instances": sum(i.pod is not None for i in instances),
+        "readyInstances": sum(_is_pod_ready(i) for i in instances),
+        "volumeSize": size_text(max((i.claim.requested for i in instances if i.claim is not None), default=0)),
         "storage": _storage(memory),
         "awaitsVolumes": has_no_volumes(facts) or None,
         "architecture": cluster_architecture(view),
         "hibernation": _hibernation(memory),
-        "selector": names.selector_text(b.name),
-        "instanceStatuses": [_instance(i, view) for i in mine],
+        "selector": names.selector_text(blueprint.name),
+        "instanceStatuses": [_instance(i, view) for i in instances],
         "effective": _effective(view),
         "endpoints": _endpoints(view),
         "reportedAt": rfc3339(view.now),
@@ -162,7 +165,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
         "demotionToken": lease.site.demoted or None if lease is not None and lease.site is not None else None,
         "walArchive": _wal_archive(facts, continuous),
         **_recovery(view, before, continuous),
-        "archiveKeys": [key.model_dump(by_alias=True, exclude_none=True) for key in archive_keys(b)] or None,
+        "archiveKeys": [key.model_dump(by_alias=True, exclude_none=True) for key in archive_keys(blueprint)] or None,
         "systemIdentifier": memory.system_identifier or None,
         "timeline": (holder or {}).get("timeline"),
         "postgresVersion": (holder or {}).get("postgres_version") or before.get("postgresVersion"),
@@ -172,7 +175,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
         "sync": view.sync,
         "handled": _handled(memory),
         "rollout": _rollout(facts, memory),
-        "pendingRestart": sorted({p for i in mine if i.agent is not None for p in i.agent.pending}) or None,
+        "pendingRestart": sorted({p for i in instances if i.agent is not None for p in i.agent.pending}) or None,
     }
     if lease is not None:
         status["leadership"] = without_none(
@@ -206,17 +209,17 @@ def _storage(memory: SavedState) -> Object | None:
 
 
 def _hibernation(memory: SavedState) -> Object | None:
-    found = memory.hibernation
-    return {"state": found.state, "since": rfc3339(found.since)} if found is not None else None
+    state = memory.hibernation
+    return {"state": state.state, "since": rfc3339(state.since)} if state is not None else None
 
 
 def _conditions(facts: ClusterSnapshot, verdict: Verdict, memory: SavedState, now: datetime) -> list[Condition]:
     if facts.desired.hibernate and memory.hibernation is not None and memory.hibernation.state != "Waking":
         stopped = memory.hibernation.state == "Hibernated"
         return [*hibernation_conditions(verdict, stopped=stopped), *filter(None, [possible_loss(facts)])]
-    mine = cluster_conditions(facts, verdict, now)
-    mine += filter(None, [archive_health.condition(facts), spread_condition(facts)])
-    return [*mine, *replica_cluster_status.conditions(facts)] if facts.follows else mine
+    own_conditions = cluster_conditions(facts, verdict, now)
+    own_conditions += filter(None, [archive_health.condition(facts), spread_condition(facts)])
+    return [*own_conditions, *replica_cluster_status.conditions(facts)] if facts.follows else own_conditions
 
 
 def _replica(facts: ClusterSnapshot) -> Object | None:
@@ -224,21 +227,22 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
     if lease is None or (lease.site is None and not facts.follows):
         return None
     site = facts.primary_agent.site if facts.primary_agent else None
-    message = (site.message or site.problem)[:1024] if site is not None else ""
-    found = {
-        "source": facts.desired.source if facts.follows else None,
-        "designatedPrimary": facts.holder if facts.follows else None,
-        "streaming": site is not None and site.streaming if facts.follows else None,
-        "lastTransactionAt": rfc3339(site.last_commit) if site is not None and facts.follows else None,
-        "message": message or None,
-        "forcedAt": (lease.site.forced if lease.site is not None else "") or None,
-    }
-    return without_none(found) or None
+    fields: Object = {}
+    if facts.follows:
+        fields["source"] = facts.desired.source
+        fields["designatedPrimary"] = facts.holder
+        fields["streaming"] = site is not None and site.streaming
+        fields["lastTransactionAt"] = rfc3339(site.last_commit) if site is not None else None
+    if site is not None:
+        fields["message"] = (site.message or site.problem)[:MAX_STATUS_TEXT] or None
+    if lease.site is not None:
+        fields["forcedAt"] = lease.site.forced or None
+    return without_none(fields) or None
 
 
-def _continuous_wal(answer: Mapping[str, Any] | None) -> recoverable.ContinuousWal | None:
+def _continuous_wal(response: Mapping[str, Any] | None) -> recoverable.ContinuousWal | None:
     try:
-        report = ((answer or {}).get("archive") or {}).get("continuous")
+        report = ((response or {}).get("archive") or {}).get("continuous")
         return decode(recoverable.ContinuousWal, report) if report else None
     except ValueError:  # from an agent of another version
         return None
@@ -270,162 +274,166 @@ def _wal_archive(facts: ClusterSnapshot, continuous: recoverable.ContinuousWal |
             "lastStoredAt": rfc3339(stored),
             "pending": archive.pending,
             "oldestPendingSeconds": int(archive.oldest_pending),
-            "message": archive.error[:1024] or None,
+            "message": archive.error[:MAX_STATUS_TEXT] or None,
         }
     )
 
 
 def _endpoints(view: ClusterView) -> Object:
-    b = view.blueprint
-    suffixes = b.defaults.pooler.suffixes if b.defaults.pooler is not None else ()
+    blueprint = view.blueprint
+    suffixes = blueprint.defaults.pooler.suffixes if blueprint.defaults.pooler is not None else ()
     return without_none(
         {
-            "write": names.write_host(b.name, b.namespace),
-            "read": f"{b.name}-ro.{b.namespace}.svc",
-            "any": f"{b.name}-r.{b.namespace}.svc",
-            "pooledWrite": names.pooler_host(b.name, b.namespace, "rw") if "rw" in suffixes else None,
-            "pooledRead": names.pooler_host(b.name, b.namespace, "ro") if "ro" in suffixes else None,
-            "secret": b.app_secret,
+            "write": names.write_host(blueprint.name, blueprint.namespace),
+            "read": f"{blueprint.name}-ro.{blueprint.namespace}.svc",
+            "any": f"{blueprint.name}-r.{blueprint.namespace}.svc",
+            "pooledWrite": names.pooler_host(blueprint.name, blueprint.namespace, "rw") if "rw" in suffixes else None,
+            "pooledRead": names.pooler_host(blueprint.name, blueprint.namespace, "ro") if "ro" in suffixes else None,
+            "secret": blueprint.app_secret,
         }
     )
 
 
-def _instance(i: Instance, view: ClusterView) -> Object:
-    answer = view.answers.get(i.name) or {}
+def _instance(instance: Instance, view: ClusterView) -> Object:
+    response = view.answers.get(instance.name) or {}
     lease = view.facts.lease
-    stopped = view.facts.desired.hibernate and i.pod is None
-    named = lease is not None and answer.get("incarnation") in {
-        v.incarnation for v in lease.voters if v.instance == i.name
+    stopped = view.facts.desired.hibernate and instance.pod is None
+    named = lease is not None and response.get("incarnation") in {
+        v.incarnation for v in lease.voters if v.instance == instance.name
     }
-    found = {
-        "name": i.name,
-        "role": answer.get("role") or "none",
-        "state": answer.get("state") or ("hibernated" if stopped else "unreachable"),
-        "ready": _is_pod_ready(i),
-        "timeline": answer.get("timeline"),
-        "lsn": answer.get("lsn"),
-        "lagBytes": lag_bytes(view.facts, i),
-        "lagSeconds": lag_seconds(view.facts, i, view.now),
-        "summariesBehindBytes": answer.get("summaries_behind_bytes"),
-        "epoch": answer.get("epoch"),
-        "incarnation": answer.get("incarnation") or None,
+    fields = {
+        "name": instance.name,
+        "role": response.get("role") or "none",
+        "state": response.get("state") or ("hibernated" if stopped else "unreachable"),
+        "ready": _is_pod_ready(instance),
+        "timeline": response.get("timeline"),
+        "lsn": response.get("lsn"),
+        "lagBytes": lag_bytes(view.facts, instance),
+        "lagSeconds": lag_seconds(view.facts, instance, view.now),
+        "summariesBehindBytes": response.get("summaries_behind_bytes"),
+        "epoch": response.get("epoch"),
+        "incarnation": response.get("incarnation") or None,
         "voter": named,
-        "upstream": answer.get("upstream") or None,
-        "node": (i.pod.node if i.pod is not None else "") or None,
-        "address": (i.pod.ip if i.pod is not None else "") or None,
-        "pendingRestart": bool(i.agent is not None and i.agent.pending),
-        "message": None if stopped else _message(i) or None,
+        "upstream": response.get("upstream") or None,
+        "node": (instance.pod.node if instance.pod is not None else "") or None,
+        "address": (instance.pod.ip if instance.pod is not None else "") or None,
+        "pendingRestart": bool(instance.agent is not None and instance.agent.pending),
+        "message": None if stopped else _message(instance) or None,
     }
-    return without_none(found)
+    return without_none(fields)
 
 
-def _message(i: Instance) -> str:
-    if _is_pod_ready(i) and i.agent is not None:
-        return i.agent.reason[:1024]
-    return describe(i)[:1024]
+def _message(instance: Instance) -> str:
+    if _is_pod_ready(instance) and instance.agent is not None:
+        return instance.agent.reason[:MAX_STATUS_TEXT]
+    return describe(instance)[:MAX_STATUS_TEXT]
 
 
 def _effective(view: ClusterView) -> Object:
-    d = view.blueprint.defaults
+    defaults = view.blueprint.defaults
     return without_none(
         {
-            "engine": d.engine,
-            "version": d.version,
+            "engine": defaults.engine,
+            "version": defaults.version,
             "image": view.blueprint.image or None,
-            "mode": d.mode,
-            "sync": {"mode": d.sync.mode, "number": d.sync.number, "durability": d.sync.durability},
-            "reads": d.reads,
-            "failover": d.failover,
-            "healthCheck": {
-                "intervalMilliseconds": d.health_interval_milliseconds,
-                "timeoutMilliseconds": d.health_timeout_milliseconds,
+            "mode": defaults.mode,
+            "sync": {
+                "mode": defaults.sync.mode,
+                "number": defaults.sync.number,
+                "durability": defaults.sync.durability,
             },
-            "syncIntervalMilliseconds": d.sync_interval_milliseconds,
-            "deletionPolicy": d.deletion_policy,
-            "database": d.database,
-            "owner": d.owner,
-            "backupStore": d.backup_store,
-            "backupKeySecret": key.name if (key := d.backup_keys.get(d.backup_store or "")) else None,
-            "pooler": _effective_pooler(d.pooler),
+            "reads": defaults.reads,
+            "failover": defaults.failover,
+            "healthCheck": {
+                "intervalMilliseconds": defaults.health_interval_milliseconds,
+                "timeoutMilliseconds": defaults.health_timeout_milliseconds,
+            },
+            "syncIntervalMilliseconds": defaults.sync_interval_milliseconds,
+            "deletionPolicy": defaults.deletion_policy,
+            "database": defaults.database,
+            "owner": defaults.owner,
+            "backupStore": defaults.backup_store,
+            "backupKeySecret": key.name if (key := defaults.backup_keys.get(defaults.backup_store or "")) else None,
+            "pooler": _effective_pooler(defaults.pooler),
         }
     )
 
 
-def _effective_pooler(d: PoolerDefaults | None) -> Object | None:
-    if d is None:
+def _effective_pooler(defaults: PoolerDefaults | None) -> Object | None:
+    if defaults is None:
         return None
     return {
-        "mode": "both" if len(d.suffixes) > 1 else d.suffixes[0],
-        "instances": d.instances,
-        "poolMode": d.pool_mode,
-        "minConnections": d.min_connections,
-        "maxConnections": d.max_connections,
-        "maxClients": d.max_clients,
-        "acquireTimeoutMilliseconds": d.acquire_timeout_milliseconds,
-        "connectTimeoutMilliseconds": d.connect_timeout_milliseconds,
-        "idleTimeoutMilliseconds": d.idle_timeout_milliseconds,
-        "lifetimeMilliseconds": d.lifetime_milliseconds,
-        "pauseTimeoutMilliseconds": d.pause_timeout_milliseconds,
+        "mode": "both" if len(defaults.suffixes) > 1 else defaults.suffixes[0],
+        "instances": defaults.instances,
+        "poolMode": defaults.pool_mode,
+        "minConnections": defaults.min_connections,
+        "maxConnections": defaults.max_connections,
+        "maxClients": defaults.max_clients,
+        "acquireTimeoutMilliseconds": defaults.acquire_timeout_milliseconds,
+        "connectTimeoutMilliseconds": defaults.connect_timeout_milliseconds,
+        "idleTimeoutMilliseconds": defaults.idle_timeout_milliseconds,
+        "lifetimeMilliseconds": defaults.lifetime_milliseconds,
+        "pauseTimeoutMilliseconds": defaults.pause_timeout_milliseconds,
     }
 
 
 def _handled(memory: SavedState) -> Object | None:
-    found = {
+    fields = {
         "primary": memory.primary_handled,
         "switchover": memory.request_handled,
         "forcedTakeover": memory.takeover_handled,
     }
-    return without_none(found) or None
+    return without_none(fields) or None
 
 
 def _rollout(facts: ClusterSnapshot, memory: SavedState) -> Object | None:
-    found = {
+    fields = {
         "currentGeneration": memory.current_generation,
         "beganAt": rfc3339(memory.updating_since),
         "holdingSince": rfc3339(memory.holding_since),
         "placingSince": rfc3339(memory.placing_since),
         "outdated": upgrade.unfinished(facts) or None,
     }
-    return without_none(found) or None
+    return without_none(fields) or None
 
 
 def _switchover(memory: SavedState) -> Object | None:
-    s = memory.switchover
-    if s is None:
+    switchover = memory.switchover
+    if switchover is None:
         return None
     return without_none(
         {
-            "to": s.to,
-            "state": s.state,
-            "startedAt": rfc3339(s.started),
-            "finishedAt": rfc3339(s.finished),
-            "why": s.why or None,
-            "message": s.message[:1024] or None,
+            "to": switchover.to,
+            "state": switchover.state,
+            "startedAt": rfc3339(switchover.started),
+            "finishedAt": rfc3339(switchover.finished),
+            "why": switchover.why or None,
+            "message": switchover.message[:MAX_STATUS_TEXT] or None,
         }
     )
 
 
 def own_fields(status: Object) -> Object:
     """Return the fields and conditions of a status that this reconciler owns."""
-    found: Object = json.loads(json.dumps({k: v for k, v in status.items() if k not in _OTHERS}))  # a fast deep copy
-    if "conditions" in found:
-        found["conditions"] = [c for c in found["conditions"] if c.get("type") in OWN_CONDITIONS]
-    return found
+    fields: Object = json.loads(json.dumps({k: v for k, v in status.items() if k not in _OTHERS}))  # a fast deep copy
+    if "conditions" in fields:
+        fields["conditions"] = [c for c in fields["conditions"] if c.get("type") in OWN_CONDITIONS]
+    return fields
 
 
 def _without_volatile(status: Object) -> Object:
     """Return the status without its volatile values and with its keyed lists sorted, for comparison."""
-    found = {k: v for k, v in status.items() if k not in ("reportedAt", "walArchive")}
-    found["recoveryWindow"] = status.get("recoveryWindow", {}) | {"until": None}
+    fields = {k: v for k, v in status.items() if k not in ("reportedAt", "walArchive")}
+    fields["recoveryWindow"] = status.get("recoveryWindow", {}) | {"until": None}
     if "recoveryWindow" in status:
-        found.pop("recoverableUntil", None)  # it advances with the window
+        fields.pop("recoverableUntil", None)  # it advances with the window
     instances = [{k: v for k, v in i.items() if k not in _VOLATILE} for i in status.get("instanceStatuses") or ()]
-    found["instanceStatuses"] = sorted(instances, key=lambda i: str(i["name"]))
-    found["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
-    return found
+    fields["instanceStatuses"] = sorted(instances, key=lambda i: str(i["name"]))
+    fields["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
+    return fields
 
 
-def _moving(status: Object) -> Any:
+def _volatile_fields(status: Object) -> Any:
     moving = {i["name"]: [i.get(k) for k in _VOLATILE] for i in status.get("instanceStatuses") or ()}
     return moving, status.get("walArchive"), status.get("recoveryWindow"), status.get("recoverableUntil")
 

@@ -26,7 +26,7 @@ from matriarch.kube.client import Kube, Object
 from matriarch.resources.names import IMAGE
 from matriarch.resources.pod import CONTAINER
 
-LONGEST = timedelta(minutes=30)
+MAX_SLOT_TIME = timedelta(minutes=30)
 """The longest that one cluster can hold up the others. After this time its update continues, but occupies no slot."""
 
 
@@ -45,7 +45,7 @@ class ImageCanary:
                 asked = annotations_of(pod).get(IMAGE)
                 self._proven.add(asked or next(c["image"] for c in pod["spec"]["containers"] if c["name"] == CONTAINER))
 
-    async def pass_on(self, image: str, now: datetime, kube: Kube, settings: Settings) -> None:
+    async def choose_successor(self, image: str, now: datetime, kube: Kube, settings: Settings) -> None:
         """Make a Ready cluster with replicas the canary for this image, if one uses it and may restart now.
 
         This is called before a single-instance cluster would try the image. Raises the errors of `Kube.list`.
@@ -58,12 +58,12 @@ class ImageCanary:
             status = status_of(cluster)
             if spec.get("engine") == "sqlite" or has_members(cluster):  # A parent has no Pods.
                 return None
-            wanted = spec.get("image") or default_image(settings, cluster, str(spec["version"]))
-            fits = wanted == image and spec["instances"] > 1 and status.get("phase") == "Ready"
+            desired = spec.get("image") or default_image(settings, cluster, str(spec["version"]))
+            fits = desired == image and spec["instances"] > 1 and status.get("phase") == "Ready"
             return {"metadata": cluster["metadata"]} if fits else None
 
-        for found in await kube.list("DatabaseCluster", settings.watch_namespace or None, keep=able):
-            first = Key("DatabaseCluster", found["metadata"]["namespace"], found["metadata"]["name"])
+        for candidate in await kube.list("DatabaseCluster", settings.watch_namespace or None, keep=able):
+            first = Key("DatabaseCluster", candidate["metadata"]["namespace"], candidate["metadata"]["name"])
             if await restarts_held_until(kube, first.namespace, first.name, now) is None:
                 self._first.setdefault(image, (first, now))
                 return
@@ -71,7 +71,7 @@ class ImageCanary:
     def tried_by(self, key: Key, image: str, now: datetime) -> str:
         """Return the other cluster that is trying the image, as `namespace/name`, or "" if `key` may use the image."""
         first = self._first.get(image)
-        if image in self._proven or first is None or first[0] == key or now - first[1] >= LONGEST:
+        if image in self._proven or first is None or first[0] == key or now - first[1] >= MAX_SLOT_TIME:
             return ""
         return f"{first[0].namespace}/{first[0].name}"
 
@@ -102,9 +102,9 @@ class Upgrades:
         """Load the running updates from all cluster statuses, once per process. Raises the errors of `Kube.list`."""
         if self._recalled:
             return
-        for found in await kube.list("DatabaseCluster", namespace or None):
-            metadata = found["metadata"]
-            rollout = status_of(found).get("rollout") or {}
+        for cluster in await kube.list("DatabaseCluster", namespace or None):
+            metadata = cluster["metadata"]
+            rollout = status_of(cluster).get("rollout") or {}
             if since := parse_time(rollout.get("beganAt")):
                 self._since.setdefault(Key("DatabaseCluster", metadata["namespace"], metadata["name"]), since)
         self._recalled = True
@@ -113,7 +113,7 @@ class Upgrades:
         """Return whether `key` must wait for an upgrade slot. A cluster that has started never waits."""
         if key in self._since:
             return False
-        return sum(now - since < LONGEST for since in self._since.values()) >= at_once
+        return sum(now - since < MAX_SLOT_TIME for since in self._since.values()) >= at_once
 
     def begin(self, key: Key, now: datetime) -> None:
         """Count the cluster as updating until its status shows otherwise."""

@@ -24,7 +24,7 @@ from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, read_job
 from matriarch.controller.jobs.template import job_template
 from matriarch.controller.restore.new_cluster import RESTORED_FROM, new_cluster_manifest
-from matriarch.controller.restore.source import begun_physical, source_of
+from matriarch.controller.restore.source import source_of, started_as_physical
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import describe_spec, read_members
 from matriarch.controller.topology.backups import child_name, part_of
@@ -96,10 +96,10 @@ def is_conversion(restore: Restore) -> bool:
     return overrides is not None and overrides.replication is not None and not (store and store.parent)
 
 
-async def reconcile_conversion(found: Object, restore: Restore, env: Env) -> float | None:
-    run = _Conversion(found, restore, {"step": RESTORE, **status_of(found)}, env)
+async def reconcile_conversion(resource: Object, restore: Restore, env: Env) -> float | None:
+    run = _Conversion(resource, restore, {"step": RESTORE, **status_of(resource)}, env)
     try:
-        verdict = run_once.detect_recreation(found) or await _advance(run)
+        verdict = run_once.detect_recreation(resource) or await _advance(run)
     except REFUSALS as error:
         message = str(error)[:3500]
         if "targetUid" in run.status and run.status["step"] != OPEN:
@@ -108,7 +108,7 @@ async def reconcile_conversion(found: Object, restore: Restore, env: Env) -> flo
         await _cancel_member_restore(run)
     except Unavailable as error:
         verdict = _working(str(error))
-    return await record_status(found, run.status, verdict, env)
+    return await record_status(resource, run.status, verdict, env)
 
 
 def _working(message: str) -> Verdict:
@@ -145,7 +145,7 @@ async def _create_cluster(run: _Conversion) -> Verdict:
     if child.status.step == RestoreStep.CREATE:
         source = await source_of(child, env)
         checked = child.status.checked or CheckedBackup()
-        ordinary = new_cluster_manifest(child, source.cluster, checked, physical=bool(begun_physical(child)))
+        ordinary = new_cluster_manifest(child, source.cluster, checked, physical=bool(started_as_physical(child)))
         if ordinary["spec"].get("engine") == "sqlite":
             raise Refused(f"{not_ordinary} Use `matriarch move` first.", reason="UnsupportedByEngine")
         spec, notes = converted_spec(ordinary["spec"], run.replication)
@@ -177,27 +177,27 @@ def _member_restore(run: _Conversion) -> Object:
 
 
 async def _read_member_restore(run: _Conversion) -> Object | None:
-    found = await run.env.kube.get("Restore", run.namespace, run.member_restore)
-    return found if found and is_owned_by(found, run.restore.metadata.uid) else None
+    restore = await run.env.kube.get("Restore", run.namespace, run.member_restore)
+    return restore if restore and is_owned_by(restore, run.restore.metadata.uid) else None
 
 
 async def _follow_member_restore(run: _Conversion) -> tuple[Restore, Verdict]:
     """Return the first member's Restore and its progress. Raises Refused if it has failed."""
-    found = await _read_member_restore(run)
-    if found is None:
+    restore = await _read_member_restore(run)
+    if restore is None:
         raise Refused(f"Restore {run.member_restore} was deleted, or its name is taken.", reason="MemberFailed")
-    part = part_of(found, run.member_restore)
-    status = status_of(found)
+    part = part_of(restore, run.member_restore)
+    status = status_of(restore)
     if part.phase is Phase.FAILED:
         raise Refused(f"Restore {part.name} failed: {part.message}", reason="MemberFailed")
     run.status.update({key: status[key] for key in ("backupName", "progress") if key in status})
-    return Restore.model_validate(found), _working(f"Restore {part.name}: {part.message or 'not started yet.'}")
+    return Restore.model_validate(restore), _working(f"Restore {part.name}: {part.message or 'not started yet.'}")
 
 
 async def _cancel_member_restore(run: _Conversion) -> None:
-    found = await _read_member_restore(run)
-    if found is not None and not backup_context.is_finished(found):
-        await run.env.kube.delete("Restore", run.namespace, run.member_restore, uid=found["metadata"]["uid"])
+    restore = await _read_member_restore(run)
+    if restore is not None and not backup_context.is_finished(restore):
+        await run.env.kube.delete("Restore", run.namespace, run.member_restore, uid=restore["metadata"]["uid"])
 
 
 async def _check_data(run: _Conversion, parent: Object) -> Verdict:

@@ -129,8 +129,8 @@ async def read_server(connection: Connection, database: str) -> ServerFacts:
     equivalents = [row[0] for row in rows if is_superuser_equivalent(row[0])]
     in_control = {row[0] for row in await connection.fetch(_MEMBERS, equivalents)}
     roles = {row[0]: Role(row[1], row[2], tuple(row[3]), row[0] in in_control) for row in rows}
-    found = await connection.fetchrow(_DATABASE, database)
-    return ServerFacts(roles, ExistingDatabase(*found) if found else None)
+    database_row = await connection.fetchrow(_DATABASE, database)
+    return ServerFacts(roles, ExistingDatabase(*database_row) if database_row else None)
 
 
 async def read_database(connection: Connection, desired: DesiredDatabase, owner: str) -> DatabaseFacts:

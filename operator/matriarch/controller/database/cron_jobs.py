@@ -75,14 +75,14 @@ async def check_jobs(
     roles = [job[1] for job in jobs]
     filtered = await connection.fetch(_FILTERED, *names, roles)
     settings = {row[0]: row[1] for row in await connection.fetch(_ROLE_SETTINGS, roles)}
-    found = [
+    cron_jobs = [
         CronJob(name, command + settings.get(role, ""), [TableName(*row[1:]) for row in filtered if row[0] == role])
         for name, role, command in jobs
     ]
     policies = [row[0] or "" for row in await connection.fetch(_POLICY_CODE, *names)]
     policies += (await _read_definitions(connection, policies)).values()
-    definitions = await _read_definitions(connection, [job.code for job in found])
-    return cron_warnings(found, definitions, ";".join(policies))
+    definitions = await _read_definitions(connection, [job.code for job in cron_jobs])
+    return cron_warnings(cron_jobs, definitions, ";".join(policies))
 
 
 async def _read_definitions(connection: Connection, code: Sequence[str]) -> dict[str, str]:

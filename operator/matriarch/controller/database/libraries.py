@@ -71,16 +71,16 @@ async def record_extensions(
 @reconciles(SCAN)
 async def scan_extensions(key: Key, env: Env) -> float | None:
     """Record the extensions in all databases of a restored cluster."""
-    found = await env.kube.get("DatabaseCluster", key.namespace, key.name)
-    if found is None or not _needs_scan(cluster := DatabaseCluster.model_validate(found)):
+    resource = await env.kube.get("DatabaseCluster", key.namespace, key.name)
+    if resource is None or not _needs_scan(cluster := DatabaseCluster.model_validate(resource)):
         return None
     if await not_writable(cluster, env):
         return _SCAN_POLL
-    async with sql.connect(env, found, "postgres") as connection:
+    async with sql.connect(env, resource, "postgres") as connection:
         databases = await connection.fetch(_DATABASES)
     uses = []
     for database, owner in databases:
-        async with sql.connect(env, found, database) as connection:
+        async with sql.connect(env, resource, database) as connection:
             installed = [row[0] for row in await connection.fetch("SELECT extname FROM pg_extension")]
             superuser_jobs = "pg_cron" in installed and bool(await connection.fetch(_SUPERUSER_JOBS))
         uses += _uses(database, owner, installed, superuser_jobs=superuser_jobs)

@@ -38,30 +38,30 @@ _SLOW_REASONS = ("ClusterHibernated", "ClusterIsReplica", "DatabaseBusy")  # a r
 @reconciles("Database")
 async def reconcile_database(key: Key, env: Env) -> float | None:
     """Reconcile one Database, and return the seconds until its next reconcile."""
-    found = await env.kube.get("Database", key.namespace, key.name)
-    if found is None:
+    resource = await env.kube.get("Database", key.namespace, key.name)
+    if resource is None:
         return None
-    database = Database.model_validate(found)
+    database = Database.model_validate(resource)
     cluster = await env.kube.get("DatabaseCluster", key.namespace, database.spec.cluster)
     if database.spec.deletion_policy != "Delete":
-        await set_finalizer(env, found, FINALIZER, present=False)
+        await set_finalizer(env, resource, FINALIZER, present=False)
     if database.metadata.deletion_timestamp:
-        return await _delete(env, found, cluster)
+        return await _delete(env, resource, cluster)
     if database.status.observed_generation != database.metadata.generation:
         env.enqueue("DatabaseCluster", key.namespace, database.spec.cluster)  # it may need other libraries or poolers
     if cluster is None:
         message = f"There is no DatabaseCluster {database.spec.cluster} in this namespace."
         outcome = _blocked(Verdict.working("MissingCluster", message))
     else:
-        outcome = await _apply(env, found, cluster)
-    await report(env, found, outcome)
+        outcome = await _apply(env, resource, cluster)
+    await report(env, resource, outcome)
     verdict = overall_verdict(outcome)
     is_slow = verdict.standing is Readiness.STALLED or verdict.reason in _SLOW_REASONS
     return WAITING_POLL if outcome.expiry_unfinished or (outcome.pending and not is_slow) else IDLE_POLL
 
 
-async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
-    database = Database.model_validate(found)
+async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
+    database = Database.model_validate(resource)
     cluster = DatabaseCluster.model_validate(stored_cluster)
     desired = desired_database(database, cluster)
     databases = await list_databases(env, cluster)
@@ -87,7 +87,7 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
     if held:
         return _blocked(held)
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
-        await set_finalizer(env, found, FINALIZER, present=True)
+        await set_finalizer(env, resource, FINALIZER, present=True)
     uses = extension_uses(cluster, databases)
     parameters = cluster.spec.parameters or {}
     conflicts = {
@@ -102,12 +102,12 @@ async def _apply(env: Env, found: Object, stored_cluster: Object) -> Outcome:
     return outcome
 
 
-async def _delete(env: Env, found: Object, stored_cluster: Object | None) -> float | None:
+async def _delete(env: Env, resource: Object, stored_cluster: Object | None) -> float | None:
     """Drop the database if the finalizer requests it, and then release the resource."""
-    if not has_finalizer(found, FINALIZER):
+    if not has_finalizer(resource, FINALIZER):
         return None
     if stored_cluster is not None:
-        database = Database.model_validate(found)
+        database = Database.model_validate(resource)
         cluster = DatabaseCluster.model_validate(stored_cluster)
         desired = desired_database(database, cluster)
         protected = desired.is_application_database or is_reserved_database(desired.name)
@@ -117,11 +117,11 @@ async def _delete(env: Env, found: Object, stored_cluster: Object | None) -> flo
             failure = None if obstacle else await drop_database(desired.name, _connector(env, stored_cluster))
             if verdict := obstacle or (failure.verdict if failure else None):
                 message = f"{verdict.message} To keep the database instead, set deletionPolicy to Retain."
-                await report(env, found, _blocked(Verdict(verdict.standing, verdict.reason, message)))
+                await report(env, resource, _blocked(Verdict(verdict.standing, verdict.reason, message)))
                 return WAITING_POLL
             await record_extensions(env, cluster, desired.name, "", ())
-            await env.recorder.record(found, "Dropped", f"Dropped the database {desired.name}.", kind="Normal")
-    await set_finalizer(env, found, FINALIZER, present=False)
+            await env.recorder.record(resource, "Dropped", f"Dropped the database {desired.name}.", kind="Normal")
+    await set_finalizer(env, resource, FINALIZER, present=False)
     return None
 
 

@@ -61,9 +61,9 @@ def _audit(audit: AuditTrail) -> Audit:
 
 async def list_databases(env: Env, cluster: DatabaseCluster) -> list[Database]:
     """Return the cluster's Database resources, oldest first. There are none while their CRD is not installed."""
-    found = await list_if_installed(env.kube, "Database", cluster.metadata.namespace)
+    resources = await list_if_installed(env.kube, "Database", cluster.metadata.namespace)
     databases = []
-    for obj in found:
+    for obj in resources:
         if obj["spec"]["cluster"] == cluster.metadata.name:
             with suppress(ValidationError):  # a resource from a newer CRD must not stop the cluster's reconcile
                 databases.append(Database.model_validate(obj))
@@ -72,8 +72,8 @@ async def list_databases(env: Env, cluster: DatabaseCluster) -> list[Database]:
 
 def managers(databases: Iterable[Database]) -> dict[str, Database]:
     """Return the resource that manages each database: the first one that claims it and is not being deleted."""
-    found: dict[str, Database] = {}
+    by_name: dict[str, Database] = {}
     for database in databases:
         if not database.metadata.deletion_timestamp:
-            found.setdefault(database.database_name, database)
-    return found
+            by_name.setdefault(database.database_name, database)
+    return by_name

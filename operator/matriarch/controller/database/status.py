@@ -25,8 +25,8 @@ async def report(env: Env, found: Object, outcome: Outcome) -> None:
     now = rfc3339(env.now())
     verdict = overall_verdict(outcome)
     protects_tables = bool(spec.row_security or (spec.audit and spec.audit.tables))
-    wanted = readiness_conditions(verdict) + extra_conditions(outcome, protects_tables=protects_tables)
-    status = previous | common_status(found, verdict.standing, wanted, env.now())
+    desired = readiness_conditions(verdict) + extra_conditions(outcome, protects_tables=protects_tables)
+    status = previous | common_status(found, verdict.standing, desired, env.now())
     status |= {"name": database.database_name, "owner": outcome.owner or database.status.owner}
     if outcome.complete:
         status["appliedGeneration"] = generation

@@ -36,6 +36,6 @@ async def require_admissible_pod(env: Env, job: Object) -> None:
     """Raise Forbidden if the Job could never start. A Job is immutable, so it would ignore a corrected spec."""
     refusal = await pod_refusal(env, job)
     if isinstance(refusal, Forbidden) and any(text in str(refusal) for text in _LASTING):
-        advice = "" if "PodSecurity" in refusal.said else "; set spec.jobResources in the DatabaseCluster"
-        message = f"its Pod is refused ({refusal.said}){advice}"
-        raise Forbidden(message, status=refusal.status, reason=refusal.reason, said=refusal.said)
+        advice = "" if "PodSecurity" in refusal.server_message else "; set spec.jobResources in the DatabaseCluster"
+        message = f"its Pod is refused ({refusal.server_message}){advice}"
+        raise Forbidden(message, status=refusal.status, reason=refusal.reason, server_message=refusal.server_message)

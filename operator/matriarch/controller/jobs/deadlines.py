@@ -11,14 +11,14 @@ from datetime import datetime
 
 from matriarch.decide.objects import annotations_of, parse_time, status_of
 from matriarch.kube.client import Object
-from matriarch.resources.jobs.job import CONTAINER, LONGEST_DEADLINE
+from matriarch.resources.jobs.job import CONTAINER, MAX_DEADLINE
 
 _MARGIN = 3 * 3600  # seconds; a shorter outage of the controller does not end a Job
 
 
 def extended_deadline(job: Object, pods: Iterable[Object], now: datetime) -> int | None:
     """Return the new `activeDeadlineSeconds`, or None to leave it as it is."""
-    longest = annotations_of(job).get(LONGEST_DEADLINE, "")
+    longest = annotations_of(job).get(MAX_DEADLINE, "")
     started = parse_time(status_of(job).get("startTime"))
     if not longest.isdecimal() or started is None or not any(map(_detects_stalls, pods)):
         return None

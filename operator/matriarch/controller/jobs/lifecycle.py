@@ -24,11 +24,12 @@ from matriarch.decide.objects import is_owned_by, labels_of
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict, Forbidden, Invalid, NotFound
 from matriarch.resources import names
-from matriarch.resources.jobs.job import FINISHED_KEPT, JobTemplate, job
+from matriarch.resources.jobs.job import FINISHED_TTL, JobTemplate, job
 from matriarch.resources.store_secrets import projected_volume, secrets_in
 
 log = logging.getLogger(__name__)
 
+_MAX_ERROR_LENGTH = 500  # characters
 REFUSALS = (Forbidden, Invalid, Refused)
 """Errors that keep a Job from being created until the user acts: a quota, an admission policy, a missing image."""
 
@@ -83,7 +84,7 @@ async def read_job(env: Env, namespace: str, name: str, owner_uid: str, now: dat
     status = job_status(found, pods, now)
     needs_pod = status.active and not status.suspended and all(p["status"].get("phase") == "Failed" for p in pods)
     if needs_pod and status.job is not None and (refusal := await pod_refusal(env, found)) is not None:
-        waiting = f"The Pod of Job {name} is refused: {refusal.said[:500].rstrip('.')}."
+        waiting = f"The Pod of Job {name} is refused: {refusal.server_message[:_MAX_ERROR_LENGTH].rstrip('.')}."
         return replace(status, job=replace(status.job, waiting=waiting))
     return status
 
@@ -119,7 +120,7 @@ async def resume_job(env: Env, namespace: str, name: str) -> None:
     await env.kube.patch("Job", namespace, name, {"spec": {"suspend": False}})
 
 
-async def expire_soon(env: Env, manifest: Object, seconds: int = FINISHED_KEPT) -> None:
+async def expire_soon(env: Env, manifest: Object, seconds: int = FINISHED_TTL) -> None:
     """Shorten a finished Job's TTL, once its result is recorded in a status."""
     metadata = manifest["metadata"]
     change = {"spec": {"ttlSecondsAfterFinished": seconds}}

@@ -17,29 +17,29 @@ An object with a different name is a deliberate copy, and is run.
 """
 
 
-def detect_recreation(found: Object) -> Verdict | None:
+def detect_recreation(resource: Object) -> Verdict | None:
     """Return a `Recreated` verdict if the work already began for an earlier object of the same name."""
-    metadata = found["metadata"]
-    before, _, earlier = _begun(found).partition("/")
+    metadata = resource["metadata"]
+    before, _, earlier = _begun(resource).partition("/")
     if before != metadata["name"] or earlier == metadata["uid"]:
         return None
     message = (
-        f"This {found['kind']} has already run and was recreated without its status, for example from a copy "
+        f"This {resource['kind']} has already run and was recreated without its status, for example from a copy "
         "of the namespace, so it does not run again. To repeat it, create one with another name or without "
         f"the annotation {BEGUN}."
     )
     return Verdict.stalled("Recreated", message)
 
 
-async def mark_started(env: Env, found: Object) -> Object:
+async def mark_started(env: Env, resource: Object) -> Object:
     """Annotate the object to record that its work begins, and return the updated object."""
-    metadata = found["metadata"]
-    if _begun(found).partition("/")[0] == metadata["name"]:
-        return found
+    metadata = resource["metadata"]
+    if _begun(resource).partition("/")[0] == metadata["name"]:
+        return resource
     begun = f"{metadata['name']}/{metadata['uid']}"
     change = {"metadata": {"uid": metadata["uid"], "annotations": {BEGUN: begun}}}
-    return await env.kube.patch(found["kind"], metadata["namespace"], metadata["name"], change)
+    return await env.kube.patch(resource["kind"], metadata["namespace"], metadata["name"], change)
 
 
-def _begun(found: Object) -> str:
-    return str((found["metadata"].get("annotations") or {}).get(BEGUN) or "")
+def _begun(resource: Object) -> str:
+    return str((resource["metadata"].get("annotations") or {}).get(BEGUN) or "")

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.controller.jobs.deadlines import extended_deadline
 from matriarch.decide.jobs import JobFacts, JobState, Result
 from matriarch.decide.objects import has_ended, labels_of, status_of
@@ -28,7 +29,7 @@ NO_POD_AFTER = timedelta(seconds=30)
 _EVERY_START = {"ContainerCreating", "PodInitializing"}
 """Waiting reasons that occur in every normal start, and that persist if a Secret or a volume is missing."""
 
-_STARTS_WITHIN = timedelta(minutes=2)
+_START_GRACE = timedelta(minutes=2)
 """How long those reasons may persist before they are reported. This is longer than a typical image pull."""
 
 
@@ -53,14 +54,16 @@ class JobStatus:
         """The report in the form that the decision functions use."""
         if self.report is None:
             return None
-        made = self.report.backup
+        backup = self.report.backup
         return Result(
             ok=self.report.ok,
             reason=str(self.report.reason),
             message=self.report.message,
             warnings=self.report.warnings,
-            suspect=made.physical.bad_pages if made is not None and made.suspect and made.physical is not None else 0,
-            least=_least(made) if made is not None else 0,
+            suspect=backup.physical.bad_pages
+            if backup is not None and backup.suspect and backup.physical is not None
+            else 0,
+            least=_min_restore_bytes(backup) if backup is not None else 0,
         )
 
     def outcome(self, what: str, now: datetime) -> Awaited:
@@ -71,7 +74,7 @@ class JobStatus:
 ABSENT = JobStatus(job=None)
 
 
-def _least(made: job_result.BackupResult) -> int:
+def _min_restore_bytes(made: job_result.BackupResult) -> int:
     """Return a lower bound, in bytes, for the space that a restore of this backup needs.
 
     For a physical backup this is the size of its files. For a logical one it is a quarter of the known size: restored
@@ -114,7 +117,7 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
         lacks_scratch=lacks_scratch,
         out_of_memory=last.get("reason") == "OOMKilled",
     )
-    report = next((found for pod in newest_first if (found := pod_result(pod)) is not None), None)
+    report = next((pod_report for pod in newest_first if (pod_report := pod_result(pod)) is not None), None)
     suspended = bool((job.get("spec") or {}).get("suspend"))
     stuck = tuple(pod for pod in newest_first if is_stuck(pod, now))
     return JobStatus(
@@ -180,22 +183,24 @@ def _waiting(pod: Object, now: datetime) -> str:
     status = status_of(pod)
     name = pod["metadata"]["name"]
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
+        # An injected sidecar, which the Job does not need.
         if container.get("name") not in (
             CONTAINER,
             SOURCE_CONTAINER,
             TOOL_CONTAINER,
-        ):  # an injected sidecar, which the Job does not need
+        ):
             continue
         waits = (container.get("state") or {}).get("waiting") or {}
         reason = waits.get("reason")
         if reason and reason not in _EVERY_START:
             detail = f": {waits['message']}" if waits.get("message") else ""
-            return f"Pod {name} cannot start ({reason}{detail[:300]})."
-        if reason and _pending(pod, now) > _STARTS_WITHIN:  # the kubelet reports the cause only in Events
+            return f"Pod {name} cannot start ({reason}{detail[:MAX_ERROR_EXCERPT]})."
+        if reason and _pending(pod, now) > _START_GRACE:  # the kubelet reports the cause only in Events
             return f"Pod {name} cannot start ({reason}); run `kubectl describe pod {name}` for the cause."
     for condition in status.get("conditions") or ():
         if condition.get("type") == "PodScheduled" and condition.get("status") == "False":
             return (
-                f"Pod {name} cannot be scheduled ({(condition.get('message') or condition.get('reason') or '')[:300]})."
+                f"Pod {name} cannot be scheduled "
+                f"({(condition.get('message') or condition.get('reason') or '')[:MAX_ERROR_EXCERPT]})."
             )
     return ""

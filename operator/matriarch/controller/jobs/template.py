@@ -7,7 +7,7 @@ from typing import Any
 from matriarch.api.backup.stores import BackupSettings
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import Refused
-from matriarch.common.stalls import LONGEST
+from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.common.units import quantity
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
@@ -31,7 +31,7 @@ from matriarch.resources.store_secrets import identity_labels, key_files
 def job_template(
     env: Env,
     context: BackupContext,
-    place: StoreLocation | None,
+    location: StoreLocation | None,
     payload: object,
     *,
     name: str,
@@ -44,19 +44,19 @@ def job_template(
 ) -> JobTemplate:
     """Describe a Job that runs `payload` in the cluster's image, on its nodes and under its backup account.
 
-    `place` is the store, and `source` the cluster whose backups it holds if that is another one. `max_rate` is a
+    `location` is the store, and `source` the cluster whose backups it holds if that is another one. `max_rate` is a
     quantity of bytes per second. `version` (PostgreSQL's major version) and `account` apply while the cluster does
     not exist yet. Raises Refused if the operator has no image for the version.
     """
     kind = kind_of(payload, sqlite=context.is_sqlite)
     cluster = context.cluster
-    assert (place is None) == (kind.store is None), "the store does not fit the kind of Job"
+    assert (location is None) == (kind.store is None), "the store does not fit the kind of Job"
     member: dict[str, Any] = {kind.task: payload}
     spec = job_spec.JobSpec(
         task=kind.task,
         cluster=source or identity(context),
-        store=store.spec(place) if place else None,
-        keys=store.key_names(place) if place else (),
+        store=store.spec(location) if location else None,
+        keys=store.key_names(location) if location else (),
         max_rate=int(quantity(max_rate)) if max_rate is not None else None,
         server=None if kind.sqlite else server,
         sqlite_file=sqlite.DATABASE_PATH if kind.sqlite else None,
@@ -80,10 +80,10 @@ def job_template(
         pull_secrets=tuple(s.name for s in (cluster.spec.image_pull_secrets if cluster else None) or ()),
         tls=tls,
         password=password,
-        keys=key_files(place.key, place.earlier) if place and place.key is not None else (),
-        store=store.store_files(place, deleting=kind.store == "delete") if place else (),
-        store_labels=identity_labels(place.store) if place else {},
-        claim=store.claim(place) if place else None,
+        keys=key_files(location.key, location.earlier) if location and location.key is not None else (),
+        store=store.store_files(location, deleting=kind.store == "delete") if location else (),
+        store_labels=identity_labels(location.store) if location else {},
+        claim=store.claim(location) if location else None,
         node_selector=architecture | ((scheduling.node_selector if scheduling else None) or {}),
         node_affinity=node_affinity(scheduling),
         tolerations=tuple(
@@ -106,7 +106,7 @@ def _longest_deadline(kind: JobKind) -> int | None:
     """The work of a Job with a store grows with the data. Others have a fixed deadline, because clients may wait."""
     if kind.store is None:
         return None
-    return SLOW_DEADLINE if kind.certificate == "superuser" else LONGEST  # That certificate then expires.
+    return SLOW_DEADLINE if kind.certificate == "superuser" else MAX_RUN_SECONDS  # That certificate then expires.
 
 
 def _report_target(owner: Object) -> job_spec.ProgressTarget:
@@ -152,10 +152,10 @@ def image(env: Env, cluster: DatabaseCluster | None, version: str | None = None)
     if cluster is not None and cluster.spec.image:
         return cluster.spec.image
     images = env.settings.postgres_images
-    wanted = (cluster.spec.version if cluster is not None else version) or min(images, key=int)
-    if wanted not in images:
+    desired = (cluster.spec.version if cluster is not None else version) or min(images, key=int)
+    if desired not in images:
         known = ", ".join(sorted(images))
-        raise Refused(f"This operator runs PostgreSQL {known}, not {wanted}.", reason="UnsupportedVersion")
+        raise Refused(f"This operator runs PostgreSQL {known}, not {desired}.", reason="UnsupportedVersion")
     if cluster is None:
-        return images[wanted]
-    return default_image(env.settings, cluster.model_dump(by_alias=True, exclude_none=True), wanted) or images[wanted]
+        return images[desired]
+    return default_image(env.settings, cluster.model_dump(by_alias=True, exclude_none=True), desired) or images[desired]

@@ -9,6 +9,7 @@ from matriarch.api.cluster.topology import has_members
 from matriarch.api.maintenance import MaintenanceSchedule
 from matriarch.api.model import refusals
 from matriarch.common.errors import Refused
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import context
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
@@ -59,7 +60,7 @@ async def schedule_facts(gathered: Gathered, window: Window, env: Env) -> Schedu
     schedule = gathered.schedule
     status = gathered.schedule.status
     cluster = gathered.cluster.cluster
-    request = schedule.metadata.annotations.get(REQUEST, "")[:1024]
+    request = schedule.metadata.annotations.get(REQUEST, "")[:MAX_STATUS_TEXT]
     return ScheduleFacts(
         now=gathered.cluster.now,
         window=window,
@@ -90,7 +91,7 @@ async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, e
         return Verdict.ready("ClusterHibernated", f"DatabaseCluster {name} is hibernated.")
     if held := await import_hold(env, cluster.namespace, name, MAINTENANCE):
         return Verdict.ready(held.reason, held.message)
-    return _held(
+    return _blocking_verdict(
         schedule, cluster, [*cluster.restores, *await list_for_cluster(env, "Migration", cluster.namespace, name)]
     )
 
@@ -104,10 +105,12 @@ async def _obstacle(schedule: MaintenanceSchedule, cluster: BackupContext, env: 
         return Verdict.ready("ReplicaCluster", message)
     if available is None or available.status != "True":
         return _waiting(f"DatabaseCluster {cluster.name} to accept writes")
-    return _held(schedule, cluster, await list_for_cluster(env, "MaintenanceSchedule", cluster.namespace, cluster.name))
+    return _blocking_verdict(
+        schedule, cluster, await list_for_cluster(env, "MaintenanceSchedule", cluster.namespace, cluster.name)
+    )
 
 
-def _held(schedule: MaintenanceSchedule, cluster: BackupContext, others: list[Object]) -> Verdict | None:
+def _blocking_verdict(schedule: MaintenanceSchedule, cluster: BackupContext, others: list[Object]) -> Verdict | None:
     holder = find_holder(
         Operation(MAINTENANCE, schedule.metadata.name, cluster.now), operations_of(others, cluster.now)
     )

@@ -28,7 +28,7 @@ from matriarch.resources.containers import mount_volume, secret_volume
 from matriarch.resources.jobs.job import JobTemplate, job, labels
 from matriarch.resources.rbac import bound_role, policy_rule
 
-OVERTIME = timedelta(minutes=10)
+DEADLINE_GRACE = timedelta(minutes=10)
 """How long after the run's deadline Kubernetes stops the Job. The Job itself stops heavy work at the deadline."""
 
 
@@ -46,7 +46,7 @@ async def start_job(env: Env, gathered: Gathered, run: MaintenanceRun) -> None:
     """Raises one of `lifecycle.REFUSALS` if an object is rejected."""
     cluster = gathered.cluster
     name = gathered.run_name(run.number)
-    seconds = round((datetime.fromisoformat(run.deadline) + OVERTIME - cluster.now).total_seconds())
+    seconds = round((datetime.fromisoformat(run.deadline) + DEADLINE_GRACE - cluster.now).total_seconds())
     server = ServerSpec(hosts=(names.write_host(cluster.name, cluster.namespace),), user="postgres", prefer="primary")
     task = await _task(env, gathered, run)
     template = job_template(env, cluster, None, task, name=name, owner=gathered.found, server=server)

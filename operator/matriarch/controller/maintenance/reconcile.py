@@ -28,10 +28,10 @@ IDLE_POLL = 300.0
 @reconciles("MaintenanceSchedule")
 async def reconcile_maintenance(key: Key, env: Env) -> float | None:
     """Reconcile one schedule, and return the seconds until its next reconcile."""
-    found = await env.kube.get("MaintenanceSchedule", key.namespace, key.name)
-    if found is None or found["metadata"].get("deletionTimestamp"):
+    resource = await env.kube.get("MaintenanceSchedule", key.namespace, key.name)
+    if resource is None or resource["metadata"].get("deletionTimestamp"):
         return None
-    gathered = await gather(found, env)
+    gathered = await gather(resource, env)
     status = gathered.schedule.status
     window = gathered.window
     now = gathered.cluster.now

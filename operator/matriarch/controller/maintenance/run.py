@@ -12,6 +12,7 @@ from matriarch.api.backup.drill import ANNOTATION as DRILL_REQUEST
 from matriarch.api.maintenance import MaintenanceRun
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Unavailable
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, read_job
 from matriarch.controller.jobs.status import is_stuck
@@ -29,6 +30,8 @@ from matriarch.decide.objects import rfc3339, status_of
 from matriarch.decide.waits import WaitState
 from matriarch.jobs.maintenance_spec import PROGRESS_KEY, RESULTS_KEY
 from matriarch.kube.client import Object
+
+_MAX_ERROR_LENGTH = 900  # characters; the whole message must fit in a status field
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +70,10 @@ async def _advance_job(env: Env, gathered: Gathered, run: MaintenanceRun, name: 
     if awaited.state is WaitState.RUNNING:
         await clean_up(env, job, delete=run.stopped is not None)
         progress = awaited.message or (await _report_data(env, namespace, name)).get(PROGRESS_KEY) or "Starting the Job"
-        return run.model_copy(update={"job_seen": True, "progress": progress[:1024]})
+        return run.model_copy(update={"job_seen": True, "progress": progress[:MAX_STATUS_TEXT]})
     failure = f"Job {name} did not run to its end."  # explains the tasks of which the Job reported nothing
     if awaited.state is WaitState.FAILED:
-        failure = f"Job {name} failed: {awaited.message[:900]}"
+        failure = f"Job {name} failed: {awaited.message[:_MAX_ERROR_LENGTH]}"
     if job.job is None and not run.job_seen and run.stopped is None and not is_late:
         try:
             await start_job(env, gathered, run)

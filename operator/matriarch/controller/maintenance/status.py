@@ -73,21 +73,21 @@ def with_report(gathered: Gathered, run: MaintenanceRun, report: RunReport) -> M
 def status_document(gathered: Gathered, status: MaintenanceScheduleStatus, verdict: Verdict) -> Object:
     now = gathered.cluster.now
     window = gathered.window
-    wanted = [*readiness_conditions(verdict), _maintained(gathered, status)]
+    desired = [*readiness_conditions(verdict), _maintained_condition(gathered, status)]
     if gathered.schedule.spec.suspend:
-        wanted.append(Condition("Suspended", "True", "BySpec", "spec.suspend is true."))
+        desired.append(Condition("Suspended", "True", "BySpec", "spec.suspend is true."))
     document = {
         **status.model_dump(by_alias=True, exclude_none=True),
-        **common_status(gathered.found, verdict.reason, wanted, now),
+        **common_status(gathered.found, verdict.reason, desired, now),
         "nextWindow": rfc3339(next_opening(window, now).start) if window else None,
     }
     return {key: value for key, value in document.items() if value not in (None, [])}
 
 
-def _maintained(gathered: Gathered, status: MaintenanceScheduleStatus) -> Condition:
+def _maintained_condition(gathered: Gathered, status: MaintenanceScheduleStatus) -> Condition:
     """Judge the latest run of every task, so that a clean daily run does not hide the findings of an audit."""
     tasks = [task for task in status.tasks if gathered.periods.get(task.name) in PERIODS]
-    if (day := _missed(gathered, status)) is not None:
+    if (day := _missed_window(gathered, status)) is not None:
         return Condition("Maintained", "False", "WindowMissed", f"The window of {day} had no run.")
     for reason, problem, affected in (
         ("TaskFailed", "Failed", [task for task in tasks if task.outcome == "failed"]),
@@ -103,7 +103,7 @@ def _maintained(gathered: Gathered, status: MaintenanceScheduleStatus) -> Condit
     return Condition("Maintained", "True", "Clean", "The latest run of every task found nothing that needs attention.")
 
 
-def _missed(gathered: Gathered, status: MaintenanceScheduleStatus) -> date | None:
+def _missed_window(gathered: Gathered, status: MaintenanceScheduleStatus) -> date | None:
     if gathered.window is None or gathered.schedule.spec.suspend or status.active is not None:
         return None
     created = datetime.fromisoformat(gathered.schedule.metadata.creation_timestamp)

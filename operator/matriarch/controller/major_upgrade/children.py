@@ -24,7 +24,7 @@ from matriarch.resources.backup import backup_resource
 from matriarch.resources.jobs.drill_job import FOLDER, drill_job
 from matriarch.resources.jobs.job import DEADLINE, MEMBER_PATH, job
 
-LEAST_DEADLINE = 1800
+MIN_DEADLINE = 1800
 """Seconds after which an upgrade returns to the old version, unless four times its rehearsal is longer."""
 _SUFFIXES = {
     UpgradeStep.CHECK: "check",
@@ -42,19 +42,19 @@ def child_name(cluster: str, upgrade: Upgrade, step: UpgradeStep) -> str:
 
 def backup_manifest(view: ClusterView, upgrade: Upgrade) -> Object:
     """Return the physical Backup of the current step, beside the WAL archive. It has no owner, so that it stays."""
-    b = view.blueprint
-    archive = b.defaults.wal_archive
-    spec = {"cluster": b.name, "method": "physical", "store": archive.name if archive else None}
-    return backup_resource(b.namespace, child_name(b.name, upgrade, upgrade.step), spec)
+    blueprint = view.blueprint
+    archive = blueprint.defaults.wal_archive
+    spec = {"cluster": blueprint.name, "method": "physical", "store": archive.name if archive else None}
+    return backup_resource(blueprint.namespace, child_name(blueprint.name, upgrade, upgrade.step), spec)
 
 
 async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
     """Return the Job of the current step, in the image of the new version. Raises Refused."""
-    b = view.blueprint
+    blueprint = view.blueprint
     primary = view.facts.holder
-    context = await backup_context.gather(b.namespace, b.name, env)
-    name = child_name(b.name, upgrade, upgrade.step)
-    image = b.cluster.spec.image or env.settings.postgres_images[upgrade.to_version]
+    context = await backup_context.gather(blueprint.namespace, blueprint.name, env)
+    name = child_name(blueprint.name, upgrade, upgrade.step)
+    image = blueprint.cluster.spec.image or env.settings.postgres_images[upgrade.to_version]
     task = UpgradeTask(
         action="upgrade",
         upgrade_id=upgrade.id,
@@ -64,18 +64,18 @@ async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
     )
     if upgrade.step is UpgradeStep.CHECK:
         # This Job runs on the primary's node, so the image is there before the database stops.
-        server = ServerSpec(hosts=(names.write_host(b.name, b.namespace),))
+        server = ServerSpec(hosts=(names.write_host(blueprint.name, blueprint.namespace),))
         task = replace(task, action="check")
         template = job_template(env, context, None, task, name=name, owner=view.resource, server=server)
-        return job(replace(template, image=image, account=None, member=primary, deadline=LEAST_DEADLINE))
+        return job(replace(template, image=image, account=None, member=primary, deadline=MIN_DEADLINE))
     if upgrade.step is UpgradeStep.UPGRADE:
         template = job_template(env, context, None, task, name=name, owner=view.resource)
-        limits = (b.cluster.spec.resources.limits if b.cluster.spec.resources else None) or {}
+        limits = (blueprint.cluster.spec.resources.limits if blueprint.cluster.spec.resources else None) or {}
         memory = max(template.memory, str(limits.get("memory", template.memory)), key=quantity)
-        deadline = max(LEAST_DEADLINE, 4 * (upgrade.rehearsal_seconds or 0))
+        deadline = max(MIN_DEADLINE, 4 * (upgrade.rehearsal_seconds or 0))
         return job(replace(template, image=image, account=None, fills=primary, memory=memory, deadline=deadline))
 
-    before = child_name(b.name, upgrade, UpgradeStep.BACK_UP)
+    before = child_name(blueprint.name, upgrade, UpgradeStep.BACK_UP)
     backup = next((Backup.model_validate(o) for o in context.backups if o["metadata"]["name"] == before), None)
     location = store.location_of(backup) if backup is not None else None
     if backup is None or location is None:
@@ -89,6 +89,6 @@ async def step_job(view: ClusterView, upgrade: Upgrade, env: Env) -> Object:
     )
     task = replace(task, action="rehearse", volume="", copy=copy)
     template = job_template(env, context, location, task, name=name, owner=view.resource)
-    settings = b.cluster.spec.upgrade_rehearsal or UpgradeRehearsal()
+    settings = blueprint.cluster.spec.upgrade_rehearsal or UpgradeRehearsal()
     drill = temporary_copy(backup, settings.storage, settings.resources, DEADLINE)
     return drill_job(replace(template, image=image), drill)

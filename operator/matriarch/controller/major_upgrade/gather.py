@@ -9,6 +9,7 @@ from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel
 
 from matriarch.api.cluster.major_upgrade import MajorUpgradeStatus
+from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.controller.cluster.spec import findings, skips_library_check
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
@@ -45,20 +46,20 @@ def to_status(upgrade: Upgrade) -> dict[str, object]:
 
 
 async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: Env) -> tuple[UpgradeFacts, JobStatus]:
-    b = view.blueprint
+    blueprint = view.blueprint
     cluster = view.facts
-    upgrade = from_status(b.cluster.status.major_upgrade)
+    upgrade = from_status(blueprint.cluster.status.major_upgrade)
     lease = cluster.lease
     step = upgrade.step if upgrade is not None and upgrade.phase is Phase.RUNNING else None
     primary = cluster.primary
     hold = lease.filling if lease is not None and lease.suspended else None
     facts = UpgradeFacts(
         now=view.now.replace(microsecond=0),
-        data_version=b.defaults.version,
+        data_version=blueprint.defaults.version,
         spec_version=spec_version,
         upgrade=upgrade,
         new_id=UPGRADE_PREFIX + secrets.token_hex(3),
-        retry=b.cluster.metadata.annotations.get(RETRY_ANNOTATION, "")[:256] or None,
+        retry=blueprint.cluster.metadata.annotations.get(RETRY_ANNOTATION, "")[:MAX_SHORT_TEXT] or None,
         refusal=_refusal(view, spec_version, env) or await _awaited_import(view, spec_version, step, env),
         cluster=verdict,
         healthy=verdict.standing is Readiness.READY and cluster.serving and not cluster.desired.hibernate,
@@ -70,40 +71,50 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
     if upgrade is None or step is None:
         return facts, job
     if step in JOB_STEPS:
-        job = await read_job(env, b.namespace, child_name(b.name, upgrade, step), b.cluster.metadata.uid, view.now)
+        job = await read_job(
+            env,
+            blueprint.namespace,
+            child_name(blueprint.name, upgrade, step),
+            blueprint.cluster.metadata.uid,
+            view.now,
+        )
         facts = replace(facts, job=job.job, result=job.result)
     elif step in BACKUP_STEPS:
-        name = child_name(b.name, upgrade, step)
-        facts = replace(facts, backup=backup_outcome(name, await env.kube.get("Backup", b.namespace, name)))
+        name = child_name(blueprint.name, upgrade, step)
+        facts = replace(facts, backup=backup_outcome(name, await env.kube.get("Backup", blueprint.namespace, name)))
     elif step in (UpgradeStep.WAIT, UpgradeStep.STOP):
-        busy = cluster.closed_for or str(find_holder(Operation(UPGRADE, b.name, view.now), cluster.operations) or "")
+        busy = cluster.closed_for or str(
+            find_holder(Operation(UPGRADE, blueprint.name, view.now), cluster.operations) or ""
+        )
         facts = replace(
-            facts, busy=busy, window_opens=await restarts_held_until(env.kube, b.namespace, b.name, view.now)
+            facts,
+            busy=busy,
+            window_opens=await restarts_held_until(env.kube, blueprint.namespace, blueprint.name, view.now),
         )
     return facts, job
 
 
 def _refusal(view: ClusterView, version: str, env: Env) -> str:
     """Return why this cluster cannot be upgraded, as far as its spec shows."""
-    b = view.blueprint
-    if int(version) <= int(b.defaults.version):
+    blueprint = view.blueprint
+    if int(version) <= int(blueprint.defaults.version):
         return ""
     if view.facts.follows:
         return "A replica cluster cannot be upgraded: upgrade its source, and create it again."
-    if PARENT_LABEL in b.cluster.metadata.labels:
+    if PARENT_LABEL in blueprint.cluster.metadata.labels:
         return "A member of a multi-primary or sharded cluster cannot be upgraded."
-    if b.cluster.spec.backup is None:
+    if blueprint.cluster.spec.backup is None:
         return "An upgrade is rehearsed on a backup: add a store to spec.backup."
-    if not (b.cluster.spec.image or env.settings.postgres_images.get(version)):
+    if not (blueprint.cluster.spec.image or env.settings.postgres_images.get(version)):
         return f"This operator has no image for PostgreSQL {version}: add one to postgres.images in its Helm values."
-    invalid = findings(replace(b.defaults, version=version), own_image=skips_library_check(b.cluster))
+    invalid = findings(replace(blueprint.defaults, version=version), own_image=skips_library_check(blueprint.cluster))
     return " ".join(f"On PostgreSQL {version}, {finding.message.rstrip('.')}." for finding in invalid)
 
 
 async def _awaited_import(view: ClusterView, version: str, step: UpgradeStep | None, env: Env) -> str:
     """pg_upgrade would lose an Import's slot. An upgrade that has started goes first."""
-    b = view.blueprint
-    if step is not None or int(version) <= int(b.defaults.version):
+    blueprint = view.blueprint
+    if step is not None or int(version) <= int(blueprint.defaults.version):
         return ""
-    held = await import_hold(env, b.namespace, b.name, UPGRADE)
+    held = await import_hold(env, blueprint.namespace, blueprint.name, UPGRADE)
     return held.message if held else ""

@@ -30,17 +30,17 @@ async def advance_upgrade(resource: Object, view: ClusterView, plan: Plan, env: 
 
     `resource` has the spec as the user wrote it. The view has the version of the data.
     """
-    wanted = str(resource["spec"].get("version"))
+    desired = str(resource["spec"].get("version"))
     last = view.blueprint.cluster.status.major_upgrade
     settled = last is None or last.phase in (Phase.COMPLETE, Phase.CANCELLED)
-    if (settled and wanted == view.blueprint.defaults.version) or wanted not in VERSIONS or view.facts.refusals:
+    if (settled and desired == view.blueprint.defaults.version) or desired not in VERSIONS or view.facts.refusals:
         return plan
-    facts, job = await gather(view, wanted, plan.verdict, env)
+    facts, job = await gather(view, desired, plan.verdict, env)
     decision = plan_upgrade(facts)
     resource = await _record(resource, facts.upgrade, decision.upgrade, env)
     if decision.upgrade is not None and decision.action is not None:
         try:
-            await _act(decision.action, decision.upgrade, view, env)
+            await _execute_action(decision.action, decision.upgrade, view, env)
         except REFUSALS as error:
             if decision.action in (Action.HOLD, Action.COMMIT):
                 raise
@@ -60,7 +60,7 @@ async def advance_upgrade(resource: Object, view: ClusterView, plan: Plan, env: 
     return replace(plan, verdict=decision.verdict)
 
 
-async def _act(action: Action, upgrade: Upgrade, view: ClusterView, env: Env) -> None:
+async def _execute_action(action: Action, upgrade: Upgrade, view: ClusterView, env: Env) -> None:
     if action is Action.CREATE_JOB:
         await create_if_absent(env, await children.step_job(view, upgrade, env))
     elif action is Action.CREATE_BACKUP:

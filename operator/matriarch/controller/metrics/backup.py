@@ -30,55 +30,55 @@ def backup_gauges(
     An unknown value is omitted, so that alerts can distinguish a missing metric from a bad value.
     """
     phases = [status_of(b).get("phase") for b in backups]
-    found = {
+    gauges = {
         "matriarch_backup_failed": float(phases.count("Failed")),
         "matriarch_backup_running": float(phases.count("Running")),
     }
     if (success := parse_time(summary.get("lastSuccessAt"))) is not None:
-        found["matriarch_backup_last_success_timestamp_seconds"] = success.timestamp()
+        gauges["matriarch_backup_last_success_timestamp_seconds"] = success.timestamp()
     if (failure := parse_time(summary.get("lastFailureAt"))) is not None:
-        found["matriarch_backup_last_failure_timestamp_seconds"] = failure.timestamp()
+        gauges["matriarch_backup_last_failure_timestamp_seconds"] = failure.timestamp()
     if healthy[1] not in _NOT_ASKED_FOR:
-        found["matriarch_backup_unhealthy"] = float(healthy[0] == "False")
+        gauges["matriarch_backup_unhealthy"] = float(healthy[0] == "False")
     if key_gone is not None:
-        found["matriarch_backup_key_gone"] = float(key_gone)
-    found |= archive_gauges(status) | _stores(summary.get("stores") or (), now)
+        gauges["matriarch_backup_key_gone"] = float(key_gone)
+    gauges |= archive_gauges(status) | _stores(summary.get("stores") or (), now)
     if current_gap(status, summary.get("bases")) is not None:
-        found["matriarch_wal_archive_gap"] = 1.0
-    return found
+        gauges["matriarch_wal_archive_gap"] = 1.0
+    return gauges
 
 
 def archive_gauges(status: Mapping[str, Any]) -> dict[str, float]:
     """Return the gauges of the WAL archive and the WAL summarizer."""
-    found = {}
+    gauges = {}
     condition = next((c for c in status.get("conditions") or () if c.get("type") == "ArchivingWal"), None)
     archive = status.get("walArchive")
     if condition is not None:  # Unknown counts as failing, because nothing confirms that WAL is stored
-        found["matriarch_wal_archive_failing"] = float(condition.get("status") != "True")
+        gauges["matriarch_wal_archive_failing"] = float(condition.get("status") != "True")
     if condition is not None and archive is not None:
-        found["matriarch_wal_archive_pending_files"] = float(archive.get("pending") or 0)
-        found["matriarch_wal_archive_oldest_pending_seconds"] = float(archive.get("oldestPendingSeconds") or 0)
+        gauges["matriarch_wal_archive_pending_files"] = float(archive.get("pending") or 0)
+        gauges["matriarch_wal_archive_oldest_pending_seconds"] = float(archive.get("oldestPendingSeconds") or 0)
         if (stored := parse_time(archive.get("lastStoredAt"))) is not None:
-            found["matriarch_wal_archive_last_stored_timestamp_seconds"] = stored.timestamp()
+            gauges["matriarch_wal_archive_last_stored_timestamp_seconds"] = stored.timestamp()
     behind = [b for i in status.get("instanceStatuses") or () if (b := i.get("summariesBehindBytes")) is not None]
     if behind:
-        found["matriarch_wal_summaries_behind_bytes"] = float(max(behind))
-    return found
+        gauges["matriarch_wal_summaries_behind_bytes"] = float(max(behind))
+    return gauges
 
 
 def _stores(stores: Iterable[Mapping[str, Any]], now: datetime | None) -> dict[str, float]:
     stores = list(stores)
     if not stores:
         return {}
-    found = {
+    gauges = {
         "matriarch_backup_store_lost": float(any(s.get("lost") for s in stores)),
         "matriarch_backup_store_look_failures": float(max(s.get("failures") or 0 for s in stores)),
     }
     archives = [s["wal"] for s in stores if s.get("wal")]
     gap_lists = [wal["gaps"] for wal in archives if wal.get("gaps") is not None]
     if gap_lists:
-        found["matriarch_wal_archive_gap"] = float(any(not gap.get("until") for gaps in gap_lists for gap in gaps))
+        gauges["matriarch_wal_archive_gap"] = float(any(not gap.get("until") for gaps in gap_lists for gap in gaps))
     if archives and now is not None:
         since = [t for wal in archives if (t := parse_time(wal.get("frozenSince"))) is not None]
-        found["matriarch_wal_expiry_frozen_seconds"] = max(0.0, *((now - t).total_seconds() for t in since), 0.0)
-    return found
+        gauges["matriarch_wal_expiry_frozen_seconds"] = max(0.0, *((now - t).total_seconds() for t in since), 0.0)
+    return gauges

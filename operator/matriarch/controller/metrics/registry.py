@@ -116,14 +116,14 @@ class Metrics:
     progress: dict[Place, dict[str, float]] = field(default_factory=dict)
     """Newer values for gauges in `seen` and `clusters`, from health checks. A large fleet has older statuses."""
 
-    def forget_missing(self, before: Mapping[Place, ClusterMetrics], there: Container[Place]) -> None:
+    def forget_missing(self, before: Mapping[Place, ClusterMetrics], existing: Container[Place]) -> None:
         """Drop the metrics of clusters that were deleted while the watch was disconnected, which causes no event.
 
-        `there` is the result of a list request, and `before` is a copy of `seen` from just before that request. Entries
-        that changed since then are newer than the list, and are kept.
+        `existing` is the result of a list request, and `before` is a copy of `seen` from just before that request.
+        Entries that changed since then are newer than the list, and are kept.
         """
         for place, cluster in before.items():
-            if place not in there and self.seen.get(place) is cluster:
+            if place not in existing and self.seen.get(place) is cluster:
                 self.seen.pop(place, None)
 
     def forget_schedule(self, namespace: str, name: str) -> None:

@@ -30,7 +30,7 @@ from matriarch.resources.jobs.migration_job import MigrationJobTemplate, ToolLog
 
 def step_job(
     env: Env,
-    found: Object,
+    resource: Object,
     migration: Migration,
     run: Run,
     cluster: BackupContext,
@@ -46,7 +46,7 @@ def step_job(
     extras = MigrationJobTemplate(spec=migration.spec, tool_memory=memory_limit("1Gi", cluster.cluster.spec.backup))
     if run.step is MigrationStep.REHEARSE:
         extras = replace(extras, database_volume="drill" if is_sqlite else None)
-        return migration_job(_rehearsal_job(env, found, migration, run, cluster, target), extras)
+        return migration_job(_rehearsal_job(env, resource, migration, run, cluster, target), extras)
     action: Literal["check", "deploy"] = "deploy" if run.step is MigrationStep.DEPLOY else "check"
     history = migration.status.history
     task = MigrateTask(
@@ -57,7 +57,7 @@ def step_job(
         applied_before=history.applied_count if history is not None and action == "deploy" else None,
         topology=topology,
     )
-    template = job_template(env, cluster, None, task, name=child_name(migration, run, run.step), owner=found)
+    template = job_template(env, cluster, None, task, name=child_name(migration, run, run.step), owner=resource)
     manifest = job(replace(template, account=None))
     extras = replace(extras, deploys=action == "deploy", tool_login=tool_login)
     if is_sqlite:
@@ -69,7 +69,7 @@ def step_job(
 
 
 def _rehearsal_job(
-    env: Env, found: Object, migration: Migration, run: Run, cluster: BackupContext, target: TargetDatabase
+    env: Env, resource: Object, migration: Migration, run: Run, cluster: BackupContext, target: TargetDatabase
 ) -> Object:
     """Return a drill's Job, which can read the store and has no access to the cluster."""
     name = backup_name(migration, run)
@@ -89,7 +89,7 @@ def _rehearsal_job(
     settings = migration.spec.rehearsal or RehearsalSettings()
     drill = temporary_copy(backup, settings.storage, settings.resources, DEADLINE, clones=1)
     template = job_template(
-        env, cluster, location, task, name=child_name(migration, run, MigrationStep.REHEARSE), owner=found
+        env, cluster, location, task, name=child_name(migration, run, MigrationStep.REHEARSE), owner=resource
     )
     return drill_job(template, drill)
 

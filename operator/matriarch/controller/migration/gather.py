@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from dataclasses import dataclass, replace
 
 from matriarch.api.migration import Migration
 from matriarch.api.model import refusals
+from matriarch.common.digests import short_digest
 from matriarch.controller.backup import context
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.database.availability import is_changing_data
@@ -33,6 +33,8 @@ from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.job import job_name
 from matriarch.resources.jobs.migration_job import SOURCE_CONTAINER
+
+_MAX_ERROR_LENGTH = 500  # characters
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,7 +154,7 @@ def _source_failure(pods: list[Object]) -> Result | None:
         for container in status_of(pod).get("initContainerStatuses") or ():
             ended = (container.get("state") or {}).get("terminated") or {}
             if container["name"] == SOURCE_CONTAINER and ended.get("exitCode"):
-                cause = " ".join((ended.get("message") or ended.get("reason") or "").split())[:500]
+                cause = " ".join((ended.get("message") or ended.get("reason") or "").split())[:_MAX_ERROR_LENGTH]
                 message = (
                     f"The migrations cannot be copied from the image ({cause}). Check source.image.path. The image "
                     "needs cp, and the files must be readable by every user."
@@ -170,7 +172,7 @@ def _revision(migration: Migration, cluster: BackupContext, config_map: Object |
     ]
     if not target.is_application:  # A Database that is created again may be empty.
         inputs.append(target.resource.metadata.uid if target.resource else None)
-    return hashlib.sha256(json.dumps(inputs, sort_keys=True).encode()).hexdigest()[:16]
+    return short_digest(json.dumps(inputs, sort_keys=True))
 
 
 def _obstacle(
@@ -204,8 +206,8 @@ def _obstacle(
 
 
 def _child(name: str, candidates: tuple[Object, ...]) -> ChildFacts:
-    found = next((c for c in candidates if c["metadata"]["name"] == name), None)
-    if found is None:
+    child = next((c for c in candidates if c["metadata"]["name"] == name), None)
+    if child is None:
         return ChildFacts(name=name)
-    phase = Phase(status_of(found).get("phase") or Phase.PENDING)
-    return ChildFacts(name=name, phase=phase, message=condition_of(found, "Ready").get("message", ""))
+    phase = Phase(status_of(child).get("phase") or Phase.PENDING)
+    return ChildFacts(name=name, phase=phase, message=condition_of(child, "Ready").get("message", ""))

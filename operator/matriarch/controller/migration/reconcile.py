@@ -35,12 +35,12 @@ IDLE_POLL = 20.0
 @reconciles("Migration")
 async def reconcile_migration(key: Key, env: Env) -> float | None:
     """Reconcile one Migration, and return the seconds until its next reconcile."""
-    found = await env.kube.get("Migration", key.namespace, key.name)
-    if found is None or found["metadata"].get("deletionTimestamp"):
+    resource = await env.kube.get("Migration", key.namespace, key.name)
+    if resource is None or resource["metadata"].get("deletionTimestamp"):
         forget(METRICS.migrations, key.namespace, key.name)
         await application.restart_workloads(env, key.namespace)
         return None
-    migration = Migration.model_validate(found)
+    migration = Migration.model_validate(resource)
     gathered = await gather(migration, env)
     busy = await topology.hold_operation(migration, gathered.facts.run, gathered.cluster, env)
     run = gathered.facts.run
@@ -51,12 +51,12 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     async with admission(env, key.namespace, migration.spec.cluster, needed=may_wait) as operations:
         gathered = replace(gathered, facts=replace(gathered.facts, other_operation=busy, operations=operations))
         plan = plan_migration(gathered.facts)
-        found = await _record(env, found, gathered, plan)
+        resource = await _record(env, resource, gathered, plan)
     try:
-        await _act(env, found, migration, gathered, plan)
+        await _execute_action(env, resource, migration, gathered, plan)
     except REFUSALS as error:
         plan = plan_migration(replace(gathered.facts, refused=str(error)))
-        await _record(env, found, gathered, plan)
+        await _record(env, resource, gathered, plan)
     moved_on = _position(gathered.facts) != _position(plan)
     await clean_up(env, gathered.job, delete=gathered.job.active and (moved_on or plan.action is Action.DELETE_JOB))
     if moved_on and gathered.job.manifest is not None:
@@ -68,7 +68,9 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     return WAITING_POLL if plan.verdict.standing is Readiness.WORKING else IDLE_POLL
 
 
-async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered, plan: MigrationPlan) -> None:
+async def _execute_action(
+    env: Env, resource: Object, migration: Migration, gathered: Gathered, plan: MigrationPlan
+) -> None:
     run = plan.run
     namespace = migration.metadata.namespace
     uid = migration.metadata.uid
@@ -79,7 +81,7 @@ async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered
             members = await topology.read_topology(gathered.cluster, env)
             login = await grant_tool_login(env, migration, run, gathered.cluster, gathered.target)
             job = children.step_job(
-                env, found, migration, run, gathered.cluster, gathered.target, members, tool_login=login
+                env, resource, migration, run, gathered.cluster, gathered.target, members, tool_login=login
             )
             await create_if_absent(env, job)
         case Action.CREATE_BACKUP:
@@ -93,26 +95,26 @@ async def _act(env: Env, found: Object, migration: Migration, gathered: Gathered
             await application.restart_workloads(env, namespace, done=uid)
 
 
-async def _record(env: Env, found: Object, gathered: Gathered, plan: MigrationPlan) -> Object:
+async def _record(env: Env, resource: Object, gathered: Gathered, plan: MigrationPlan) -> Object:
     """Write the status, the metrics and an Event for the plan, and return the updated Migration."""
     run = gathered.facts.run
     is_checked = run is not None and run.step is MigrationStep.CHECK and gathered.facts.result is not None
     is_job_over = (is_checked and not gathered.job.active) or _position(gathered.facts) != _position(plan)
     if run is not None and is_job_over:
         # This comes first, because the status lets the cluster's next Migration create the same login.
-        await revoke_tool_login(env, Migration.model_validate(found), run, gathered.cluster, gathered.target)
-    metadata = found["metadata"]
-    previous = status_of(found)
+        await revoke_tool_login(env, Migration.model_validate(resource), run, gathered.cluster, gathered.target)
+    metadata = resource["metadata"]
+    previous = status_of(resource)
     resolve = (metadata.get("annotations") or {}).get(RESOLVE)
-    status = migration_status(found, gathered.facts, plan, gathered.report, resolve=resolve)
-    METRICS.migrations[metadata["namespace"], found["spec"]["cluster"], metadata["name"]] = migration_gauges(status)
+    status = migration_status(resource, gathered.facts, plan, gathered.report, resolve=resolve)
+    METRICS.migrations[metadata["namespace"], resource["spec"]["cluster"], metadata["name"]] = migration_gauges(status)
     if status == previous:
-        return found
+        return resource
     # The precondition keeps a plan from being recorded for a spec that has changed meanwhile.
-    found = await apply_status(env, found, status, if_same="resourceVersion")
+    resource = await apply_status(env, resource, status, if_same="resourceVersion")
     if _position(gathered.facts) != _position(plan) or status["phase"] != previous.get("phase"):
-        await record_verdict(env, found, plan.verdict)
-    return found
+        await record_verdict(env, resource, plan.verdict)
+    return resource
 
 
 def _position(state: MigrationFacts | MigrationPlan) -> tuple[int, str | None] | None:

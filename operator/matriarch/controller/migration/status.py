@@ -11,6 +11,7 @@ from pydantic.alias_generators import to_camel
 
 from matriarch.api.migration import MigrationRun
 from matriarch.common.jsonclass import encode
+from matriarch.common.text_limits import MAX_CONDITION_MESSAGE, MAX_STATUS_TEXT
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.migration.facts import MigrationFacts, MigrationPlan, MigrationStep, Run
@@ -28,10 +29,10 @@ def read_run(stored: MigrationRun | None) -> Run | None:
 
 
 def migration_status(
-    found: Object, facts: MigrationFacts, plan: MigrationPlan, report: MigrationResult | None, *, resolve: str | None
+    resource: Object, facts: MigrationFacts, plan: MigrationPlan, report: MigrationResult | None, *, resolve: str | None
 ) -> Object:
     """Return the whole status. `report` is from the current step's Job, and `resolve` is the annotation's value."""
-    previous = status_of(found)
+    previous = status_of(resource)
     before = facts.run
     run = plan.run
     is_new = run is not None and (before is None or before.number != run.number)
@@ -43,13 +44,13 @@ def migration_status(
         status |= _step_results(facts, before, report)
     if resolve is None:  # so that the same value can be set again later
         status.pop("resolved", None)
-    wanted = readiness_conditions(plan.verdict)
+    desired = readiness_conditions(plan.verdict)
     if plan.verdict.standing is Readiness.STALLED:
-        wanted.append(Condition("Failed", "True", plan.verdict.reason, plan.verdict.message))
+        desired.append(Condition("Failed", "True", plan.verdict.reason, plan.verdict.message))
     if indexes := status.get("invalidIndexes"):
         message = f"Queries cannot use these indexes: {', '.join(indexes)}. Run REINDEX INDEX CONCURRENTLY on each."
-        wanted.append(Condition("IndexesValid", "False", "InvalidIndexes", message))
-    status |= common_status(found, _phase(plan), wanted, facts.now)
+        desired.append(Condition("IndexesValid", "False", "InvalidIndexes", message))
+    status |= common_status(resource, _phase(plan), desired, facts.now)
     return {key: value for key, value in status.items() if value not in (None, [])}
 
 
@@ -98,7 +99,7 @@ def _steps(steps: list[Object], plan: MigrationPlan, now: str) -> list[Object]:
         if steps[-1]["name"] == current:
             return steps
         failure = plan.step_failure
-        outcome = {"state": "failed", "message": failure.message[:1024]} if failure else {"state": "done"}
+        outcome = {"state": "failed", "message": failure.message[:MAX_STATUS_TEXT]} if failure else {"state": "done"}
         steps = [*steps[:-1], {**steps[-1], **outcome, "finishedAt": now}]
     return steps if current is None else [*steps, {"name": str(current), "state": "running", "startedAt": now}]
 
@@ -112,7 +113,7 @@ def _camel_case(fields: dict[str, Any]) -> Object:
         if isinstance(value, list):
             return [convert(item) for item in value]
         if isinstance(value, str):
-            return str(value)[:4096]
+            return str(value)[:MAX_CONDITION_MESSAGE]
         return rfc3339(value) if isinstance(value, datetime) else value
 
     return {

@@ -39,7 +39,7 @@ _CONTROLS_SERVER = """
         rolsuper OR rolname IN ('pg_read_server_files', 'pg_write_server_files', 'pg_execute_server_program')))
 """
 _CONNECTING_STEPS = (MigrationStep.CHECK, MigrationStep.DEPLOY, MigrationStep.INSPECT)
-_LOGIN_WITHIN = timedelta(minutes=5)  # of the step's start; this outlasts a failover
+_LOGIN_TIMEOUT = timedelta(minutes=5)  # of the step's start; this outlasts a failover
 
 
 async def grant_tool_login(
@@ -62,7 +62,7 @@ async def grant_tool_login(
     if target.is_application:
         log.warning("%s", message)
         return None
-    if cluster.now - (run.step_started_at or cluster.now) > _LOGIN_WITHIN:
+    if cluster.now - (run.step_started_at or cluster.now) > _LOGIN_TIMEOUT:
         raise Refused(message)
     raise Unavailable(message)
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 
 from matriarch.api.migration import Migration
+from matriarch.common.digests import short_digest
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.topology import journal
@@ -41,7 +41,7 @@ def settings_digest(cluster: BackupContext) -> str | None:
     replication = cluster.cluster_object["spec"]["replication"]
     mode = replication.get("multiPrimary") or replication.get("sharded") or {}
     settings = [mode.get("tables"), mode.get("homeWriter"), *mode.get("referenceTables", ())]
-    return hashlib.sha256(json.dumps(settings, sort_keys=True).encode()).hexdigest()[:8]
+    return short_digest(json.dumps(settings, sort_keys=True), length=8)
 
 
 async def read_topology(cluster: BackupContext, env: Env) -> Topology | None:
@@ -55,13 +55,13 @@ async def hold_operation(migration: Migration, run: Run | None, cluster: BackupC
 
     Return the type of the operation that the deploy must wait for, if there is one.
     """
-    found = await journal.read_journal(env, cluster.namespace, cluster.name) if cluster.has_members else None
+    stored = await journal.read_journal(env, cluster.namespace, cluster.name) if cluster.has_members else None
     own = Operation("migrate", f"Migration/{migration.metadata.name}")
-    if found is None:
+    if stored is None:
         return None
     if run is not None and run.step is MigrationStep.DEPLOY:
-        await found.begin(own)
-        return found.operation.type if found.operation is not None and found.operation != own else None
-    if found.operation == own:
-        await found.end()
+        await stored.begin(own)
+        return stored.operation.type if stored.operation is not None and stored.operation != own else None
+    if stored.operation == own:
+        await stored.end()
     return None

@@ -10,7 +10,7 @@ from matriarch.controller.database.availability import not_writable, unsupported
 from matriarch.controller.database.pooler import record_row_security, resets_sessions
 from matriarch.controller.database.spec import list_databases, managers
 from matriarch.controller.env import Env
-from matriarch.decide.online_import.holds import rival
+from matriarch.decide.online_import.holds import competing_import
 from matriarch.decide.security.pooler import ROW_SECURITY
 from matriarch.jobs.import_spec import PoolerPod
 from matriarch.kube.client import Object
@@ -50,10 +50,10 @@ async def deleted_sides(env: Env, resource: Import) -> tuple[str, ...]:
     return tuple([side for side, name in named if await env.kube.get("DatabaseCluster", namespace, name) is None])
 
 
-async def admit(env: Env, found: Object, clusters: dict[str, DatabaseCluster]) -> None:
+async def admit(env: Env, resource: Object, clusters: dict[str, DatabaseCluster]) -> None:
     """Raise Refused or Unavailable unless the first worker may start."""
-    namespace = found["metadata"]["namespace"]
-    if other := rival(found, await list_if_installed(env.kube, "Import", namespace)):
+    namespace = resource["metadata"]["namespace"]
+    if other := competing_import(resource, await list_if_installed(env.kube, "Import", namespace)):
         raise Refused(f"Import {other} uses one of these clusters. Finish or delete it.", reason="Conflict")
     owners = {side: fill(cluster.name, cluster.spec).owner for side, cluster in clusters.items()}
     if len(set(owners.values())) > 1:
@@ -62,14 +62,14 @@ async def admit(env: Env, found: Object, clusters: dict[str, DatabaseCluster]) -
     for cluster in clusters.values():
         if verdict := await not_writable(cluster, env):
             raise Unavailable(verdict.message, reason=verdict.reason)
-    if database := further_database(Import.model_validate(found), clusters["target"]):
+    if database := further_database(Import.model_validate(resource), clusters["target"]):
         await _require_database(env, clusters["target"], database)
 
 
 async def _require_database(env: Env, cluster: DatabaseCluster, name: str) -> None:
     declared = managers(await list_databases(env, cluster)).get(name)
     conditions = declared.status.conditions if declared else []
-    if not any(each.type == "Ready" and each.status == "True" for each in conditions):
+    if not any(condition.type == "Ready" and condition.status == "True" for condition in conditions):
         message = f"Waiting for a ready Database resource that creates {name} in {cluster.name}. See `kubectl get mdb`."
         raise Unavailable(message, reason="DatabaseMissing")
 
@@ -83,11 +83,11 @@ async def inherit_session_reset(env: Env, clusters: dict[str, DatabaseCluster]) 
 
 
 async def pooler_pods(env: Env, resource: Import) -> tuple[PoolerPod, ...]:
-    found = []
+    poolers = []
     for side, name in cluster_names(resource).items():
         for pod in await env.kube.list("Pod", resource.metadata.namespace, {"matriarch.dev/pooler-of": name}):
             metadata = pod["metadata"]
             status = pod.get("status") or {}
             if status.get("podIP") and status.get("phase") not in ("Succeeded", "Failed"):
-                found.append(PoolerPod(side, metadata["name"], status["podIP"], "deletionTimestamp" in metadata))
-    return tuple(found)
+                poolers.append(PoolerPod(side, metadata["name"], status["podIP"], "deletionTimestamp" in metadata))
+    return tuple(poolers)

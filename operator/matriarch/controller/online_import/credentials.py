@@ -44,7 +44,9 @@ class ImportCredentials:
         exclude = spec.exclude or ImportExclusions()
         poolers = [pooler for c in self._clusters.values() if (pooler := fill(c.name, c.spec).pooler)]
         return Config(
-            source=await (self._superuser(source, stored.source if stored else None) if source else self._outside()),
+            source=await (
+                self._superuser(source, stored.source if stored else None) if source else self._external_source()
+            ),
             target=await self._superuser(target, stored.target if stored else None),
             owner="" if self._further_database else fill(target.name, target.spec).owner,
             max_retained_bytes=int(quantity(spec.max_retained_wal or DEFAULT_WAL_CAP)),
@@ -71,7 +73,7 @@ class ImportCredentials:
         passwords = await self._given_passwords()
         owner = pki.text(await self._app_secret(own), "username")
         if other is None:
-            outside = await self._outside()
+            outside = await self._external_source()
             if self._further_database:
                 # The application's owner must not get the source's login to a database that may belong to another role.
                 login = parse_remote(outside.url, has_ca=bool(outside.ca)).user
@@ -83,7 +85,7 @@ class ImportCredentials:
         login = pki.text(await self._app_secret(other), "username")
         return Route(database, cluster_url(other, login, passwords[login]), await self._ca(other), owner, passwords)
 
-    async def _outside(self) -> Endpoint:
+    async def _external_source(self) -> Endpoint:
         source = self._resource.spec.source
         name = source.secret_name or ""
         key = source.key or "uri"

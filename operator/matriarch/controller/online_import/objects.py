@@ -11,7 +11,7 @@ from matriarch.api.online_import import Import
 from matriarch.common import pki
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.controller.cluster.objects.drift import comparable, is_there
+from matriarch.controller.cluster.objects.drift import comparable, is_subset
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.online_import.credentials import ImportCredentials
 from matriarch.decide.objects import is_owned_by, labels_of, secret_data
@@ -31,7 +31,7 @@ class ImportObjects:
 
     async def read_report(self) -> Report | None:
         with suppress(KeyError, ValueError):
-            return from_document(Report, json.loads((await self._own("ConfigMap") or {})["data"][REPORT_KEY]))
+            return from_document(Report, json.loads((await self._get_owned("ConfigMap") or {})["data"][REPORT_KEY]))
         return None
 
     async def apply_worker(self, clusters: dict[str, DatabaseCluster], request: Request) -> None:
@@ -40,7 +40,7 @@ class ImportObjects:
         stored = None
         target = clusters["target"]
         with suppress(ValueError):
-            stored = from_document(Config, json.loads(pki.text(await self._own("Secret"), CONFIG_KEY)))
+            stored = from_document(Config, json.loads(pki.text(await self._get_owned("Secret"), CONFIG_KEY)))
         files = {CONFIG_KEY: _json(await credentials.config(stored)), REQUEST_KEY: _json(request)}
         for side, cluster in clusters.items():
             if cluster.spec.pooler is not None:
@@ -50,11 +50,11 @@ class ImportObjects:
             await self._apply(desired)
 
     async def has_worker(self) -> bool:
-        return await self._own("Secret") is not None
+        return await self._get_owned("Secret") is not None
 
     async def update_request(self, request: Request) -> None:
         """Pass a request to an existing worker, which keeps its configuration."""
-        secret = await self._own("Secret")
+        secret = await self._get_owned("Secret")
         if secret is not None and pki.text(secret, REQUEST_KEY) != _json(request):
             data = secret_data({REQUEST_KEY: _json(request)})
             await self._env.kube.patch("Secret", self._namespace, self._name, {"data": data})
@@ -80,26 +80,26 @@ class ImportObjects:
     async def _apply(self, desired: Object) -> None:
         kind = desired["kind"]
         name = desired["metadata"]["name"]
-        found = await self._env.kube.get(kind, self._namespace, name)
-        if found is not None and not is_owned_by(found, self._resource.metadata.uid):
-            other = labels_of(found).get(online_import.IMPORT_OF)
+        existing = await self._env.kube.get(kind, self._namespace, name)
+        if existing is not None and not is_owned_by(existing, self._resource.metadata.uid):
+            other = labels_of(existing).get(online_import.IMPORT_OF)
             if other != self._resource.metadata.name:
                 advice = f"Delete Import {other} once no client needs its route." if other else "Rename it."
                 raise Refused(f"{kind} {name} already exists. {advice}", reason="NameTaken")
-            await self._env.kube.delete(kind, self._namespace, name, uid=found["metadata"]["uid"])
+            await self._env.kube.delete(kind, self._namespace, name, uid=existing["metadata"]["uid"])
             raise Unavailable(
                 "Replacing the objects of an earlier Import with this name.", reason=OperationState.STARTING
             )
-        if not is_there(comparable(desired), found):
+        if not is_subset(comparable(desired), existing):
             await self._env.kube.apply(desired, manager=MANAGER)
 
     async def _delete(self, kind: str, name: str) -> None:
-        if found := await self._own(kind, name):
-            await self._env.kube.delete(kind, self._namespace, name, uid=found["metadata"]["uid"])
+        if existing := await self._get_owned(kind, name):
+            await self._env.kube.delete(kind, self._namespace, name, uid=existing["metadata"]["uid"])
 
-    async def _own(self, kind: str, name: str = "") -> Object | None:
-        found = await self._env.kube.get(kind, self._namespace, name or self._name)
-        return found if found is not None and is_owned_by(found, self._resource.metadata.uid) else None
+    async def _get_owned(self, kind: str, name: str = "") -> Object | None:
+        existing = await self._env.kube.get(kind, self._namespace, name or self._name)
+        return existing if existing is not None and is_owned_by(existing, self._resource.metadata.uid) else None
 
 
 def _json(value: object) -> str:

@@ -11,6 +11,7 @@ from datetime import datetime
 from matriarch.api.model import refusals
 from matriarch.api.online_import import Import
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS, forget
 from matriarch.controller.online_import import clusters
@@ -37,29 +38,29 @@ CLEANUP_TIMEOUT = 300.0
 
 @reconciles("Import")
 async def reconcile_import(key: Key, env: Env) -> float | None:
-    found = await env.kube.get("Import", key.namespace, key.name)
-    if found is None or ("deletionTimestamp" in found["metadata"] and not has_finalizer(found, FINALIZER)):
+    manifest = await env.kube.get("Import", key.namespace, key.name)
+    if manifest is None or ("deletionTimestamp" in manifest["metadata"] and not has_finalizer(manifest, FINALIZER)):
         forget(METRICS.imports, key.namespace, key.name)
         return None
-    resource = Import.model_validate(found)
+    resource = Import.model_validate(manifest)
     objects = ImportObjects(env, resource)
     report = await objects.read_report()
-    fields = report.status if report and report.status else status_of(found)
-    if resource.metadata.deletion_timestamp and await _may_release(env, found, resource, report, fields):
+    fields = report.status if report and report.status else status_of(manifest)
+    if resource.metadata.deletion_timestamp and await _may_release(env, manifest, resource, report, fields):
         if fields.get("phase") == "Finished" != resource.spec.stage:
             message = (
                 f"The Import was deleted in stage {resource.spec.stage}. The {fields.get('writable')} stays in use."
             )
             is_unexpected = resource.spec.stage == "RolledBack" and fields.get("writable") == "target"
-            await env.recorder.record(found, "Finished", message, kind="Warning" if is_unexpected else "Normal")
+            await env.recorder.record(manifest, "Finished", message, kind="Warning" if is_unexpected else "Normal")
         await objects.remove_worker()
-        await set_finalizer(env, found, FINALIZER, present=False)
+        await set_finalizer(env, manifest, FINALIZER, present=False)
         notify_clusters(env, resource)
         return 0
     # GitOps tools create a finished Import again, without its status.
-    is_record = resource.spec.stage == "Finished" and "phase" not in fields and not has_finalizer(found, FINALIZER)
+    is_record = resource.spec.stage == "Finished" and "phase" not in fields and not has_finalizer(manifest, FINALIZER)
     if is_record or "Finished" in (fields.get("phase"), resource.status.phase):
-        await _keep_finished(env, found, resource, {**fields, "phase": "Finished"})
+        await _keep_finished(env, manifest, resource, {**fields, "phase": "Finished"})
         return FINISHED_POLL
     request = await _request(env, resource)
     # A rollback never waits, and neither does a request that the worker has taken up.
@@ -67,14 +68,14 @@ async def reconcile_import(key: Key, env: Env) -> float | None:
     cuts_over = is_new and request.stage == "CutOver" and fields.get("phase") in ("Following", "Copied")
     names = clusters.cluster_names(resource).values()
     async with admission(
-        env, key.namespace, *names, needed=cuts_over or not has_finalizer(found, FINALIZER)
+        env, key.namespace, *names, needed=cuts_over or not has_finalizer(manifest, FINALIZER)
     ) as operations:
         holder = find_holder(Operation(CUTOVER if cuts_over else IMPORT, key.name, env.now()), operations)
         if holder is not None:  # a worker continues with its previous request
             obstacle: Verdict | None = waiting_for(holder, "ClusterNotReady")
-        elif obstacle := await _run_worker(env, found, resource, request):
+        elif obstacle := await _run_worker(env, manifest, resource, request):
             await objects.update_request(request)
-        await write_status(env, found, obstacle or worker_verdict(key.name, report, request, env.now()), fields)
+        await write_status(env, manifest, obstacle or worker_verdict(key.name, report, request, env.now()), fields)
     return POLL
 
 
@@ -83,23 +84,23 @@ async def _request(env: Env, resource: Import) -> Request:
     return Request(
         stage=DELETED if metadata.deletion_timestamp else resource.spec.stage or "Following",
         generation=metadata.generation,
-        retry=metadata.annotations.get(RETRY, "")[:256],
-        verify=metadata.annotations.get(VERIFY, "")[:256],
+        retry=metadata.annotations.get(RETRY, "")[:MAX_SHORT_TEXT],
+        verify=metadata.annotations.get(VERIFY, "")[:MAX_SHORT_TEXT],
         deleted_sides=await clusters.deleted_sides(env, resource),
         poolers=await clusters.pooler_pods(env, resource),
     )
 
 
-async def _run_worker(env: Env, found: Object, resource: Import, request: Request) -> Verdict | None:
+async def _run_worker(env: Env, manifest: Object, resource: Import, request: Request) -> Verdict | None:
     """Return the obstacle, if there is one. It never stops a running worker, which must still cap the slot."""
     try:
         if problems := refusals(resource.spec, "spec"):
             return Verdict.stalled("InvalidSpec", " ".join(problems))
         both = await clusters.read_clusters(env, resource)
-        if not has_finalizer(found, FINALIZER):
-            await clusters.admit(env, found, both)
+        if not has_finalizer(manifest, FINALIZER):
+            await clusters.admit(env, manifest, both)
             await clusters.inherit_session_reset(env, both)
-            await set_finalizer(env, found, FINALIZER, present=True)
+            await set_finalizer(env, manifest, FINALIZER, present=True)
         await ImportObjects(env, resource).apply_worker(both, request)
     except (Refused, Unavailable) as error:
         if error.reason == "Unavailable":  # the API server
@@ -110,15 +111,15 @@ async def _run_worker(env: Env, found: Object, resource: Import, request: Reques
     return None
 
 
-async def _keep_finished(env: Env, found: Object, resource: Import, fields: Object) -> None:
+async def _keep_finished(env: Env, manifest: Object, resource: Import, fields: Object) -> None:
     """Remove the worker. The closed side's pooler keeps forwarding, so its route follows changes of passwords."""
     objects = ImportObjects(env, resource)
     writable = fields.get("writable")
     message = "It was created in stage Finished, so nothing was imported or checked."
     if writable:
         message = f"The {writable} accepts writes. The other side is read-only and no longer updated."
-    await write_status(env, found, Verdict.ready("Finished", message), fields)
-    if has_finalizer(found, FINALIZER):
+    await write_status(env, manifest, Verdict.ready("Finished", message), fields)
+    if has_finalizer(manifest, FINALIZER):
         await objects.remove_worker()
         if live := clusters.cluster_names(resource).get(writable or ""):
             await objects.remove_route(live)
@@ -131,11 +132,11 @@ async def _keep_finished(env: Env, found: Object, resource: Import, fields: Obje
             await objects.apply_route(both[closed], await ImportCredentials(env, resource, both).route(closed))
 
 
-async def _may_release(env: Env, found: Object, resource: Import, report: Report | None, fields: Object) -> bool:
+async def _may_release(env: Env, manifest: Object, resource: Import, report: Report | None, fields: Object) -> bool:
     phase = fields.get("phase", "NotStarted")
     if phase in ("Finished", "Cancelled") or (phase == "NotStarted" and not (report and report.needs_cleanup)):
         return True
-    waited = env.now() - datetime.fromisoformat(found["metadata"]["deletionTimestamp"])
+    waited = env.now() - datetime.fromisoformat(manifest["metadata"]["deletionTimestamp"])
     can_clean_up = await ImportObjects(env, resource).has_worker() or not await clusters.deleted_sides(env, resource)
     if can_clean_up and waited.total_seconds() < CLEANUP_TIMEOUT:
         return False
@@ -143,5 +144,5 @@ async def _may_release(env: Env, found: Object, resource: Import, report: Report
         "The worker could not clean up both sides. A slot named import_… may still retain WAL: run "
         f"`matriarch import cancel` or `finish` with --url and --to. {report.message if report else ''}"
     )
-    await env.recorder.record(found, "CleanupIncomplete", message, kind="Warning")
+    await env.recorder.record(manifest, "CleanupIncomplete", message, kind="Warning")
     return True

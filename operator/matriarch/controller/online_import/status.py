@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from matriarch.api.online_import import DEFAULT_WAL_CAP, Import
+from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.common.units import quantity
 from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
@@ -31,24 +32,26 @@ def worker_verdict(name: str, report: Report | None, request: Request, now: date
     return Verdict(Readiness(report.readiness), report.reason, report.message)
 
 
-async def write_status(env: Env, found: Object, verdict: Verdict, fields: Object) -> None:
-    resource = Import.model_validate(found)
-    previous = found.get("status") or {}
+async def write_status(env: Env, manifest: Object, verdict: Verdict, fields: Object) -> None:
+    resource = Import.model_validate(manifest)
+    previous = manifest.get("status") or {}
     metadata = resource.metadata
-    status = fields | common_status(found, fields.get("phase", "NotStarted"), readiness_conditions(verdict), env.now())
+    status = fields | common_status(
+        manifest, fields.get("phase", "NotStarted"), readiness_conditions(verdict), env.now()
+    )
     if RETRY in metadata.annotations:
-        status["observedRetry"] = metadata.annotations[RETRY][:256]
+        status["observedRetry"] = metadata.annotations[RETRY][:MAX_SHORT_TEXT]
     METRICS.imports[metadata.namespace, resource.spec.cluster, metadata.name] = import_gauges(
         status, verdict, resource.spec.max_retained_wal
     )
     if status == previous:
         return
-    await apply_status(env, found, status, if_same="uid")
+    await apply_status(env, manifest, status, if_same="uid")
     if status["conditions"] != previous.get("conditions"):
         notify_clusters(env, resource)
-    is_new = verdict.reason not in {each.reason for each in resource.status.conditions}
+    is_new = verdict.reason not in {condition.reason for condition in resource.status.conditions}
     if is_new and verdict.standing is not Readiness.WORKING:
-        await record_verdict(env, found, verdict)
+        await record_verdict(env, manifest, verdict)
 
 
 def notify_clusters(env: Env, resource: Import) -> None:

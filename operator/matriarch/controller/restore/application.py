@@ -42,7 +42,7 @@ async def read_workloads(env: Env, namespace: str, labels: Mapping[str, str], *,
 
     With `ends`, terminating Pods are counted too, which a Deployment's status omits. Raises Forbidden.
     """
-    found = []
+    workloads = []
     for kind in KINDS:
         for obj in await env.kube.list(kind, namespace, labels):
             # In the list request an empty label value matches any value, so compare the labels again.
@@ -50,8 +50,8 @@ async def read_workloads(env: Env, namespace: str, labels: Mapping[str, str], *,
             if _is_ours(obj) or any(its.get(k) != v for k, v in labels.items()):
                 continue
             pods = await _pods(env, namespace, obj) if ends else 0
-            found.append(_workload(kind, obj, pods))
-    return tuple(found)
+            workloads.append(_workload(kind, obj, pods))
+    return tuple(workloads)
 
 
 async def _pods(env: Env, namespace: str, workload: Object) -> int:
@@ -78,21 +78,21 @@ def _workload(kind: str, obj: Object, pods: int) -> Workload:
     return Workload(
         kind=kind,
         name=metadata["name"],
-        replicas=_wanted(obj),
+        replicas=_desired_replicas(obj),
         there=max(int(status.get("replicas") or 0), int(stale), pods),
         stopped_by=(metadata.get("labels") or {}).get(STOPPED_BY) or "",
     )
 
 
-def _wanted(obj: Object) -> int:
-    found = (obj.get("spec") or {}).get("replicas")
-    return 1 if found is None else int(found)
+def _desired_replicas(obj: Object) -> int:
+    replicas = (obj.get("spec") or {}).get("replicas")
+    return 1 if replicas is None else int(replicas)
 
 
 async def stop(env: Env, namespace: str, workload: Workload, uid: str) -> None:
     """Scale a workload to zero. Raises Conflict after a concurrent change, or Forbidden or Invalid."""
     obj = await env.kube.get(workload.kind, namespace, workload.name)
-    if obj is None or (replicas := _wanted(obj)) == 0:
+    if obj is None or (replicas := _desired_replicas(obj)) == 0:
         return
     metadata = obj["metadata"]
     marks: dict[str, Any] = {"labels": {STOPPED_BY: uid}, "resourceVersion": metadata["resourceVersion"]}
@@ -123,11 +123,11 @@ async def restart_workloads(env: Env, namespace: str | None, *, done: str = "") 
 
 
 async def _stopped(env: Env, namespace: str | None) -> list[tuple[str, Object]]:
-    found = []
+    workloads = []
     for kind in KINDS:
         with contextlib.suppress(Forbidden, NotFound):  # with an older version's RBAC, none of this kind was stopped
-            found += [(kind, obj) for obj in await env.kube.list(kind, namespace, {STOPPED_BY: ""})]
-    return found
+            workloads += [(kind, obj) for obj in await env.kube.list(kind, namespace, {STOPPED_BY: ""})]
+    return workloads
 
 
 async def _start(env: Env, kind: str, obj: Object) -> None:
@@ -139,7 +139,7 @@ async def _start(env: Env, kind: str, obj: Object) -> None:
         "resourceVersion": metadata["resourceVersion"],
     }
     change: dict[str, Any] = {"metadata": marks}
-    if _wanted(obj) == 0:  # otherwise it was already scaled up, and that count takes precedence
+    if _desired_replicas(obj) == 0:  # otherwise it was already scaled up, and that count takes precedence
         change["spec"] = {"replicas": int(noted) if noted.isdecimal() else 1}
     await env.kube.patch(kind, metadata["namespace"], metadata["name"], change)
 

@@ -38,10 +38,10 @@ async def update_client_access(resource: Object, env: Env) -> tuple[str, str]:
     """
     namespace = resource["metadata"]["namespace"]
     cluster = resource["metadata"]["name"]
-    found = await env.kube.get("ConfigMap", namespace, names.config(cluster))
-    document = _document(found)
+    config_map = await env.kube.get("ConfigMap", namespace, names.config(cluster))
+    document = _document(config_map)
     before = str(document.get("closed_by") or "")
-    uid, name = initial_load(resource) or await _wanted(namespace, cluster, env)
+    uid, name = initial_load(resource) or await _desired_access(namespace, cluster, env)
     if not uid and before == hibernation.CLOSED_BY:
         return "", ""  # the cluster reconciler admits clients again when the cluster wakes
     if not uid and before and await _is_left_empty(resource, env):
@@ -52,8 +52,8 @@ async def update_client_access(resource: Object, env: Env) -> tuple[str, str]:
         uid = before
         name = f"Pod {pod} of a deleted Restore"
     if document and uid != before:
-        assert found is not None
-        await _update_config(namespace, found, document, uid, env)
+        assert config_map is not None
+        await _update_config(namespace, config_map, document, uid, env)
         if before:
             await _start_application(namespace, env)
     return uid, name
@@ -76,14 +76,14 @@ def _document(config: Object | None) -> Object:
     return document if isinstance(document, dict) else {}
 
 
-async def _wanted(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
-    for found in await env.kube.list("Restore", namespace):
-        spec = found.get("spec") or {}
-        metadata = found["metadata"]
+async def _desired_access(namespace: str, cluster: str, env: Env) -> tuple[str, str]:
+    for restore in await env.kube.list("Restore", namespace):
+        spec = restore.get("spec") or {}
+        metadata = restore["metadata"]
         here = (spec.get("target") or {}).get("cluster") == cluster and spec.get("inPlace")
-        if not here or is_finished(found) or metadata.get("deletionTimestamp"):
+        if not here or is_finished(restore) or metadata.get("deletionTimestamp"):
             continue
-        steps = {s.get("name"): s.get("state") for s in status_of(found).get("steps") or ()}
+        steps = {s.get("name"): s.get("state") for s in status_of(restore).get("steps") or ()}
         known = {
             RestoreStep(n): StepState(s) for n, s in steps.items() if n in set(RestoreStep) and s in set(StepState)
         }

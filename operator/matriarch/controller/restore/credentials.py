@@ -13,7 +13,7 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 from matriarch.resources.jobs.job import SLOW_DEADLINE, labels
 
-BEYOND = timedelta(hours=1)
+VALIDITY_MARGIN = timedelta(hours=1)
 """How long the certificate stays valid after the Job's deadline."""
 
 
@@ -35,18 +35,20 @@ async def grant(env: Env, restore: Object, cluster: str, now: datetime) -> None:
     namespace = restore["metadata"]["namespace"]
     uid = restore["metadata"]["uid"]
     name = secret_of(restore, cluster)
-    there = await env.kube.get("Secret", namespace, name)
-    if there is not None:
-        if is_owned_by(there, uid):
+    existing = await env.kube.get("Secret", namespace, name)
+    if existing is not None:
+        if is_owned_by(existing, uid):
             return
-        if not labels(cluster, "restore").items() <= labels_of(there).items():
+        if not labels(cluster, "restore").items() <= labels_of(existing).items():
             raise Refused(
                 f"Secret {name} does not belong to the operator, and the restore needs this "
                 "name for its certificate. Nothing was restored. Give your Secret another name.",
                 reason="NameTaken",
             )
-        await env.kube.delete("Secret", namespace, name, uid=there["metadata"]["uid"])
-    files = await client_files(env, namespace, cluster, "postgres", now, timedelta(seconds=SLOW_DEADLINE) + BEYOND)
+        await env.kube.delete("Secret", namespace, name, uid=existing["metadata"]["uid"])
+    files = await client_files(
+        env, namespace, cluster, "postgres", now, timedelta(seconds=SLOW_DEADLINE) + VALIDITY_MARGIN
+    )
     metadata = child_metadata(restore, name, labels(cluster, "restore"))
     await env.kube.create({"kind": "Secret", "type": "Opaque", "metadata": metadata, "data": secret_data(files)})
 
@@ -69,6 +71,6 @@ async def revoke(env: Env, restore: Object, cluster: str) -> None:
     """Delete the certificate's Secret if it belongs to this Restore."""
     namespace = restore["metadata"]["namespace"]
     name = secret_of(restore, cluster)
-    there = await env.kube.get("Secret", namespace, name)
-    if there is not None and is_owned_by(there, restore["metadata"]["uid"]):
-        await env.kube.delete("Secret", namespace, name, uid=there["metadata"]["uid"])
+    existing = await env.kube.get("Secret", namespace, name)
+    if existing is not None and is_owned_by(existing, restore["metadata"]["uid"]):
+        await env.kube.delete("Secret", namespace, name, uid=existing["metadata"]["uid"])

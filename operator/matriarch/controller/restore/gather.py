@@ -93,7 +93,7 @@ async def facts(
             or verdict
             or await restore_source.wait_for_retention(source, namespace, env)
         )
-    rival, gives_way = _rival(found, context)
+    rival, gives_way = _competing_restore(found, context)
     work = NO_JOB
     if job_of_step is not None:
         work = StepJob(
@@ -102,7 +102,7 @@ async def facts(
             job=job_status.job,
             suspended=job_status.suspended,
             result=job_status.result,
-            began=_began(found, parse_time(started)),
+            began=_has_reported_progress(found, parse_time(started)),
         )
     common = RestoreFacts(
         name=restore.metadata.name,
@@ -195,7 +195,7 @@ async def _import_refusal(context: BackupContext, mode: Mode, env: Env) -> Verdi
     return Verdict.stalled(held.reason, message) if held else None
 
 
-def _began(restore: Object, since: datetime | None) -> bool:
+def _has_reported_progress(restore: Object, since: datetime | None) -> bool:
     """Return whether a Job has reported progress in the step that began at `since`.
 
     The status keeps the previous step's progress until then, so the timestamps are compared.
@@ -273,13 +273,13 @@ async def _leftover(context: BackupContext, env: Env) -> str | None:
     A new cluster would adopt that data instead of receiving the backup.
     """
     for kind in ("PersistentVolumeClaim", "Lease"):
-        found = await env.kube.list(kind, context.namespace, {names.CLUSTER_LABEL: context.name})
-        if found:
-            return f"{kind} {found[0]['metadata']['name']}"
+        objects = await env.kube.list(kind, context.namespace, {names.CLUSTER_LABEL: context.name})
+        if objects:
+            return f"{kind} {objects[0]['metadata']['name']}"
     return None
 
 
-def _rival(restore: Object, context: BackupContext) -> tuple[str | None, bool]:
+def _competing_restore(restore: Object, context: BackupContext) -> tuple[str | None, bool]:
     """Return the earlier Restore that competes for the same cluster, and whether it yields to this one.
 
     The first Restore wins. Later ones are rejected instead of queued, because the situation will have changed by their
@@ -295,8 +295,8 @@ def _rival(restore: Object, context: BackupContext) -> tuple[str | None, bool]:
         and (creation_order(other) < creation_order(restore) or status_of(other).get("phase") == Phase.RUNNING)
     ]
     stays = [other for other in ahead if not _lacks_backup(other)]
-    found = next(iter(stays or ahead), None)
-    return (str(found["metadata"]["name"]), not stays) if found is not None else (None, False)
+    competitor = next(iter(stays or ahead), None)
+    return (str(competitor["metadata"]["name"]), not stays) if competitor is not None else (None, False)
 
 
 def _later(restore: Object, context: BackupContext) -> str | None:

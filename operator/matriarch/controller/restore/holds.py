@@ -20,17 +20,17 @@ async def check_restore_hold(view: ClusterView, env: Env) -> str:
     lease = view.lease
     if lease is not None and lease.state.suspended:
         return await _suspension(view, env)
-    b = view.blueprint
-    held = lease.state.held if lease is not None else bool(desired.restore) and not _began(view)
-    if held or awaited_restore(b.cluster, "logical"):
-        view.blueprint = replace(b, defaults=replace(b.defaults, deletion_policy="Delete"))
+    blueprint = view.blueprint
+    held = lease.state.held if lease is not None else bool(desired.restore) and not _has_existed(view)
+    if held or awaited_restore(blueprint.cluster, "logical"):
+        view.blueprint = replace(blueprint, defaults=replace(blueprint.defaults, deletion_policy="Delete"))
     if not held:
         return ""
-    found = await env.kube.get("Restore", b.namespace, desired.restore_name) if desired.restore_name else None
+    restore = await env.kube.get("Restore", blueprint.namespace, desired.restore_name) if desired.restore_name else None
     uid = lease.state.filling.restore if lease is not None and lease.state.filling is not None else desired.restore
-    if found is None or found["metadata"]["uid"] != uid:
+    if restore is None or restore["metadata"]["uid"] != uid:
         return f"Restore {desired.restore_name or uid}, which was to provide the data, no longer exists."
-    phase = (found.get("status") or {}).get("phase")
+    phase = (restore.get("status") or {}).get("phase")
     if phase == "Failed":
         return f"Restore {desired.restore_name}, which was to provide the data, failed."
     if phase == "Complete":  # the annotation was copied from the manifest of an earlier cluster
@@ -41,7 +41,7 @@ async def check_restore_hold(view: ClusterView, env: Env) -> str:
     return ""
 
 
-def _began(view: ClusterView) -> bool:
+def _has_existed(view: ClusterView) -> bool:
     """Return whether the cluster has existed before: it has a Lease (even unreadable), a claim or a system identifier.
 
     Without a readable Lease it is unknown whether a Restore has yet to fill the volume, so the spec's deletion policy
@@ -61,9 +61,9 @@ async def _suspension(view: ClusterView, env: Env) -> str:
         running = upgrade is not None and (upgrade.id, upgrade.phase) == (uid, "Running")
         return "" if running else "The major upgrade has ended before its commit point."
     restores = await env.kube.list("Restore", view.blueprint.namespace)
-    found = next((r for r in restores if r["metadata"]["uid"] == uid), None)
-    if found is None or found["metadata"].get("deletionTimestamp"):
+    restore = next((r for r in restores if r["metadata"]["uid"] == uid), None)
+    if restore is None or restore["metadata"].get("deletionTimestamp"):
         return f"The Restore with UID {uid} was deleted."
-    name = view.restore_name = str(found["metadata"]["name"])
-    phase = (found.get("status") or {}).get("phase")
+    name = view.restore_name = str(restore["metadata"]["name"])
+    phase = (restore.get("status") or {}).get("phase")
     return f"Restore {name} has ended ({phase})." if phase in ("Failed", "Complete") else ""

@@ -77,7 +77,7 @@ class RestoreJobs:
             shipped = litestream_restore.target(restore, source.shipped_until) if source.shipped else None
             task = VerifyTask(backup=source.backup, method="logical", shipped=shipped)
         template = self.template(task)
-        as_new = _as_in_new(template, restore, source)
+        as_new = _with_new_cluster_settings(template, restore, source)
         if self.context.cluster is None:
             return as_new
         # Files are checked with the image that will read them. In place, that is the cluster's own.
@@ -125,8 +125,8 @@ class RestoreJobs:
         template = self.template(task)
         asked = context.cluster.spec.resources
         limit = (asked.limits or {}).get("memory") if asked is not None else None
-        wanted = (asked.requests if asked is not None else None) or {}
-        requests = {key: str(wanted.get(key, least)) for key, least in (("cpu", "100m"), ("memory", "256Mi"))}
+        desired = (asked.requests if asked is not None else None) or {}
+        requests = {key: str(desired.get(key, least)) for key, least in (("cpu", "100m"), ("memory", "256Mi"))}
         return replace(
             template,
             fills=lease_codec.from_manifest(lease).state.bootstrap,
@@ -135,7 +135,7 @@ class RestoreJobs:
         )
 
 
-def _as_in_new(template: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
+def _with_new_cluster_settings(template: JobTemplate, restore: Restore, source: RestoreSourceState) -> JobTemplate:
     """Give the Job the image, pull secrets and memory limit that the new cluster's spec will have.
 
     The image must be pulled the same way as for the cluster's Pods, because a registry may accept only the operator's

@@ -18,7 +18,7 @@ from matriarch.controller.jobs.lifecycle import create_job
 from matriarch.controller.restore import credentials, physical
 from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.source import RestoreSourceState
-from matriarch.controller.schedule.drill_job import LOGICAL_ROOM, PHYSICAL_ROOM, WAL
+from matriarch.controller.schedule.drill_job import LOGICAL_SPACE_FACTOR, PHYSICAL_SPACE_FACTOR, WAL_HEADROOM_BYTES
 from matriarch.controller.sqlite import litestream_restore
 from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.spec import TablesTask
@@ -33,7 +33,7 @@ LISTED_BY_DEFAULT = timedelta(hours=1)
 
 async def create(jobs: RestoreJobs) -> None:
     env = jobs.env
-    found = jobs.found
+    resource = jobs.found
     restore = jobs.restore
     context = jobs.context
     source = jobs.source
@@ -46,17 +46,20 @@ async def create(jobs: RestoreJobs) -> None:
     if context.is_sqlite:
         await create_job(env, template)
         return
-    await credentials.grant(env, found, context.name, context.now)
+    await credentials.grant(env, resource, context.name, context.now)
     template = replace(
         template,
-        tls=credentials.secret_of(found, context.name),
+        tls=credentials.secret_of(resource, context.name),
         node_selector={**job_selector(context.cluster), **template.node_selector},
     )
     size = max(source.size, (restore.status.checked or CheckedBackup()).size_bytes or 0)
     storage = options.storage
     # The data may have grown since the backup, up to the size of the cluster's volume.
     volume_bytes = int(quantity(context.cluster.spec.storage.size))
-    limit = max(size * (PHYSICAL_ROOM if source.physical else LOGICAL_ROOM), volume_bytes) + WAL
+    limit = (
+        max(size * (PHYSICAL_SPACE_FACTOR if source.physical else LOGICAL_SPACE_FACTOR), volume_bytes)
+        + WAL_HEADROOM_BYTES
+    )
     volume = DrillVolume(
         size=(storage.size if storage else None) or str(limit),
         needed=0 if spec.undo and spec.undo.transaction is None and not spec.undo.all else size,

@@ -62,7 +62,7 @@ def new_cluster_manifest(
     if born := _acceptable(spec.pop("bootstrap", {})):
         spec["bootstrap"] = born
     if not sqlite:
-        _fit(spec, restore.spec.target.cluster)
+        _adapt_replication(spec, restore.spec.target.cluster)
         if restore.spec.target.hold_scheduled_jobs:
             spec["parameters"] = {**spec.get("parameters", {}), **HOLD_PARAMETERS}
     notes = {
@@ -180,11 +180,11 @@ def bootstrap_warning(restore: Restore, checked: CheckedBackup) -> str:
     missing = [field for field in known if field not in named]
     if not missing:
         return ""
-    why = [f"spec.bootstrap does not allow the {field} {known[field]!r}" for field in missing if known[field]]
+    reason = [f"spec.bootstrap does not allow the {field} {known[field]!r}" for field in missing if known[field]]
     if unknown := [field for field in missing if not known[field]]:
-        why.append(f"the backup does not name the application's {' and '.join(unknown)}")
+        reason.append(f"the backup does not name the application's {' and '.join(unknown)}")
     return (
-        f"The source DatabaseCluster no longer exists, and {' and '.join(why)}: the Secret "
+        f"The source DatabaseCluster no longer exists, and {' and '.join(reason)}: the Secret "
         f"{restore.spec.target.cluster}-app uses the {' and the '.join(missing)} app. If the application's "
         "data is not there, create a new Restore with target.overrides.bootstrap."
     )
@@ -202,7 +202,7 @@ def apply_overrides(spec: dict[str, Any], overrides: Overrides) -> None:
             spec[field] = {**spec.get(field, {}), **given[field]}
 
 
-def _fit(spec: dict[str, Any], name: str) -> None:
+def _adapt_replication(spec: dict[str, Any], name: str) -> None:
     """Adapt the replication settings to the new cluster's instances. Those that no longer fit revert to defaults."""
     replication = dict(spec.pop("replication", {}))
     sync = dict(replication.pop("sync", {}))

@@ -29,29 +29,29 @@ STATUS_TIMEOUT = 3.0  # seconds to wait for an agent's status, which includes it
 
 def recovery_target_of(restore: Restore) -> job_spec.RecoveryTarget:
     """Return the recovery target, which determines how much WAL is replayed."""
-    wanted = restore.spec.recovery_target
-    if wanted is None:
+    desired = restore.spec.recovery_target
+    if desired is None:
         return job_spec.RecoveryTarget()
-    if wanted.to is not None:
-        return job_spec.RecoveryTarget(kind=wanted.to)
-    if wanted.time is not None:
-        return job_spec.RecoveryTarget(kind="time", value=wanted.time)
-    if wanted.lsn is not None:
-        return job_spec.RecoveryTarget(kind="lsn", value=wanted.lsn)
-    if wanted.xid is not None:
-        return job_spec.RecoveryTarget(kind="xid", value=wanted.xid)
-    return job_spec.RecoveryTarget(kind="name", value=wanted.name or "")
+    if desired.to is not None:
+        return job_spec.RecoveryTarget(kind=desired.to)
+    if desired.time is not None:
+        return job_spec.RecoveryTarget(kind="time", value=desired.time)
+    if desired.lsn is not None:
+        return job_spec.RecoveryTarget(kind="lsn", value=desired.lsn)
+    if desired.xid is not None:
+        return job_spec.RecoveryTarget(kind="xid", value=desired.xid)
+    return job_spec.RecoveryTarget(kind="name", value=desired.name or "")
 
 
 def check_recovery_target(restore: Restore) -> Verdict | None:
     """Return why the recovery target is invalid, for errors that the schema cannot detect, such as June 31."""
-    wanted = recovery_target_of(restore)
+    desired = recovery_target_of(restore)
     try:
-        if wanted.kind != "backup":
-            Target(wanted.kind, wanted.value)
+        if desired.kind != "backup":
+            Target(desired.kind, desired.value)
     except ValueError as error:
         return Verdict.stalled("InvalidTarget", f"recoveryTarget: {error}. Create a new Restore with a valid target.")
-    if wanted.kind == "name" and restore.spec.in_place is not None and _guesses(restore):
+    if desired.kind == "name" and restore.spec.in_place is not None and _leaves_backup_choice_open(restore):
         message = (
             "Cannot choose a base backup for a named restore point, and an older restore point may have the "
             "same name. To restore in place, name the Backup (source.backup, or source.store.backupId) in a "
@@ -61,7 +61,7 @@ def check_recovery_target(restore: Restore) -> Verdict | None:
     return None
 
 
-def _guesses(restore: Restore) -> bool:
+def _leaves_backup_choice_open(restore: Restore) -> bool:
     """Return whether the Restore leaves the choice of backup to the operator."""
     source = restore.spec.source
     return source.schedule is not None or (source.store is not None and not source.store.backup_id)
@@ -69,11 +69,11 @@ def _guesses(restore: Restore) -> bool:
 
 async def read_hold(env: Env, namespace: str, cluster: str) -> HoldFacts | None:
     """Read the restore hold from the cluster's Lease, and check that the instance that starts first has a claim."""
-    found = await env.kube.get("Lease", namespace, cluster)
-    if found is None:
+    lease_object = await env.kube.get("Lease", namespace, cluster)
+    if lease_object is None:
         return None
     try:
-        state = lease_codec.from_manifest(found).state
+        state = lease_codec.from_manifest(lease_object).state
     except ValueError:
         return HoldFacts(restore=None, lifted=False, volume=False)
     filling = state.filling
@@ -107,10 +107,10 @@ async def lift_hold(env: Env, context: BackupContext, restore: Restore) -> None:
     For a new cluster, the same write records the spec's deletion policy. Raises Conflict if the Lease changed
     concurrently.
     """
-    found = await env.kube.get("Lease", context.namespace, context.name)
-    if found is None or context.defaults is None:
+    lease_object = await env.kube.get("Lease", context.namespace, context.name)
+    if lease_object is None or context.defaults is None:
         return  # the next reconcile handles the missing object
-    read = lease_codec.from_manifest(found)
+    read = lease_codec.from_manifest(lease_object)
     filling = read.state.filling
     if filling is None or filling.done or filling.restore != restore.metadata.uid:
         return
@@ -125,10 +125,10 @@ async def suspend(env: Env, context: BackupContext, restore: Restore, instance: 
     """
     if context.cluster is not None and context.cluster.is_replica:
         raise Refused("The cluster has become a replica cluster and holds its source's data.", reason="ReplicaCluster")
-    found = await env.kube.get("Lease", context.namespace, context.name)
-    if found is None:
+    lease_object = await env.kube.get("Lease", context.namespace, context.name)
+    if lease_object is None:
         return
-    read = lease_codec.from_manifest(found)
+    read = lease_codec.from_manifest(lease_object)
     try:
         await update_lease(env.kube, read, lambda state: lease_changes.suspended(state, restore.metadata.uid, instance))
     except ValueError as error:
@@ -153,30 +153,31 @@ class Pods:
 
 async def read_pods(env: Env, context: BackupContext, instance: str, *, ask: bool) -> Pods:
     """Read the cluster's instance Pods and, with `ask`, query their agents."""
-    found = await env.kube.list("Pod", context.namespace, names.selector(context.name))
-    pods = {p["metadata"]["name"]: p for p in found if names.INSTANCE_LABEL in labels_of(p)}
-    asked = [parse_time(p["metadata"].get("deletionTimestamp")) for p in pods.values()]
-    since = max((a for a in asked if a is not None), default=None) if all(asked) else None
-    answers = (
-        dict(zip(pods, await asyncio.gather(*(_ask(env, context, p) for p in pods.values())), strict=True))
-        if ask
-        else {}
-    )
-    disk = (answers.get(instance) or {}).get("disk") or {}
+    listed = await env.kube.list("Pod", context.namespace, names.selector(context.name))
+    pods = {pod["metadata"]["name"]: pod for pod in listed if names.INSTANCE_LABEL in labels_of(pod)}
+    deletion_times = [parse_time(pod["metadata"].get("deletionTimestamp")) for pod in pods.values()]
+    stopping_since = max(filter(None, deletion_times), default=None) if all(deletion_times) else None
+
+    queried = pods if ask else {}
+    responses = await asyncio.gather(*(_ask(env, context, pod) for pod in queried.values()))
+    statuses = {name: status for name, status in zip(queried, responses, strict=True) if status is not None}
+    # Older agents do not report `closed_by`.
+    client_access = {name: _parse_client_access(status) for name, status in statuses.items() if "closed_by" in status}
+    disk = statuses.get(instance, {}).get("disk") or {}
     return Pods(
         there=tuple(sorted(pods)),
-        stopping_since=since,
-        old=tuple(sorted(n for n, a in answers.items() if a is not None and "closed_by" not in a)),
-        silent=tuple(sorted(n for n, a in answers.items() if a is None)),
+        stopping_since=stopping_since,
+        old=tuple(sorted(statuses.keys() - client_access.keys())),
+        silent=tuple(sorted(queried.keys() - statuses.keys())),
         room=int(disk["free_bytes"]) if disk.get("total_bytes") else None,
-        client_access={n: _agent_credentials(a) for n, a in answers.items() if a is not None and "closed_by" in a},
+        client_access=client_access,
     )
 
 
-def _agent_credentials(answer: Mapping[str, Any]) -> ClientAccess:
-    requested_by = str(answer.get("told_closed_by") or "")
+def _parse_client_access(response: Mapping[str, Any]) -> ClientAccess:
+    requested_by = str(response.get("told_closed_by") or "")
     return ClientAccess(
-        requested_by=requested_by, closed_by=str(answer["closed_by"]), lets_in=bool(answer.get("lets_in"))
+        requested_by=requested_by, closed_by=str(response["closed_by"]), lets_in=bool(response.get("lets_in"))
     )
 
 
@@ -199,7 +200,7 @@ def source_wal_of(restore: Restore) -> job_spec.WalPoint | None:
 
 def recovery_fields(restore: Restore, report: result.RecoverResult) -> dict[str, object]:
     """Convert the recovery Job's result into status fields."""
-    found = {
+    fields = {
         "lsn": report.lsn,
         "timeline": report.timeline,
         "lastCommit": report.last_commit,
@@ -209,7 +210,7 @@ def recovery_fields(restore: Restore, report: result.RecoverResult) -> dict[str,
         "walBytes": report.wal,
         "reusedBytes": report.reused or None,
     }
-    status: dict[str, object] = {"recovered": without_none(found)}
+    status: dict[str, object] = {"recovered": without_none(fields)}
     created = datetime.fromisoformat(restore.metadata.creation_timestamp or "")
     kind = recovery_target_of(restore).kind
     if kind in ("time", "lsn", "xid", "name"):

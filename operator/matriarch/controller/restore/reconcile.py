@@ -29,13 +29,13 @@ from matriarch.controller.restore import gather as restore_gather
 from matriarch.controller.restore import physical as restore_physical
 from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.new_cluster import new_cluster_manifest, scheduled_jobs_note
-from matriarch.controller.restore.source import RestoreSourceState, begun_physical, source_of
+from matriarch.controller.restore.source import RestoreSourceState, source_of, started_as_physical
 from matriarch.controller.restore.status import restore_status
 from matriarch.controller.sqlite import litestream_restore
 from matriarch.controller.sqlite.restore import release_volume
 from matriarch.controller.topology import restore as topology_restore
 from matriarch.controller.writes import apply_status
-from matriarch.decide.backup.chain import LONGEST_CHAIN, NEW_CHAIN_AFTER
+from matriarch.decide.backup.chain import MAX_CHAIN_LENGTH, NEW_CHAIN_AFTER
 from matriarch.decide.jobs import Phase
 from matriarch.decide.operations.holder import Operation
 from matriarch.decide.restore import later_writes
@@ -53,31 +53,31 @@ _JOB_STEPS = (RestoreStep.VERIFY, RestoreStep.RESTORE, RestoreStep.TABLES, Resto
 @reconciles("Restore")
 async def reconcile_restore(key: Key, env: Env) -> float | None:
     """Reconcile one Restore, and return the seconds until its next reconcile."""
-    found = await env.kube.get("Restore", key.namespace, key.name)
-    if found is None or found["metadata"].get("deletionTimestamp"):
+    resource = await env.kube.get("Restore", key.namespace, key.name)
+    if resource is None or resource["metadata"].get("deletionTimestamp"):
         await _release_deleted(key, env)
         return None
-    target = found["spec"]["target"]["cluster"]
-    found = await run_once.mark_started(env, found)
-    if is_finished(found):
-        await _end_job(env, found)  # in case the previous controller exited before it cleaned up
-        await credentials.revoke(env, found, target)
-        if found["spec"].get("inPlace"):
+    target = resource["spec"]["target"]["cluster"]
+    resource = await run_once.mark_started(env, resource)
+    if is_finished(resource):
+        await _end_job(env, resource)  # in case the previous controller exited before it cleaned up
+        await credentials.revoke(env, resource, target)
+        if resource["spec"].get("inPlace"):
             await application.restart_workloads(env, key.namespace)
         return None
-    restore = Restore.model_validate(found)
+    restore = Restore.model_validate(resource)
     is_whole = not restore.spec.is_live and restore.spec.database is None  # otherwise the check refuses members
     if is_whole and is_conversion(restore):
-        return await reconcile_conversion(found, restore, env)
+        return await reconcile_conversion(resource, restore, env)
     if is_whole and await topology_restore.concerns_members(restore, env):
-        return await topology_restore.reconcile_restore(found, restore, env)
+        return await topology_restore.reconcile_restore(resource, restore, env)
     may_start = restore.spec.in_place is not None and restore.status.phase != Phase.RUNNING
     async with admission(env, key.namespace, target, needed=may_start) as operations:
-        return await _advance(key, found, restore, operations, env, is_whole=is_whole)
+        return await _advance(key, resource, restore, operations, env, is_whole=is_whole)
 
 
 async def _advance(
-    key: Key, found: Object, restore: Restore, operations: tuple[Operation, ...], env: Env, *, is_whole: bool
+    key: Key, resource: Object, restore: Restore, operations: tuple[Operation, ...], env: Env, *, is_whole: bool
 ) -> float | None:
     target = restore.spec.target.cluster
     context = await gather(key.namespace, target, env)
@@ -89,9 +89,14 @@ async def _advance(
     if step in _JOB_STEPS:
         job_status = await read_job(env, key.namespace, name, restore.metadata.uid, context.now)
     facts = await restore_gather.facts(
-        found, restore, mode, context, source, name if step in _JOB_STEPS else None, job_status, env
+        resource, restore, mode, context, source, name if step in _JOB_STEPS else None, job_status, env
     )
-    if step is RestoreStep.VERIFY and _recovers(mode, source) and job_status.job is None and not facts.work.noted:
+    if (
+        step is RestoreStep.VERIFY
+        and _is_physical_recovery(mode, source)
+        and job_status.job is None
+        and not facts.work.noted
+    ):
         restore, unsettled = await recovery_target.resolve_source_wal(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
     if step is RestoreStep.VERIFY and source.shipped and job_status.job is None:
@@ -111,7 +116,7 @@ async def _advance(
         mode in (Mode.NEW, Mode.RECOVER) and restore.status.target_uid and BOOTSTRAP_OF not in restore.metadata.labels
     )
     status = restore_status(
-        found,
+        resource,
         plan,
         mode,
         now=context.now,
@@ -123,22 +128,22 @@ async def _advance(
     )
     if restore.status.source_wal is not None:
         status["sourceWal"] = restore.status.source_wal.model_dump(by_alias=True)
-    await _write(env, found, status)
-    await _record_events(env, found, status, plan, step)
+    await _write(env, resource, status)
+    await _record_events(env, resource, status, plan, step)
     try:
-        await _act(RestoreJobs(env, found, restore, context, source, name), mode, plan)
+        await _execute_action(RestoreJobs(env, resource, restore, context, source, name), mode, plan)
     except REFUSALS as e:
         plan = plan_restore(replace(facts, refused=str(e)))
-        status = restore_status(found, plan, mode, now=context.now, job=name, safety=facts.safety_name, report=None)
-        await _write(env, found, status)
-        await _record_events(env, found, status, plan, step)
+        status = restore_status(resource, plan, mode, now=context.now, job=name, safety=facts.safety_name, report=None)
+        await _write(env, resource, status)
+        await _record_events(env, resource, status, plan, step)
     if job_status.manifest is not None and (plan.step is not step or plan.finished):
         await release_volume(env, job_status.manifest)
         if mode.is_live and not context.is_sqlite:
             await expire_soon(env, job_status.manifest)
     await clean_up(env, job_status, delete=plan.finished and plan.phase is Phase.FAILED and job_status.active)
     if plan.finished:
-        await credentials.revoke(env, found, target)
+        await credentials.revoke(env, resource, target)
     if plan.step is not step or plan.finished:
         env.enqueue(OF_CLUSTER, key.namespace, target)
         env.enqueue("DatabaseCluster", key.namespace, target)
@@ -168,18 +173,18 @@ def _mode(restore: Restore, source: RestoreSourceState) -> Mode:
     """Return the restore mode. Once the check has passed, the mode stays the same even if the Backup is deleted."""
     if restore.spec.is_live:
         return Mode.TABLES if restore.spec.tables is not None else Mode.UNDO
-    begun = begun_physical(restore)
+    begun = started_as_physical(restore)
     physical = source.physical if begun is None else begun
     if restore.spec.in_place is not None:
         return Mode.REPLACE if physical else Mode.IN_PLACE
     return Mode.RECOVER if physical else Mode.NEW
 
 
-def _recovers(mode: Mode, source: RestoreSourceState) -> bool:
+def _is_physical_recovery(mode: Mode, source: RestoreSourceState) -> bool:
     return source.physical if mode.is_live else mode in (Mode.RECOVER, Mode.REPLACE)
 
 
-async def _act(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
+async def _execute_action(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
     env = jobs.env
     restore = jobs.restore
     context = jobs.context
@@ -197,8 +202,8 @@ async def _act(jobs: RestoreJobs, mode: Mode, plan: RestorePlan) -> None:
         await live_jobs.create(jobs)
     elif plan.make_job is not None and source.place is not None:
         if plan.make_job is RestoreStep.VERIFY:
-            await create_job(env, jobs.check(physical=_recovers(mode, source)))
-        elif _recovers(mode, source):
+            await create_job(env, jobs.check(physical=_is_physical_recovery(mode, source)))
+        elif _is_physical_recovery(mode, source):
             await create_job(env, await jobs.recover())
         else:
             if not context.is_sqlite:
@@ -223,7 +228,7 @@ def _safety_backup(restore: Object, context: BackupContext, mode: Mode, step: Re
     spec: Object = {"cluster": context.name, "target": "primary"}
     if mode is Mode.REPLACE:
         spec["method"] = "physical"
-        spec["incremental"] = {"maxIncrements": NEW_CHAIN_AFTER if is_base else LONGEST_CHAIN}
+        spec["incremental"] = {"maxIncrements": NEW_CHAIN_AFTER if is_base else MAX_CHAIN_LENGTH}
     name = backups.base if is_base else backups.final
     return backup_resource(context.namespace, name, spec, {RESTORE: restore["metadata"]["name"]})
 

@@ -13,12 +13,12 @@ from datetime import UTC, datetime
 from matriarch.api.restore import Restore, SourceWal
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.agent_client import AgentCredentials
-from matriarch.controller.backup.context import beside_archive, gather
+from matriarch.controller.backup.context import gather, is_archive_location
 from matriarch.controller.cluster.view import agent_credentials
 from matriarch.controller.env import Env
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.decide.ha import lease_codec
-from matriarch.decide.restore.recovery_target import BRIEFLY, is_settled, wait_for
+from matriarch.decide.restore.recovery_target import LATEST_TARGET_TIMEOUT, is_settled, wait_for
 from matriarch.decide.verdict import Verdict
 from matriarch.resources import names
 
@@ -40,33 +40,35 @@ async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> Source
     Return None if the recovery must rely on the archive as it is, for example because the source is deleted, archives
     to another location, or does not archive.
     """
-    wanted = restore.spec.recovery_target
+    desired = restore.spec.recovery_target
     now = env.now()
-    if wanted is None or wanted.to == "immediate" or source.cluster is None or source.place is None:
+    if desired is None or desired.to == "immediate" or source.cluster is None or source.place is None:
         return None
-    moment = datetime.fromisoformat(wanted.time) if wanted.time is not None else None
+    moment = datetime.fromisoformat(desired.time) if desired.time is not None else None
     if moment is not None and moment > now:
         return None
     context = await gather(restore.metadata.namespace, source.cluster.metadata.name, env)
     if (
         context.cluster is None
         or context.cluster.metadata.deletion_timestamp
-        or not beside_archive(context, source.place)
+        or not is_archive_location(context, source.place)
     ):
         return None
-    unheard = wait_for(moment, now) if moment is not None else wait_for(_made(restore), now, BRIEFLY)
+    unanswered = (
+        wait_for(moment, now) if moment is not None else wait_for(_creation_time(restore), now, LATEST_TARGET_TIMEOUT)
+    )
     if moment is not None and not is_settled(moment, now):
-        return unheard
+        return unanswered
     try:
-        answer = await env.agents.end_segment(*await primary_agent(env, context.namespace, context.name))
+        response = await env.agents.end_segment(*await primary_agent(env, context.namespace, context.name))
     except (Refused, Unavailable):  # a switchover or an archiver restart; retried for a while
-        return unheard
-    if moment is None or is_settled(moment, datetime.fromtimestamp(float(answer["at"]), UTC)):
-        return SourceWal(timeline=int(answer["timeline"]), lsn=str(answer["lsn"]))
-    return unheard
+        return unanswered
+    if moment is None or is_settled(moment, datetime.fromtimestamp(float(response["at"]), UTC)):
+        return SourceWal(timeline=int(response["timeline"]), lsn=str(response["lsn"]))
+    return unanswered
 
 
-def _made(restore: Restore) -> datetime:
+def _creation_time(restore: Restore) -> datetime:
     return datetime.fromisoformat(restore.metadata.creation_timestamp or "")
 
 

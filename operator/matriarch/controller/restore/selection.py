@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from matriarch.api.restore import Restore
-from matriarch.controller.backup.context import BackupContext, beside_archive
+from matriarch.controller.backup.context import BackupContext, is_archive_location
 from matriarch.controller.conversion.restore import is_conversion
 from matriarch.controller.env import Env
 from matriarch.controller.restore.source import RestoreSourceState
@@ -32,7 +32,7 @@ async def refusal(restore: Restore, context: BackupContext, source: RestoreSourc
         return Verdict.stalled("ReplicaCluster", f"{context.name} is a read-only replica cluster. Use its source.")
     if spec.tables is not None:
         return await _granted_schema(context, spec.tables.into_schema, env)
-    if source.verdict is None and not beside_archive(context, source.place):
+    if source.verdict is None and not is_archive_location(context, source.place):
         return Verdict.stalled(
             "ArchiveElsewhere",
             f"{context.name} does not archive WAL beside this backup. Name a physical Backup in the store of its "

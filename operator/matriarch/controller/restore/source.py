@@ -77,8 +77,8 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
     store = asked.store
     assert store is not None  # the schema requires exactly one source
     # If the spec names no cluster, the check finds its folder in the store, and later steps use that folder.
-    found = restore.status.checked.folder if restore.status.checked is not None else None
-    folder = "/".join(part for part in ((store.cluster or "").strip("/"), found) if part)
+    checked_folder = restore.status.checked.folder if restore.status.checked is not None else None
+    folder = "/".join(part for part in ((store.cluster or "").strip("/"), checked_folder) if part)
     match = _FOLDER.fullmatch(folder)
     member = restore.metadata.annotations.get(SOURCE_MEMBER)
     live = await env.kube.get("DatabaseCluster", namespace, member) if member else None
@@ -116,60 +116,91 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     their Backup resources exist.
     """
     namespace = restore.metadata.namespace
-    wanted = restore.spec.recovery_target
-    begun = begun_physical(restore)
-    found = [b for b in await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name}) if _is_candidate(b)]
-    chosen = restore.status.backup_name
-    if known := [b for b in found if chosen is not None and b["status"].get("backupName") == chosen]:
-        found = known  # even if the schedule has been changed since
-    else:
-        schedule = await env.kube.get("BackupSchedule", namespace, name)
-        if schedule is None and not found:
-            message = (
-                f"There is no BackupSchedule {name} in this namespace, and no good Backup from it. Create it, "
-                "or create a new Restore with another source."
-            )
-            return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
-        clusters = {b["spec"]["cluster"] for b in found}
-        if schedule is None and len(clusters) > 1:
-            message = (
-                f"BackupSchedule {name} no longer exists, and its Backups belong to several clusters "
-                f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
-            )
-            return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
-        if schedule is not None:  # the schedule may have pointed at another cluster before
-            found = [b for b in found if b["spec"]["cluster"] == schedule["spec"]["cluster"]]
-        if wanted is None:  # A drill may have failed on WAL that lies after a recovery target.
-            found = [b for b in found if is_good_backup(b)] or found
-    if wanted is not None and found and all(is_sqlite_backup(b["status"].get("backupName")) for b in found):
-        newest = max(found, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
-        return await _from_backup(restore, newest["metadata"]["name"], env)
-    good = [b for b in found if (wanted is None and begun is None) or _is_physical(b) == (begun is not False)]
-    if found and not good and begun is None:
+    listed = await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name})
+    backups = [backup for backup in listed if _is_candidate(backup)]
+    if checked := _already_chosen(restore, backups):  # even if the schedule has been changed since
+        return await _choose_scheduled(restore, name, checked, env)
+
+    schedule = await env.kube.get("BackupSchedule", namespace, name)
+    clusters = {backup["spec"]["cluster"] for backup in backups}
+    if schedule is not None:  # the schedule may have pointed at another cluster before
+        backups = [backup for backup in backups if backup["spec"]["cluster"] == schedule["spec"]["cluster"]]
+    elif not backups:
+        return _missing_backup(
+            f"There is no BackupSchedule {name} in this namespace, and no good Backup from it. Create it, "
+            "or create a new Restore with another source."
+        )
+    elif len(clusters) > 1:
+        return _missing_backup(
+            f"BackupSchedule {name} no longer exists, and its Backups belong to several clusters "
+            f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
+        )
+    if restore.spec.recovery_target is None:  # A drill may have failed on WAL that lies after a recovery target.
+        backups = [backup for backup in backups if is_good_backup(backup)] or backups
+    return await _choose_scheduled(restore, name, backups, env)
+
+
+async def _choose_scheduled(restore: Restore, name: str, backups: list[Object], env: Env) -> RestoreSourceState:
+    """Choose among the Backups of the schedule `name`, or leave the choice to the Job."""
+    target = restore.spec.recovery_target
+    if target is not None and backups and all(is_sqlite_backup(b["status"].get("backupName")) for b in backups):
+        return await _from_backup(restore, _last_finished(backups)["metadata"]["name"], env)
+
+    physical = started_as_physical(restore)
+    has_started = physical is not None
+    if not has_started and target is not None:
+        physical = True
+    suitable = [backup for backup in backups if physical is None or _is_physical(backup) == physical]
+    if backups and not suitable and not has_started:
         message = (
             f"BackupSchedule {name} takes logical Backups, and point-in-time recovery needs a physical one. "
             f"{_WITHOUT_PHYSICAL}"
         )
         return RestoreSourceState(verdict=Verdict.stalled("LogicalBackup", message), physical=True)
-    fit = known if chosen is not None else [b for b in good if ended_before(b, wanted)]
-    as_it_ended = wanted is None or wanted.to == "immediate"
-    if chosen is None and as_it_ended and (restore.spec.in_place or restore.spec.tables):
-        # A backup that finished after the Restore was created may contain the damage that it is meant to undo.
-        fit = [b for b in fit if b["status"]["finishedAt"] <= restore.metadata.creation_timestamp] or fit
-    by_store = not fit and wanted is not None
-    able = good if by_store else fit
-    if not able:
-        message = f"BackupSchedule {name} has no good Backup of its cluster. Name a Backup or a store in a new Restore."
-        return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
-    newest = max(able, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]))
+
+    chosen = restore.status.backup_name
+    preceding = _preceding_target(restore, suitable) if chosen is None else _already_chosen(restore, backups)
+    job_chooses = not preceding and target is not None
+    candidates = suitable if job_chooses else preceding
+    if not candidates:
+        return _missing_backup(
+            f"BackupSchedule {name} has no good Backup of its cluster. Name a Backup or a store in a new Restore."
+        )
+    newest = _last_finished(candidates)
     source = await _from_backup(restore, newest["metadata"]["name"], env)
+
     # A time is either before or after a Restore that replaced the data. LSNs and transaction IDs are ambiguous, because
     # they are reused after such a Restore.
-    by_number = wanted is not None and wanted.time is None and wanted.to != "immediate"
-    if source.verdict is None and begun is None and by_number:
+    is_ambiguous = target is not None and target.time is None and target.to != "immediate"
+    if source.verdict is None and not has_started and is_ambiguous:
         source = replace(source, verdict=_replaced_since(newest, source.cluster))
-    # The Job may choose a different backup, so the size is unknown until the check reports it.
-    return replace(source, backup=chosen or "latest", manifest_sha256=None, size=0) if by_store else source
+    if job_chooses:  # It may choose a different backup, so the size is unknown until the check reports it.
+        return replace(source, backup=chosen or "latest", manifest_sha256=None, size=0)
+    return source
+
+
+def _already_chosen(restore: Restore, backups: list[Object]) -> list[Object]:
+    chosen = restore.status.backup_name
+    return [backup for backup in backups if chosen is not None and backup["status"].get("backupName") == chosen]
+
+
+def _preceding_target(restore: Restore, backups: list[Object]) -> list[Object]:
+    target = restore.spec.recovery_target
+    preceding = [backup for backup in backups if ended_before(backup, target)]
+    stops_at_backup = target is None or target.to == "immediate"
+    if stops_at_backup and (restore.spec.in_place or restore.spec.tables):
+        # A backup that finished after the Restore was created may contain the damage that it is meant to undo.
+        created_at = restore.metadata.creation_timestamp
+        return [backup for backup in preceding if backup["status"]["finishedAt"] <= created_at] or preceding
+    return preceding
+
+
+def _last_finished(backups: list[Object]) -> Object:
+    return max(backups, key=lambda backup: (backup["status"]["finishedAt"], backup["metadata"]["name"]))
+
+
+def _missing_backup(message: str) -> RestoreSourceState:
+    return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
 
 
 def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict | None:
@@ -182,9 +213,9 @@ def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict 
     was = backup["status"].get("systemIdentifier")
     if cluster is None or None in (was, cluster.status.system_identifier) or was == cluster.status.system_identifier:
         return None
-    made = parse_time(cluster.metadata.creation_timestamp)
+    created_at = parse_time(cluster.metadata.creation_timestamp)
     ended = parse_time(backup["status"].get("finishedAt"))
-    if made is not None and ended is not None and ended < made:
+    if created_at is not None and ended is not None and ended < created_at:
         return None  # the cluster was recreated, so this is the newest backup of the lost data
     message = (
         f"The data of DatabaseCluster {cluster.metadata.name} was replaced after Backup {name}, the "
@@ -194,25 +225,25 @@ def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict 
     return Verdict.stalled("DataReplaced", message)
 
 
-def ended_before(backup: Object, wanted: RecoveryTarget | None) -> bool:
+def ended_before(backup: Object, desired: RecoveryTarget | None) -> bool:
     """Return whether the Backup's status shows that it finished before the recovery target.
 
     This is always false for a transaction ID or a restore point.
     """
     status = backup["status"]
-    if wanted is None or wanted.to is not None:
+    if desired is None or desired.to is not None:
         return True
-    if wanted.time is not None:
+    if desired.time is not None:
         try:
-            moment = datetime.fromisoformat(wanted.time)
+            moment = datetime.fromisoformat(desired.time)
         except ValueError:  # a date such as June 31, which the check rejects
             return False
         # The time in the status is truncated to whole seconds.
         return datetime.fromisoformat(status["finishedAt"]) + timedelta(seconds=1) <= moment
-    return wanted.lsn is not None and parse_lsn(status.get("lsn") or "0/0") <= parse_lsn(wanted.lsn)
+    return desired.lsn is not None and parse_lsn(status.get("lsn") or "0/0") <= parse_lsn(desired.lsn)
 
 
-def begun_physical(restore: Restore) -> bool | None:
+def started_as_physical(restore: Restore) -> bool | None:
     """Return whether the Restore is physical, according to its steps, or None before its check has passed."""
     if restore.spec.undo is not None:
         return True
@@ -232,13 +263,13 @@ async def wait_for_retention(source: RestoreSourceState, namespace: str, env: En
     """
     if source.backup is None or source.backup == "latest":
         return None
-    found = [b for b in await env.kube.list("Backup", namespace) if _is_candidate(b)]
-    chosen = next((b for b in found if b["status"].get("backupName") == source.backup), None)
+    backups = [b for b in await env.kube.list("Backup", namespace) if _is_candidate(b)]
+    chosen = next((b for b in backups if b["status"].get("backupName") == source.backup), None)
     name = labels_of(chosen).get(SCHEDULE_LABEL) if chosen is not None else None
     schedule = await env.kube.get("BackupSchedule", namespace, name) if name is not None else None
     if schedule is None:
         return None
-    its = [b for b in found if labels_of(b).get(SCHEDULE_LABEL) == name]
+    its = [b for b in backups if labels_of(b).get(SCHEDULE_LABEL) == name]
     at_work = status_of(schedule).get("retention") or {}
     if max(its, key=lambda b: str(b["status"]["finishedAt"])) is chosen:
         return None
@@ -261,30 +292,30 @@ def _is_candidate(backup: Object) -> bool:
 
 async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceState:
     namespace = restore.metadata.namespace
-    found = await env.kube.get("Backup", namespace, name)
-    if found is None:
+    resource = await env.kube.get("Backup", namespace, name)
+    if resource is None:
         message = (
             f"There is no Backup {name} in this namespace. Create it, or create a new Restore with another source."
         )
         return RestoreSourceState(verdict=Verdict.working("MissingBackup", message))
-    backup = Backup.model_validate(found)
+    backup = Backup.model_validate(resource)
     status = backup.status
-    place = location_of(backup)
+    location = location_of(backup)
     if status.phase == Phase.FAILED:
         message = f"Backup {name} failed and cannot be restored. Create a new Restore with another source."
         return RestoreSourceState(verdict=Verdict.stalled("BackupFailed", message))
-    if status.phase != Phase.COMPLETE or place is None or not status.backup_name:
+    if status.phase != Phase.COMPLETE or location is None or not status.backup_name:
         message = f"Backup {name} is not complete yet."
         return RestoreSourceState(verdict=Verdict.working("BackupNotComplete", message))
     cluster = await env.kube.get("DatabaseCluster", namespace, backup.spec.cluster)
-    physical = _is_physical(found)
+    physical = _is_physical(resource)
     source = DatabaseCluster.model_validate(cluster) if cluster is not None else None
     state = RestoreSourceState(
-        verdict=_unfit(restore, found, source, physical=physical),
+        verdict=_unusable_verdict(restore, resource, source, physical=physical),
         physical=physical,
         size=restored_size(status),
         files=file_count(status),
-        place=with_archive(place, source) if physical else place,
+        place=with_archive(location, source) if physical else location,
         backup=status.backup_name,
         manifest_sha256=status.manifest_sha256,
         version=major(status.postgres_version),
@@ -301,16 +332,18 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
     # The cluster may ship to another store than the Backup's. A new cluster of the same name has another identifier.
     identifier = status.system_identifier or ""
     live = shipping_location(source, identifier) if source and source.status.system_identifier == identifier else None
-    place = live or replace(place, key=None)
-    return replace(state, verdict=None, shipped=True, ships=live.cluster if live else None, place=place, size=0)
+    location = live or replace(location, key=None)
+    return replace(state, verdict=None, shipped=True, ships=live.cluster if live else None, place=location, size=0)
 
 
-def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *, physical: bool) -> Verdict | None:
+def _unusable_verdict(
+    restore: Restore, backup: Object, cluster: DatabaseCluster | None, *, physical: bool
+) -> Verdict | None:
     """Return why a complete Backup cannot serve this Restore, or None if it can."""
     name = backup["metadata"]["name"]
-    wanted = restore.spec.recovery_target
+    desired = restore.spec.recovery_target
     if not physical:
-        if wanted is None:
+        if desired is None:
             return None
         message = f"Backup {name} is logical, and point-in-time recovery needs a physical one. {_WITHOUT_PHYSICAL}"
         return Verdict.stalled("LogicalBackup", message)
@@ -323,13 +356,13 @@ def _unfit(restore: Restore, backup: Object, cluster: DatabaseCluster | None, *,
 def archive_elsewhere(restore: Restore, backup: Object, cluster: DatabaseCluster | None) -> Verdict | None:
     """Refuse `to: latest` from a Backup whose store does not get the cluster's WAL."""
     name = backup["metadata"]["name"]
-    wanted = restore.spec.recovery_target
-    place = location_of(Backup.model_validate(backup))
+    desired = restore.spec.recovery_target
+    location = location_of(Backup.model_validate(backup))
     archive = _archive(cluster)
-    to_latest = wanted is not None and wanted.to == "latest"  # other targets may predate the archive's move
-    if to_latest and place is not None and archive is not None and _differ(archive, place):
+    to_latest = desired is not None and desired.to == "latest"  # other targets may predate the archive's move
+    if to_latest and location is not None and archive is not None and _are_different_stores(archive, location):
         message = (
-            f"Backup {name} is in store {place.store.name} and the WAL archive is in {archive.name}, but "
+            f"Backup {name} is in store {location.store.name} and the WAL archive is in {archive.name}, but "
             f"recovery reads only one store. Create a new Restore from a Backup in {archive.name}, or to a "
             "`time` before the archive was moved there."
         )
@@ -345,7 +378,7 @@ def _archive(cluster: DatabaseCluster | None) -> BackupStore | None:
     return archive.store if archive is not None else None
 
 
-def _differ(archive: BackupStore, place: StoreLocation) -> bool:
+def _are_different_stores(archive: BackupStore, place: StoreLocation) -> bool:
     """Return whether the two stores are different locations. Names are ignored, because a store can be renamed."""
     return address(replace(place, store=archive)) != address(place)
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from matriarch.api.restore import CheckedBackup, Restore
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup.context import creation_time
 from matriarch.controller.backup.status import JOBS_OWN, one_shot_status
 from matriarch.controller.restore.new_cluster import bootstrap_warning
@@ -53,11 +54,11 @@ def restore_status(
     if safety is not None and plan.steps.get(RestoreStep.SAFETY) is not None:
         status["safetyBackup"] = safety
     if report is not None and report.ok:
-        status |= _reported(restore, report)
+        status |= _reported_fields(restore, report)
         if (missing := (report.recover or report).not_restored) and not mode.is_live:
             status["notRestored"] = missing
         is_new = mode in (Mode.NEW, Mode.RECOVER)
-        _warned(status["steps"], report, _unnamed(restore, status) if gone and is_new else "")
+        _record_warnings(status["steps"], report, _unnamed(restore, status) if gone and is_new else "")
     verdict = _with_warning(plan, status["steps"])
     status.pop("scheduledJobs", None)
     if scheduled_jobs:
@@ -87,8 +88,8 @@ def describe_end(status: Mapping[str, Any]) -> str:
 
 def _job(status: dict[str, Any], plan: RestorePlan, job: str | None) -> None:
     """Set `job` and `attempt`, which describe the current step. They are cleared when the next step begins."""
-    if plan.jobs_made:
-        status["attempt"] = plan.jobs_made
+    if plan.jobs_created:
+        status["attempt"] = plan.jobs_created
     elif not plan.finished:
         status.pop("attempt", None)
     if plan.job_noted and job is not None:
@@ -99,7 +100,7 @@ def _job(status: dict[str, Any], plan: RestorePlan, job: str | None) -> None:
 
 def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[str, Any]]:
     before = {step["name"]: step for step in previous}
-    made = []
+    entries = []
     for name in STEPS[mode]:
         state = plan.steps.get(name, StepState.PENDING)
         step: dict[str, Any] = {**before.get(str(name), {}), "name": str(name), "state": str(state)}
@@ -111,22 +112,22 @@ def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[
         if state in (StepState.DONE, StepState.FAILED):
             step.setdefault("finishedAt", now)
         if name is plan.step and plan.message:
-            step["message"] = plan.message[:1024]
+            step["message"] = plan.message[:MAX_STATUS_TEXT]
         elif state is StepState.DONE and before.get(name, {}).get("state") != StepState.DONE:
             step.pop("message", None)
             if plan.remark:
                 step["message"] = plan.remark
-        made.append(step)
-    return made
+        entries.append(step)
+    return entries
 
 
-def _warned(steps: list[dict[str, Any]], report: result.Result, also: str) -> None:
+def _record_warnings(steps: list[dict[str, Any]], report: result.Result, also: str) -> None:
     """Store the warnings of a successful Job in the message of its step."""
     asked = RestoreStep.VERIFY if report.task == "verify" else RestoreStep.RESTORE
     warnings = " ".join(filter(None, (*report.warnings, also if asked is RestoreStep.VERIFY else "")))
     for step in steps:
         if step["name"] == asked and warnings:
-            step["message"] = warnings[:1024]
+            step["message"] = warnings[:MAX_STATUS_TEXT]
 
 
 def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
@@ -143,16 +144,16 @@ def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
     return bootstrap_warning(Restore.model_validate(restore), CheckedBackup.model_validate(status.get("checked") or {}))
 
 
-def _taken(backup: result.BackupResult) -> str:
+def _data_time(backup: result.BackupResult) -> str:
     """Return the time of the backup's data: the start of a logical backup, or the end of a physical one."""
     return rfc3339(backup.started if backup.physical is None else backup.finished)
 
 
-def _applications(found: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
+def _applications(databases: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
     """Guess the application's database: the default `app` if the backup has it, otherwise the largest."""
-    found = tuple(d for d in found if d.name != "postgres")
-    usual = next((d for d in found if d.name == d.owner == "app"), None)
-    return usual or max(found, key=lambda d: d.size, default=None)
+    databases = tuple(d for d in databases if d.name != "postgres")
+    usual = next((d for d in databases if d.name == d.owner == "app"), None)
+    return usual or max(databases, key=lambda d: d.size, default=None)
 
 
 def _preloaded_for(restore: Object, backup: result.BackupResult) -> str | None:
@@ -176,7 +177,7 @@ def _shipped_fields(restore: Object, task: str, done: ShippedResult) -> Mapping[
     }
 
 
-def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
+def _reported_fields(restore: Object, report: result.Result) -> Mapping[str, Any]:
     if report.shipped is not None:
         return _shipped_fields(restore, report.task, report.shipped)
     if report.task == "recover" and report.recover is not None:
@@ -188,7 +189,7 @@ def _reported(restore: Object, report: result.Result) -> Mapping[str, Any]:
         likely = _applications(backup.databases)
         checked = {
             "manifestSha256": backup.manifest_sha256,
-            "takenAt": _taken(backup),
+            "takenAt": _data_time(backup),
             "postgresVersion": backup.server_version,
             "sizeBytes": backup.size,
             "database": likely.name if likely else None,

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 from matriarch.api.role import DEFAULT_OVERLAP_MINUTES, ROTATE, DatabaseRole, Password
 from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.controller.cluster.objects.desired import password_of
 from matriarch.controller.env import Env
 from matriarch.controller.role.spec import Cluster
@@ -60,7 +61,7 @@ def rotation_request(role: DatabaseRole) -> str | None:
     """Return the value of the annotation. It is ignored if the role has no generated password."""
     if role.spec.login is False or (role.spec.password and role.spec.password.secret_key_ref):
         return None
-    return role.metadata.annotations.get(ROTATE, "")[:256] or None
+    return role.metadata.annotations.get(ROTATE, "")[:MAX_SHORT_TEXT] or None
 
 
 def plan_secret(
@@ -72,8 +73,8 @@ def plan_secret(
     """
     name = secret_name(role, cluster)
     settings = role.spec.password or Password()
-    found = existing[name]
-    if found is not None and not belongs_to(found, role, cluster):
+    secret = existing[name]
+    if secret is not None and not belongs_to(secret, role, cluster):
         message = f"Secret {name} was not created for this role. Delete it, or rename the DatabaseRole."
         raise Refused(message, reason="NameTaken")
     policy = RotationPolicy(
@@ -81,8 +82,8 @@ def plan_secret(
         timedelta(days=settings.rotate_every_days) if settings.rotate_every_days else None,
         rotation_request(role),
     )
-    password = password_of(found)
-    before = _stored_state(found, role.spec.name) if found is not None and password else None
+    password = password_of(secret)
+    before = _stored_state(secret, role.spec.name) if secret is not None and password else None
     state = next_state(role.spec.name, before, policy, now) if before else None
     if (source := settings.secret_key_ref) is not None:
         given = pki.text(existing[source.name], source.key or "password").strip()
@@ -105,11 +106,11 @@ def plan_secret(
         secrets.pooler_suffixes(application),
         home_service(cluster.name) if "home-uri" in application["data"] else None,
     )
-    is_new = state != before or data["uri"] != (found or {}).get("data", {}).get("uri")
+    is_new = state != before or data["uri"] != (secret or {}).get("data", {}).get("uri")
     # A pooler logs in with keys that it derives from the verifier. A repaired password must have the same verifier.
     salt = hashlib.sha256(f"{cluster.uid}/{state.username}".encode()).digest()[:16]
     credentials = Credentials(state.username, password, salt, state.previous, is_new)
-    return SecretPlan(name, found, credentials, state, policy, data)
+    return SecretPlan(name, secret, credentials, state, policy, data)
 
 
 async def write_secret(env: Env, role: DatabaseRole, cluster: Cluster, plan: SecretPlan) -> None:

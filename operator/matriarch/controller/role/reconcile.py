@@ -48,9 +48,9 @@ T = TypeVar("T")
 @reconciles("DatabaseRole")
 async def reconcile_role(key: Key, env: Env) -> None:
     """Queue the pass for the role's cluster. The resync of an unchanged role causes no additional pass."""
-    if (found := await env.kube.get("DatabaseRole", key.namespace, key.name)) is None:
+    if (resource := await env.kube.get("DatabaseRole", key.namespace, key.name)) is None:
         return
-    role = DatabaseRole.model_validate(found)
+    role = DatabaseRole.model_validate(resource)
     handled = role.status.password.rotation_request if role.status.password else None
     has_changed = (
         role.status.observed_generation != role.metadata.generation  # a deletion also raises the generation
@@ -65,7 +65,9 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
     """Apply, drop and report the roles of one cluster, and return the seconds until the next pass."""
     try:
         resources = await env.kube.list(
-            "DatabaseRole", key.namespace, keep=lambda found: found if found["spec"]["cluster"] == key.name else None
+            "DatabaseRole",
+            key.namespace,
+            keep=lambda resource: resource if resource["spec"]["cluster"] == key.name else None,
         )
     except NotFound:  # the CRD was removed
         return None
@@ -74,7 +76,7 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
     now = env.now().replace(microsecond=0)
     cluster = await env.kube.get("DatabaseCluster", key.namespace, key.name)
     obstacle = cluster_obstacle(key.name, cluster) or await import_hold(env, key.namespace, key.name, DECLARATIONS)
-    views = _resolve_claims([RoleView(found, DatabaseRole.model_validate(found)) for found in resources])
+    views = _resolve_claims([RoleView(resource, DatabaseRole.model_validate(resource)) for resource in resources])
     can_drop = obstacle is None or obstacle.reason not in _NOTHING_TO_DROP
     await _for_each(
         views,
@@ -137,23 +139,28 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
         except (Refused, Unavailable) as error:
             view.verdict = Verdict.from_error(error)
     desired = [view.desired for view in views if view.desired is not None]
-    for connect in servers if desired else ():
-        await apply_roles(connect, cluster.database, desired, {view.role.spec.name: view.outcome for view in views})
+    if desired:
+        for connect in servers:
+            await apply_roles(connect, cluster.database, desired, {view.role.spec.name: view.outcome for view in views})
     await _for_each(views, lambda view: _publish(env, view, cluster))
 
 
 async def _read_secrets(env: Env, cluster: Cluster, views: list[RoleView]) -> dict[str, Object | None]:
     """Return the Secrets that the roles write or read, by name. None stands for one that does not exist."""
     listed = await env.kube.list("Secret", cluster.namespace, {credentials.CLUSTER_LABEL: cluster.name})
-    found: dict[str, Object | None] = {secret["metadata"]["name"]: secret for secret in listed}
+    secrets: dict[str, Object | None] = {secret["metadata"]["name"]: secret for secret in listed}
     needed = {cluster.app_secret, *(credentials.secret_name(view.role, cluster) for view in views)}
-    needed |= {p.secret_key_ref.name for view in views if (p := view.role.spec.password) and p.secret_key_ref}
+    needed |= {
+        password.secret_key_ref.name
+        for view in views
+        if (password := view.role.spec.password) and password.secret_key_ref
+    }
 
     async def read(name: str) -> None:
-        found[name] = await env.kube.get("Secret", cluster.namespace, name)
+        secrets[name] = await env.kube.get("Secret", cluster.namespace, name)
 
-    await _for_each(needed - found.keys(), read)
-    return found
+    await _for_each(needed - secrets.keys(), read)
+    return secrets
 
 
 async def _publish(env: Env, view: RoleView, cluster: Cluster) -> None:

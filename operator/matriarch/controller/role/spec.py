@@ -79,8 +79,8 @@ def cluster_obstacle(name: str, resource: Object | None) -> Verdict | None:
 def spec_problem(role: DatabaseRole, cluster: Cluster) -> str | None:
     """Return why the spec is refused, or None."""
     spec = role.spec
-    if found := refusals(role):
-        return "; ".join(found)
+    if problems := refusals(role):
+        return "; ".join(problems)
     rotates = ROTATE in role.metadata.annotations or (spec.password and spec.password.rotate_every_days)
     if rotates and spec.name in cluster.hba_users and not cluster.hba_users >= set(login_roles(spec.name)):
         return f"A rotation changes the user name, which the cluster's pgHba would not match. Write +{spec.name} there."

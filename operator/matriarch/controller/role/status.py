@@ -16,6 +16,7 @@ from matriarch.decide.role.facts import DesiredRole
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 
+_MAX_LISTED = 20  # items that are reported individually
 _PAUSES = ("ClusterUnavailable", "ClusterHibernated")
 
 
@@ -43,16 +44,16 @@ async def report(env: Env, view: RoleView, now: datetime) -> None:
     status = {**previous, **_applied_fields(view, verdict)}
     drift = list(dict.fromkeys(c.summary for c in view.outcome.changes if c.is_drift)) if was_applied else []
     if drift:
-        status["lastDrift"] = {"correctedAt": rfc3339(now), "corrections": drift[:20]}
+        status["lastDrift"] = {"correctedAt": rfc3339(now), "corrections": drift[:_MAX_LISTED]}
         await env.recorder.record(view.resource, "DriftCorrected", "; ".join(drift), kind="Warning")
     if view.verdict is None and view.secret is not None and view.secret.rotates:
         message = f"Secret {view.secret.name} now logs in as {view.secret.state.username}."
         await env.recorder.record(view.resource, "PasswordRotated", message, kind="Normal")
-    wanted = readiness_conditions(verdict)
+    desired = readiness_conditions(verdict)
     if view.rivals:
         message = f"The same role is also claimed by DatabaseRole {', '.join(view.rivals)}. Keep only one."
-        wanted.append(Condition("Conflict", "True", "Conflict", message))
-    status |= common_status(view.resource, verdict.standing, wanted, now)
+        desired.append(Condition("Conflict", "True", "Conflict", message))
+    status |= common_status(view.resource, verdict.standing, desired, now)
     status = {key: value for key, value in status.items() if value not in (None, [])}
     if status == previous:
         return

@@ -18,7 +18,7 @@ from matriarch.api.backup.schedule import BackupSchedule, BackupScheduleSpec
 from matriarch.api.cluster import defaults
 from matriarch.common.errors import Refused
 from matriarch.decide.backup.chain import MAX_INCREMENTS
-from matriarch.decide.cron import NEVER, Fires
+from matriarch.decide.cron import NEVER, ScheduledTimes
 from matriarch.decide.objects import parse_time
 
 MACROS = {
@@ -32,7 +32,7 @@ MACROS = {
 }
 
 
-def read(line: str, zone: str | None, now: datetime) -> tuple[Fires, str | None]:
+def read(line: str, zone: str | None, now: datetime) -> tuple[ScheduledTimes, str | None]:
     """Return the times of `line` around `now`, or NEVER and the reason why it is invalid. The default zone is UTC."""
     try:
         return run_times(line, zone or "UTC", now), None
@@ -40,7 +40,7 @@ def read(line: str, zone: str | None, now: datetime) -> tuple[Fires, str | None]
         return NEVER, str(error)
 
 
-def run_times(line: str, zone: str, now: datetime) -> Fires:
+def run_times(line: str, zone: str, now: datetime) -> ScheduledTimes:
     """Return the last and next times of `line` around `now`, all in UTC. Both are None if no date matches.
 
     Raises Refused with an explanation if the expression or the time zone is invalid.
@@ -49,8 +49,8 @@ def run_times(line: str, zone: str, now: datetime) -> Fires:
     expression = _expression(line)
     local = now.astimezone(place)
     try:
-        following = _after(expression, local)
-        return Fires(last=_at_or_before(expression, local), next=following)
+        following = _next_run_after(expression, local)
+        return ScheduledTimes(last=_at_or_before(expression, local), next=following)
     except CronSimError as error:
         if "day-of-month" in str(error) and _readable_in_some_month(expression, now):
             return NEVER
@@ -102,7 +102,7 @@ def _zone(name: str) -> ZoneInfo:
         ) from error
 
 
-def _after(expression: str, local: datetime) -> datetime | None:
+def _next_run_after(expression: str, local: datetime) -> datetime | None:
     """Return the first scheduled time after `local`.
 
     The library counts a repeated wall-clock time once. During the second pass of a repeated hour it may return a time
@@ -120,10 +120,10 @@ def _at_or_before(expression: str, local: datetime) -> datetime | None:
     In reverse, the library misses times that daylight saving skipped. The reverse search therefore only finds a
     starting point for a forward search.
     """
-    back = CronSim(expression, local + timedelta(seconds=1), reverse=True)
-    start = next(back, None)
+    backwards = CronSim(expression, local + timedelta(seconds=1), reverse=True)
+    start = next(backwards, None)
     while start is not None and start.astimezone(UTC) > local.astimezone(UTC):
-        start = next(back, None)
+        start = next(backwards, None)
     if start is None:
         return None
     newest = start
@@ -181,11 +181,11 @@ def resumed_at(schedule: BackupSchedule, now: datetime) -> datetime | None:
 
 def counts_from(schedule: BackupSchedule, now: datetime) -> datetime:
     """Return the time before which no run counts as missed."""
-    made = parse_time(schedule.metadata.creation_timestamp)
-    assert made is not None
+    created_at = parse_time(schedule.metadata.creation_timestamp)
+    assert created_at is not None
     # Ignore a recorded time in the future, which comes from a clock that has since been corrected.
     return max(
-        [made, *(t for t in (changed_at(schedule, now), resumed_at(schedule, now)) if t is not None and t <= now)]
+        [created_at, *(t for t in (changed_at(schedule, now), resumed_at(schedule, now)) if t is not None and t <= now)]
     )
 
 

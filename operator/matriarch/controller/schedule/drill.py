@@ -15,6 +15,7 @@ from matriarch.api.backup.drill import ANNOTATION
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.common.errors import Refused
+from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import OF_CLUSTER, BackupContext
 from matriarch.controller.env import Env
@@ -53,7 +54,7 @@ class DrillState:
 
 
 async def read_drill_state(
-    found: Object, schedule: BackupSchedule, context: BackupContext, env: Env, resumed: datetime | None
+    resource: Object, schedule: BackupSchedule, context: BackupContext, env: Env, resumed: datetime | None
 ) -> DrillState:
     """Gather the drill facts and compute the plan. Writes nothing."""
     active = schedule.status.drill.active if schedule.status.drill else None
@@ -62,14 +63,14 @@ async def read_drill_state(
         job_status = await read_job(env, context.namespace, active.job, schedule.metadata.uid, context.now)
     backup = _newest_good(context, schedule.metadata.name)
     facts = _facts(schedule, context, backup, job_status, resumed)
-    if latest(status_of(found), asked=facts.asked) is None:
+    if latest(status_of(resource), asked=facts.asked) is None:
         facts = replace(facts, last=None)
     plan = plan_drill(facts)
     if plan.begin is not None and backup is not None:
         plan = plan_drill(replace(facts, blocked=await _blocked(env, schedule, context, backup)))
     restored = next((b for b in context.backups if active and b["metadata"]["name"] == active.backup), None)
     chosen = backup if plan.begin is not None else restored
-    status = drill_status(found, plan, context, job_status.report, chosen)
+    status = drill_status(resource, plan, context, job_status.report, chosen)
     conditions = (plan.restorable,) if plan.restorable else ()
     return DrillState(plan=plan, status=status, conditions=conditions, backup=restored, job=job_status)
 
@@ -95,9 +96,9 @@ def _facts(
         since=cron.drill_changed_at(schedule, context.now),
         resumed=resumed,
         last_run=parse_time(status.last_run) if status else None,
-        request=(schedule.metadata.annotations.get(ANNOTATION) or "")[:256] or None,
+        request=(schedule.metadata.annotations.get(ANNOTATION) or "")[:MAX_SHORT_TEXT] or None,
         handled=status.handled if status else None,
-        newest=_good(backup),
+        newest=_drill_candidate(backup),
         active=ActiveDrill(
             backup=active.backup,
             started=parse_time(active.started_at) or context.now,
@@ -129,7 +130,7 @@ def _newest_good(context: BackupContext, schedule: str) -> Object | None:
     return max(good, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]), default=None)
 
 
-def _good(backup: Object | None) -> DrillCandidate | None:
+def _drill_candidate(backup: Object | None) -> DrillCandidate | None:
     finished = parse_time(backup["status"]["finishedAt"]) if backup is not None else None
     if backup is None or finished is None:
         return None
@@ -141,21 +142,21 @@ async def _blocked(env: Env, schedule: BackupSchedule, context: BackupContext, b
     if context.cluster is None:
         message = f"DatabaseCluster {schedule.spec.cluster} does not exist, and a drill needs its image and settings."
         return Verdict.stalled("MissingCluster", message)
-    place = store.location_of(Backup.model_validate(backup))
-    if place is None:
+    location = store.location_of(Backup.model_validate(backup))
+    if location is None:
         message = f"Backup {backup['metadata']['name']} does not record which store holds it."
         return Verdict.stalled("UnknownStore", message)
-    if missing := check_dependencies(await store.needs(env.kube, context.namespace, place)):
+    if missing := check_dependencies(await store.needs(env.kube, context.namespace, location)):
         return missing
     try:
-        schedule_drill_job.drill_templates(env, schedule, context, backup, place, "", backup)
+        schedule_drill_job.drill_templates(env, schedule, context, backup, location, "", backup)
     except Refused as error:
         return Verdict.stalled(error.reason, str(error))
     return None
 
 
 async def execute_drill_plan(
-    env: Env, found: Object, schedule: BackupSchedule, context: BackupContext, seen: DrillState
+    env: Env, resource: Object, schedule: BackupSchedule, context: BackupContext, seen: DrillState
 ) -> None:
     """Create the drill's Job, and record Events for its start and end. Call this after the status is written."""
     plan = seen.plan
@@ -163,27 +164,29 @@ async def execute_drill_plan(
     await clean_up(env, seen.job, delete=plan.ended is not None and seen.job.active)
     if plan.begin is not None:
         message = f"A drill of Backup {plan.begin.backup} has started."
-        await env.recorder.record(found, "DrillStarted", message, kind="Normal")
+        await env.recorder.record(resource, "DrillStarted", message, kind="Normal")
     if plan.make_job and active is not None:
-        await _make(env, found, schedule, context, seen, active.job)
+        await _make(env, resource, schedule, context, seen, active.job)
     if plan.ended is not None:
         if plan.ended.passed:
-            await env.recorder.record(found, "DrillPassed", plan.ended.message, kind="Normal")
+            await env.recorder.record(resource, "DrillPassed", plan.ended.message, kind="Normal")
         else:
-            await env.recorder.record(found, "DrillFailed", plan.ended.message, kind="Warning")
+            await env.recorder.record(resource, "DrillFailed", plan.ended.message, kind="Warning")
         env.enqueue(OF_CLUSTER, context.namespace, schedule.spec.cluster)  # the result may change ObjectivesMet
         if seen.job.manifest is not None and has_claim(seen.job.manifest):
             await expire_soon(env, seen.job.manifest)  # its volume stays allocated for as long as the Job exists
 
 
 async def _make(
-    env: Env, found: Object, schedule: BackupSchedule, context: BackupContext, seen: DrillState, name: str
+    env: Env, resource: Object, schedule: BackupSchedule, context: BackupContext, seen: DrillState, name: str
 ) -> None:
-    place = store.location_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
+    location = store.location_of(Backup.model_validate(seen.backup)) if seen.backup is not None else None
     try:
-        if seen.backup is None or place is None:
+        if seen.backup is None or location is None:
             raise Refused("The Backup chosen for the drill no longer exists.", reason="MissingBackup")
-        template, drill = schedule_drill_job.drill_templates(env, schedule, context, seen.backup, place, name, found)
+        template, drill = schedule_drill_job.drill_templates(
+            env, schedule, context, seen.backup, location, name, resource
+        )
         await create_job(env, template, partial(drill_job, drill=drill))
     except REFUSALS as e:  # reported, and retried for a while
-        await env.recorder.record(found, "JobRefused", f"Cannot create the drill's Job: {e}", kind="Warning")
+        await env.recorder.record(resource, "JobRefused", f"Cannot create the drill's Job: {e}", kind="Warning")

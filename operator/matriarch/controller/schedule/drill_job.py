@@ -9,10 +9,10 @@ from matriarch.api.backup.drill import Drill, DrillResources, DrillStorage
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.common.errors import Refused
-from matriarch.common.stalls import LONGEST
+from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.common.units import quantity
 from matriarch.controller.backup import store
-from matriarch.controller.backup.context import BackupContext, beside_archive, is_base
+from matriarch.controller.backup.context import BackupContext, is_archive_location, is_base
 from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
@@ -28,9 +28,9 @@ from matriarch.resources.jobs.job import JobTemplate, job_name
 TIMEOUT = 14_400
 """Seconds without progress after which a drill fails, unless it has a timeout of its own."""
 QUERY_TIMEOUT = 60
-WAL = 2 << 30
+WAL_HEADROOM_BYTES = 2 << 30
 """Extra bytes on the drill's volume for WAL, and for the growth of the data during replay."""
-PHYSICAL_ROOM, LOGICAL_ROOM = 2, 4
+PHYSICAL_SPACE_FACTOR, LOGICAL_SPACE_FACTOR = 2, 4
 """The volume size as a multiple of the backup's size. Files keep their size, but SQL also rebuilds the indexes."""
 TASK_LIMIT = 100_000
 """The maximum size of the payload in bytes. It is one environment variable, which the kernel limits to 128 KiB."""
@@ -48,7 +48,7 @@ def drill_templates(
     schedule: BackupSchedule,
     context: BackupContext,
     backup: Object,
-    place: StoreLocation,
+    location: StoreLocation,
     name: str,
     owner: Object,
 ) -> tuple[JobTemplate, DrillJobTemplate]:
@@ -56,30 +56,30 @@ def drill_templates(
     drill = schedule.spec.drill or _DRILL
     parsed = Backup.model_validate(backup)
     timeout = drill.timeout_seconds or TIMEOUT
-    task = _task(drill, context, parsed, place, drill.timeout_seconds or LONGEST)
+    task = _task(drill, context, parsed, location, drill.timeout_seconds or MAX_RUN_SECONDS)
     if parsed.spec.method == "physical":
-        place = store.with_archive(place, context.cluster)
-    made = job_template(env, context, place, task, name=name, owner=owner, max_rate=drill.max_rate)
+        location = store.with_archive(location, context.cluster)
+    template = job_template(env, context, location, task, name=name, owner=owner, max_rate=drill.max_rate)
     if drill.timeout_seconds:
-        made = replace(made, longest_deadline=None)
-    if len(made.task) > TASK_LIMIT:
+        template = replace(template, longest_deadline=None)
+    if len(template.task) > TASK_LIMIT:
         raise Refused(
-            f"spec.drill.queries make the Job's payload {len(made.task)} bytes long, and the limit is "
+            f"spec.drill.queries make the Job's payload {len(template.task)} bytes long, and the limit is "
             f"{TASK_LIMIT}: shorten them, or move them into database views.",
             reason="QueriesTooLong",
         )
     # No Job of a Restore has less memory than its check.
     check = VerifyTask(method=task.method, moment=RecoveryTarget() if task.method == "physical" else None)
     copy = temporary_copy(parsed, drill.storage, drill.resources, timeout)
-    limits = [kind_of(check).memory, made.memory]
+    limits = [kind_of(check).memory, template.memory]
     if task.method == "physical":
         limits.append(copy.memory)
-    return made, replace(copy, restore_memory=max(limits, key=quantity))
+    return template, replace(copy, restore_memory=max(limits, key=quantity))
 
 
-def _task(drill: Drill, context: BackupContext, backup: Backup, place: StoreLocation, timeout: int) -> DrillTask:
+def _task(drill: Drill, context: BackupContext, backup: Backup, location: StoreLocation, timeout: int) -> DrillTask:
     physical = backup.spec.method == "physical"
-    archive = physical and _archive_is_beside(context, place)
+    archive = physical and _archive_is_beside(context, location)
     database = context.defaults.database if context.defaults is not None else "app"
     return DrillTask(
         backup=backup.status.backup_name or "",
@@ -87,7 +87,7 @@ def _task(drill: Drill, context: BackupContext, backup: Backup, place: StoreLoca
         folder=FOLDER,
         manifest_sha256=backup.status.manifest_sha256,
         archive=archive,
-        archived_to=_archived_to(context) if archive and beside_archive(context, place) else None,
+        archived_to=_archived_to(context) if archive and is_archive_location(context, location) else None,
         queries=tuple(
             DrillQuery(
                 name=q.name,
@@ -100,21 +100,21 @@ def _task(drill: Drill, context: BackupContext, backup: Backup, place: StoreLoca
         ),
         amcheck=drill.amcheck or "structure",
         timeout=float(timeout),
-        allow_unencrypted=place.key is None,
+        allow_unencrypted=location.key is None,
     )
 
 
-def _archive_is_beside(context: BackupContext, place: StoreLocation) -> bool:
+def _archive_is_beside(context: BackupContext, location: StoreLocation) -> bool:
     """Return whether the WAL archive is in the backup's store. A Job mounts the credentials of only one store.
 
     The Job reads the archive in the backup's folder. After an in-place restore, that is the archive of the replaced
     data, which no longer grows.
     """
     archive = context.archive
-    if archive is None or place.store.local is not None:
+    if archive is None or location.store.local is not None:
         return False
-    above = StoreLocation(store=archive.store, folder=place.folder, key=None, cluster=place.cluster)
-    return store.address(above) == store.address(place)
+    above = StoreLocation(store=archive.store, folder=location.folder, key=None, cluster=location.cluster)
+    return store.address(above) == store.address(location)
 
 
 def _archived_to(context: BackupContext) -> str | None:
@@ -152,7 +152,10 @@ def temporary_copy(
 def drill_volume(asked: DrillStorage | None, backup: Backup, clones: int = 0) -> DrillVolume:
     """Return the volume for a temporary copy of the backup, and for `clones` further copies of its databases."""
     size = restored_size(backup.status)
-    needed = size * (PHYSICAL_ROOM + clones if backup.spec.method == "physical" else LOGICAL_ROOM) + WAL
+    needed = (
+        size * (PHYSICAL_SPACE_FACTOR + clones if backup.spec.method == "physical" else LOGICAL_SPACE_FACTOR)
+        + WAL_HEADROOM_BYTES
+    )
     return DrillVolume(
         size=(asked.size if asked else None) or str(needed),
         needed=size,

@@ -7,6 +7,7 @@ from typing import Any
 
 from matriarch.api.backup.drill import ANNOTATION
 from matriarch.api.backup.schedule import BackupSchedule
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.schedule import cron, drill_job
 from matriarch.decide.backup.objectives import ARCHIVE_DELAY
@@ -17,7 +18,7 @@ from matriarch.jobs import result
 from matriarch.jobs.drill_spec import DrillResult
 from matriarch.kube.client import Object
 
-KEPT = 10
+MAX_RECORDS = 10
 """The number of drill records in a status.
 
 Besides the latest records, two always stay: the newest passed drill, whose backup retention keeps, and the newest
@@ -26,27 +27,27 @@ conclusive drill, which may put retention on hold.
 
 
 def drill_status(
-    found: Object, plan: DrillPlan, context: BackupContext, report: result.Result | None, backup: Object | None
+    resource: Object, plan: DrillPlan, context: BackupContext, report: result.Result | None, backup: Object | None
 ) -> dict[str, Any]:
     """Return the fields `drill`, `lastDrill` and `drills`. `backup` is the Backup of the starting or running drill."""
-    previous = status_of(found)
-    status = _present(found, plan, context, backup)
+    previous = status_of(resource)
+    status = _present(resource, plan, context, backup)
     records = list(previous.get("drills") or ())
     last = previous.get("lastDrill")
     if plan.ended is not None:
         active = (previous.get("drill") or {}).get("active") or {}
-        figures = report.drill if report is not None and plan.ended.passed else None
-        last = _record(plan.ended, context, figures, backup, active.get("archiveBehindSeconds"))
+        measurements = report.drill if report is not None and plan.ended.passed else None
+        last = _record(plan.ended, context, measurements, backup, active.get("archiveBehindSeconds"))
         records = kept_records([last, *records])
-    made = {"drill": status or None, "lastDrill": last, "drills": records or None}
-    return without_none(made)
+    fields = {"drill": status or None, "lastDrill": last, "drills": records or None}
+    return without_none(fields)
 
 
 def kept_records(records: list[dict[str, Any]]) -> list[dict[str, Any]]:
     passed = next((n for n, r in enumerate(records) if r.get("result") == "Passed"), None)
-    telling = next((n for n, r in enumerate(records) if is_conclusive(_last(r))), None)
-    stay = {n for n in (passed, telling) if n is not None}
-    others = [n for n in range(len(records)) if n not in stay][: KEPT - len(stay)]
+    conclusive = next((n for n, r in enumerate(records) if is_conclusive(_last(r))), None)
+    stay = {n for n in (passed, conclusive) if n is not None}
+    others = [n for n in range(len(records)) if n not in stay][: MAX_RECORDS - len(stay)]
     return [records[n] for n in sorted([*stay, *others])]
 
 
@@ -65,16 +66,16 @@ def retention_hold_reason(schedule: BackupSchedule, status: Mapping[str, Any]) -
 
     The hold ends when the user removes the spec field or the annotation that requested the drill.
     """
-    found = blocking_drill(map(_last, status.get("drills") or ()))
-    if found is None:
+    blocking = blocking_drill(map(_last, status.get("drills") or ()))
+    if blocking is None:
         return ""
-    asked = schedule.spec.drill is not None or (not found.planned and ANNOTATION in schedule.metadata.annotations)
-    return hold_message(found, schedule.metadata.name) if asked else ""
+    asked = schedule.spec.drill is not None or (not blocking.planned and ANNOTATION in schedule.metadata.annotations)
+    return hold_message(blocking, schedule.metadata.name) if asked else ""
 
 
-def _present(found: Object, plan: DrillPlan, context: BackupContext, backup: Object | None) -> dict[str, Any]:
-    schedule = BackupSchedule.model_validate(found)
-    before = status_of(found).get("drill") or {}
+def _present(resource: Object, plan: DrillPlan, context: BackupContext, backup: Object | None) -> dict[str, Any]:
+    schedule = BackupSchedule.model_validate(resource)
+    before = status_of(resource).get("drill") or {}
     active = None if plan.ended is not None else before.get("active")
     if active is not None and plan.job_seen:
         active = {**active, "jobSeen": True}
@@ -87,7 +88,7 @@ def _present(found: Object, plan: DrillPlan, context: BackupContext, backup: Obj
             "archiveBehindSeconds": drill_job.archive_behind(context, backup),
         }
         active = without_none(active)
-    made = {
+    fields = {
         "since": rfc3339(plan.since),
         "timing": cron.timing(schedule, schedule.spec.drill.cron) if schedule.spec.drill else None,
         "nextRun": rfc3339(plan.next_run),
@@ -95,25 +96,25 @@ def _present(found: Object, plan: DrillPlan, context: BackupContext, backup: Obj
         "handled": plan.handled,
         "active": active,
     }
-    return without_none(made)
+    return without_none(fields)
 
 
 def _record(
     ended: FinishedDrill, context: BackupContext, figures: DrillResult | None, backup: Object | None, behind: int | None
 ) -> dict[str, Any]:
-    made: dict[str, Any] = {
+    record: dict[str, Any] = {
         "backup": ended.backup,
         "backupId": status_of(backup).get("id"),
         "result": "Passed" if ended.passed else "Failed",
         "reason": ended.reason or "Unknown",
-        "message": ended.message[:1024],
+        "message": ended.message[:MAX_STATUS_TEXT],
         "startedAt": rfc3339(ended.started),
         "finishedAt": rfc3339(context.now),
         "scheduledFor": rfc3339(ended.scheduled),
     }
     if figures is not None:
         newest = parse_time(figures.newest_transaction)
-        made |= {
+        record |= {
             "downloadSeconds": figures.download,
             "replaySeconds": figures.replay,
             "checkSeconds": figures.checks,
@@ -126,7 +127,7 @@ def _record(
             "lsn": figures.lsn,
             "timeline": figures.timeline,
         }
-    return without_none(made)
+    return without_none(record)
 
 
 def _rpo(age: float, behind: int | None) -> float:
@@ -151,21 +152,21 @@ def drill_gauges(status: Mapping[str, Any], *, asked: bool, overdue: bool) -> di
     """Return the drill gauges of one schedule by metric name. Unknown values are omitted."""
     last = latest(status, asked=asked)
     drills = status.get("drills") or ()
-    found: dict[str, float] = {}
+    gauges: dict[str, float] = {}
     if last is not None or overdue or (status.get("drill") or {}).get("nextRun"):
-        found["matriarch_drill_overdue"] = float(overdue)
+        gauges["matriarch_drill_overdue"] = float(overdue)
     if last is not None:
-        found["matriarch_drill_failed"] = float(last.get("result") != "Passed")
+        gauges["matriarch_drill_failed"] = float(last.get("result") != "Passed")
     good = next((d for d in drills if d.get("result") == "Passed"), None)
     if good is None:
-        return found
+        return gauges
     finished = parse_time(good.get("finishedAt"))
     if finished is not None:
-        found["matriarch_drill_last_success_timestamp_seconds"] = finished.timestamp()
+        gauges["matriarch_drill_last_success_timestamp_seconds"] = finished.timestamp()
     for name, field in _FIELDS.items():
         if (value := good.get(field)) is not None:
-            found[f"matriarch_drill_{name}_seconds"] = float(value)
-    return found
+            gauges[f"matriarch_drill_{name}_seconds"] = float(value)
+    return gauges
 
 
 _FIELDS = {

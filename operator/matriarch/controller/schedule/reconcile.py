@@ -10,6 +10,7 @@ from typing import Any
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.cluster import defaults
 from matriarch.common.errors import Refused
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import base_backup, store
 from matriarch.controller.backup.context import (
     OF_CLUSTER,
@@ -35,7 +36,7 @@ from matriarch.controller.topology import schedules as member_schedules
 from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
 from matriarch.decide.backup.schedule import (
-    CLUSTER_LOOK,
+    CLUSTER_POLL,
     Run,
     RunPhase,
     ScheduleFacts,
@@ -60,44 +61,47 @@ from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 from matriarch.resources.backup import SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
 
-RETENTION_LOOK = 60.0  # seconds between polls of a retention Job, which may be stuck waiting
+RETENTION_POLL = 60.0  # seconds between polls of a retention Job, which may be stuck waiting
 _ENDED: Mapping[str | None, RunPhase] = {Phase.COMPLETE: RunPhase.COMPLETE, Phase.FAILED: RunPhase.FAILED}
 
 
 @reconciles("BackupSchedule")
 async def reconcile_schedule(key: Key, env: Env) -> float | None:
     """Reconcile one schedule, and return the seconds until its next reconcile."""
-    found = await env.kube.get("BackupSchedule", key.namespace, key.name)
-    if found is None or found["metadata"].get("deletionTimestamp"):
+    resource = await env.kube.get("BackupSchedule", key.namespace, key.name)
+    if resource is None or resource["metadata"].get("deletionTimestamp"):
         METRICS.forget_schedule(key.namespace, key.name)
         return None
-    schedule = BackupSchedule.model_validate(found)
+    schedule = BackupSchedule.model_validate(resource)
     context = await gather(key.namespace, schedule.spec.cluster, env)
     if context.hibernates:
         schedule = schedule.model_copy(update={"spec": schedule.spec.model_copy(update={"suspend": True})})
-    unsupported = await _share_with_members(found, schedule, context, env)
+    unsupported = await _share_with_members(resource, schedule, context, env)
     if context.has_members:
-        return await _reconcile_parent(found, schedule, context, unsupported, env)
+        return await _reconcile_parent(resource, schedule, context, unsupported, env)
     if parent := schedule.metadata.labels.get(member_schedules.SCHEDULE_OF):
         env.queue.add_after(Key("BackupSchedule", key.namespace, parent), 2.0)  # it sums up this one's status
-    drill = await schedule_drill.read_drill_state(found, schedule, context, env, cron.resumed_at(schedule, context.now))
+    drill = await schedule_drill.read_drill_state(
+        resource, schedule, context, env, cron.resumed_at(schedule, context.now)
+    )
     if drill.plan.ended is not None and drill.backup is not None:
         file = status_of(drill.backup).get("backupName")
         await record_attempt(env, key.namespace, file, drill.job.report, "A drill")
     drill_hold = drill_status.retention_hold_reason(schedule, drill.status)
     retention = await schedule_retention.read_retention_state(schedule, context, env, drill_hold)
-    plan = plan_schedule(_facts(found, schedule, context, retention))
+    plan = plan_schedule(_facts(resource, schedule, context, retention))
     await clean_up(env, retention.job, delete=retention.outdated)
-    await _prune_and_create(env, found, schedule, plan)
+    await _prune_and_create(env, resource, schedule, plan)
     retains = plan.retention_after is not None
+    # Leave retention unrecorded, so that the next reconcile retries it.
     if plan.retention_after is not None and (
-        refused := await schedule_retention.start(env, found, schedule, context, plan.retention_after, drill_hold)
-    ):  # leave retention unrecorded, so that the next reconcile retries it
+        refused := await schedule_retention.start(env, resource, schedule, context, plan.retention_after, drill_hold)
+    ):
         plan = replace(plan, retention_after=None)
-        retention = replace(retention, status={**retention.status, "frozen": refused[:1024]})
+        retention = replace(retention, status={**retention.status, "frozen": refused[:MAX_STATUS_TEXT]})
     await _report(
         env,
-        found,
+        resource,
         schedule,
         context,
         plan,
@@ -107,39 +111,39 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
         drill_hold,
         exclusive=drill.plan.begin is not None or drill.plan.ended is not None,
     )
-    await schedule_drill.execute_drill_plan(env, found, schedule, context, drill)
+    await schedule_drill.execute_drill_plan(env, resource, schedule, context, drill)
     _publish_gauges(schedule, plan, drill.status, overdue=drill.plan.overdue)
     if plan.create is not None or plan.prune or (plan.last_success and not plan.active):
         env.enqueue(OF_CLUSTER, key.namespace, schedule.spec.cluster)  # the cluster's backup health may have changed
     again = [wait.total_seconds() for wait in (plan.requeue, drill.requeue) if wait is not None]
     if context.hibernates:
-        again.append(CLUSTER_LOOK.total_seconds())  # a waking cluster triggers no event for its schedule
+        again.append(CLUSTER_POLL.total_seconds())  # a waking cluster triggers no event for its schedule
     if retains or (retention.run is not None and retention.run.state == "active"):
-        again.append(RETENTION_LOOK)
+        again.append(RETENTION_POLL)
     return min(again, default=None)
 
 
 async def _reconcile_parent(
-    found: Object, schedule: BackupSchedule, context: BackupContext, unsupported: str, env: Env
+    resource: Object, schedule: BackupSchedule, context: BackupContext, unsupported: str, env: Env
 ) -> float:
     """Reconcile the schedule of a cluster with members, whose copies run the drills and apply retention."""
-    facts = _facts(found, schedule, context, RetentionState())
+    facts = _facts(resource, schedule, context, RetentionState())
     plan = plan_schedule(replace(facts, refusal=facts.refusal or unsupported or None))
     expired = await member_schedules.expired_backups(schedule.metadata.name, context, env)
     plan = replace(plan, retention_after=None, prune=tuple(sorted({*plan.prune, *expired})))
-    await _prune_and_create(env, found, schedule, plan)
-    copies = await member_schedules.read_copies(found, context, env)
-    await _report(env, found, schedule, context, plan, copies.retention, copies.drill, copies.conditions)
+    await _prune_and_create(env, resource, schedule, plan)
+    copies = await member_schedules.read_copies(resource, context, env)
+    await _report(env, resource, schedule, context, plan, copies.retention, copies.drill, copies.conditions)
     _publish_gauges(schedule, plan, copies.drill, overdue=any(c.reason == "DrillOverdue" for c in copies.conditions))
     env.enqueue(OF_CLUSTER, context.namespace, context.name)
     return min(member_schedules.POLL, plan.requeue.total_seconds()) if plan.requeue else member_schedules.POLL
 
 
-async def _prune_and_create(env: Env, found: Object, schedule: BackupSchedule, plan: SchedulePlan) -> None:
+async def _prune_and_create(env: Env, resource: Object, schedule: BackupSchedule, plan: SchedulePlan) -> None:
     for name in plan.prune:
         await env.kube.delete("Backup", schedule.metadata.namespace, name)
     if plan.create is not None:
-        await _create(env, found, schedule, plan.create)
+        await _create(env, resource, schedule, plan.create)
 
 
 def _publish_gauges(schedule: BackupSchedule, plan: SchedulePlan, drills: Mapping[str, Any], *, overdue: bool) -> None:
@@ -152,31 +156,33 @@ def _publish_gauges(schedule: BackupSchedule, plan: SchedulePlan, drills: Mappin
     }
 
 
-async def _share_with_members(found: Object, schedule: BackupSchedule, context: BackupContext, env: Env) -> str:
+async def _share_with_members(resource: Object, schedule: BackupSchedule, context: BackupContext, env: Env) -> str:
     """Keep the members' copies of the schedule current. Return why the schedule cannot run on their parent, or ""."""
     if not context.has_members and schedule.status.observed_generation == schedule.metadata.generation:
         return ""  # only a changed schedule can have copies for another cluster
     refusal = member_schedules.refusal(schedule) if context.has_members else ""
     try:
-        await member_schedules.write_copies(found, None if refusal else context.cluster_object, env)
+        await member_schedules.write_copies(resource, None if refusal else context.cluster_object, env)
     except Refused as error:
         return str(error)
     return refusal
 
 
-def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, retention: RetentionState) -> ScheduleFacts:
+def _facts(
+    resource: Object, schedule: BackupSchedule, context: BackupContext, retention: RetentionState
+) -> ScheduleFacts:
     spec = schedule.spec
     status = schedule.status
     fires, refusal = cron.read(spec.cron, spec.time_zone, context.now)
     if context.is_sqlite and (unsupported := unsupported_option(spec.method, spec.format)) is not None:
         refusal = refusal or unsupported.message
-    own = [b for b in context.backups if _is_of(b, schedule.metadata.name)]
+    own = [b for b in context.backups if _belongs_to_schedule(b, schedule.metadata.name)]
     drilled = status.drill.active.backup if status.drill is not None and status.drill.active is not None else None
     return ScheduleFacts(
         name=schedule.metadata.name,
         cluster=spec.cluster,
-        missing=_missing(found, context),
-        created=creation_time(found),
+        missing=_missing(resource, context),
+        created=creation_time(resource),
         now=context.now,
         refusal=refusal,
         fires=fires,
@@ -203,7 +209,7 @@ def _facts(found: Object, schedule: BackupSchedule, context: BackupContext, rete
         other_backups={
             b["status"]["id"]: b["metadata"]["name"]
             for b in context.backups
-            if not _is_of(b, schedule.metadata.name) and "id" in status_of(b)
+            if not _belongs_to_schedule(b, schedule.metadata.name) and "id" in status_of(b)
         },
     )
 
@@ -233,7 +239,7 @@ def _or(value: int | None, otherwise: int) -> int:
     return otherwise if value is None else value  # 0 is a valid value
 
 
-def _is_of(backup: Object, schedule: str) -> bool:
+def _belongs_to_schedule(backup: Object, schedule: str) -> bool:
     return labels_of(backup).get(SCHEDULE_LABEL) == schedule
 
 
@@ -260,10 +266,10 @@ def _scheduled(backup: Object) -> datetime:
     Any user who creates a Backup can set the annotation, and a bad value must not block the schedule.
     """
     try:
-        found = parse_time(annotations_of(backup).get(SCHEDULED_FOR))
+        scheduled_for = parse_time(annotations_of(backup).get(SCHEDULED_FOR))
     except ValueError:
-        found = None
-    return found if found is not None and found.tzinfo is not None else creation_time(backup)
+        scheduled_for = None
+    return scheduled_for if scheduled_for is not None and scheduled_for.tzinfo is not None else creation_time(backup)
 
 
 async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: datetime) -> None:
@@ -277,9 +283,28 @@ async def _create(env: Env, owner: Object, schedule: BackupSchedule, scheduled: 
         await env.recorder.record(owner, "BackupCreated", f"Created Backup {name}.", kind="Normal")
 
 
+def _spec_conditions(resource: Object, schedule: BackupSchedule, context: BackupContext) -> list[Condition]:
+    """Return the Suspended and Advice conditions, where they apply."""
+    result = []
+    if context.hibernates:
+        message = f"Scheduled backups are suspended while DatabaseCluster {context.name} hibernates."
+        result.append(Condition("Suspended", "True", "ClusterHibernated", message))
+    elif schedule.spec.suspend:
+        result.append(Condition("Suspended", "True", "BySpec", "Scheduled backups are suspended."))
+    elif condition_of(resource, "Suspended"):
+        result.append(Condition("Suspended", "False", "Resumed", "Scheduled backups have resumed."))
+
+    if (location := cluster_store_location(context, schedule.spec.store)) is not None:
+        has_object_lock = location.store.s3 is not None and location.store.s3.object_lock is not None
+        days = cron.kept_days(schedule.spec, context.now) if has_object_lock else 0
+        if advice := store.lock_advice(location.store, days, "retention"):
+            result.append(Condition("Advice", "True", "ReviewSpec", advice))
+    return result
+
+
 async def _report(
     env: Env,
-    found: Object,
+    resource: Object,
     schedule: BackupSchedule,
     context: BackupContext,
     plan: SchedulePlan,
@@ -290,35 +315,25 @@ async def _report(
     *,
     exclusive: bool = False,
 ) -> None:
-    previous = status_of(found)
-    wanted = [*readiness_conditions(plan.verdict), *drill_conditions]
-    suspended = bool(schedule.spec.suspend)
-    if context.hibernates:
-        message = f"Scheduled backups are suspended while DatabaseCluster {context.name} hibernates."
-        wanted.append(Condition("Suspended", "True", "ClusterHibernated", message))
-    elif suspended or condition_of(found, "Suspended"):
-        message = "Scheduled backups are suspended." if suspended else "Scheduled backups have resumed."
-        wanted.append(
-            Condition("Suspended", "True" if suspended else "False", "BySpec" if suspended else "Resumed", message)
-        )
-    if (place := cluster_store_location(context, schedule.spec.store)) is not None:
-        locks = place.store.s3 is not None and place.store.s3.object_lock is not None
-        days = cron.kept_days(schedule.spec, context.now) if locks else 0
-        if advice := store.lock_advice(place.store, days, "retention"):
-            wanted.append(Condition("Advice", "True", "ReviewSpec", advice))
+    previous = status_of(resource)
+    desired = [*readiness_conditions(plan.verdict), *drill_conditions, *_spec_conditions(resource, schedule, context)]
     runs = [
         _run(b)
         for b in context.backups
-        if _is_of(b, schedule.metadata.name) and b["metadata"]["name"] not in plan.prune
+        if _belongs_to_schedule(b, schedule.metadata.name) and b["metadata"]["name"] not in plan.prune
     ]
     failures = [run.finished for run in runs if run.phase is RunPhase.FAILED and run.finished]
-    newest = run_name(schedule.metadata.name, plan.create) if plan.create else (runs[-1].name if runs else None)
+    newest = runs[-1].name if runs else None
+    if plan.create:
+        newest = run_name(schedule.metadata.name, plan.create)
     retained = {"after": plan.retention_after} if plan.retention_after else dict(retention)
     if drill_hold:
-        retained |= {"frozen": drill_hold[:1024], "frozenReason": DRILL_FAILED}
-    phase = "Stalled" if plan.verdict.standing is Readiness.STALLED else "Suspended" if suspended else "Active"
+        retained |= {"frozen": drill_hold[:MAX_STATUS_TEXT], "frozenReason": DRILL_FAILED}
+    phase = "Suspended" if schedule.spec.suspend else "Active"
+    if plan.verdict.standing is Readiness.STALLED:
+        phase = "Stalled"
     status = {
-        **common_status(found, phase, wanted, context.now),
+        **common_status(resource, phase, desired, context.now),
         "since": rfc3339(cron.changed_at(schedule, context.now)),
         "timing": cron.timing(schedule, schedule.spec.cron),
         "nextRun": rfc3339(plan.next_run),
@@ -334,6 +349,6 @@ async def _report(
     if status == previous:
         return
     # A drill must begin and end only once.
-    await apply_status(env, found, status, if_same="resourceVersion" if exclusive else None)
+    await apply_status(env, resource, status, if_same="resourceVersion" if exclusive else None)
     if plan.verdict.standing is Readiness.STALLED:
-        await env.recorder.record(found, plan.verdict.reason, plan.verdict.message, kind="Warning")
+        await env.recorder.record(resource, plan.verdict.reason, plan.verdict.message, kind="Warning")

@@ -14,6 +14,7 @@ from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.api.cluster import defaults
 from matriarch.common.jsonclass import encode
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store, store_maintenance
 from matriarch.controller.backup.context import BackupContext, is_pinned
 from matriarch.controller.backup.store import StoreLocation
@@ -70,17 +71,17 @@ async def read_retention_state(
         idle = job_status.job.pending or job_status.job.podless
         if idle and _is_outdated(job_status.manifest, schedule, context, run.after, drill_hold):
             return RetentionState(job=job_status, outdated=True)  # treated as never started, so a new Job follows
-        place = _place_after(run.after, context)
-        missing = await store.missing_prerequisite(env.kube, context.namespace, place) if place else ""
+        location = _location_of_backup(run.after, context)
+        missing = await store.missing_prerequisite(env.kube, context.namespace, location) if location else ""
         run = RetentionRun(after=run.after, state="active")
         frozen = missing or job.message
     elif job.state is WaitState.SUCCEEDED and report is not None:
-        status |= without_none({"deleted": len(run.deleted), "kept": report.backups}) | _announced(report)
+        status |= without_none({"deleted": len(run.deleted), "kept": report.backups}) | _expiring_fields(report)
         frozen = "; ".join(report.warnings)
     else:
         run = replace(run, state="failed")
         frozen = job.message
-    return RetentionState(run, without_none(status | {"frozen": frozen[:1024] or None}), job_status)
+    return RetentionState(run, without_none(status | {"frozen": frozen[:MAX_STATUS_TEXT] or None}), job_status)
 
 
 def _is_outdated(job: Object, schedule: BackupSchedule, context: BackupContext, after: str, drill_hold: str) -> bool:
@@ -88,21 +89,21 @@ def _is_outdated(job: Object, schedule: BackupSchedule, context: BackupContext, 
 
     It may have been pending since before a backup was pinned, the rules changed, a Restore began or a drill failed.
     """
-    place = _place_after(after, context)
-    if place is None or context.choosing:  # no place means the Backup was deleted; a newer one triggers retention
+    location = _location_of_backup(after, context)
+    if location is None or context.choosing:  # no place means the Backup was deleted; a newer one triggers retention
         return True
     variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
     given = json.loads(next(v["value"] for v in variables if v["name"] == job_spec.ENVIRONMENT))["retain"]
-    wanted = encode(_rules(schedule, context, place, drill_hold))
-    return any(given.get(key) != wanted.get(key) for key in {*given, *wanted} - {"asked", "expected"})
+    desired = encode(_rules(schedule, context, location, drill_hold))
+    return any(given.get(key) != desired.get(key) for key in {*given, *desired} - {"asked", "expected"})
 
 
-def _announced(report: Result) -> dict[str, Any]:
+def _expiring_fields(report: Result) -> dict[str, Any]:
     """Return the status fields that list the backups that expire next."""
     if not report.going_count:
         return {}
-    going = [{"backup": one.name, "after": one.after} for one in report.going]
-    return {"expiring": going, "expiringTotal": report.going_count}
+    expiring = [{"backup": one.name, "after": one.after} for one in report.going]
+    return {"expiring": expiring, "expiringTotal": report.going_count}
 
 
 def _job_name(schedule: BackupSchedule, after: str) -> str:
@@ -113,22 +114,22 @@ async def start(
     env: Env, owner: Object, schedule: BackupSchedule, context: BackupContext, after: str, drill_hold: str
 ) -> str:
     """Start retention in the store of the Backup with uid `after`. Return why it cannot start now, or ""."""
-    place = _place_after(after, context)
-    if place is None or context.cluster is None:
+    location = _location_of_backup(after, context)
+    if location is None or context.cluster is None:
         return ""
     if context.choosing:
         return f"Waiting for Restore {context.choosing} to check its backup, because it may choose any of them."
-    rules = _rules(schedule, context, place, drill_hold)
+    rules = _rules(schedule, context, location, drill_hold)
     name = _job_name(schedule, after)
     try:
-        await create_job(env, job_template(env, context, place, rules, name=name, owner=owner))
+        await create_job(env, job_template(env, context, location, rules, name=name, owner=owner))
     except REFUSALS as e:
         return f"Cannot create the Job: {e}"
     return ""
 
 
 def _rules(
-    schedule: BackupSchedule, context: BackupContext, place: StoreLocation, drill_hold: str
+    schedule: BackupSchedule, context: BackupContext, location: StoreLocation, drill_hold: str
 ) -> repository_spec.Retention:
     rules = defaults.retention(schedule.spec)
     return repository_spec.Retention(
@@ -139,19 +140,18 @@ def _rules(
         monthly=rules.monthly,
         yearly=rules.yearly,
         grace_hours=rules.grace_hours or 0,
-        dry_run=bool(
-            rules.dry_run or drill_hold
-        ),  # a dry run still cleans up killed backups and lists what would expire
+        # A dry run still cleans up killed backups and lists what would expire.
+        dry_run=bool(rules.dry_run or drill_hold),
         schedule=schedule.metadata.name,
         store_days=rules.store_days,
         schedules=tuple(sorted(s["metadata"]["name"] for s in context.schedules)) if rules.store_days else (),
         unrestorable=tuple(b["status"]["id"] for b in context.backups if is_unrestorable(b) and can_attempt_restore(b)),
         verified=context.proven,
         pinned=(*_pinned(context), *_in_use(schedule, context), *context.read),
-        window_days=store_maintenance.window_of(context, place),
-        expected=store_maintenance.recorded_contents(context, place),
+        window_days=store_maintenance.window_of(context, location),
+        expected=store_maintenance.recorded_contents(context, location),
         # A bucket has its own clock. A local store would depend on the clock of whichever node runs the Job.
-        asked=rfc3339(context.now) if place.store.local is not None else None,
+        asked=rfc3339(context.now) if location.store.local is not None else None,
     )
 
 
@@ -171,7 +171,7 @@ def _in_use(schedule: BackupSchedule, context: BackupContext) -> tuple[str, ...]
     return (backup_id,) if backup_id else ()
 
 
-def _place_after(after: str, context: BackupContext) -> StoreLocation | None:
+def _location_of_backup(after: str, context: BackupContext) -> StoreLocation | None:
     """Return the location of the complete Backup with uid `after`, using the store settings in its status."""
     backup = next((b for b in context.backups if b["metadata"]["uid"] == after), None)
     return store.location_of(Backup.model_validate(backup)) if backup is not None else None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -14,6 +13,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.topology import has_members
 from matriarch.api.model import refusals
 from matriarch.api.search import DEFAULT_WAL_CAP, RECOPY, SearchIndex
+from matriarch.common.digests import short_digest
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.units import quantity
 from matriarch.controller import sql
@@ -46,21 +46,21 @@ INDEX_DELETION_TIMEOUT = 120.0  # seconds
 
 @reconciles("SearchIndex")
 async def reconcile_search_index(key: Key, env: Env) -> float | None:
-    found = await env.kube.get("SearchIndex", key.namespace, key.name)
-    if found is None or ("deletionTimestamp" in found["metadata"] and not has_finalizer(found, FINALIZER)):
+    resource = await env.kube.get("SearchIndex", key.namespace, key.name)
+    if resource is None or ("deletionTimestamp" in resource["metadata"] and not has_finalizer(resource, FINALIZER)):
         forget(METRICS.search_indexes, key.namespace, key.name)
         return None
-    index = SearchIndex.model_validate(found)
+    index = SearchIndex.model_validate(resource)
     observed = Observed()
     cluster = await env.kube.get("DatabaseCluster", key.namespace, index.spec.cluster)
     if cluster is not None and "deletionTimestamp" in cluster["metadata"]:
         cluster = None
     try:
         if index.metadata.deletion_timestamp:
-            await _delete(env, found, index, cluster)
+            await _delete(env, resource, index, cluster)
             forget(METRICS.search_indexes, key.namespace, key.name)
             return None
-        await set_finalizer(env, found, FINALIZER, present=True)
+        await set_finalizer(env, resource, FINALIZER, present=True)
         await _apply(env, index, cluster, observed)
     except (Refused, Unavailable) as error:
         if error.reason == "Unavailable":  # the API server
@@ -74,7 +74,7 @@ async def reconcile_search_index(key: Key, env: Env) -> float | None:
         observed.obstacle = Verdict.working("QueryFailed", f"A statement failed: {error.message}.")
     if observed.is_blocked and not index.metadata.deletion_timestamp:
         await worker.stop(env, index)
-    verdict = await report(env, found, observed)
+    verdict = await report(env, resource, observed)
     return WAITING_POLL if verdict.standing is Readiness.WORKING and not observed.is_blocked else IDLE_POLL
 
 
@@ -163,10 +163,10 @@ async def _revision(env: Env, index: SearchIndex, source: Source) -> str:
     target = index.spec.target
     # After a failover that may have lost writes, the index can have rows that the table no longer has.
     parts = source.resource, target.url, target.index, index.metadata.annotations.get(RECOPY), loss and loss.epoch
-    return f"SearchIndex {source.resource}, revision {hashlib.sha256(repr(parts).encode()).hexdigest()[:12]}"
+    return f"SearchIndex {source.resource}, revision {short_digest(repr(parts), length=12)}"
 
 
-async def _delete(env: Env, found: Object, index: SearchIndex, stored: Object | None) -> None:
+async def _delete(env: Env, resource: Object, index: SearchIndex, stored: Object | None) -> None:
     """Clean up and release the resource. Raises Unavailable while it must wait."""
     if stored is not None and not _unsupported(stored):
         cluster = DatabaseCluster.model_validate(stored)
@@ -177,8 +177,8 @@ async def _delete(env: Env, found: Object, index: SearchIndex, stored: Object | 
                 message = f"The slot can be dropped only while the cluster runs: {error}."
                 raise Unavailable(message, reason="ClusterUnavailable") from error
     if index.spec.deletion_policy == "Delete":
-        await _delete_index(env, found, index)
-    await set_finalizer(env, found, FINALIZER, present=False)
+        await _delete_index(env, resource, index)
+    await set_finalizer(env, resource, FINALIZER, present=False)
 
 
 async def _remove(env: Env, cluster: Object, source: Source) -> None:
@@ -193,15 +193,15 @@ async def _remove(env: Env, cluster: Object, source: Source) -> None:
         await _remove(env, cluster, replace(source, database="postgres"))  # the logins outlive a dropped database
 
 
-async def _delete_index(env: Env, found: Object, index: SearchIndex) -> None:
+async def _delete_index(env: Env, resource: Object, index: SearchIndex) -> None:
     """Let the worker delete the index, because the operator never connects to a target."""
     with suppress(Refused):  # no worker is left then
         await worker.refuse_protected_secrets(env, index)
     if await worker.request_deletion(env, index):
         if (await worker.read_report(env, index)).reason == DELETED:
             return
-        waited = env.now() - datetime.fromisoformat(found["metadata"]["deletionTimestamp"])
+        waited = env.now() - datetime.fromisoformat(resource["metadata"]["deletionTimestamp"])
         if waited.total_seconds() < INDEX_DELETION_TIMEOUT:
             raise Unavailable("Waiting up to two minutes for the worker to delete the index.", reason="DeletingIndex")
     message = f"No worker could delete the index {index.spec.target.index}. If it exists, delete it manually."
-    await env.recorder.record(found, "IndexNotDeleted", message, kind="Warning")
+    await env.recorder.record(resource, "IndexNotDeleted", message, kind="Warning")

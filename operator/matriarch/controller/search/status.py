@@ -54,9 +54,9 @@ async def report(env: Env, found: Object, observed: Observed) -> Verdict:
     return verdict
 
 
-def next_status(found: Object, observed: Observed, now: datetime) -> Object:
+def next_status(resource: Object, observed: Observed, now: datetime) -> Object:
     """Return the whole status. Pure."""
-    index = SearchIndex.model_validate(found)
+    index = SearchIndex.model_validate(resource)
     verdict = _verdict(index, observed)
     worker = observed.report
     slot = observed.slot
@@ -71,7 +71,7 @@ def next_status(found: Object, observed: Observed, now: datetime) -> Object:
     )
     phase = verdict.reason if verdict.reason in ("Streaming", "Copying", "Suspended") else verdict.standing
     status = {
-        **common_status(found, phase, desired, now),
+        **common_status(resource, phase, desired, now),
         "slot": observed.slot_name or index.status.slot,
         "progress": None if worker.copied_rows is None else progress,
         "lagSeconds": None if observed.is_blocked or index.spec.suspend else _seconds_since(since, now),
@@ -119,7 +119,7 @@ def _was_ready(index: SearchIndex) -> bool:
 
 
 def _warnings(index: SearchIndex, observed: Observed, verdict: Verdict, rejected: int) -> list[Condition]:
-    found = []
+    warnings = []
     if observed.dropped:
         reason = "WalCapExceeded"
         cause = f"it retained {observed.dropped.retained_bytes // MIB} MiB (maxRetainedWal)"
@@ -127,25 +127,25 @@ def _warnings(index: SearchIndex, observed: Observed, verdict: Verdict, rejected
             reason = "SlotInvalidated"
             cause = "PostgreSQL invalidated it at the cluster's own limit for slots"
         message = f"The slot was dropped because {cause}. The index is outdated until a new copy has finished."
-        found.append(Condition("SlotDropped", "True", reason, message))
+        warnings.append(Condition("SlotDropped", "True", reason, message))
     elif verdict.reason != STREAMING:
-        found += _previous(index, "SlotDropped")
+        warnings += _previous(index, "SlotDropped")
     if observed.report.lossy_fields is None:
-        found += _previous(index, "LossyMapping")
+        warnings += _previous(index, "LossyMapping")
     elif observed.report.lossy_fields:
         message = (
             f"Searches can miss rows, because {observed.report.lossy_fields}. To rebuild the index, set another "
             f"target.index, or delete {index.spec.target.index} in the engine. To keep a type, put it in "
             "target.mappings."
         )
-        found.append(Condition("LossyMapping", "True", "FieldTypesDiffer", message))
+        warnings.append(Condition("LossyMapping", "True", "FieldTypesDiffer", message))
     if rejected:
         message = (
             f"{rejected} rows are missing or outdated. `kubectl logs deployment/{search.name(index.metadata.name)}` "
             f"shows their IDs and causes. Correct the rows, or the mapping and then set the annotation {RECOPY}."
         )
-        found.append(Condition("DocumentsRejected", "True", "RowsLeftOut", message))
-    return found
+        warnings.append(Condition("DocumentsRejected", "True", "RowsLeftOut", message))
+    return warnings
 
 
 def _previous(index: SearchIndex, kind: str) -> list[Condition]:

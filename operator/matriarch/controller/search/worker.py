@@ -11,7 +11,7 @@ from matriarch.api.search import SearchIndex, SearchTarget
 from matriarch.common import pki
 from matriarch.common.documents import to_document
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.controller.cluster.objects.drift import comparable, is_there
+from matriarch.controller.cluster.objects.drift import comparable, is_subset
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.monitor_client import Monitor
 from matriarch.controller.protected_secrets import SecretGuard
@@ -50,7 +50,7 @@ async def apply(env: Env, index: SearchIndex, cluster: DatabaseCluster, source: 
         search.secret(index, cluster, files),
         search.deployment(index, cluster, images[min(images)], config),
     ):
-        if not is_there(comparable(desired), existing[desired["kind"]]):
+        if not is_subset(comparable(desired), existing[desired["kind"]]):
             await env.kube.apply(desired, manager=MANAGER)
 
 
@@ -69,23 +69,25 @@ async def refuse_protected_secrets(env: Env, index: SearchIndex) -> None:
             if secret and (not pki.fingerprints(bundle) or "PRIVATE KEY" in bundle):  # certificates are public
                 await guard.check("target.ca", target.ca.secret_name, secret, [key])
     except Refused as error:
-        if error.reason == "SecretRefused" and (found := await _deployment(env, index)):
-            await env.kube.delete("Deployment", namespace, found["metadata"]["name"], uid=found["metadata"]["uid"])
+        if error.reason == "SecretRefused" and (deployment := await _deployment(env, index)):
+            await env.kube.delete(
+                "Deployment", namespace, deployment["metadata"]["name"], uid=deployment["metadata"]["uid"]
+            )
         raise
 
 
 async def stop(env: Env, index: SearchIndex) -> None:
-    if (found := await _deployment(env, index)) and found["spec"]["replicas"]:
-        await _patch(env, found, {"replicas": 0})
+    if (deployment := await _deployment(env, index)) and deployment["spec"]["replicas"]:
+        await _patch(env, deployment, {"replicas": 0})
 
 
 async def request_deletion(env: Env, index: SearchIndex) -> bool:
     """Restart the worker so that it deletes the index. Return False if there is no worker."""
-    found = await _deployment(env, index)
+    deployment = await _deployment(env, index)
     spec = {"replicas": 1, "template": {"metadata": {"annotations": {search.DELETE_INDEX: "true"}}}}
-    if found and not is_there(spec, found["spec"]):
-        await _patch(env, found, spec)
-    return found is not None
+    if deployment and not is_subset(spec, deployment["spec"]):
+        await _patch(env, deployment, spec)
+    return deployment is not None
 
 
 async def read_report(env: Env, index: SearchIndex) -> Report:
@@ -138,13 +140,17 @@ async def _check_secrets(env: Env, namespace: str, target: SearchTarget) -> None
             raise Unavailable(message, reason="SecretMissing")
 
 
-def _is_own(found: Object, index: SearchIndex) -> bool:
-    return bool(labels_of(found).get(search.SEARCH_OF) == index.metadata.name)
+def _is_own(resource: Object, index: SearchIndex) -> bool:
+    return bool(labels_of(resource).get(search.SEARCH_OF) == index.metadata.name)
 
 
 async def _deployment(env: Env, index: SearchIndex) -> Object | None:
-    found = await env.kube.get("Deployment", index.metadata.namespace, search.name(index.metadata.name))
-    return found if found and _is_own(found, index) and "deletionTimestamp" not in found["metadata"] else None
+    deployment = await env.kube.get("Deployment", index.metadata.namespace, search.name(index.metadata.name))
+    return (
+        deployment
+        if deployment and _is_own(deployment, index) and "deletionTimestamp" not in deployment["metadata"]
+        else None
+    )
 
 
 async def _patch(env: Env, deployment: Object, spec: Object) -> None:

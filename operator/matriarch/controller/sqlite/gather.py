@@ -17,7 +17,7 @@ from matriarch.common.units import quantity
 from matriarch.controller.agent_client import read_body
 from matriarch.controller.backup.context import is_finished
 from matriarch.controller.cluster import facts as cluster_facts
-from matriarch.controller.cluster.objects.ownership import belongs
+from matriarch.controller.cluster.objects.ownership import belongs_to_cluster
 from matriarch.controller.cluster.spec import parse
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import image
@@ -50,26 +50,26 @@ class SqliteView:
 async def gather(resource: Object, env: Env) -> SqliteView:
     """Return the view of one cluster. Raises Unreadable if the resource cannot be parsed, or Unavailable."""
     cluster = parse(resource)
-    b = Blueprint(cluster, fill(cluster.name, cluster.spec), image(env, cluster))
-    instance = sqlite.claim_name(b.name)
-    existing, taken = await _read_objects(b, env)
+    blueprint = Blueprint(cluster, fill(cluster.name, cluster.spec), image(env, cluster))
+    instance = sqlite.claim_name(blueprint.name)
+    existing, taken = await _read_objects(blueprint, env)
     claim_object = existing.get(Ref("PersistentVolumeClaim", instance))
     pod_object = existing.get(Ref("Pod", instance))
     claim = cluster_facts.claim(claim_object) if claim_object is not None else None
     pod = cluster_facts.pod(pod_object, container=sqlite_objects.CONTAINER) if pod_object is not None else None
     refused = refusals(cluster)
-    restore = await _creating_restore(b, env)
+    restore = await _creating_restore(blueprint, env)
     if claim is not None and claim.version and not claim.terminating:
         refused.append(f"spec.engine: PVC {instance} holds PostgreSQL's data; give the SQLite cluster another name")
     annotations = (claim_object["metadata"].get("annotations") or {}) if claim_object is not None else {}
     recorded = annotations.get(sqlite_objects.IDENTIFIER, "")
-    identifier = recorded if recorded.isdecimal() else cluster.status.system_identifier or _identifier(b)
-    report = await _read_report(pod, b, env)
-    shipping = await gather_shipping(env, b, identifier, report, awaits_restore=restore is not None)
+    identifier = recorded if recorded.isdecimal() else cluster.status.system_identifier or _identifier(blueprint)
+    report = await _read_report(pod, blueprint, env)
+    shipping = await gather_shipping(env, blueprint, identifier, report, awaits_restore=restore is not None)
     facts = SqliteFacts(
         instance=instance,
         storage_bytes=int(quantity(cluster.spec.storage.size)),
-        pod_hash=sqlite_objects.pod_hash(b, shipping.sidecar if shipping else None),
+        pod_hash=sqlite_objects.pod_hash(blueprint, shipping.sidecar if shipping else None),
         established=cluster.status.system_identifier is not None,
         claim=claim,
         pod=pod,
@@ -83,7 +83,7 @@ async def gather(resource: Object, env: Env) -> SqliteView:
     )
     return SqliteView(
         resource=resource,
-        blueprint=b,
+        blueprint=blueprint,
         facts=facts,
         existing=existing,
         identifier=identifier,
@@ -92,45 +92,49 @@ async def gather(resource: Object, env: Env) -> SqliteView:
     )
 
 
-def _identifier(b: Blueprint) -> str:
+def _identifier(blueprint: Blueprint) -> str:
     """Derive a number of 19 digits, like a system identifier, from the cluster's UID."""
-    return str(10**18 + int.from_bytes(hashlib.sha256(b.cluster.metadata.uid.encode()).digest()[:7]))
+    return str(10**18 + int.from_bytes(hashlib.sha256(blueprint.cluster.metadata.uid.encode()).digest()[:7]))
 
 
-async def _read_objects(b: Blueprint, env: Env) -> tuple[dict[Ref, Object], tuple[str, ...]]:
+async def _read_objects(blueprint: Blueprint, env: Env) -> tuple[dict[Ref, Object], tuple[str, ...]]:
     """Return the cluster's objects, and the foreign objects that have one of their names."""
-    instance = sqlite.claim_name(b.name)
+    instance = sqlite.claim_name(blueprint.name)
     refs = [
         Ref("PersistentVolumeClaim", instance),
         Ref("Pod", instance),
-        Ref("Secret", names.app_secret(b.name)),
-        *(Ref(obj["kind"], obj["metadata"]["name"]) for obj in job_access(b)),
+        Ref("Secret", names.app_secret(blueprint.name)),
+        *(Ref(obj["kind"], obj["metadata"]["name"]) for obj in job_access(blueprint)),
     ]
-    objects = await asyncio.gather(*(env.kube.get(kind, b.namespace, name) for kind, name in refs))
-    found = {ref: obj for ref, obj in zip(refs, objects, strict=True) if obj is not None}
-    own = {ref: obj for ref, obj in found.items() if belongs(obj, b.name, b.cluster.metadata.uid)}
-    return own, tuple(f"{ref.kind} {ref.name}" for ref in found if ref not in own)
+    objects = await asyncio.gather(*(env.kube.get(kind, blueprint.namespace, name) for kind, name in refs))
+    existing = {ref: obj for ref, obj in zip(refs, objects, strict=True) if obj is not None}
+    own = {
+        ref: obj
+        for ref, obj in existing.items()
+        if belongs_to_cluster(obj, blueprint.name, blueprint.cluster.metadata.uid)
+    }
+    return own, tuple(f"{ref.kind} {ref.name}" for ref in existing if ref not in own)
 
 
-async def _creating_restore(b: Blueprint, env: Env) -> Object | None:
-    if (uid := b.cluster.metadata.annotations.get(RESTORED_BY)) is None:
+async def _creating_restore(blueprint: Blueprint, env: Env) -> Object | None:
+    if (uid := blueprint.cluster.metadata.annotations.get(RESTORED_BY)) is None:
         return None
-    restores = await env.kube.list("Restore", b.namespace)
+    restores = await env.kube.list("Restore", blueprint.namespace)
     return next((r for r in restores if r["metadata"]["uid"] == uid and not is_finished(r)), None)
 
 
-async def _read_report(pod: Pod | None, b: Blueprint, env: Env) -> Report | None:
+async def _read_report(pod: Pod | None, blueprint: Blueprint, env: Env) -> Report | None:
     if pod is None or not pod.running or not pod.ip:
         return None
     url = f"http://{f'[{pod.ip}]' if ':' in pod.ip else pod.ip}:{PORT}{STATUS_PATH}"
     try:
         with env.places.waiting():
             async with (
-                asyncio.timeout(b.defaults.health_timeout_milliseconds / 1000),
+                asyncio.timeout(blueprint.defaults.health_timeout_milliseconds / 1000),
                 aiohttp.ClientSession(auto_decompress=False, raise_for_status=True) as session,
                 session.get(url, allow_redirects=False) as response,
             ):
                 return decode(Report, json.loads(await read_body(response)))
     except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
-        log.debug("%s/%s: no report from the Pod: %r", b.namespace, b.name, error)
+        log.debug("%s/%s: no report from the Pod: %r", blueprint.namespace, blueprint.name, error)
         return None

@@ -45,39 +45,39 @@ def shipping_location(cluster: DatabaseCluster, identifier: str) -> StoreLocatio
 
 
 async def gather_shipping(
-    env: Env, b: Blueprint, identifier: str, report: Report | None, *, awaits_restore: bool
+    env: Env, blueprint: Blueprint, identifier: str, report: Report | None, *, awaits_restore: bool
 ) -> ShippingView | None:
     """Return the view, or None if shipping is not enabled."""
-    place = shipping_location(b.cluster, identifier)
-    settings = b.cluster.spec.backup
-    if place is None or settings is None or settings.shipping is None:
+    location = shipping_location(blueprint.cluster, identifier)
+    settings = blueprint.cluster.spec.backup
+    if location is None or settings is None or settings.shipping is None:
         return None
-    needs = await store.needs(env.kube, b.namespace, place)
-    claim = store.desired_claim(place, b.namespace, labels(b.name, "store"))
+    needs = await store.needs(env.kube, blueprint.namespace, location)
+    claim = store.desired_claim(location, blueprint.namespace, labels(blueprint.name, "store"))
     unmet = [need for need in needs if claim is None or need.kind != claim["kind"]]
     obstacle = check_dependencies(unmet)
     if awaits_restore:  # Litestream would add its tables to the file that the Restore expects to be empty
         obstacle = Verdict.working("Restoring", "Shipping starts when the Restore has finished.")
     spec = ShippingSpec(
         database=sqlite.DATABASE_PATH,
-        store=store.spec(place),
-        sync_interval_milliseconds=b.defaults.sync_interval_milliseconds,
+        store=store.spec(location),
+        sync_interval_milliseconds=blueprint.defaults.sync_interval_milliseconds,
         recovery_window_days=settings.shipping.recovery_window_days or DEFAULT_RECOVERY_WINDOW_DAYS,
     )
     sidecar = SidecarSettings(
         litestream_image=env.settings.litestream_image,
         spec=json.dumps(encode(spec), sort_keys=True),
-        store_files=await store.match_spelling(env.kube, b.namespace, store.store_files(place)),
-        claim=store.claim(place),
+        store_files=await store.match_spelling(env.kube, blueprint.namespace, store.store_files(location)),
+        claim=store.claim(location),
     )
     return ShippingView(
         facts=ShippingFacts(
-            store=place.store.name,
+            store=location.store.name,
             interval=timedelta(milliseconds=spec.sync_interval_milliseconds),
             obstacle=obstacle,
             state=(report.shipping if report is not None else None) or ShippingState(),
         ),
-        place=place,
+        place=location,
         recovery_window_days=spec.recovery_window_days,
         sidecar=sidecar if obstacle is None else None,
         missing_claim=claim if any(n.kind == "PersistentVolumeClaim" and n.found is None for n in needs) else None,

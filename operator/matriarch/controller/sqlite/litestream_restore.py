@@ -19,8 +19,8 @@ async def ask_source(env: Env, restore: Restore, source: RestoreSourceState) -> 
     The store alone cannot show that nothing was written between its last file and the target.
     """
     time = _time(restore)
-    found = await env.kube.get("DatabaseCluster", restore.metadata.namespace, source.ships) if source.ships else None
-    shipping = (await gather(found, env)).shipping if found is not None else None
+    cluster = await env.kube.get("DatabaseCluster", restore.metadata.namespace, source.ships) if source.ships else None
+    shipping = (await gather(cluster, env)).shipping if cluster is not None else None
     if shipping is None:
         return None, None
     created = datetime.fromisoformat(restore.metadata.creation_timestamp or "")

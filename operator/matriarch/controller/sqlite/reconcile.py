@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from matriarch.controller.backup import health
-from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_there
+from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_subset
 from matriarch.controller.cluster.objects.metadata import sync_metadata
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
@@ -17,31 +17,31 @@ from matriarch.controller.writes import write_refused
 from matriarch.decide.cluster import hibernation, storage_class
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.operations.holder import HIBERNATION, Operation, find_holder
-from matriarch.decide.sqlite.cluster import SqlitePlan, not_grown, plan_cluster
+from matriarch.decide.sqlite.cluster import SqlitePlan, plan_cluster, rejected_expansion_verdict
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources import sqlite_objects
 from matriarch.resources.rbac import job_access
 
-WHILE_WORKING = 2.0  # seconds between reconciles
+WORKING_POLL = 2.0  # seconds between reconciles
 
 
 async def reconcile_sqlite(resource: Object, env: Env) -> float:
     """Reconcile one cluster, and return the seconds until its next reconcile. Raises Unreadable."""
     view = await gather(resource, env)
     health.wake(env, resource)
-    b = view.blueprint
-    begins_to_stop = view.facts.hibernates and all(c.type != "Hibernated" for c in b.cluster.status.conditions)
-    async with admission(env, b.namespace, b.name, needed=begins_to_stop) as operations:
-        if (holder := find_holder(Operation(HIBERNATION, b.name, env.now()), operations)) is None:
-            return await _carry_out(plan_cluster(view.facts), view, env)
+    blueprint = view.blueprint
+    begins_to_stop = view.facts.hibernates and all(c.type != "Hibernated" for c in blueprint.cluster.status.conditions)
+    async with admission(env, blueprint.namespace, blueprint.name, needed=begins_to_stop) as operations:
+        if (holder := find_holder(Operation(HIBERNATION, blueprint.name, env.now()), operations)) is None:
+            return await _execute_plan(plan_cluster(view.facts), view, env)
     view = replace(view, facts=replace(view.facts, hibernate=False))
     plan = plan_cluster(view.facts)
-    return await _carry_out(replace(plan, verdict=hibernation.postpone(plan.verdict, str(holder))), view, env)
+    return await _execute_plan(replace(plan, verdict=hibernation.postpone(plan.verdict, str(holder))), view, env)
 
 
-async def _carry_out(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
+async def _execute_plan(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
     verdict = plan.verdict
     interval = view.blueprint.defaults.health_interval_milliseconds / 1000
     try:
@@ -57,53 +57,53 @@ async def _carry_out(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
         return interval
     await report(view, verdict, env)
     working = verdict.standing is Readiness.WORKING or (view.shipping is not None and view.shipping.facts.is_starting)
-    return min(WHILE_WORKING, interval) if working else interval
+    return min(WORKING_POLL, interval) if working else interval
 
 
 async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
     """Execute the plan. Return its verdict, or another one if the volume cannot grow."""
-    b = view.blueprint
+    blueprint = view.blueprint
     facts = view.facts
     if plan.create_claim:
-        claim = await env.kube.create(sqlite_objects.new_claim(b, view.identifier))
+        claim = await env.kube.create(sqlite_objects.new_claim(blueprint, view.identifier))
     else:
         claim = view.existing[Ref("PersistentVolumeClaim", facts.instance)]
     uid = claim["metadata"]["uid"]
-    metadata = {"uid": uid, "annotations": sqlite_objects.claim_annotations(b, view.identifier, uid)}
-    if not is_there(metadata, claim["metadata"]):
-        await env.kube.patch("PersistentVolumeClaim", b.namespace, facts.instance, {"metadata": metadata})
-    for wanted in (*job_access(b), *([sqlite_objects.app_secret(b)] if plan.publish_secret else [])):
-        await _apply(wanted, view, env)
+    metadata = {"uid": uid, "annotations": sqlite_objects.claim_annotations(blueprint, view.identifier, uid)}
+    if not is_subset(metadata, claim["metadata"]):
+        await env.kube.patch("PersistentVolumeClaim", blueprint.namespace, facts.instance, {"metadata": metadata})
+    for desired in (*job_access(blueprint), *([sqlite_objects.app_secret(blueprint)] if plan.publish_secret else [])):
+        await _apply(desired, view, env)
     if view.shipping is not None and view.shipping.missing_claim is not None:
         await create_if_absent(env, view.shipping.missing_claim)
     if plan.create_pod:
         sidecar = view.shipping.sidecar if view.shipping is not None else None
         node = await node_of_source(env, view.restore) if view.restore is not None else None
         await env.kube.create(
-            sqlite_objects.pod(b, create_database=not facts.established, prefer_node=node, sidecar=sidecar)
+            sqlite_objects.pod(blueprint, create_database=not facts.established, prefer_node=node, sidecar=sidecar)
         )
     if plan.delete_pod and facts.pod is not None:
-        await env.kube.delete("Pod", b.namespace, facts.instance, uid=facts.pod.uid)
+        await env.kube.delete("Pod", blueprint.namespace, facts.instance, uid=facts.pod.uid)
         message = f"Pod {facts.instance}: {plan.why_deleted}."
         await env.recorder.record(view.resource, "PodDeleted", message, kind="Normal")
     if plan.discard_claim:
-        await env.kube.delete("PersistentVolumeClaim", b.namespace, facts.instance, uid=uid)
+        await env.kube.delete("PersistentVolumeClaim", blueprint.namespace, facts.instance, uid=uid)
     if plan.grow_claim:
-        larger = {"spec": {"resources": {"requests": {"storage": b.cluster.spec.storage.size}}}}
+        larger = {"spec": {"resources": {"requests": {"storage": blueprint.cluster.spec.storage.size}}}}
         try:
-            await env.kube.patch("PersistentVolumeClaim", b.namespace, facts.instance, larger)
+            await env.kube.patch("PersistentVolumeClaim", blueprint.namespace, facts.instance, larger)
         except (Forbidden, Invalid) as error:
-            return not_grown(facts, error.said)
+            return rejected_expansion_verdict(facts, error.server_message)
     return plan.verdict
 
 
-async def _apply(wanted: Object, view: SqliteView, env: Env) -> None:
+async def _apply(desired: Object, view: SqliteView, env: Env) -> None:
     """Apply an object that is missing or differs. A foreign object that has appeared meanwhile is not overwritten."""
-    found = view.existing.get(Ref(wanted["kind"], wanted["metadata"]["name"]))
+    existing = view.existing.get(Ref(desired["kind"], desired["metadata"]["name"]))
     now = env.now()
-    if (is_there(wanted, found) or env.rewritten.expected(wanted, found, now)) and not has_stale_annotations(
-        wanted, found
+    if (is_subset(desired, existing) or env.rewritten.expected(desired, existing, now)) and not has_stale_annotations(
+        desired, existing
     ):
         return
-    write = env.kube.apply_new if found is None else env.kube.apply
-    env.rewritten.applied(wanted, await write(wanted, manager=MANAGER), now)
+    write = env.kube.apply_new if existing is None else env.kube.apply
+    env.rewritten.applied(desired, await write(desired, manager=MANAGER), now)

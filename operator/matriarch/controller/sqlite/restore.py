@@ -14,7 +14,7 @@ from matriarch.decide.restore.facts import RestoreStep, SqliteRestoreFacts
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Object
 from matriarch.resources import sqlite
-from matriarch.resources.jobs.job import VOLUME_KEPT
+from matriarch.resources.jobs.job import FINISHED_TTL_WITH_VOLUME
 
 
 async def read_sqlite_facts(
@@ -76,8 +76,8 @@ async def pods_using_volume(env: Env, namespace: str, cluster: str) -> tuple[str
 
 async def node_of_source(env: Env, restore: Object) -> str | None:
     """Return the node of the local store that a Restore reads. Its Job must mount both that volume and the new one."""
-    place = (await source_of(Restore.model_validate(restore), env)).place
-    if place is None or (claim := store.claim(place)) is None:
+    location = (await source_of(Restore.model_validate(restore), env)).place
+    if location is None or (claim := store.claim(location)) is None:
         return None
     return node_of(await env.kube.get("PersistentVolumeClaim", restore["metadata"]["namespace"], claim))
 
@@ -86,4 +86,4 @@ async def release_volume(env: Env, job: Object) -> None:
     """Give a restore Job a TTL once its outcome is in the status. Even a finished Pod keeps a PVC from deletion."""
     spec = job["spec"]
     if sqlite.VOLUME_LABEL in spec["template"]["metadata"]["labels"] and "ttlSecondsAfterFinished" not in spec:
-        await expire_soon(env, job, VOLUME_KEPT)
+        await expire_soon(env, job, FINISHED_TTL_WITH_VOLUME)

@@ -22,56 +22,61 @@ from matriarch.resources import names, sqlite
 
 async def report(view: SqliteView, verdict: Verdict, env: Env) -> None:
     """Write the status if it changed."""
-    b = view.blueprint
+    blueprint = view.blueprint
     now = env.now()
     before = own_fields(status_of(view.resource))
-    wanted = _status(view, verdict, now)
+    desired = _status(view, verdict, now)
     reported = parse_time(before.get("reportedAt"))
-    fresh = reported is not None and now - reported < timedelta(milliseconds=b.defaults.sync_interval_milliseconds)
-    changed = _without_sizes(before) != _without_sizes(wanted)
-    if changed or (not fresh and before.get("sqlite") != wanted["sqlite"]):
-        await write(view.resource, wanted, env)
+    fresh = reported is not None and now - reported < timedelta(
+        milliseconds=blueprint.defaults.sync_interval_milliseconds
+    )
+    changed = _without_sizes(before) != _without_sizes(desired)
+    if changed or (not fresh and before.get("sqlite") != desired["sqlite"]):
+        await write(view.resource, desired, env)
     if changed:
-        env.enqueue(OF_CLUSTER, b.namespace, b.name)  # Backups may be waiting for the cluster
+        env.enqueue(OF_CLUSTER, blueprint.namespace, blueprint.name)  # Backups may be waiting for the cluster
 
 
 def _without_sizes(status: Object) -> Object:
-    found = {key: value for key, value in status.items() if key != "reportedAt"}
-    found["sqlite"] = {key: value for key, value in status.get("sqlite", {}).items() if not key.endswith("Bytes")}
-    if status.get("recoverableUntil") == found["sqlite"].get("shipping", {}).get("shippedUntil"):
-        found.pop("recoverableUntil", None)  # it advances with the shipped changes
-    found["sqlite"]["shipping"] = {**found["sqlite"].get("shipping", {}), "shippedUntil": None}
-    found["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
-    return found
+    fields = {key: value for key, value in status.items() if key != "reportedAt"}
+    fields["sqlite"] = {key: value for key, value in status.get("sqlite", {}).items() if not key.endswith("Bytes")}
+    if status.get("recoverableUntil") == fields["sqlite"].get("shipping", {}).get("shippedUntil"):
+        fields.pop("recoverableUntil", None)  # it advances with the shipped changes
+    fields["sqlite"]["shipping"] = {**fields["sqlite"].get("shipping", {}), "shippedUntil": None}
+    fields["conditions"] = sorted(status.get("conditions") or (), key=lambda c: str(c["type"]))
+    return fields
 
 
 def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
-    b = view.blueprint
+    blueprint = view.blueprint
     facts = view.facts
     ready = is_pod_ready(view.facts)
     shipping = shipping_condition(view.shipping.facts if view.shipping is not None else None, now)
-    wanted = [*cluster_conditions(facts, verdict), *([] if facts.hibernates else [shipping])]
+    desired = list(cluster_conditions(facts, verdict))
+    if not facts.hibernates:
+        desired.append(shipping)
+    unready_state = "hibernated" if facts.hibernates else "waiting"
     instance = {
         "name": facts.instance,
         "role": "primary",
-        "state": "running" if ready else "hibernated" if facts.hibernates else "waiting",
+        "state": "running" if ready else unready_state,
         "ready": ready,
         "node": (facts.pod.node if facts.pod is not None else "") or None,
         "address": (facts.pod.ip if facts.pod is not None else "") or None,
     }
     shipped_until = rfc3339(view.shipping.facts.shipped_until) if view.shipping is not None else None
     status = {
-        **common_status(view.resource, phase(verdict), wanted, now),
+        **common_status(view.resource, phase(verdict), desired, now),
         "instances": int(facts.pod is not None),
         "readyInstances": int(ready),
         "primary": facts.instance if ready else None,
         "instanceStatuses": [without_none(instance)],
         "volumeSize": size_text(facts.claim.requested) if facts.claim is not None else None,
         "awaitsVolumes": facts.awaits_volume or None,
-        "selector": names.selector_text(b.name),
+        "selector": names.selector_text(blueprint.name),
         "systemIdentifier": view.identifier if facts.established or ready else None,
         "effective": _effective(view),
-        "endpoints": {"secret": names.app_secret(b.name)},
+        "endpoints": {"secret": names.app_secret(blueprint.name)},
         "sqlite": _file(view),
         "recoverableUntil": recovery_point.of_sqlite(status_of(view.resource), shipped_until),
         "reportedAt": rfc3339(now),
@@ -80,9 +85,9 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
 
 
 def _file(view: SqliteView) -> Object:
-    found: Object = {"claimName": view.facts.instance, "mountPath": sqlite.MOUNT_PATH}
+    fields: Object = {"claimName": view.facts.instance, "mountPath": sqlite.MOUNT_PATH}
     if (report := view.facts.report) is not None:
-        found |= {
+        fields |= {
             "version": report.version[:32],
             "sizeBytes": report.size_bytes,
             "freeBytes": report.free_bytes,
@@ -90,7 +95,7 @@ def _file(view: SqliteView) -> Object:
         }
     if (shipping := view.shipping) is not None:
         until = shipping.facts.shipped_until
-        found["shipping"] = without_none(
+        fields["shipping"] = without_none(
             {
                 "store": shipping.facts.store,
                 "location": address(shipping.place),
@@ -99,7 +104,7 @@ def _file(view: SqliteView) -> Object:
                 "shippedUntil": rfc3339(until),
             }
         )
-    return without_none(found)
+    return without_none(fields)
 
 
 def _effective(view: SqliteView) -> Object:

@@ -29,12 +29,12 @@ from matriarch.topology.engine import Members
 
 def describe(view: TopologyView, journal: StoredJournal) -> Topology:
     """Return the engine's input. The engine must have been chosen."""
-    b = view.blueprint
+    blueprint = view.blueprint
     members = (
         Member(
             name=name,
             role=role_of(name),
-            host=names.write_host(member_cluster(b.name, name), b.namespace),
+            host=names.write_host(member_cluster(blueprint.name, name), blueprint.namespace),
             ready=view.member_facts(name, state).verdict.standing is Readiness.READY,
             leaving=name not in view.wanted,
         )
@@ -46,27 +46,27 @@ def describe(view: TopologyView, journal: StoredJournal) -> Topology:
 
 def describe_spec(view: TopologyView, engine: EngineName) -> Topology:
     """Return what the spec alone decides, without the members."""
-    b = view.blueprint
+    blueprint = view.blueprint
     return Topology(
         engine=engine,
-        database=b.defaults.database,
-        owner=b.defaults.owner,
+        database=blueprint.defaults.database,
+        owner=blueprint.defaults.owner,
         members=(),
         tables=view.tables,
         buckets=view.sharded.buckets or 12,
         home_writer=view.multi_primary.home_writer,
-        converting=CONVERTING in b.cluster.metadata.annotations,
+        converting=CONVERTING in blueprint.cluster.metadata.annotations,
         unlisted_tables=view.sharded.unlisted_tables or "reference",
         reference_tables=view.reference_tables,
     )
 
 
 def members_of(view: TopologyView, journal: StoredJournal) -> Members:
-    b = view.blueprint
+    blueprint = view.blueprint
     topology = describe(view, journal)
-    superuser = password_in(view, b.superuser_secret)
-    owner = password_in(view, b.app_secret)
-    authority = pki.text(view.existing.get(Ref("Secret", names.authority(b.name))), "tls.crt")
+    superuser = password_in(view, blueprint.superuser_secret)
+    owner = password_in(view, blueprint.app_secret)
+    authority = pki.text(view.existing.get(Ref("Secret", names.authority(blueprint.name))), "tls.crt")
 
     @functools.cache
     def tls(host: str) -> ssl.SSLContext:

@@ -5,12 +5,12 @@ The members of a sharded cluster then get a common restore point, to which a Res
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from matriarch.common.digests import short_digest
 from matriarch.controller.backup.context import (
     PINNED_LABEL,
     BackupContext,
@@ -66,18 +66,18 @@ async def _advance(backup: Object, context: BackupContext, env: Env) -> None:
         await _record(backup, status, verdict, env)
 
 
-def part_of(found: Object | None, name: str) -> Part:
+def part_of(resource: Object | None, name: str) -> Part:
     """Describe a member's Backup or Restore."""
-    if found is None:
+    if resource is None:
         return Part(name, Phase.FAILED, "it was deleted.")
-    status = status_of(found)
-    message = condition_of(found, "Ready").get("message", "")
-    return Part(name, Phase.FAILED if backup_defect(found) else Phase(status.get("phase") or Phase.PENDING), message)
+    status = status_of(resource)
+    message = condition_of(resource, "Ready").get("message", "")
+    return Part(name, Phase.FAILED if backup_defect(resource) else Phase(status.get("phase") or Phase.PENDING), message)
 
 
 def child_name(parent: str, member: str) -> str:
     """Return the name of a member's Backup or Restore. It fits a label."""
-    stem = parent if len(parent) <= 59 else f"{parent[:50]}{hashlib.sha256(parent.encode()).hexdigest()[:8]}"
+    stem = parent if len(parent) <= 59 else f"{parent[:50]}{short_digest(parent, length=8)}"
     return f"{stem}-{member}"
 
 
@@ -89,11 +89,11 @@ def _refusal(backup: Object, context: BackupContext) -> Verdict | None:
     spec = backup["spec"]
     if spec.get("method") == "logical" or "format" in spec:
         return Verdict.stalled("UnsupportedByMode", PHYSICAL_ONLY)
-    place = cluster_store_location(context, spec.get("store"))
-    if place is None:
+    location = cluster_store_location(context, spec.get("store"))
+    if location is None:
         message = f"DatabaseCluster {context.name} has no such store: set its spec.backup.stores, then try again."
         return Verdict.stalled("UnknownStore" if "store" in spec else "NoStore", message)
-    if _is_sharded(context) and restore_point.archive_store(context) != place.store.name:
+    if _is_sharded(context) and restore_point.archive_store(context) != location.store.name:
         message = (
             "A sharded cluster is restored to a common point in its members' WAL. Back it up to the object store "
             "of its WAL archive, and leave spec.backup.walArchive enabled."
@@ -110,10 +110,10 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
     listed = {entry["name"]: entry["backup"] for entry in status.get("members") or ()}
     if sharded and "restorePoint" not in status:  # shards may have come or gone since the Backup began
         listed = {member["name"]: listed[member["name"]] for member in current if member["name"] in listed}
-        wanted = [m for m in current if m["name"] not in listed]
+        desired = [m for m in current if m["name"] not in listed]
     else:
-        wanted = [] if listed else [m for m in current if m["state"] == "Active" and "primary" in m]
-    for member in wanted:
+        desired = [] if listed else [m for m in current if m["state"] == "Active" and "primary" in m]
+    for member in desired:
         manifest = _member_backup(backup, member)
         await create_if_absent(env, manifest)
         listed[member["name"]] = manifest["metadata"]["name"]
@@ -124,8 +124,8 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
         status |= {"id": name.id, "backupName": str(name), "startedAt": rfc3339(context.now)}
     if "restorePoint" not in status:
         status["clusterSpec"] = spec_to_restore(context.cluster_object, listed)
-    found = {member: await env.kube.get("Backup", context.namespace, name) for member, name in listed.items()}
-    parts = {member: part_of(found[member], name) for member, name in listed.items()}
+    member_backups = {member: await env.kube.get("Backup", context.namespace, name) for member, name in listed.items()}
+    parts = {member: part_of(member_backups[member], name) for member, name in listed.items()}
     for name in (m["name"] for m in current if sharded and m["state"] == "Leaving" and m.get("buckets") == 0):
         if name in parts and parts[name].phase is Phase.FAILED:  # its deletion has interrupted its backup
             parts[name] = Part(listed[name], Phase.PENDING, "its shard is being removed.")
@@ -133,7 +133,7 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
     kept = [member for member in listed if verdict is not None or parts[member].phase is Phase.COMPLETE]
     status["members"] = [{"name": member, "backup": listed[member]} for member in kept]
     if verdict is None:
-        status |= _totals([(found[member] or {})["status"] for member in kept])
+        status |= _totals([(member_backups[member] or {})["status"] for member in kept])
     return verdict
 
 
@@ -206,8 +206,8 @@ async def _pin_members_backups(context: BackupContext, env: Env) -> None:
         b["metadata"]["name"] for b in await env.kube.list("Backup", context.namespace, {PINNED_FOR: context.name})
     }
     for name in sorted(needed - pinned):
-        found = await env.kube.get("Backup", context.namespace, name)
-        if found is not None and not is_pinned(found):
+        member_backup = await env.kube.get("Backup", context.namespace, name)
+        if member_backup is not None and not is_pinned(member_backup):
             labels = {PINNED_LABEL: "true", PINNED_FOR: context.name}
             await env.kube.patch("Backup", context.namespace, name, {"metadata": {"labels": labels}})
     for name in sorted(pinned - needed):

@@ -7,12 +7,12 @@ record, so a restarted controller finds them again. A repair holds the cluster's
 from __future__ import annotations
 
 import copy
-import hashlib
 from dataclasses import asdict, replace
 
 from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel, to_snake
 
+from matriarch.common.digests import short_digest
 from matriarch.controller.backup import context as backup_context
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, read_job
@@ -43,6 +43,7 @@ from matriarch.resources.names import COMPARE, REPAIR
 from matriarch.resources.topology import member_cluster
 from matriarch.topology.engine import Operation
 
+_MAX_REQUEST_LENGTH = 100  # characters of an annotation that the status records
 MANAGER = "matriarch-comparison"
 DEFAULT_SCHEDULE = "0 3 * * *"
 OPERATION = Operation("repair")
@@ -83,11 +84,11 @@ async def _read_requests(view: TopologyView, run: Object, env: Env) -> dict[str,
     metadata = view.resource["metadata"]
     requests = {key: value for key, value in (metadata.get("annotations") or {}).items() if key in (COMPARE, REPAIR)}
     started = REPAIR if run.get("type") == "repair" else COMPARE
-    if started in requests and requests[started][:100] == run.get("request"):
+    if started in requests and requests[started][:_MAX_REQUEST_LENGTH] == run.get("request"):
         del requests[started]
         change = {"metadata": {"resourceVersion": metadata["resourceVersion"], "annotations": {started: None}}}
         await env.kube.patch("DatabaseCluster", metadata["namespace"], metadata["name"], change)
-    return {key: value[:100] for key, value in requests.items()}
+    return {key: value[:_MAX_REQUEST_LENGTH] for key, value in requests.items()}
 
 
 def _scheduled(view: TopologyView, status: Object) -> tuple[str | None, str | None]:
@@ -111,16 +112,19 @@ async def _advance(
     view: TopologyView, journal: StoredJournal, run: ComparisonState, env: Env
 ) -> tuple[ComparisonState, JobStatus]:
     """Take the run's next step. Return its new state, and the Job on which that is based."""
-    b = view.blueprint
+    blueprint = view.blueprint
     name = _job_name(view, run)
     writers = tuple(writer for writer, state in journal.members.items() if state != "Removed")
-    backups = [safety_backup(b.namespace, member_cluster(b.name, writer), _run_id(view, run)) for writer in writers]
+    backups = [
+        safety_backup(blueprint.namespace, member_cluster(blueprint.name, writer), _run_id(view, run))
+        for writer in writers
+    ]
     job = ABSENT
     outcomes = []
     if run.phase is ComparisonPhase.RUNNING:
-        job = await read_job(env, b.namespace, name, b.cluster.metadata.uid, view.now)
+        job = await read_job(env, blueprint.namespace, name, blueprint.cluster.metadata.uid, view.now)
     else:
-        outcomes = [backup_outcome(n, await env.kube.get("Backup", b.namespace, n)) for n in run.backups or ()]
+        outcomes = [backup_outcome(n, await env.kube.get("Backup", blueprint.namespace, n)) for n in run.backups or ()]
     facts = ComparisonFacts(
         now=view.now.replace(microsecond=0),
         writers=writers,
@@ -141,7 +145,7 @@ async def _advance(
             await create_if_absent(env, backup)
     elif plan.action is ComparisonAction.CREATE_JOB:
         task = CompareTask(topology=describe(view, journal), repair_from=run.source)
-        context = await backup_context.gather(b.namespace, b.name, env)
+        context = await backup_context.gather(blueprint.namespace, blueprint.name, env)
         template = job_template(env, context, None, task, name=name, owner=view.resource)
         await create_if_absent(env, comparison_job(replace(template, account=None)))
     return plan.run, job
@@ -168,7 +172,7 @@ def _result_fields(comparison: Comparison) -> Object:
 
 def _run_id(view: TopologyView, run: ComparisonState) -> str:
     identity = f"{view.blueprint.cluster.metadata.uid} {run.request} {rfc3339(run.started_at)}"
-    return hashlib.sha256(identity.encode()).hexdigest()[:10]
+    return short_digest(identity, length=10)
 
 
 def _job_name(view: TopologyView, run: ComparisonState) -> str:
@@ -178,11 +182,11 @@ def _job_name(view: TopologyView, run: ComparisonState) -> str:
 async def _report(view: TopologyView, status: Object, refusal: str | None, env: Env) -> None:
     resource = view.resource
     before = status_of(view.resource)
-    wanted = consistency(view.blueprint.name, status, refusal)
-    if not await report_part(env, resource, MANAGER, [CONDITION], filter(None, [wanted]), comparison=status):
+    desired = consistency(view.blueprint.name, status, refusal)
+    if not await report_part(env, resource, MANAGER, [CONDITION], filter(None, [desired]), comparison=status):
         return
     run = status.get("run") or {}
     if "finishedAt" in run and run != (before.get("comparison") or {}).get("run"):
-        is_good = run["phase"] == "Complete" and wanted is not None and wanted.status == "True"
-        message = f"{run['message']} {wanted.message}" if wanted and run["phase"] == "Complete" else run["message"]
+        is_good = run["phase"] == "Complete" and desired is not None and desired.status == "True"
+        message = f"{run['message']} {desired.message}" if desired and run["phase"] == "Complete" else run["message"]
         await env.recorder.record(resource, run["reason"], message, kind="Normal" if is_good else "Warning")

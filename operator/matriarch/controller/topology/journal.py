@@ -74,8 +74,8 @@ class StoredJournal:
 
 
 async def read_journal(env: Env, namespace: str, cluster: str) -> StoredJournal | None:
-    found = await env.kube.get("ConfigMap", namespace, topology.journal(cluster))
-    return StoredJournal(env, found) if found is not None else None
+    config_map = await env.kube.get("ConfigMap", namespace, topology.journal(cluster))
+    return StoredJournal(env, config_map) if config_map is not None else None
 
 
 async def acquire(env: Env, namespace: str, cluster: str, operation: Operation) -> bool:

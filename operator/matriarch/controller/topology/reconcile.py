@@ -42,8 +42,8 @@ from matriarch.topology.fdw.isolation import coordinator_parameters
 
 log = logging.getLogger(__name__)
 
-WHILE_WORKING = 2.0  # seconds between reconciles; the members' status is polled
-WHILE_REFUSED = 15.0
+WORKING_POLL = 2.0  # seconds between reconciles; the members' status is polled
+REFUSED_POLL = 15.0
 STEP_LIMIT = 40.0  # seconds for one step of the engine, which leaves time to report
 
 
@@ -55,7 +55,7 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         given = await read_given_passwords(view.blueprint, env.kube, superuser_access=True)
         if given.missing and Ref("Secret", names.authority(view.blueprint.name)) not in view.existing:
             await refuse(resource, waiting_verdict(given.missing), env)
-            return WHILE_WORKING
+            return WORKING_POLL
         journal = await objects.open_journal(view, env)
         await objects.write_credentials(view, given.values, env)
         await objects.write_services(view, env)
@@ -76,28 +76,28 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
             await _write_members(view, journal, env)
     except (Refused, Corrupt) as error:
         await refuse(resource, Verdict.stalled(error.reason, str(error)), env)
-        return WHILE_REFUSED
+        return REFUSED_POLL
     except (Forbidden, Invalid, WebhookUnavailable) as error:
         await refuse(resource, write_refused(error), env)
-        return WHILE_REFUSED
+        return REFUSED_POLL
     await reconcile_comparison(view, journal, env)
     advice = (Problem("ReviewSpec", text) for text in (*given.advice, *module_advice(view.blueprint)))
     outcome = replace(outcome, warnings=(*outcome.warnings, *advice, *engine_advice(view, journal, env.settings)))
     verdict = await report(view, journal, outcome, env)
-    return min(outcome.requeue, WHILE_WORKING) if verdict.standing is Readiness.WORKING else outcome.requeue
+    return min(outcome.requeue, WORKING_POLL) if verdict.standing is Readiness.WORKING else outcome.requeue
 
 
 async def _write_members(
     view: TopologyView, journal: StoredJournal, env: Env, restoring: Mapping[str, Mapping[str, str]] | None = None
 ) -> LostMembers:
     lost = await find_lost_members(view, journal, env)
-    b = view.blueprint
+    blueprint = view.blueprint
     engine = journal.state.get("engine")
     states = next_states(journal.members, view.wanted, frozenset(view.members), engine_chosen=engine is not None)
     needs_citus_image = record_image_need(view, journal, env.settings)
     manifests = {
         name: topology.member(
-            b,
+            blueprint,
             view.resource["spec"],
             name,
             _parameters(view, journal, name, state),

@@ -56,43 +56,43 @@ async def concerns_members(restore: Restore, env: Env) -> bool:
     return await _source(restore, env) is not None
 
 
-async def reconcile_restore(found: Object, restore: Restore, env: Env) -> float | None:
-    status = {key: value for key, value in status_of(found).items() if key != "steps"}
+async def reconcile_restore(resource: Object, restore: Restore, env: Env) -> float | None:
+    status = {key: value for key, value in status_of(resource).items() if key != "steps"}
     try:
-        verdict = run_once.detect_recreation(found) or await _advance(found, restore, status, env)
+        verdict = run_once.detect_recreation(resource) or await _advance(resource, restore, status, env)
     except REFUSALS as error:
         verdict = Verdict.stalled(getattr(error, "reason", "") or "Refused", str(error))
-    return await record_status(found, status, verdict, env)
+    return await record_status(resource, status, verdict, env)
 
 
 async def _source(restore: Restore, env: Env) -> Object | None:
     """Return the source Backup if it has members. A schedule's is its newest complete one before the target."""
     source = restore.spec.source
     namespace = restore.metadata.namespace
-    found: list[Object | None] = []
+    backups: list[Object | None] = []
     if source.backup is not None:
-        found = [await env.kube.get("Backup", namespace, source.backup.name)]
+        backups = [await env.kube.get("Backup", namespace, source.backup.name)]
     elif source.schedule is not None:
         chosen = restore.status.backup_name
-        found = [
+        backups = [
             backup
             for backup in await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: source.schedule.name})
             if backup.get("status", {}).get("phase") == Phase.COMPLETE
             and chosen in (None, backup["status"].get("backupName"))
         ]
-    parents = [backup for backup in found if backup is not None and backup.get("status", {}).get("members")]
+    parents = [backup for backup in backups if backup is not None and backup.get("status", {}).get("members")]
     target = restore.spec.recovery_target
     earlier = [backup for backup in parents if ended_before(backup, target)] if source.schedule else parents
     return max(earlier or parents[:1], key=lambda backup: backup["status"].get("finishedAt", ""), default=None)
 
 
-async def _advance(found: Object, restore: Restore, status: Object, env: Env) -> Verdict:
+async def _advance(resource: Object, restore: Restore, status: Object, env: Env) -> Verdict:
     namespace = restore.metadata.namespace
     name = restore.spec.target.cluster
     if restore.spec.in_place is not None:
         if (shard := await shard_restore.find_shard(restore, env)) is not None:
             status["step"] = MEMBERS
-            return await shard_restore.advance(found, restore, shard, await _source(restore, env), env)
+            return await shard_restore.advance(resource, restore, shard, await _source(restore, env), env)
         raise Refused(
             "Of a multi-primary or sharded cluster, only a lost shard can be restored in place, because the "
             "members would no longer agree. Nothing was changed. Restore the parent's Backup into a new cluster.",
@@ -104,7 +104,7 @@ async def _advance(found: Object, restore: Restore, status: Object, env: Env) ->
     if target is None and "targetUid" in status:
         raise Refused(f"DatabaseCluster {name} was deleted during the Restore.", reason="TargetDeleted")
     if target is None:
-        return await _begin(found, restore, status, env)
+        return await _begin(resource, restore, status, env)
     status["targetUid"] = target["metadata"]["uid"]
     children = await env.kube.list("Restore", namespace, {PARENT_LABEL: name})
     own = [c for c in children if c["metadata"]["ownerReferences"][0]["uid"] == restore.metadata.uid]
@@ -116,7 +116,7 @@ async def _advance(found: Object, restore: Restore, status: Object, env: Env) ->
     status["step"] = CONNECT
     if ready.get("status") != "True":
         return Verdict.working("ClusterNotReady", f"DatabaseCluster {name}: {ready.get('message', '')}")
-    status["rtoSeconds"] = round((env.now() - creation_time(found)).total_seconds())
+    status["rtoSeconds"] = round((env.now() - creation_time(resource)).total_seconds())
     if point := status.get("restorePoint"):
         data = f"It has the writes up to the restore point of {point['createdAt']}."
     else:
@@ -125,7 +125,7 @@ async def _advance(found: Object, restore: Restore, status: Object, env: Env) ->
     return Verdict.ready("Complete", f"DatabaseCluster {name} is restored and ready. {data}")
 
 
-async def _begin(found: Object, restore: Restore, status: Object, env: Env) -> Verdict:
+async def _begin(resource: Object, restore: Restore, status: Object, env: Env) -> Verdict:
     """Create the members' Restores, and the parent once they have checked their backups."""
     namespace = restore.metadata.namespace
     name = restore.spec.target.cluster
@@ -137,7 +137,7 @@ async def _begin(found: Object, restore: Restore, status: Object, env: Env) -> V
     if await env.kube.get("ConfigMap", namespace, topology.journal(name)) is not None:
         raise Refused(f"The data of an earlier cluster {name} is kept: name a new cluster.", reason="TargetExists")
     status["step"] = MEMBERS
-    if isinstance(sources := await choose_sources(found, restore, backup, env), Verdict):
+    if isinstance(sources := await choose_sources(resource, restore, backup, env), Verdict):
         return sources
     if sources.spec is not None:
         await env.kube.create(_new_cluster(restore, sources, sources.spec), dry_run=True)
@@ -180,14 +180,14 @@ def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
     return {"kind": "DatabaseCluster", "metadata": {**metadata, "annotations": annotations}, "spec": spec}
 
 
-async def record_status(found: Object, status: Object, verdict: Verdict, env: Env) -> float | None:
+async def record_status(resource: Object, status: Object, verdict: Verdict, env: Env) -> float | None:
     """Write the status and the final Event, and return the seconds until the next reconcile."""
     phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.standing, Phase.RUNNING)
-    status = {"startedAt": rfc3339(env.now()), **status, **one_shot_status(found, phase, verdict, env.now())}
+    status = {"startedAt": rfc3339(env.now()), **status, **one_shot_status(resource, phase, verdict, env.now())}
     if phase.over:
         event = replace(verdict, reason="RestoreComplete") if phase is Phase.COMPLETE else verdict
-        await record_verdict(env, found, event)
-    if status != status_of(found):
-        await apply_status(env, found, status, if_same="resourceVersion")
-        env.enqueue(OF_CLUSTER, found["metadata"]["namespace"], found["spec"]["target"]["cluster"])
+        await record_verdict(env, resource, event)
+    if status != status_of(resource):
+        await apply_status(env, resource, status, if_same="resourceVersion")
+        env.enqueue(OF_CLUSTER, resource["metadata"]["namespace"], resource["spec"]["target"]["cluster"])
     return None if phase.over else POLL

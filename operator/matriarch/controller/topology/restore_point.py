@@ -24,9 +24,9 @@ from matriarch.resources.members import members as listed_members
 from matriarch.topology.engine import Members, Operation
 
 MAX_ATTEMPTS = 20
-ARCHIVED_WITHIN = timedelta(minutes=30)
-RECORDED_WITHIN = timedelta(minutes=1)  # an older image cannot record the point, and its Backups must still complete
-READY_WITHIN = timedelta(hours=24)
+ARCHIVE_TIMEOUT = timedelta(minutes=30)
+RECORD_TIMEOUT = timedelta(minutes=1)  # an older image cannot record the point, and its Backups must still complete
+READY_TIMEOUT = timedelta(hours=24)
 
 
 def archive_store(context: BackupContext) -> str | None:
@@ -48,7 +48,7 @@ async def advance(backup: Object, status: Object, context: BackupContext, env: E
         cause = getattr(error, "message", None) or str(error)
         verdict = Verdict.working("RestorePointPending", f"Cannot confirm the restore point yet: {cause}.")
     created = parse_time(status.get("restorePoint", {}).get("createdAt"))
-    deadline = created + ARCHIVED_WITHIN if created else creation_time(backup) + READY_WITHIN
+    deadline = created + ARCHIVE_TIMEOUT if created else creation_time(backup) + READY_TIMEOUT
     if verdict is not None and (context.now > deadline or status.get("attempt", 0) >= MAX_ATTEMPTS):
         return Verdict.stalled("RestorePointFailed", f"The Backup gave up. {verdict.message}")
     return verdict
@@ -86,7 +86,7 @@ async def _confirm(status: Object, members: Members, cluster: Object, env: Env) 
         if point.positions:  # release 0.3 did not note them
             await points.record(cluster, point, env)
     except Unavailable as error:
-        if env.now() - datetime.fromisoformat(point.created_at) < RECORDED_WITHIN:
+        if env.now() - datetime.fromisoformat(point.created_at) < RECORD_TIMEOUT:
             raise
         status["warnings"] = [f"A Restore from the store alone needs target.overrides.replication: {error}"[:500]]
     return None

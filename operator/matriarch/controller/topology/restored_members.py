@@ -21,19 +21,19 @@ async def members_being_restored(view: TopologyView, journal: StoredJournal, env
 
     Raises Refused if one has failed or is gone, because the cluster would otherwise serve a part of the data.
     """
-    b = view.blueprint
-    uid = b.cluster.metadata.annotations.get(RESTORED_BY)
+    blueprint = view.blueprint
+    uid = blueprint.cluster.metadata.annotations.get(RESTORED_BY)
     if uid is None or journal.state.get("restored"):
         return {}
-    found = await env.kube.list("Restore", b.namespace, {PARENT_LABEL: b.name})
+    found = await env.kube.list("Restore", blueprint.namespace, {PARENT_LABEL: blueprint.name})
     restores = {
-        restore["spec"]["target"]["cluster"].removeprefix(f"{b.name}-"): restore
+        restore["spec"]["target"]["cluster"].removeprefix(f"{blueprint.name}-"): restore
         for restore in found
         if is_owned_by(restore, uid)
     }
     phases = {restore.get("status", {}).get("phase") for restore in restores.values()}
     needed = view.wanted if view.mode == "sharded" else view.wanted[:1]
-    empty = b.cluster.metadata.annotations.get(EMPTY_SHARDS, "").split(",")
+    empty = blueprint.cluster.metadata.annotations.get(EMPTY_SHARDS, "").split(",")
     if Phase.FAILED in phases or restores.keys() != set(needed) - set(empty):
         raise Refused(
             "The Restore that should fill this cluster failed or was deleted, or `shards` changed meanwhile. Delete "

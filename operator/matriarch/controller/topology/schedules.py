@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from matriarch.api.backup.drill import ANNOTATION
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.common.errors import Refused
+from matriarch.common.text_limits import MAX_CONDITION_MESSAGE
 from matriarch.controller.backup.context import BackupContext, is_pinned
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.schedule.drill_status import kept_records
@@ -75,14 +76,14 @@ class MembersReport:
 async def read_copies(schedule: Object, context: BackupContext, env: Env) -> MembersReport:
     """Combine the results of the members that hold data."""
     holders = {m["cluster"] for m in members(context.cluster_object or {}) if m["state"] != "Joining"}
-    found = await env.kube.list("BackupSchedule", context.namespace, {SCHEDULE_OF: schedule["metadata"]["name"]})
-    copies = {c["metadata"]["name"]: status_of(c) for c in found if c["spec"]["cluster"] in holders}
+    schedules = await env.kube.list("BackupSchedule", context.namespace, {SCHEDULE_OF: schedule["metadata"]["name"]})
+    copies = {c["metadata"]["name"]: status_of(c) for c in schedules if c["spec"]["cluster"] in holders}
     records = list(schedule.get("status", {}).get("drills") or ())
     if (record := drill_record(copies)) is not None and records[:1] != [record]:
         records = kept_records([record, *records])
     fields = {"drill": drill_state(copies), "lastDrill": records and records[0], "drills": records}
     restorable = [
-        Condition("Restorable", c["status"], c["reason"], f"{name}: {c['message']}"[:4096])
+        Condition("Restorable", c["status"], c["reason"], f"{name}: {c['message']}"[:MAX_CONDITION_MESSAGE])
         for name, status in copies.items()
         for c in status.get("conditions") or ()
         if c["type"] == "Restorable"
@@ -99,8 +100,8 @@ async def expired_backups(schedule: str, context: BackupContext, env: Env) -> li
     older = [b for b in [*filter(is_good_backup, own)][:-1] if not is_pinned(b)]
     if not older:
         return []
-    found = await env.kube.list("Backup", context.namespace, keep=lambda b: {"name": b["metadata"]["name"]})
-    existing = {backup["name"] for backup in found}
+    listed = await env.kube.list("Backup", context.namespace, keep=lambda b: {"name": b["metadata"]["name"]})
+    existing = {backup["name"] for backup in listed}
     return [
         b["metadata"]["name"] for b in older if any(m["backup"] not in existing for m in b["status"].get("members", ()))
     ]

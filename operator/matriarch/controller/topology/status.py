@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.cluster.status import own_fields, phase, write
 from matriarch.controller.env import Env
 from matriarch.controller.topology.journal import StoredJournal
@@ -27,7 +28,7 @@ _VOLATILE = frozenset(
 
 async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, env: Env) -> Verdict:
     """Write the status if it changed, and return the verdict."""
-    b = view.blueprint
+    blueprint = view.blueprint
     before = own_fields(status_of(view.resource))
     facts = TopologyFacts(
         members=tuple(_member_facts(view, name, state) for name, state in journal.members.items()),
@@ -38,24 +39,26 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
         warnings=tuple((warning.reason, warning.message) for warning in outcome.warnings),
         operation=journal.operation.type if journal.operation else None,
         progress=outcome.progress,
-        hibernate=bool(b.cluster.spec.hibernate),
+        hibernate=bool(blueprint.cluster.spec.hibernate),
     )
-    verdict, wanted = topology_conditions(facts)
+    verdict, desired = topology_conditions(facts)
     status = {
-        **common_status(view.resource, phase(verdict), wanted, view.now),
+        **common_status(view.resource, phase(verdict), desired, view.now),
         **_from_members(view, facts.members),
         "endpoints": {
-            **({"home": home_host(b.name, b.namespace)} if view.multi_primary.home_writer else {}),
-            "write": names.write_host(b.name, b.namespace),
-            "read": names.read_host(b.name, b.namespace),
-            "any": f"{b.name}-r.{b.namespace}.svc",
-            "secret": b.app_secret,
+            **({"home": home_host(blueprint.name, blueprint.namespace)} if view.multi_primary.home_writer else {}),
+            "write": names.write_host(blueprint.name, blueprint.namespace),
+            "read": names.read_host(blueprint.name, blueprint.namespace),
+            "any": f"{blueprint.name}-r.{blueprint.namespace}.svc",
+            "secret": blueprint.app_secret,
         },
         "topology": _topology(view, journal, outcome, facts.members),
         "reportedAt": rfc3339(view.now),
     }
     reported = parse_time(before.get("reportedAt"))
-    fresh = reported is not None and view.now - reported < timedelta(milliseconds=b.defaults.sync_interval_milliseconds)
+    fresh = reported is not None and view.now - reported < timedelta(
+        milliseconds=blueprint.defaults.sync_interval_milliseconds
+    )
     ignored = _VOLATILE if fresh else frozenset({"reportedAt"})
     if _comparable(before, ignored) != _comparable(status, ignored):
         await write(view.resource, status, env)
@@ -116,7 +119,8 @@ def _topology(view: TopologyView, journal: StoredJournal, outcome: Outcome, memb
             "homeWriter": journal.state.get("reportedHome"),
             "members": [_member(view, member, outcome) for member in members],
             "links": [without_none(link) for link in links] or None,
-            "operation": operation and without_none({**operation, "message": outcome.progress[:1024] or None}),
+            "operation": operation
+            and without_none({**operation, "message": outcome.progress[:MAX_STATUS_TEXT] or None}),
         }
     )
 

@@ -23,6 +23,8 @@ from matriarch.resources import names, topology
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.members import PARENT_LABEL, home_service
 
+_MAX_MESSAGE_LENGTH = 4000  # characters; within the limit of a condition's message
+
 
 @dataclass(frozen=True, slots=True)
 class TopologyView:
@@ -86,13 +88,13 @@ class TopologyView:
         return tuple(tables)
 
     def member_facts(self, name: str, state: str) -> MemberFacts:
-        found = self.members.get(name)
-        status = (found or {}).get("status") or {}
+        member = self.members.get(name)
+        status = (member or {}).get("status") or {}
         conditions = {c["type"]: c for c in status.get("conditions") or ()}
         true = {kind for kind, condition in conditions.items() if condition["status"] == "True"}
-        if found is None or "Ready" not in conditions:
+        if member is None or "Ready" not in conditions:
             verdict = Verdict.working("Creating", "It is being created.")
-        elif status["observedGeneration"] != found["metadata"]["generation"]:
+        elif status["observedGeneration"] != member["metadata"]["generation"]:
             verdict = Verdict.working("Updating", "It is being updated.")
         else:
             unready = Readiness.STALLED if "Stalled" in true else Readiness.WORKING
@@ -127,9 +129,12 @@ async def read_view(resource: Object, env: Env) -> TopologyView:
 
 def check_spec(view: TopologyView) -> None:
     """Raises Refused for a spec that must not reach the members."""
-    b = view.blueprint
-    problems = [*refusals(b.cluster), *(f.message for f in findings(b.defaults, own_image=bool(b.cluster.spec.image)))]
-    problems += ownership_conflicts(b, view.existing)
+    blueprint = view.blueprint
+    problems = [
+        *refusals(blueprint.cluster),
+        *(f.message for f in findings(blueprint.defaults, own_image=bool(blueprint.cluster.spec.image))),
+    ]
+    problems += ownership_conflicts(blueprint, view.existing)
     tables = [(table.schema, table.name) for table in (*view.tables, *view.reference_tables)]
     problems += sorted({f"table {s}.{n} is listed twice; remove one" for s, n in tables if tables.count((s, n)) > 1})
     problems += [
@@ -140,4 +145,4 @@ def check_spec(view: TopologyView) -> None:
     if (home := view.multi_primary.home_writer) not in (None, *view.wanted):
         problems.append(f"homeWriter is {home}, which this cluster lacks; name another")
     if problems:
-        raise Refused("; ".join(problems)[:4000], reason="InvalidSpec")
+        raise Refused("; ".join(problems)[:_MAX_MESSAGE_LENGTH], reason="InvalidSpec")

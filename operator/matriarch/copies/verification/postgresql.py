@@ -53,7 +53,7 @@ async def read_text_tables(session: Session, kind: str) -> list[TextTable]:
         key_columns[key.child.root].update(key.columns)
         parents[key.child.root].add(key.parent.label)
 
-    found = []
+    text_tables = []
     for table in tables:
         columns = []
         for column in table.columns:
@@ -61,7 +61,7 @@ async def read_text_tables(session: Session, kind: str) -> list[TextTable]:
                 is_sampled = function not in _ONLY_SEARCHED and column.name not in key_columns[table.oid]
                 columns.append(TextColumn(column.name, _ONLY_SEARCHED.get(function, _AS_TEXT), is_sampled))
         if columns:
-            found.append(
+            text_tables.append(
                 TextTable(
                     label=table.label,
                     name=table.name.lower(),
@@ -70,7 +70,7 @@ async def read_text_tables(session: Session, kind: str) -> list[TextTable]:
                     parents=frozenset(parents[table.oid] - {table.label}),
                 )
             )
-    return found
+    return text_tables
 
 
 async def take_sample(session: Session, tracker: ProgressTracker, size: int | None = None) -> Sample:

@@ -66,7 +66,7 @@ class TextTable:
         """
 
     def search_sql(self) -> str:
-        texts = [each.expression.format(column=quote(each.name), length=SEARCHED_LENGTH) for each in self.columns]
+        texts = [column.expression.format(column=quote(column.name), length=SEARCHED_LENGTH) for column in self.columns]
         return f"SELECT {', '.join(texts)} FROM {self.rows}"
 
 

@@ -39,8 +39,8 @@ class ScrubCheck:
         if not self.sampled_values:
             result = "The script replaced no distinctive value of the sample, so there was nothing to search for."
         else:
-            found = f"some in {counted(len(self.remaining_in), 'column')}" if self.remaining_in else "none"
-            result = f"A search for a sample of {counted(self.sampled_values, 'replaced value')} found {found}."
+            remainder = f"some in {counted(len(self.remaining_in), 'column')}" if self.remaining_in else "none"
+            result = f"A search for a sample of {counted(self.sampled_values, 'replaced value')} found {remainder}."
         return f"{result} A sample cannot prove that no personal data remains."
 
 
@@ -106,9 +106,10 @@ class Evidence:
         remainders: defaultdict[ColumnName, _Remainder] = defaultdict(_Remainder)
         for (origin, place), certain in is_certain.items():
             remainders[place].origins.add(origin)
-            for trigger in self._triggers_for(place) if certain else ():
-                if origin in rewritten or trigger.table == origin.table:
-                    remainders[place].triggers.add(f"{trigger.name} on {trigger.table}")
+            if certain:
+                for trigger in self._triggers_for(place):
+                    if origin in rewritten or trigger.table == origin.table:
+                        remainders[place].triggers.add(f"{trigger.name} on {trigger.table}")
         return len(values), remainders
 
     def _was_rewritten(self, origin: ColumnName) -> bool:
@@ -137,4 +138,4 @@ class Evidence:
         table = self.search.after.tables.get(place.table)
         if table is None:  # a materialized view
             return []
-        return [each for each in self.triggers if each.table == table.label or table.name in each.words]
+        return [trigger for trigger in self.triggers if trigger.table == table.label or table.name in trigger.words]

@@ -7,7 +7,7 @@ from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
 from matriarch.decide.conditions import Condition
 
 # Seconds that a completed WAL file may wait. Added to archive_timeout, a longer wait misses the promised RPO.
-LATE = 60.0
+MAX_ARCHIVE_DELAY = 60.0
 
 
 def condition(facts: ClusterSnapshot) -> Condition | None:
@@ -44,7 +44,7 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
             f"its volume fills up meanwhile.{_hold_note(facts)}"
         )
         return Condition("ArchivingWal", "False", archive.reason or "StoreUnavailable", message)
-    if archive.oldest_pending > LATE:
+    if archive.oldest_pending > MAX_ARCHIVE_DELAY:
         message = (
             f"{holder.name} writes WAL faster than it archives it, so losing the whole cluster would lose "
             "more than a minute of writes. The store or its network is too slow, or maxRate is too low; see "

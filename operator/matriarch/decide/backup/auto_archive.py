@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
-TRIAL = timedelta(minutes=10)
+TRIAL_PERIOD = timedelta(minutes=10)
 """How long storing the first file may keep failing, which allows for a brief outage of the store."""
 
 
@@ -94,7 +94,7 @@ def step(begun: AutoArchiveState | None, facts: AutoArchiveFacts, *, can_begin: 
         return replace(begun, failing_since=None)
     begun = replace(begun, failing_since=begun.failing_since or facts.now)
     assert begun.failing_since is not None
-    if facts.now - begun.failing_since < TRIAL and not facts.pressure and not facts.unsuitable:
+    if facts.now - begun.failing_since < TRIAL_PERIOD and not facts.pressure and not facts.unsuitable:
         return begun
     return replace(begun, gave_up=facts.now, why=facts.problem)
 

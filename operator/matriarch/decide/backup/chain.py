@@ -17,7 +17,7 @@ MAX_INCREMENTS = 6
 """The default number of incremental backups after a full one, which makes a week of nightly backups one chain."""
 NEW_CHAIN_AFTER = 30
 """The same number for the first backup before a Migration or a Restore. It leaves full backups to the schedule."""
-LONGEST_CHAIN = 100
+MAX_CHAIN_LENGTH = 100
 """The most increments that a Backup accepts, for a backup during which the application waits."""
 
 
@@ -78,18 +78,18 @@ def choose_parent(
     """Return the newest suitable parent, or else a full backup that explains why the newest one is unfit."""
     first: str | None = None
     for candidate in newest_first:
-        why = _unfit(candidate, source)
-        if why is None:
+        cause = _rejection_reason(candidate, source)
+        if cause is None:
             if candidate.increments >= max_increments:
                 return FullBackup(
                     f"The chain of {candidate.id} has {candidate.increments} increments, which is the most."
                 )
             return candidate
-        first = first or f"{candidate.id} can't be built on: {why}."
+        first = first or f"{candidate.id} can't be built on: {cause}."
     return FullBackup(first or "There is no physical backup in the store to build on.")
 
 
-def _unfit(candidate: ParentCandidate, source: SourceServer) -> str | None:
+def _rejection_reason(candidate: ParentCandidate, source: SourceServer) -> str | None:
     if candidate.fault is not None:
         return candidate.fault
     if candidate.system != source.system:
@@ -112,16 +112,16 @@ def _unfit(candidate: ParentCandidate, source: SourceServer) -> str | None:
 def required_wal_ranges(parent: ParentCandidate, source: SourceServer) -> tuple[WalRange, ...]:
     """Return the WAL ranges from the parent's start to this backup's start, across timelines, oldest first."""
     bounds = {s.timeline: s for s in source.line}
-    found: list[WalRange] = []
+    ranges: list[WalRange] = []
     timeline = source.timeline
     end = source.start
     while True:
         own = bounds.get(timeline)
         begin = own.lsn if own is not None and timeline != parent.timeline else parent.start
         if begin < end:
-            found.append(WalRange(timeline, begin, end))
+            ranges.append(WalRange(timeline, begin, end))
         if timeline == parent.timeline or own is None:
-            return tuple(reversed(found))
+            return tuple(reversed(ranges))
         timeline = own.parent
         end = own.lsn
 
@@ -155,12 +155,17 @@ def find_divergence(before: Mapping[WalRange, str], now: Mapping[WalRange, str])
             if old == new:
                 if digest != now[new]:
                     return old
-            elif old.start < new.end and new.start < old.end and _follows_one(old, before) and _follows_one(new, now):
+            elif (
+                old.start < new.end
+                and new.start < old.end
+                and _has_predecessor(old, before)
+                and _has_predecessor(new, now)
+            ):
                 return old
     return None
 
 
-def _follows_one(summary: WalRange, known: Iterable[WalRange]) -> bool:
+def _has_predecessor(summary: WalRange, known: Iterable[WalRange]) -> bool:
     return any(other.end == summary.start for other in known)
 
 
@@ -170,22 +175,22 @@ def chain_of(backup: str, parents: Mapping[str, str | None]) -> tuple[str, ...] 
     `parents` has an entry for every existing backup. A cycle cannot arise legitimately, and ends the walk at the first
     repeated ID.
     """
-    found = [backup]
-    while (parent := parents[found[-1]]) is not None:
-        if parent not in parents or parent in found:
+    chain = [backup]
+    while (parent := parents[chain[-1]]) is not None:
+        if parent not in parents or parent in chain:
             return parent
-        found.append(parent)
-    return tuple(found)
+        chain.append(parent)
+    return tuple(chain)
 
 
 def restorable_backups(own: Mapping[str, bool], parents: Mapping[str, str | None]) -> frozenset[str]:
     """Return the backups that are good themselves (`own`) and whose whole chain is good."""
-    found = set()
+    restorable = set()
     for backup in own:
         chain = chain_of(backup, parents)
         if not isinstance(chain, str) and all(own[link] for link in chain):
-            found.add(backup)
-    return frozenset(found)
+            restorable.add(backup)
+    return frozenset(restorable)
 
 
 def children_first(backups: Sequence[str], parents: Mapping[str, str | None]) -> tuple[str, ...]:

@@ -34,20 +34,20 @@ def encryption_conditions(keys: Iterable[StoreKey], *, made: str, saved: bool) -
     keys = tuple(keys)
     if not keys:
         return []
-    found = [_encrypted(keys)]
+    conditions = [_encrypted(keys)]
     of_ours = [k.store for k in keys if k.secret == made]
     if not of_ours:
-        return found
+        return conditions
     if saved:
         message = "A user confirmed that a copy of the encryption key is kept outside this Kubernetes cluster."
-        return [*found, Condition("BackupKeySaved", "True", "Saved", message)]
+        return [*conditions, Condition("BackupKeySaved", "True", "Saved", message)]
     where = "" if len(of_ours) == len(keys) else f" in {_stores(of_ours)}"
     message = (
         f"Backups{where} can be decrypted only with the key in Secret {made}, which would be lost with this "
         f"Kubernetes cluster. Keep a copy elsewhere, then confirm it: kubectl annotate secret {made} "
         f"{SAVED}=true"
     )
-    return [*found, Condition("BackupKeySaved", "False", "NotSaved", message)]
+    return [*conditions, Condition("BackupKeySaved", "False", "NotSaved", message)]
 
 
 def _encrypted(keys: tuple[StoreKey, ...]) -> Condition:
@@ -75,7 +75,7 @@ def _stores(names: list[str]) -> str:
 
 
 TYPE = "BackupKeysPresent"
-_SHOWN = 3  # how many Backups a message names
+_MAX_LISTED = 3  # how many Backups a message names
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,8 +100,8 @@ def check_key_secrets(needed: Iterable[KeyDependency], present: Set[str]) -> Con
     texts = []
     for secret, backups in sorted(missing.items()):
         some = sorted(backups)
-        more = f" and {len(some) - _SHOWN} more" if len(some) > _SHOWN else ""
-        texts.append(f"Secret {secret}, which is needed to decrypt Backup {', '.join(some[:_SHOWN])}{more}")
+        more = f" and {len(some) - _MAX_LISTED} more" if len(some) > _MAX_LISTED else ""
+        texts.append(f"Secret {secret}, which is needed to decrypt Backup {', '.join(some[:_MAX_LISTED])}{more}")
     message = (
         f"Missing, or without a key: {'; '.join(texts)}. Restore it from your copy (a recovery bundle holds "
         "one), or delete those Backups if you no longer need them."

@@ -58,7 +58,7 @@ class StoreContents:
     """The expected WAL segments that it has, or None if the archive was not listed."""
 
 
-def what_is_lost(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:
+def describe_losses(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:
     """Return a sentence for each expected item that is missing. The result is empty if the store is intact."""
     if not holds.owned:
         return (
@@ -67,22 +67,22 @@ def what_is_lost(expected: ExpectedContents, holds: StoreContents) -> tuple[str,
     links = (*holds.there, *holds.buried)
     digests = {link.sha256 for link in links}
     ids = {link.id for link in holds.there}
-    found = []
+    losses = []
     if (head := expected.head) is not None and head.sha256 not in digests:
-        found.append(f"Backup {head.id} was the newest in this store and is missing, with no record of a deletion.")
+        losses.append(f"Backup {head.id} was the newest in this store and is missing, with no record of a deletion.")
     for known in expected.backups:
         if known.sha256 in digests or (head is not None and known.id == head.id):
             continue
-        what = (
+        change = (
             "has been replaced by another with the same name"
             if known.id in ids
             else "is missing, with no record of a deletion"
         )
-        found.append(f"Backup {known.id} {what}.")
-    found += _broken_chain(expected.accepted, links, digests)
+        losses.append(f"Backup {known.id} {change}.")
+    losses += _broken_chain(expected.accepted, links, digests)
     if expected.wal is not None and holds.wal is not None and expected.wal not in holds.wal:
-        found.append(f"WAL segment {expected.wal} was the newest in this store and is missing.")
-    return tuple(found)
+        losses.append(f"WAL segment {expected.wal} was the newest in this store and is missing.")
+    return tuple(losses)
 
 
 def _broken_chain(accepted: int, links: Iterable[Link], digests: set[str]) -> list[str]:

@@ -89,18 +89,18 @@ def exposure(facts: ObjectiveFacts) -> float | None:
 def check_objectives(facts: ObjectiveFacts) -> Compliance:
     """Check the objectives. Messages contain no values that change with time, which avoids needless status writes."""
     lost = exposure(facts)
-    drill = _best(facts)
+    drill = _preferred_drill(facts)
     status, reason, message = _verdict(facts, lost, drill)
     return Compliance(status=status, reason=reason, message=message, exposure=lost, drill=drill)
 
 
-def _best(facts: ObjectiveFacts) -> DrillMeasurement | None:
+def _preferred_drill(facts: ObjectiveFacts) -> DrillMeasurement | None:
     """Return the drill of the recovery path that a user would choose.
 
     A passed drill that meets both objectives is preferred. Otherwise the newest passed drill is returned.
     """
     good = [d for d in facts.drills if d.passed]
-    meeting = [d for d in good if _within(d.rto, facts.rto) and _within(d.rpo, facts.rpo)]
+    meeting = [d for d in good if _meets_objective(d.rto, facts.rto) and _meets_objective(d.rpo, facts.rpo)]
     return newest(meeting or good)
 
 
@@ -108,7 +108,7 @@ def newest(drills: Iterable[DrillMeasurement]) -> DrillMeasurement | None:
     return max(drills, key=lambda d: (d.finished, d.schedule), default=None)
 
 
-def _within(measured: float | None, wanted: int | None) -> bool:
+def _meets_objective(measured: float | None, wanted: int | None) -> bool:
     return wanted is None or measured is None or measured <= wanted
 
 
@@ -134,14 +134,14 @@ def _verdict(
         )
     if drill is None:
         return "Unknown", "NotDrilled", "No drill has measured a restore yet: set spec.drill of a BackupSchedule."
-    if not _within(drill.rto, facts.rto):
+    if not _meets_objective(drill.rto, facts.rto):
         message = (
             f"The latest drill of BackupSchedule {drill.schedule} took {drill.rto:.0f} s to restore, more "
             f"than the {facts.rto} s of spec.objectives.rto: use physical backups, and take them more often "
             "if much WAL is replayed."
         )
         return "False", "RtoMissed", message
-    if not _within(drill.rpo, facts.rpo):
+    if not _meets_objective(drill.rpo, facts.rpo):
         message = (
             f"The latest drill of BackupSchedule {drill.schedule} restored data that was {drill.rpo:.0f} s "
             f"old, more than the {facts.rpo} s of spec.objectives.rpo: back up more often, or archive WAL."

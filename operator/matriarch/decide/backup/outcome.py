@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import Any, TypeVar
 
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.decide.backup.failed_checks import is_transient
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import parse_time, status_of
@@ -61,7 +62,7 @@ def backup_defect(backup: Mapping[str, Any]) -> BackupDefect | None:
     if (status.get("physical") or {}).get("pages") == "suspect":
         return BackupDefect(Reason.SUSPECT, "Some of its pages failed their checksum.")
     if is_unrestorable(backup):
-        return BackupDefect("Unrestorable", backup["metadata"]["annotations"][UNRESTORABLE][:1024])
+        return BackupDefect("Unrestorable", backup["metadata"]["annotations"][UNRESTORABLE][:MAX_STATUS_TEXT])
     return None
 
 

@@ -27,7 +27,7 @@ from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_job, delay_verdict
 
-START_WITHIN = timedelta(hours=1)
+START_TIMEOUT = timedelta(hours=1)
 """How long a Backup waits for a missing prerequisite before it fails.
 
 Examples are a Secret that a GitOps tool applies slightly later, or the API server accepting the Job. The time counts
@@ -35,7 +35,7 @@ from when the prerequisite was first seen to be missing, regardless of earlier t
 Backups do.
 """
 
-QUEUE_WITHIN = timedelta(hours=24)
+QUEUE_TIMEOUT = timedelta(hours=24)
 """How long a Backup waits for its turn."""
 
 
@@ -65,15 +65,15 @@ class BackupFacts:
     phase: Phase | None
     backup_id: str | None
     """Its name in the store, once chosen."""
-    jobs_made: int
+    jobs_created: int
     job_seen: bool
-    """Whether Job number `jobs_made` has been seen at least once."""
+    """Whether Job number `jobs_created` has been seen at least once."""
     cluster: ClusterFacts | None
     needs: tuple[JobDependency, ...]
     holder: Operation | None
     """The operation that it must wait for before it starts."""
     job: JobFacts | None
-    """Job number `jobs_made`, if it exists."""
+    """Job number `jobs_created`, if it exists."""
     result: Result | None
     """The Job's result, only if it belongs to `backup_id`."""
     heard: datetime | None = None
@@ -92,10 +92,10 @@ class BackupPlan:
     begin: bool = False
     """Choose the name in the store, save it under the resourceVersion that was read, and reconcile again at once."""
     make_job: bool = False
-    """Create Job number `jobs_made`. It is not an error if the Job already exists."""
+    """Create Job number `jobs_created`. It is not an error if the Job already exists."""
     drop_job: bool = False
     """Delete the current Job, whose Pod never started. The Backup then continues as if the Job had disappeared."""
-    jobs_made: int = 0
+    jobs_created: int = 0
     job_seen: bool = False
     finished: bool = False
     lacks_since: datetime | None = None
@@ -115,33 +115,35 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
     if obstacle is not None:
         # A clock that ran ahead may have saved a future time.
         since = None if obstacle.queued else min(facts.lacks_since or facts.now, facts.now)
-        if obstacle.standing is Readiness.STALLED or (since is not None and facts.now - since > START_WITHIN):
+        if obstacle.standing is Readiness.STALLED or (since is not None and facts.now - since > START_TIMEOUT):
             return _failed(facts, obstacle.reason, obstacle.message)
         return BackupPlan(phase=Phase.PENDING, verdict=obstacle, lacks_since=since, requeue=REQUEUE_DELAY)
     return BackupPlan(
         phase=Phase.RUNNING,
         verdict=Verdict.working("Starting", "The backup Job is being created."),
         begin=True,
-        jobs_made=1,
+        jobs_created=1,
         requeue=timedelta(0),
     )
 
 
 def _running(facts: BackupFacts) -> BackupPlan:
     job = facts.job
-    made = facts.jobs_made
+    jobs_created = facts.jobs_created
     if facts.result is not None and facts.result.ok:
         # The manifest is in the store, so the backup is complete even if the Pod was killed before it could exit.
         verdict = _complete(facts.result)
-        return BackupPlan(phase=Phase.COMPLETE, verdict=verdict, jobs_made=made, job_seen=True, finished=True)
+        return BackupPlan(
+            phase=Phase.COMPLETE, verdict=verdict, jobs_created=jobs_created, job_seen=True, finished=True
+        )
     if job is None and not facts.job_seen and facts.cluster is not None and facts.cluster.no_member is not None:
-        return _held_up(facts, facts.cluster.no_member)  # the instance became unavailable after the start
+        return _plan_blocked(facts, facts.cluster.no_member)  # the instance became unavailable after the start
     if job is None and not facts.job_seen and facts.physical and facts.cluster is None:
         return _failed(facts, "ClusterDeleted", "The cluster was deleted before its files were read.")
     if job is None and not facts.job_seen:
         verdict = Verdict.working("Starting", "The backup Job is being created.")
         return BackupPlan(
-            phase=Phase.RUNNING, verdict=verdict, make_job=True, jobs_made=made, requeue=timedelta(seconds=5)
+            phase=Phase.RUNNING, verdict=verdict, make_job=True, jobs_created=jobs_created, requeue=timedelta(seconds=5)
         )
     limit = start_limit(job, physical=facts.physical) if job is not None else None
     awaited = await_job(job, facts.result, "backup", facts.now, start_within=limit, active_at=facts.heard)
@@ -153,21 +155,23 @@ def _running(facts: BackupFacts) -> BackupPlan:
         message = "The cluster was deleted before its backup was complete."
         return replace(_failed(facts, "ClusterDeleted", message), drop_job=True)
     if active is not None and idle:
-        return _never_began(facts, active)
+        return _plan_unstarted_job(facts, active)
     if active is not None:
         running = Verdict.working("Running", f"Job {active.name} is running; see status.progress.")
         verdict = delay_verdict(active, facts.result, "backup") or running
-        return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made, job_seen=True, requeue=REQUEUE_DELAY)
+        return BackupPlan(
+            phase=Phase.RUNNING, verdict=verdict, jobs_created=jobs_created, job_seen=True, requeue=REQUEUE_DELAY
+        )
     if awaited.state is WaitState.FAILED:
         return _failed(facts, awaited.reason, awaited.message)
     # The Job disappeared, or succeeded but its result is lost. Running the same task again returns the result or
     # finishes the work.
-    if made < MAX_JOBS:
+    if jobs_created < MAX_JOBS:
         verdict = Verdict.working(
             "Retrying",
             "The backup Job is gone without a result and is being recreated for the same backup.",
         )
-        return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_made=made + 1, requeue=timedelta(0))
+        return BackupPlan(phase=Phase.RUNNING, verdict=verdict, jobs_created=jobs_created + 1, requeue=timedelta(0))
     return _failed(
         facts,
         "JobVanished",
@@ -188,27 +192,27 @@ def _complete(result: Result) -> Verdict:
 
 def refused(facts: BackupFacts, why: str) -> BackupPlan:
     """Plan for a Job that the API server rejected, because of a quota or a policy."""
-    return _held_up(facts, Verdict.working(OperationState.JOB_REFUSED, f"The backup Job cannot be created: {why}"))
+    return _plan_blocked(facts, Verdict.working(OperationState.JOB_REFUSED, f"The backup Job cannot be created: {why}"))
 
 
-def _held_up(facts: BackupFacts, verdict: Verdict) -> BackupPlan:
+def _plan_blocked(facts: BackupFacts, verdict: Verdict) -> BackupPlan:
     """Wait with a Backup that has started but has no Job. The Backups queued behind it wait just as long."""
     since = min(facts.lacks_since or facts.now, facts.now)
-    if facts.now - since > START_WITHIN:
+    if facts.now - since > START_TIMEOUT:
         return _failed(facts, verdict.reason, verdict.message)
     return BackupPlan(
-        phase=Phase.RUNNING, verdict=verdict, jobs_made=facts.jobs_made, lacks_since=since, requeue=REQUEUE_DELAY
+        phase=Phase.RUNNING, verdict=verdict, jobs_created=facts.jobs_created, lacks_since=since, requeue=REQUEUE_DELAY
     )
 
 
-def _never_began(facts: BackupFacts, job: JobFacts) -> BackupPlan:
-    if facts.jobs_made >= MAX_JOBS:
+def _plan_unstarted_job(facts: BackupFacts, job: JobFacts) -> BackupPlan:
+    if facts.jobs_created >= MAX_JOBS:
         return replace(_failed(facts, "NeverStarted", give_up_message(job, physical=facts.physical)), drop_job=True)
     return BackupPlan(
         phase=Phase.RUNNING,
         verdict=Verdict.working("Retrying", retry_message(job, physical=facts.physical)),
         drop_job=True,
-        jobs_made=facts.jobs_made,
+        jobs_created=facts.jobs_created,
         job_seen=True,
         requeue=timedelta(seconds=2),
     )
@@ -247,9 +251,9 @@ def _obstacle(facts: BackupFacts) -> Verdict | None:
 def queue_verdict(holder: Operation, waited: timedelta) -> Verdict:
     """Return the verdict of a Backup that waits for its turn. It is Stalled once the Backup gives up."""
     reason = {RESTORE: "RestoreInProgress", HIBERNATION: "ClusterNotReady"}.get(holder.kind)
-    if waited <= QUEUE_WITHIN:
+    if waited <= QUEUE_TIMEOUT:
         return waiting_for(holder, reason or "Queued")
-    message = f"Gave up after waiting {QUEUE_WITHIN // timedelta(hours=1)} hours for {holder}. Create a new Backup."
+    message = f"Gave up after waiting {QUEUE_TIMEOUT // timedelta(hours=1)} hours for {holder}. Create a new Backup."
     return Verdict.stalled(reason or "NeverStarted", message)
 
 
@@ -257,7 +261,7 @@ def _failed(facts: BackupFacts, reason: str, message: str) -> BackupPlan:
     return BackupPlan(
         phase=Phase.FAILED,
         verdict=Verdict.stalled(reason, message),
-        jobs_made=facts.jobs_made,
+        jobs_created=facts.jobs_created,
         job_seen=facts.job_seen or facts.job is not None,
         finished=True,
     )

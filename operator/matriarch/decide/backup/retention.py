@@ -16,9 +16,9 @@ from datetime import datetime, timedelta
 
 from matriarch.decide.backup.chain import children_first
 
-CLOCKS_APART = timedelta(days=2)
+MAX_CLOCK_SKEW = timedelta(days=2)
 """A Job waits for at most a day. A larger difference means a wrong clock, by which every backup could look old."""
-DAYS_AT_LEAST = 3
+MIN_DAYS = 3
 """The `days` rule keeps the newest good backup of this many days that have one, however old they are.
 
 Otherwise, the first success after a month without backups would delete all earlier ones, and a monthly schedule would
@@ -64,7 +64,7 @@ class RetentionPolicy:
     """The retention rules. A rule that is None keeps nothing by itself. Times are in UTC."""
 
     days: int | None = None
-    """Keep every backup that finished within this many days. See also DAYS_AT_LEAST."""
+    """Keep every backup that finished within this many days. See also MIN_DAYS."""
     count: int | None = None
     """Keep this many of the newest counted backups."""
     daily: int | None = None
@@ -135,73 +135,108 @@ def _apply_rules(backups: Iterable[BackupFact], policy: RetentionPolicy, now: da
     known = [b for b in good if b.opened]
     counted = [b for b in known if b.tables != 0] or known
 
-    if (why := _frozen(newest_first, ours, counted, facts, policy, now)) is not None:
-        return RetentionPlan({b.id: (why,) for b in newest_first}, (), frozen=why)
+    if (cause := _freeze_reason(newest_first, ours, counted, facts, policy, now)) is not None:
+        return RetentionPlan({b.id: (cause,) for b in newest_first}, (), frozen=cause)
+
+    kept = [
+        *_keep_newest(newest_first, counted, policy),
+        *_keep_protected(newest_first, good, policy, now),
+        *_keep_by_age(ours, counted, policy.days, now),
+        *((backup, f"among the last {policy.count}") for backup in counted[: policy.count or 0]),
+        *_keep_doubtful(good, counted, _longest_retention(policy), now),
+    ]
+    if policy.window is not None:
+        kept += _window_base_backups(newest_first, now - policy.window)
+    kept += _keep_by_calendar(counted, policy)
 
     reasons: dict[str, list[str]] = {}
+    for backup, reason in kept:
+        reasons.setdefault(backup.id, []).append(reason)
+    _add_ancestors(reasons, facts)
 
-    def keep(backup: BackupFact, why: str) -> None:
-        reasons.setdefault(backup.id, []).append(why)
+    expired = [b.id for b in reversed(newest_first) if b.id not in reasons]
+    ordered = children_first(expired, {b.id: b.parent for b in newest_first})
+    return RetentionPlan({b.id: tuple(reasons[b.id]) for b in newest_first if b.id in reasons}, ordered)
+
+
+# The backups that a rule keeps, each with the reason. Every rule takes its backups sorted newest first.
+_Kept = Iterable[tuple[BackupFact, str]]
+
+
+def _keep_newest(backups: list[BackupFact], counted: list[BackupFact], policy: RetentionPolicy) -> _Kept:
+    yield counted[0], "newest good"
+    if policy.store_days is not None:  # this schedule may take only logical backups, or back up an emptied database
+        usable = [backup for backup in backups if backup.good and backup.opened and backup.tables != 0]
+        physical = [backup for backup in usable if backup.physical]
+        for candidates in (usable, physical):
+            if candidates:
+                yield candidates[0], "newest good of its kind in the store"
+    taken_last = max(counted, key=lambda backup: backup.sequence)
+    if taken_last.sequence > counted[0].sequence:
+        yield taken_last, "taken last, despite its timestamp"
+
+
+def _keep_protected(backups: list[BackupFact], good: list[BackupFact], policy: RetentionPolicy, now: datetime) -> _Kept:
+    """Keep the backups of other schedules, pinned ones, and the newest that a restore has verified."""
 
     def is_too_old(backup: BackupFact) -> bool:
         return policy.store_days is not None and now - backup.finished > timedelta(days=policy.store_days)
 
-    keep(counted[0], "newest good")
-    if policy.store_days is not None:  # this schedule may take only logical backups, or back up an emptied database
-        usable = [b for b in newest_first if b.good and b.opened and b.tables != 0]
-        for b in [*usable[:1], *[b for b in usable if b.physical][:1]]:
-            keep(b, "newest good of its kind in the store")
-    if (last_made := max(counted, key=lambda b: b.sequence)).sequence > counted[0].sequence:
-        keep(last_made, "taken last, despite its timestamp")
-    for b in newest_first:
-        if policy.schedule not in (None, b.schedule) and (b.schedule in policy.schedules or not is_too_old(b)):
-            keep(b, "not from this schedule")
-        if b.pinned:
-            keep(b, "pinned")
-    if newest_verified := next((b for b in good if b.verified and not is_too_old(b)), None):
-        keep(newest_verified, "newest verified by a restore")
-    if policy.days is not None:
-        for b in ours:  # a suspect backup is kept just as long, for investigation
-            if now - b.finished <= timedelta(days=policy.days):
-                keep(b, f"within {policy.days} days")
-        last = min(policy.days, DAYS_AT_LEAST)
-        for b in list(_newest_of_each(counted, _day).values())[:last]:
-            if now - b.finished > timedelta(days=policy.days):
-                keep(b, f"from the last {last} days with a backup")
-    for b in counted[: policy.count or 0]:
-        keep(b, f"among the last {policy.count}")
-    reach = _reach(policy)
-    sure = {b.id for b in counted}
-    for b in good:
-        if b.id not in sure and now - b.finished <= reach:
-            keep(b, f"doubtful, and at most {reach.days} days old")
-    if policy.window is not None:
-        for b, why in _begin_of_window(newest_first, now - policy.window):
-            keep(b, why)
+    for backup in backups:
+        is_foreign = policy.schedule not in (None, backup.schedule)
+        if is_foreign and (backup.schedule in policy.schedules or not is_too_old(backup)):
+            yield backup, "not from this schedule"
+        if backup.pinned:
+            yield backup, "pinned"
+    if verified := [backup for backup in good if backup.verified and not is_too_old(backup)]:
+        yield verified[0], "newest verified by a restore"
+
+
+def _keep_by_age(ours: list[BackupFact], counted: list[BackupFact], days: int | None, now: datetime) -> _Kept:
+    if days is None:
+        return
+    for backup in ours:  # a suspect backup is kept just as long, for investigation
+        if now - backup.finished <= timedelta(days=days):
+            yield backup, f"within {days} days"
+    min_days = min(days, MIN_DAYS)
+    for backup in list(_newest_of_each(counted, _day).values())[:min_days]:
+        if now - backup.finished > timedelta(days=days):
+            yield backup, f"from the last {min_days} days with a backup"
+
+
+def _keep_doubtful(good: list[BackupFact], counted: list[BackupFact], max_age: timedelta, now: datetime) -> _Kept:
+    """Keep the good backups that no rule counts, because they are empty or could not be opened."""
+    counted_ids = {backup.id for backup in counted}
+    for backup in good:
+        if backup.id not in counted_ids and now - backup.finished <= max_age:
+            yield backup, f"doubtful, and at most {max_age.days} days old"
+
+
+def _keep_by_calendar(counted: list[BackupFact], policy: RetentionPolicy) -> _Kept:
     for rule, number, period in (
         ("day", policy.daily, _day),
-        ("week", policy.weekly, lambda d: "{}-W{:02}".format(*d.isocalendar()[:2])),
-        ("month", policy.monthly, lambda d: f"{d:%Y-%m}"),
-        ("year", policy.yearly, lambda d: f"{d:%Y}"),
+        ("week", policy.weekly, lambda time: f"{time:%G-W%V}"),
+        ("month", policy.monthly, lambda time: f"{time:%Y-%m}"),
+        ("year", policy.yearly, lambda time: f"{time:%Y}"),
     ):
-        for name, b in list(_newest_of_each(counted, period).items())[: number or 0]:
-            keep(b, f"{rule} {name}")
-    for kept in list(reasons):
-        child = facts[kept]
+        for name, backup in list(_newest_of_each(counted, period).items())[: number or 0]:
+            yield backup, f"{rule} {name}"
+
+
+def _add_ancestors(reasons: dict[str, list[str]], facts: dict[str, BackupFact]) -> None:
+    """Add the backups on which the kept incremental backups depend."""
+    for backup_id in list(reasons):
+        child = facts[backup_id]
         while child.parent is not None:
             parent = facts[child.parent]
-            already = parent.id in reasons
-            keep(parent, f"{child.id} needs it")
-            if already:  # this loop has handled, or will handle, the parent's own chain
+            is_kept = parent.id in reasons
+            reasons.setdefault(parent.id, []).append(f"{child.id} needs it")
+            if is_kept:  # this loop has handled, or will handle, the parent's own chain
                 break
             child = parent
 
-    gone = [b.id for b in reversed(newest_first) if b.id not in reasons]
-    ordered = children_first(gone, {b.id: b.parent for b in newest_first})
-    return RetentionPlan({b.id: tuple(reasons[b.id]) for b in newest_first if b.id in reasons}, ordered)
 
-
-def _reach(policy: RetentionPolicy) -> timedelta:
+def _longest_retention(policy: RetentionPolicy) -> timedelta:
     """Return how far back the longest rule reaches. For `count` that depends on the backups, so a month is assumed."""
     days = (
         policy.days or 0,
@@ -214,7 +249,7 @@ def _reach(policy: RetentionPolicy) -> timedelta:
     return max(timedelta(days=max(days)), policy.window or timedelta())
 
 
-def _begin_of_window(newest_first: list[BackupFact], since: datetime) -> list[tuple[BackupFact, str]]:
+def _window_base_backups(newest_first: list[BackupFact], since: datetime) -> list[tuple[BackupFact, str]]:
     """Return the base backups that the recovery window needs, each with its reason.
 
     These are the newest good physical backup from before the window, and the oldest one within it, which will replace
@@ -236,7 +271,7 @@ def _begin_of_window(newest_first: list[BackupFact], since: datetime) -> list[tu
     return [*((b, "start of the recovery window") for b in opened[-1:]), *others]
 
 
-def _frozen(
+def _freeze_reason(
     newest_first: list[BackupFact],
     ours: list[BackupFact],
     counted: list[BackupFact],
@@ -263,7 +298,7 @@ def _frozen(
                 f"{b.id} cannot be restored because it needs {b.parent}, which is not in the store: delete "
                 f"{b.id} manually. Until then nothing is deleted."
             )
-    if policy.asked is not None and now - policy.asked > CLOCKS_APART:
+    if policy.asked is not None and now - policy.asked > MAX_CLOCK_SKEW:
         return (
             f"The store's clock shows {now:%Y-%m-%d}, but the operator requested this run on "
             f"{policy.asked:%Y-%m-%d}: correct the clocks of the nodes. Nothing is deleted."
@@ -282,10 +317,10 @@ def _day(time: datetime) -> str:
 
 
 def _newest_of_each(newest_first: list[BackupFact], period: Callable[[datetime], str]) -> dict[str, BackupFact]:
-    found: dict[str, BackupFact] = {}
+    newest: dict[str, BackupFact] = {}
     for b in newest_first:
-        found.setdefault(period(b.finished), b)
-    return found
+        newest.setdefault(period(b.finished), b)
+    return newest
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -316,7 +351,7 @@ def plan_expiry(
     """
     if plan.frozen is not None:
         return Expiry(waiting={})
-    going = set(plan.delete)
+    deleted = set(plan.delete)
     if dry_run:
         return Expiry(recall=tuple(sorted(announced)), waiting=dict.fromkeys(plan.delete, now + grace))
     delete = []
@@ -331,7 +366,7 @@ def plan_expiry(
         else:
             delete.append(backup)
     return Expiry(
-        recall=tuple(sorted(set(announced) - going)),
+        recall=tuple(sorted(set(announced) - deleted)),
         announce=tuple(b for b in waiting if b not in announced),
         delete=tuple(delete),
         waiting=waiting,

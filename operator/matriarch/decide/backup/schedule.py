@@ -14,10 +14,10 @@ from enum import StrEnum
 from matriarch.decide.cron import CronFacts, plan_cron
 from matriarch.decide.verdict import Readiness, Verdict
 
-CLUSTER_WITHIN = timedelta(minutes=5)
+MISSING_CLUSTER_GRACE = timedelta(minutes=5)
 """How long the cluster may be missing. GitOps tools apply a whole folder at once, and may create the schedule first."""
 
-CLUSTER_LOOK = timedelta(minutes=1)
+CLUSTER_POLL = timedelta(minutes=1)
 FIRST_BACKUP_POLL = timedelta(seconds=15)
 
 
@@ -128,7 +128,7 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     next_run = cron.next_run
     requeue = cron.requeue
     if requeue is not None and facts.missing is not None:
-        requeue = min(requeue, CLUSTER_LOOK)
+        requeue = min(requeue, CLUSTER_POLL)
     elif requeue is not None and is_first and create is None:
         requeue = min(requeue, FIRST_BACKUP_POLL)
     return SchedulePlan(
@@ -216,7 +216,7 @@ def _verdict(facts: ScheduleFacts, runs: list[Run], next_run: datetime | None) -
         return Verdict.ready("Suspended", f"Suspended: no backups are made until {until}.")
     if facts.missing is not None:
         return Verdict(
-            Readiness.WORKING if facts.missing < CLUSTER_WITHIN else Readiness.STALLED,
+            Readiness.WORKING if facts.missing < MISSING_CLUSTER_GRACE else Readiness.STALLED,
             "MissingCluster",
             f"There is no DatabaseCluster {facts.cluster} in this namespace, so no backups are made. Create it, "
             "correct spec.cluster, or delete the schedule.",

@@ -11,9 +11,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 
-from matriarch.decide.backup.store_maintenance import LONGEST_PAUSE, STARVED
+from matriarch.decide.backup.store_maintenance import MAX_PAUSE, OVERDUE_AFTER
 
-GONE_AFTER: timedelta = STARVED + 2 * LONGEST_PAUSE
+GONE_AFTER: timedelta = OVERDUE_AFTER + 2 * MAX_PAUSE
 """A cluster that has not visited the folder for this long is gone, because a live cluster's Jobs run more often.
 
 This must be less than FROZEN_LONG, or a cluster that was merely recreated would raise an alert.

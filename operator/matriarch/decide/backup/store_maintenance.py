@@ -14,15 +14,15 @@ from typing import Literal
 from matriarch.common.backoff import backoff
 
 DAILY = timedelta(days=1)
-STARVED = timedelta(days=2)
+OVERDUE_AFTER = timedelta(days=2)
 FIRST_PAUSE = timedelta(minutes=15)
-LONGEST_PAUSE = timedelta(hours=6)
-FROZEN_LONG = timedelta(days=3)
+MAX_PAUSE = timedelta(hours=6)
+MAX_FROZEN_TIME = timedelta(days=3)
 """Freezing expiry is the normal response to a doubt. After this long, the cause needs manual investigation."""
-HELD_LONG = timedelta(days=14)
+MAX_EXTRA_RETENTION = timedelta(days=14)
 """How much older than any retention rule requires a backup may be, before the WAL that it retains is reported."""
-FAILED_OFTEN = 3
-GAP_AGAIN = timedelta(hours=1)
+FAILURE_THRESHOLD = 3
+GAP_RECHECK_INTERVAL = timedelta(hours=1)
 """The interval between runs while WAL is missing after the newest backup. A returning instance may still archive it."""
 
 
@@ -61,15 +61,15 @@ def due(facts: MaintenanceFacts) -> bool:
         return facts.filled and not facts.busy
     if last.finished is None:
         return False
-    if facts.busy and facts.now - last.finished < STARVED:
+    if facts.busy and facts.now - last.finished < OVERDUE_AFTER:
         return False
     if last.failures:
-        return facts.now - last.finished >= backoff(last.failures, FIRST_PAUSE, LONGEST_PAUSE)
+        return facts.now - last.finished >= backoff(last.failures, FIRST_PAUSE, MAX_PAUSE)
     return (
         facts.asked
         or (facts.newest_backup is not None and facts.newest_backup > last.started)
         or (last.again is not None and facts.now >= last.again)
-        or (last.gap and facts.now - last.started >= GAP_AGAIN)
+        or (last.gap and facts.now - last.started >= GAP_RECHECK_INTERVAL)
         or facts.now - last.started >= DAILY
         or last.started - facts.now > DAILY  # the clock was corrected since the last run
     )
@@ -97,17 +97,17 @@ class Expiry:
 
 def expiry_verdict(e: Expiry) -> tuple[Literal["True", "False", "Unknown"], str, str]:
     """Return the status, reason and message of the WalExpiry condition."""
-    if e.failures >= FAILED_OFTEN or (e.failures and not e.ran):
+    if e.failures >= FAILURE_THRESHOLD or (e.failures and not e.ran):
         return "False", "ExpiryFailed", f"The last {e.failures} maintenance runs on the archive failed: {e.error}"
     if not e.ran:
         return "Unknown", "NotYetRun", "WAL expiry has not run yet; it first runs after the first backup."
     if e.frozen is not None:
         since = e.frozen_since or e.now
-        if e.now - since >= FROZEN_LONG:
+        if e.now - since >= MAX_FROZEN_TIME:
             return "False", "Frozen", f"Nothing has been deleted since {since:%Y-%m-%dT%H:%M:%SZ}: {e.frozen}"
         return "True", "Waiting", e.frozen
     if not e.automatic:
         return "True", "ByHand", f"spec.backup.walArchive.expiry is Manual, so nothing is deleted. {e.outcome}"
-    if e.oldest_backup is not None and e.now - e.oldest_backup > timedelta(days=e.needed_days) + HELD_LONG:
+    if e.oldest_backup is not None and e.now - e.oldest_backup > timedelta(days=e.needed_days) + MAX_EXTRA_RETENTION:
         return "False", "HeldByOldBackup", e.holder
     return "True", "Expiring", e.outcome

@@ -18,7 +18,7 @@ from enum import StrEnum
 
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
-WAIT = timedelta(hours=1)
+DELETION_DELAY = timedelta(hours=1)
 """The delay between marking and deleting.
 
 It is longer than a running backup's marker stays fresh, and leaves time to withdraw the mark.
@@ -142,20 +142,20 @@ class _Survey:
 
 
 def _survey(archive: Archive, window: timedelta | None) -> _Survey:
-    found = _Survey()
+    survey = _Survey()
     for file in archive.files:
         age = archive.now - file.stored
         if -age > MAX_CLOCK_SKEW:
-            found.future = file
+            survey.future = file
         is_recent = bool(window and age <= window)
         if file.end is None:
             if not is_recent:
-                found.histories.append(file)
+                survey.histories.append(file)
             continue
-        found.timeline_ends[file.timeline] = max(file.end, found.timeline_ends.get(file.timeline, 0))
-        if is_recent and (found.window_start is None or file.end <= found.window_start):
-            found.window_start = file.end - SEGMENT_SIZE
-    return found
+        survey.timeline_ends[file.timeline] = max(file.end, survey.timeline_ends.get(file.timeline, 0))
+        if is_recent and (survey.window_start is None or file.end <= survey.window_start):
+            survey.window_start = file.end - SEGMENT_SIZE
+    return survey
 
 
 def plan_wal(archive: Archive, window: timedelta | None, limit: int | None = None) -> WalPlan:
@@ -164,8 +164,8 @@ def plan_wal(archive: Archive, window: timedelta | None, limit: int | None = Non
     Files that were stored within `window` are kept even if no backup needs them. A window of None or zero keeps no
     extra files.
     """
-    if (why := _frozen(archive)) is not None:
-        return WalPlan((), 0, why)
+    if (cause := _freeze_reason(archive)) is not None:
+        return WalPlan((), 0, cause)
     survey = _survey(archive, window)
     if survey.future is not None:
         return WalPlan((), 0, f"{survey.future.name} is dated in the future; correct the clocks. No WAL is deleted.")
@@ -214,16 +214,16 @@ def next_step(plan: WalPlan, mark: Mark | None, archive: Archive) -> ExpiryActio
     if plan.frozen is not None or not plan.files:
         return ExpiryAction(WalRetentionStep.NOTHING if mark is None else WalRetentionStep.UNMARK)
     if mark is None or mark.made - archive.now > MAX_CLOCK_SKEW:
-        return ExpiryAction(WalRetentionStep.MARK, until=archive.now + WAIT)
-    marked = _up_to(plan, mark.before, archive)
+        return ExpiryAction(WalRetentionStep.MARK, until=archive.now + DELETION_DELAY)
+    marked = _deletable_files(plan, mark.before, archive)
     if not marked:
-        return ExpiryAction(WalRetentionStep.MARK, until=archive.now + WAIT)
-    if archive.now - mark.made < WAIT:
-        return ExpiryAction(WalRetentionStep.WAIT, until=mark.made + WAIT)
+        return ExpiryAction(WalRetentionStep.MARK, until=archive.now + DELETION_DELAY)
+    if archive.now - mark.made < DELETION_DELAY:
+        return ExpiryAction(WalRetentionStep.WAIT, until=mark.made + DELETION_DELAY)
     return ExpiryAction(WalRetentionStep.DELETE, marked)
 
 
-def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[WalFact, ...]:
+def _deletable_files(plan: WalPlan, before: int, archive: Archive) -> tuple[WalFact, ...]:
     """Return the files that both the plan and the mark allow to be deleted.
 
     History files are included only once the mark covers all WAL in the plan.
@@ -236,7 +236,7 @@ def _up_to(plan: WalPlan, before: int, archive: Archive) -> tuple[WalFact, ...]:
     return tuple(file for file in plan.files if file.end is not None and file.end <= before)
 
 
-def _frozen(archive: Archive) -> str | None:
+def _freeze_reason(archive: Archive) -> str | None:
     if archive.lost:
         return f"{archive.lost[0]} No WAL is deleted."
     if archive.shared is not None:

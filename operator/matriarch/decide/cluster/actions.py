@@ -25,7 +25,7 @@ class Label:
 
 
 @dataclass(frozen=True, slots=True)
-class Own:
+class AdoptPod:
     """Set the DatabaseCluster as the Pod's controller, because `kubectl drain` does not evict Pods that have none."""
 
     instance: str
@@ -39,7 +39,7 @@ class Remove:
 
 
 @dataclass(frozen=True, slots=True)
-class Certify:
+class IssueCertificates:
     """Issue the certificates that are due."""
 
     plan: CertificatePlan
@@ -50,7 +50,7 @@ class MakePassword:
     """Write the credentials of this Secret, with its saved password or a new one."""
 
     secret: str
-    event: Announce | None = None
+    event: RecordEvent | None = None
     """The Event to record afterwards."""
 
 
@@ -86,7 +86,7 @@ class Resume:
 
 
 @dataclass(frozen=True, slots=True)
-class NotePolicy:
+class RecordDeletionPolicy:
     """Record the deletion policy on the Lease, where it can still be read after the DatabaseCluster is deleted."""
 
 
@@ -200,7 +200,7 @@ class TakeOver:
 
 
 @dataclass(frozen=True, slots=True)
-class Announce:
+class RecordEvent:
     """Record an Event."""
 
     reason: str
@@ -212,14 +212,14 @@ Action = (
     Apply
     | Label
     | Remove
-    | Certify
+    | IssueCertificates
     | MakePassword
     | KeepPasswords
     | CreateLease
     | RestoreLease
     | Resume
-    | NotePolicy
-    | Own
+    | RecordDeletionPolicy
+    | AdoptPod
     | MoveBootstrap
     | ForgetErasure
     | FinishErasure
@@ -234,7 +234,7 @@ Action = (
     | RestartPostgres
     | BeginSwitchover
     | TakeOver
-    | Announce
+    | RecordEvent
 )
 
 

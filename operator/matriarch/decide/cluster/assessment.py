@@ -20,11 +20,11 @@ LOST_AFTER = timedelta(minutes=3)
 STALLED_AFTER = timedelta(minutes=10)
 """A cluster without a quorum for this long is reported as needing manual intervention. It still keeps trying."""
 
-STARTING_FOR = timedelta(minutes=1)
+STARTUP_GRACE = timedelta(minutes=1)
 """The grace period for Pods that start together and respond one after another, which does not mean a failure."""
 
 
-STREAMS_WITHIN = timedelta(minutes=1)
+STREAMING_GRACE = timedelta(minutes=1)
 """A replica whose Pod was replaced streams again within this time."""
 
 
@@ -32,7 +32,7 @@ def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None
     """Return the cluster's verdict. `under_way` describes what the plan is doing to a serving cluster."""
     lease = facts.lease
     if lease is None or _is_being_created(facts, lease):
-        return Verdict.working("Creating", _creating(facts))
+        return Verdict.working("Creating", _describe_creation(facts))
     if not facts.serving:
         if under_way is not None and under_way.reason == "SwitchingOver":
             return under_way
@@ -90,7 +90,9 @@ def _scaling_down(facts: ClusterSnapshot, lease: LeaseState) -> Verdict | None:
         )
         return Verdict.working(OperationState.SCALING, message)
     if left:
-        return Verdict.working(OperationState.SCALING, f"Removing {', '.join(left)}.{_held(facts, lease, left)}")
+        return Verdict.working(
+            OperationState.SCALING, f"Removing {', '.join(left)}.{_explain_delayed_removal(facts, lease, left)}"
+        )
     return None
 
 
@@ -113,13 +115,13 @@ def _readiness(facts: ClusterSnapshot) -> Verdict:
     return Verdict.ready("AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
 
 
-def _held(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
+def _explain_delayed_removal(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
     """Return a sentence that explains why the leaving instances have not been removed yet."""
     if facts.short_of_copies:
-        able = [
+        electable = [
             i for i in facts.instances if i.name in facts.desired.instances and i.name not in facts.desired.nonvoting
         ]
-        awaited = "; ".join(f"{i.name}: {describe(i)}" for i in able if i.name != facts.holder)
+        awaited = "; ".join(f"{i.name}: {describe(i)}" for i in electable if i.name != facts.holder)
         stays = "stay" if len(left) > 1 else "stays"
         return (
             f" {facts.holder} acknowledges writes alone, so {', '.join(left)} {stays} until another replica has caught "
@@ -163,22 +165,22 @@ def not_committing(facts: ClusterSnapshot) -> Verdict | None:
     return Verdict.working("NotCommitting", f"{holder.name} cannot commit writes: {holder.agent.stuck}.")
 
 
-def free_space_note(i: Instance) -> str:
-    if i.agent is None or i.agent.free_bytes is None or i.agent.total_bytes is None:
+def free_space_note(instance: Instance) -> str:
+    if instance.agent is None or instance.agent.free_bytes is None or instance.agent.total_bytes is None:
         return ""
-    return f" ({i.agent.free_bytes >> 20} of {i.agent.total_bytes >> 20} MiB are free)"
+    return f" ({instance.agent.free_bytes >> 20} of {instance.agent.total_bytes >> 20} MiB are free)"
 
 
 def describe_unready_poolers(facts: ClusterSnapshot) -> str:
     """Return a message about poolers that lack ready Pods, or an empty string if none does."""
     messages = []
     for name in facts.desired.poolers:
-        found = next((p for p in facts.poolers if p.name == name), None)
-        if found is None:
+        pooler = next((p for p in facts.poolers if p.name == name), None)
+        if pooler is None:
             messages.append(f"{name} is being created")
-        elif min(found.ready, found.current) < found.wanted:
-            cause = f" ({found.refusal})" if found.refusal else ""
-            messages.append(f"{name}: {min(found.ready, found.current)} of {found.wanted} Pods are ready{cause}")
+        elif min(pooler.ready, pooler.current) < pooler.wanted:
+            cause = f" ({pooler.refusal})" if pooler.refusal else ""
+            messages.append(f"{name}: {min(pooler.ready, pooler.current)} of {pooler.wanted} Pods are ready{cause}")
     return "; ".join(messages)
 
 
@@ -189,8 +191,14 @@ def _replicas(facts: ClusterSnapshot) -> str:
     return "1 replica is ready" if count == 1 else f"{count} replicas are ready"
 
 
-def is_instance_ready(i: Instance) -> bool:
-    return i.pod is not None and i.pod.ready and not i.pod.terminating and i.agent is not None and i.agent.ready
+def is_instance_ready(instance: Instance) -> bool:
+    return (
+        instance.pod is not None
+        and instance.pod.ready
+        and not instance.pod.terminating
+        and instance.agent is not None
+        and instance.agent.ready
+    )
 
 
 def describe(i: Instance) -> str:
@@ -212,7 +220,7 @@ def describe(i: Instance) -> str:
     return i.agent.reason or i.agent.state
 
 
-def _creating(facts: ClusterSnapshot) -> str:
+def _describe_creation(facts: ClusterSnapshot) -> str:
     messages = [f"{i.name}: {describe(i)}" for i in facts.instances if not is_instance_ready(i)]
     return "; ".join(messages) or "Waiting for the first primary to accept clients."
 
@@ -229,7 +237,7 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
     if gone:
         state = "its volume is gone"
     if holder is not None and holder.agent is not None and holder.agent.role == "primary":
-        return _door_closed(facts, lease, holder.agent.gate_reason or state, since)
+        return _gate_closed_verdict(facts, lease, holder.agent.gate_reason or state, since)
     if lease.mode == "async":
         return _no_async_primary(facts, state, since)
     voters = [i for i in facts.instances if i.agent is not None and i.name in {v.instance for v in lease.voters}]
@@ -237,9 +245,9 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
         message = (
             f"The primary {facts.holder} is gone ({state}), and only {len(voters)} of {lease.election_quorum} "
             "voters needed for an election answer. Bring their nodes or volumes back; data is never "
-            f"discarded automatically. {_by_force(facts)}{_said(facts)}"
+            f"discarded automatically. {_takeover_instructions(facts)}{_election_refusals(facts)}"
         )
-        if holder is not None and holder.pod is not None and holder.pod.running and since < STARTING_FOR:
+        if holder is not None and holder.pod is not None and holder.pod.running and since < STARTUP_GRACE:
             return Verdict.working("Starting", f"{facts.holder}: {state}")
         long = since >= STALLED_AFTER
         return Verdict(Readiness.STALLED if long else Readiness.WORKING, "QuorumLost", message)
@@ -247,28 +255,30 @@ def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> V
         if (last := terminating_pvcs.verdict(facts)) is not None:
             return last
         if facts.returned is not None:
-            return _returned(facts, facts.returned)
-        if len(facts.desired.instances) == 1 or (since < STARTING_FOR and not gone):
+            return _changed_volume_verdict(facts, facts.returned)
+        if len(facts.desired.instances) == 1 or (since < STARTUP_GRACE and not gone):
             return Verdict.working("Starting", f"{facts.holder}: {state}")
         message = (
             f"{facts.holder} acknowledged writes alone before it was lost ({state}). The replicas may lack "
             "some of them, so none is elected. Bring its node or volume back, or restore a backup. "
-            f"{_by_force(facts)}"
+            f"{_takeover_instructions(facts)}"
         )
-        hopeless = gone or since >= STALLED_AFTER
-        return Verdict(Readiness.STALLED if hopeless else Readiness.WORKING, "PrimaryMissing", message)
-    message = f"{facts.holder} is unavailable ({state}); the replicas are electing a new primary.{_said(facts)}"
+        is_stalled = gone or since >= STALLED_AFTER
+        return Verdict(Readiness.STALLED if is_stalled else Readiness.WORKING, "PrimaryMissing", message)
+    message = (
+        f"{facts.holder} is unavailable ({state}); the replicas are electing a new primary.{_election_refusals(facts)}"
+    )
     return Verdict.working("FailingOver", message)
 
 
-def _door_closed(facts: ClusterSnapshot, lease: LeaseState, why: str, since: timedelta) -> Verdict:
+def _gate_closed_verdict(facts: ClusterSnapshot, lease: LeaseState, cause: str, since: timedelta) -> Verdict:
     """Return the verdict for a primary whose connection gate is still closed.
 
     The primary has all data that was not given up, so any lost replica can safely be re-cloned.
     """
-    message = f"{facts.holder} is primary but does not accept clients yet: {why}"
-    able = set(facts.desired.instances) - {facts.holder, *facts.desired.nonvoting}
-    others = [i for i in facts.instances if i.name in able]
+    message = f"{facts.holder} is primary but does not accept clients yet: {cause}"
+    electable = set(facts.desired.instances) - {facts.holder, *facts.desired.nonvoting}
+    others = [i for i in facts.instances if i.name in electable]
     lost = [i.name for i in others if i.agent is None]
     needed = max(lease.k if lease.mode == "quorum" else facts.desired.number, 1)
     if since < LOST_AFTER or not lost or len(others) - len(lost) >= needed:
@@ -291,23 +301,23 @@ def _unreachable(facts: ClusterSnapshot) -> Verdict:
     return Verdict.working("AgentsUnreachable", message)
 
 
-def _returned(facts: ClusterSnapshot, i: Instance) -> Verdict:
+def _changed_volume_verdict(facts: ClusterSnapshot, instance: Instance) -> Verdict:
     """Return the verdict for a primary that led alone and now runs on a different volume.
 
     Only a user knows whether that is the original volume or a copy from before the last writes.
     """
-    claim = f"PVC {i.name}, UID {i.claim.uid}" if i.claim is not None else "its PVC is gone"
+    claim = f"PVC {instance.name}, UID {instance.claim.uid}" if instance.claim is not None else "its PVC is gone"
     message = (
-        f"{i.name} acknowledged writes alone, and now runs on another volume ({claim}). The original volume "
+        f"{instance.name} acknowledged writes alone, and now runs on another volume ({claim}). The original volume "
         "under a new PVC has all data, but one created from a snapshot lacks later writes. To continue with "
-        f"this volume's data, run `matriarch promote {facts.desired.cluster} {i.name} --force`."
+        f"this volume's data, run `matriarch promote {facts.desired.cluster} {instance.name} --force`."
     )
-    if i.agent is None or i.agent.role != "replica":
-        return Verdict.working("PrimaryMissing", f"{message} It is not up yet: {describe(i)}.")
+    if instance.agent is None or instance.agent.role != "replica":
+        return Verdict.working("PrimaryMissing", f"{message} It is not up yet: {describe(instance)}.")
     return Verdict.stalled("PrimaryMissing", message)
 
 
-def _by_force(facts: ClusterSnapshot) -> str:
+def _takeover_instructions(facts: ClusterSnapshot) -> str:
     """Return the instructions for a forced takeover, which loses writes."""
     replicas = [i.name for i in facts.instances if i.agent is not None and i.agent.role == "replica"]
     if not replicas:
@@ -319,7 +329,7 @@ def _by_force(facts: ClusterSnapshot) -> str:
     )
 
 
-def _said(facts: ClusterSnapshot) -> str:
+def _election_refusals(facts: ClusterSnapshot) -> str:
     """Return the replicas' own reasons for not electing a primary, or an empty string if they report none."""
     messages = [
         f"{i.name} reports: {i.agent.refusal}." for i in facts.instances if i.agent is not None and i.agent.refusal
@@ -330,35 +340,35 @@ def _said(facts: ClusterSnapshot) -> str:
 def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> Verdict:
     """Return the verdict in mode `async`, where a replica with little lag takes over after the Lease expires."""
     message = f"{facts.holder} is unavailable ({state}). If it restarts in place, nothing is lost;"
-    message += f" otherwise a replica takes over after 15 s.{_said(facts)}"
-    if since >= STARTING_FOR:  # no replica was close enough to be elected
-        message += f" {_by_force(facts)}"
+    message += f" otherwise a replica takes over after 15 s.{_election_refusals(facts)}"
+    if since >= STARTUP_GRACE:  # no replica was close enough to be elected
+        message += f" {_takeover_instructions(facts)}"
     return Verdict.working("FailingOver", message)
 
 
-def without_stream(facts: ClusterSnapshot, i: Instance, now: datetime) -> str:
+def without_stream(facts: ClusterSnapshot, instance: Instance, now: datetime) -> str:
     """Return a message if a replica has not streamed for a minute although the primary serves, else an empty string.
 
     If the agent answers, its own report decides. It may be cloning, or replaying local WAL before it streams.
     """
-    if not facts.serving or i.name not in facts.desired.instances or facts.stream_of(i.name) is not None:
+    if not facts.serving or instance.name not in facts.desired.instances or facts.stream_of(instance.name) is not None:
         return ""
-    if i.agent is not None and i.agent.starved_since is not None:
+    if instance.agent is not None and instance.agent.starved_since is not None:
         advice = f"check its log, and whether it can reach port 5432 of {facts.holder} (network, NetworkPolicies)"
-        since = rfc3339(i.agent.starved_since)
+        since = rfc3339(instance.agent.starved_since)
         return (
-            f"{i.name} has not streamed from {facts.holder} since {since}, although both are running: "
-            f"{i.agent.reason or advice}"
+            f"{instance.name} has not streamed from {facts.holder} since {since}, although both are running: "
+            f"{instance.agent.reason or advice}"
         )
-    if i.agent is not None or (i.pod is not None and i.pod.ready):
+    if instance.agent is not None or (instance.pod is not None and instance.pod.ready):
         return ""
-    if i.pod is None and i.name in facts.memory.placed:
+    if instance.pod is None and instance.name in facts.memory.placed:
         return ""  # the Pod was deleted since the last reconcile, and is being recreated
-    own = i.pod.ready_changed if i.pod is not None else None
+    own = instance.pod.ready_changed if instance.pod is not None else None
     unready = own or facts.memory.not_ready_since  # a missing or unscheduled Pod has no readiness timestamp
-    if own is None and unready is not None and i.pod is not None and i.pod.created is not None:
-        unready = max(unready, i.pod.created)  # the Pod may be new in a rollout that started long ago
-    if unready is None or now - unready < STREAMS_WITHIN:
+    if own is None and unready is not None and instance.pod is not None and instance.pod.created is not None:
+        unready = max(unready, instance.pod.created)  # the Pod may be new in a rollout that started long ago
+    if unready is None or now - unready < STREAMING_GRACE:
         return ""
     since = f" since {rfc3339(own)}" if own is not None else ""
-    return f"{i.name} has not streamed from {facts.holder}{since}: {describe(i)}"
+    return f"{instance.name} has not streamed from {facts.holder}{since}: {describe(instance)}"

@@ -21,7 +21,7 @@ from enum import StrEnum
 
 from matriarch.common.certificates import Certificate
 
-PUBLISHED = timedelta(days=1)
+CA_PUBLICATION_PERIOD = timedelta(days=1)
 """How long the next CA is published before it signs.
 
 The kubelet delivers it to a Pod within a minute or two. A day allows for a node that is temporarily unavailable.
@@ -97,10 +97,10 @@ def plan_certificates(authority: CertificateAuthority | None, leaves: Iterable[L
     refresh = tuple(
         leaf.secret for leaf in leaves if leaf.secret not in issue and (leaf.bundle != trusted or not leaf.whole)
     )
-    return CertificatePlan(_authority_step(authority, leaves, trusted, now), issue, refresh)
+    return CertificatePlan(_ca_rotation_step(authority, leaves, trusted, now), issue, refresh)
 
 
-def _authority_step(
+def _ca_rotation_step(
     authority: CertificateAuthority, leaves: tuple[Leaf, ...], trusted: frozenset[str], now: datetime
 ) -> CaRotationStep | None:
     assert authority.current is not None
@@ -110,15 +110,17 @@ def _authority_step(
         return CaRotationStep.DROP
     if authority.next is not None:
         everywhere = all(leaf.bundle == trusted for leaf in leaves)
-        return CaRotationStep.SWITCH if everywhere and now - authority.next.not_before >= PUBLISHED else None
+        return (
+            CaRotationStep.SWITCH if everywhere and now - authority.next.not_before >= CA_PUBLICATION_PERIOD else None
+        )
     return CaRotationStep.PREPARE if authority.current.due(now) else None
 
 
 def _must_be_issued(leaf: Leaf, signer: Certificate, former: Certificate | None, now: datetime) -> bool:
-    found = leaf.certificate
-    if found is None or found.hosts != leaf.hosts:
+    certificate = leaf.certificate
+    if certificate is None or certificate.hosts != leaf.hosts:
         return True
-    if found.issuer_key_id == signer.key_id:
-        return found.old(now)
-    trusted = former is not None and found.issuer_key_id == former.key_id and now < found.not_after
-    return not trusted or now - signer.not_before >= PUBLISHED
+    if certificate.issuer_key_id == signer.key_id:
+        return certificate.old(now)
+    trusted = former is not None and certificate.issuer_key_id == former.key_id and now < certificate.not_after
+    return not trusted or now - signer.not_before >= CA_PUBLICATION_PERIOD

@@ -28,23 +28,25 @@ def protection_fault(database: Object) -> Condition | None:
 
     Unknown counts, as for an invalid spec, unless the Database only waits for its cluster.
     """
-    found = condition_of(database, "TablesProtected")
-    if not found or found["status"] == "True" or found["reason"] in _CLUSTER_IS_AWAITED:
+    condition = condition_of(database, "TablesProtected")
+    if not condition or condition["status"] == "True" or condition["reason"] in _CLUSTER_IS_AWAITED:
         return None
-    message = f"Database {database['metadata']['name']} declares protection that is not in place. {found['message']}"
-    return Condition("TablesProtected", "False", found["reason"], message)
+    message = (
+        f"Database {database['metadata']['name']} declares protection that is not in place. {condition['message']}"
+    )
+    return Condition("TablesProtected", "False", condition["reason"], message)
 
 
 def maintenance_fault(schedule: Object) -> Condition | None:
     """Return why maintenance did not do its work. The findings of a task that succeeded are no such fault."""
-    found = condition_of(schedule, "Stalled")
-    if found.get("status") != "True":
-        found = condition_of(schedule, "Maintained")
+    condition = condition_of(schedule, "Stalled")
+    if condition.get("status") != "True":
+        condition = condition_of(schedule, "Maintained")
         is_paused = condition_of(schedule, "Ready").get("reason") in _CLUSTER_IS_AWAITED
-        if found.get("status") != "False" or found["reason"] == "NeedsAttention" or is_paused:
+        if condition.get("status") != "False" or condition["reason"] == "NeedsAttention" or is_paused:
             return None
-    message = f"MaintenanceSchedule {schedule['metadata']['name']}: {found['message']}"
-    return Condition("Maintained", "False", found["reason"], message)
+    message = f"MaintenanceSchedule {schedule['metadata']['name']}: {condition['message']}"
+    return Condition("Maintained", "False", condition["reason"], message)
 
 
 def merge_faults(faults: Iterable[Condition]) -> list[Condition]:

@@ -52,7 +52,7 @@ def one_disruption(
         memory = replace(memory, storage=storage)
     for step in steps:
         if isinstance(step, BeginSwitchover):
-            if switchover.too_soon(memory, now):
+            if switchover.is_backing_off(memory, now):
                 return [], memory, switchover.note_retry_delay(memory, rolling, now) if rolling is not None else None
             memory = switchover.record_start(memory, step, now)
     return steps, memory, rolling or note
@@ -74,7 +74,7 @@ def _hand_over_leaving(
         verdict = Verdict.working(OperationState.SCALING, message)
         return list(_restarted_to_hand_over(facts, lasting, now)), memory, verdict
     note = Verdict.working(OperationState.SCALING, f"{facts.holder} must hand over: switching over to {target}.")
-    if switchover.too_soon(memory, now):
+    if switchover.is_backing_off(memory, now):
         return [], memory, switchover.note_retry_delay(memory, note, now)
     action = BeginSwitchover(facts.holder, target, "scale down")
     return [action], switchover.record_start(memory, action, now), note

@@ -358,10 +358,10 @@ class ClusterSnapshot:
         Its volume is either the original under a new PVC or a copy from a snapshot. Without intervention it neither
         leads nor is elected.
         """
-        found = self.primary
-        if self.lease is None or self.lease.holder is None or found is None or found.agent is None:
+        primary = self.primary
+        if self.lease is None or self.lease.holder is None or primary is None or primary.agent is None:
             return None
-        return found if found.agent.incarnation not in ("", self.lease.holder.incarnation) else None
+        return primary if primary.agent.incarnation not in ("", self.lease.holder.incarnation) else None
 
     @property
     def follows(self) -> bool:
@@ -399,10 +399,10 @@ class ClusterSnapshot:
 
         A replica cluster has no voters, so there it is all instances that stream.
         """
-        found = self.primary
-        if self.lease is None or found is None or found.agent is None:
+        primary = self.primary
+        if self.lease is None or primary is None or primary.agent is None:
             return frozenset()
-        streams = {(s.instance, s.incarnation) for s in found.agent.streams if s.state == "streaming"}
+        streams = {(s.instance, s.incarnation) for s in primary.agent.streams if s.state == "streaming"}
         if self.follows:
             return frozenset(i for i, _ in streams)
         return frozenset(v.instance for v in self.lease.voters if (v.instance, v.incarnation) in streams)

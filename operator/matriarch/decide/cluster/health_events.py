@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from matriarch.decide.cluster.actions import Announce
+from matriarch.decide.cluster.actions import RecordEvent
 from matriarch.decide.objects import Manifest, condition_of
 
 StoredCondition = Mapping[str, Any]  # empty if the condition is absent
@@ -69,7 +69,7 @@ _REQUESTED = frozenset(
 """Reasons that result from what the user asked for, and are not faults."""
 
 
-def health_events(before: Manifest, after: Manifest, types: Iterable[str]) -> list[Announce]:
+def health_events(before: Manifest, after: Manifest, types: Iterable[str]) -> list[RecordEvent]:
     """Return the Events for the changes to these types of condition between two versions of a cluster."""
     is_stopped = bool(condition_of(after, "Hibernated"))  # its conditions are removed without having recovered
     events = []
@@ -77,11 +77,11 @@ def health_events(before: Manifest, after: Manifest, types: Iterable[str]) -> li
         old = condition_of(before, kind)
         new = condition_of(after, kind)
         if _has_degraded(old, new):
-            events.append(Announce("HealthDegraded", _describe(new), warning=True))
+            events.append(RecordEvent("HealthDegraded", _describe(new), warning=True))
         elif _is_good(new) and (_is_bad(old) or old.get("status") == "Unknown"):  # a fault can end by way of Unknown
-            events.append(Announce("Healthy", _describe(new)))
+            events.append(RecordEvent("Healthy", _describe(new)))
         elif _is_bad(old) and not new and not is_stopped:
-            events.append(Announce("Healthy", f"{kind} ({old['reason']}) is no longer reported."))
+            events.append(RecordEvent("Healthy", f"{kind} ({old['reason']}) is no longer reported."))
     return events
 
 

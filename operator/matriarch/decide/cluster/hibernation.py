@@ -20,9 +20,9 @@ from matriarch.decide.verdict import Readiness, Verdict
 
 CLOSED_BY = "hibernation"
 """The value of `closed_by` in the agents' configuration that makes them refuse clients."""
-DRAIN_WITHIN = timedelta(minutes=1)
+DRAIN_TIMEOUT = timedelta(minutes=1)
 """How long the replicas get to catch up. The primary's volume has every write in any case."""
-PRIMARY_WITHIN = timedelta(minutes=5)
+PRIMARY_TIMEOUT = timedelta(minutes=5)
 """How long the replicas wait for a waking primary. After that they start, and the usual failover rules apply."""
 _POLL = 1.0  # seconds
 
@@ -57,14 +57,14 @@ def stop(facts: ClusterSnapshot, memory: SavedState, actions: Iterable[Action], 
         return Plan(tuple(actions), HIBERNATED, _enter(memory, "Hibernated", now), facts.desired.health_interval)
     memory = _enter(memory, "Stopping", now)
     assert memory.hibernation is not None
-    if now - memory.hibernation.since < DRAIN_WITHIN and not _is_drained(facts):
+    if now - memory.hibernation.since < DRAIN_TIMEOUT and not _is_drained(facts):
         message = "Disconnecting clients, and waiting for the replicas to receive all WAL."
         return Plan(tuple(actions), Verdict.working("Hibernating", message), memory, _POLL)
-    turn = {name: pod for name, pod in pods.items() if name != facts.holder} or pods
+    to_stop = {name: pod for name, pod in pods.items() if name != facts.holder} or pods
     deletions = [
-        DeletePod(name, pod.uid, "the cluster hibernates") for name, pod in turn.items() if not pod.terminating
+        DeletePod(name, pod.uid, "the cluster hibernates") for name, pod in to_stop.items() if not pod.terminating
     ]
-    verdict = Verdict.working("Hibernating", f"Stopping {', '.join(turn)}.")
+    verdict = Verdict.working("Hibernating", f"Stopping {', '.join(to_stop)}.")
     return Plan((*actions, *deletions), verdict, memory, _POLL)
 
 
@@ -86,7 +86,7 @@ def wake(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
         return replace(plan, memory=replace(plan.memory, hibernation=None))
     memory = _enter(plan.memory, "Waking", now)
     assert memory.hibernation is not None
-    if now - memory.hibernation.since >= PRIMARY_WITHIN:
+    if now - memory.hibernation.since >= PRIMARY_TIMEOUT:
         return replace(plan, memory=replace(memory, hibernation=None))
     started = primary.agent is not None and primary.agent.role != "none" and not stopping
     actions = tuple(a for a in plan.actions if started or not isinstance(a, CreatePod) or a.instance == primary.name)

@@ -11,28 +11,28 @@ from datetime import datetime
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
 
 
-def lag_bytes(facts: ClusterSnapshot, i: Instance) -> int | None:
-    """Return the bytes of WAL that the primary has and `i` has not replayed, or None if that is unknown."""
+def lag_bytes(facts: ClusterSnapshot, instance: Instance) -> int | None:
+    """Return the bytes of WAL that the primary has and `instance` has not replayed, or None if that is unknown."""
     holder = facts.get(facts.holder) if facts.serving and facts.holder is not None else None
-    stream = facts.stream_of(i.name)
-    if i.agent is None:
+    stream = facts.stream_of(instance.name)
+    if instance.agent is None:
         return stream.lag_bytes if stream is not None else None
-    own = max(0, i.agent.lsn - i.agent.replayed_lsn) if i.agent.role == "replica" else 0
-    if holder is None or holder.agent is None or holder.name == i.name or i.agent.role != "replica":
+    own = max(0, instance.agent.lsn - instance.agent.replayed_lsn) if instance.agent.role == "replica" else 0
+    if holder is None or holder.agent is None or holder.name == instance.name or instance.agent.role != "replica":
         return own
     if stream is not None:
         return own + (stream.lag_bytes or 0)
-    return max(own, holder.agent.lsn - i.agent.replayed_lsn)
+    return max(own, holder.agent.lsn - instance.agent.replayed_lsn)
 
 
-def lag_seconds(facts: ClusterSnapshot, i: Instance, now: datetime) -> float | None:
-    """Return the age of the last transaction that `i` replayed, if there is more to replay.
+def lag_seconds(facts: ClusterSnapshot, instance: Instance, now: datetime) -> float | None:
+    """Return the age of the last transaction that `instance` replayed, if there is more to replay.
 
     For a replica whose replication has stalled, the result is at least the duration of the stall.
     """
-    if i.agent is None:
+    if instance.agent is None:
         return None
-    since = i.agent.starved_since
-    if since is None or not lag_bytes(facts, i):
-        return i.agent.lag_seconds
-    return max(i.agent.lag_seconds, (now - since).total_seconds())
+    since = instance.agent.starved_since
+    if since is None or not lag_bytes(facts, instance):
+        return instance.agent.lag_seconds
+    return max(instance.agent.lag_seconds, (now - since).total_seconds())

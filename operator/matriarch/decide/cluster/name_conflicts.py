@@ -96,15 +96,15 @@ def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
     taken = [f"{kind} {name}" for kind, name in facts.taken]
     several = len(taken) > 1
     listed = ", ".join(taken[:4]) + (f" and {len(taken) - 4} more" if len(taken) > 4 else "")
-    ways = [f"delete or rename {'them' if several else 'it'}"]
+    fixes = [f"delete or rename {'them' if several else 'it'}"]
     if not has_started(facts):
-        ways.append("give the cluster another name")
+        fixes.append("give the cluster another name")
     if any(Ref("Secret", f"{cluster}-{suffix}") in facts.taken for suffix in ("app", "superuser")):
-        ways.append("name your Secret in spec.passwords to use its password and leave it unchanged")
+        fixes.append("name your Secret in spec.passwords to use its password and leave it unchanged")
     if (own := next((ref for ref in facts.taken if _may_be_handed_over(ref, facts)), None)) is not None:
-        ways.append(f"label {own.kind} {own.name} matriarch.dev/cluster={cluster} to let the cluster adopt it")
+        fixes.append(f"label {own.kind} {own.name} matriarch.dev/cluster={cluster} to let the cluster adopt it")
     whose = "already exist and do not belong" if several else "already exists and does not belong"
-    return f"{listed} {whose} to cluster {cluster}, so {outcome}: {', or '.join(ways)}."
+    return f"{listed} {whose} to cluster {cluster}, so {outcome}: {', or '.join(fixes)}."
 
 
 def _may_be_handed_over(ref: Ref, facts: ClusterSnapshot) -> bool:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from matriarch.decide.cluster.actions import Action, Announce, DeletePod, DiscardClaim, Plan
+from matriarch.decide.cluster.actions import Action, DeletePod, DiscardClaim, Plan, RecordEvent
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
 from matriarch.decide.cluster.terminating_pvcs import has_terminating_pvc, keeps_replaced
 from matriarch.decide.verdict import Readiness, Verdict
@@ -31,7 +31,8 @@ def resolve(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
     for blocked in sorted(facts.instances, key=lambda i: i.name != only_possible_primary(facts)):
         if not (blockers := _blockers(facts, blocked, now)):
             continue
-        problem = f"{blocked.name} cannot be scheduled, because {' or '.join(i.name for i in blockers)} has its place."
+        blocker_names = " or ".join(i.name for i in blockers)
+        problem = f"{blocked.name} cannot be scheduled, because {blocker_names} has its place."
         if has_running_primary(facts):
             return _advise_reclone(plan, facts, blocked, problem)
         if all(_is_disposable(facts, i) for i in blockers):
@@ -42,11 +43,11 @@ def resolve(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
     return plan
 
 
-def is_crowded_out(i: Instance) -> bool:
+def is_crowded_out(instance: Instance) -> bool:
     """Return whether the scheduler rejects the instance's Pod because of other Pods."""
-    if i.pod is None or i.pod.node:
+    if instance.pod is None or instance.pod.node:
         return False
-    return any(text in i.pod.waiting for text in (_ANTI_AFFINITY, *_NODE_IS_FULL))
+    return any(text in instance.pod.waiting for text in (_ANTI_AFFINITY, *_NODE_IS_FULL))
 
 
 def only_possible_primary(facts: ClusterSnapshot) -> str | None:
@@ -80,16 +81,21 @@ def _blockers(facts: ClusterSnapshot, blocked: Instance, now: datetime) -> list[
     return [] if claim.node else [i for i, _ in placed]
 
 
-def _is_disposable(facts: ClusterSnapshot, i: Instance) -> bool:
+def _is_disposable(facts: ClusterSnapshot, instance: Instance) -> bool:
     """Return whether the volume is known to be empty, and a provisioner can create another.
 
     An agent records an incarnation before it writes any data, and when it finds data at its start.
     """
-    if i.claim is None or not i.claim.has_provisioner or i.name == only_possible_primary(facts):
+    if instance.claim is None or not instance.claim.has_provisioner or instance.name == only_possible_primary(facts):
         return False
-    if i.claim.terminating and i.pod is not None and i.pod.terminating:
+    if instance.claim.terminating and instance.pod is not None and instance.pod.terminating:
         return True  # nothing is left to delete
-    return i.agent is not None and i.agent.claim == i.claim.uid and not i.agent.incarnation and not i.agent.kept_data
+    return (
+        instance.agent is not None
+        and instance.agent.claim == instance.claim.uid
+        and not instance.agent.incarnation
+        and not instance.agent.kept_data
+    )
 
 
 def _discard(plan: Plan, blockers: list[Instance], problem: str) -> Plan:
@@ -98,7 +104,7 @@ def _discard(plan: Plan, blockers: list[Instance], problem: str) -> Plan:
     for i in blockers:
         if i.claim is not None and not i.claim.terminating:
             actions.append(DiscardClaim(i.name, i.claim.uid))
-            actions.append(Announce("VolumeDeleted", f"Volume {i.name} deleted: it was empty. {problem}"))
+            actions.append(RecordEvent("VolumeDeleted", f"Volume {i.name} deleted: it was empty. {problem}"))
         if i.pod is not None and not i.pod.terminating:
             actions.append(DeletePod(i.name, i.pod.uid, "another instance needs its node"))
     message = f"{problem} The empty volume is being deleted, and will be created elsewhere."

@@ -32,9 +32,8 @@ from matriarch.decide.cluster import (
 )
 from matriarch.decide.cluster.actions import (
     Action,
-    Announce,
+    AdoptPod,
     Apply,
-    Certify,
     CreateClaim,
     CreateLease,
     CreatePod,
@@ -44,19 +43,20 @@ from matriarch.decide.cluster.actions import (
     FinishErasure,
     ForgetErasure,
     GrowClaim,
+    IssueCertificates,
     KeepPasswords,
     Label,
     MakePassword,
     MoveBootstrap,
-    NotePolicy,
-    Own,
     Plan,
+    RecordDeletionPolicy,
+    RecordEvent,
     Remove,
     RestoreLease,
     Resume,
     SetLeaving,
 )
-from matriarch.decide.cluster.assessment import STARTING_FOR, assess, describe
+from matriarch.decide.cluster.assessment import STARTUP_GRACE, assess, describe
 from matriarch.decide.cluster.disruption import one_disruption
 from matriarch.decide.cluster.facts import ClusterSnapshot, DesiredCluster, Instance, SavedState
 from matriarch.decide.cluster.given_passwords import waiting_verdict
@@ -65,12 +65,12 @@ from matriarch.decide.ha.lease_recovery import RecoveredLease, is_behind, recove
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.verdict import Readiness, Verdict
 
-SOON = 1.0  # seconds until the next reconcile while waiting for something that raises no event
+SHORT_POLL = 1.0  # seconds until the next reconcile while waiting for something that raises no event
 
 
 def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Return the next steps. Carrying out any prefix of them and deciding again leads to the same end state."""
-    plan = _beside_others(facts, now)
+    plan = _plan_around_conflicts(facts, now)
     verdict = None
     if facts.rejected:
         wrong = "; ".join(facts.rejected)
@@ -83,7 +83,7 @@ def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
     return plan if verdict is None else replace(plan, verdict=verdict)
 
 
-def _beside_others(facts: ClusterSnapshot, now: datetime) -> Plan:
+def _plan_around_conflicts(facts: ClusterSnapshot, now: datetime) -> Plan:
     """Plan around foreign objects that have names this cluster needs, and leave those objects untouched."""
     if not facts.taken:
         return _decide(facts, now)
@@ -103,28 +103,37 @@ def _decide(facts: ClusterSnapshot, now: datetime) -> Plan:
         plan = replace(plan, verdict=hibernation.postpone(plan.verdict, facts.closed_for or "the restored data"))
     if facts.policy_noted or facts.lease is None or facts.erasing:
         return plan
-    return replace(plan, actions=(NotePolicy(), *plan.actions))
+    return replace(plan, actions=(RecordDeletionPolicy(), *plan.actions))
 
 
 def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
     if facts.lease_problem or _lease_is_missing(facts) or is_behind(facts.lease, facts.instances):
         return _without_lease(facts, now)
-    memory = replace(switchover.update_saved_state(facts, now), placing_since=None)  # `_placed` sets it again
+    memory = replace(switchover.update_saved_state(facts, now), placing_since=None)  # `_with_placement` sets it again
     if not facts.refusals:
         memory = replace(memory, storage=volume_replacement.record_edit(memory.storage, facts.desired))
-    news = switchover.change_events(facts.memory, memory)
+    events = switchover.change_events(facts.memory, memory)
     if facts.suspended:  # checked before any blocker, because an invalid spec must not stop a running restore
-        return _given_up(facts, memory, news) if facts.restore_problem else _suspended(facts, memory, news)
+        return (
+            _plan_abandoned_hold(facts, memory, events)
+            if facts.restore_problem
+            else _plan_suspension(facts, memory, events)
+        )
     forced, memory = takeover_request.handle_request(facts, memory, now)
     if forced:  # allowed even if the rest is blocked because the primary's volume is gone
-        return Plan((*news, *forced), assess(facts, memory, None, now), memory, SOON)
+        return Plan((*events, *forced), assess(facts, memory, None, now), memory, SHORT_POLL)
     if blocked := _blocked(facts):
-        return Plan(tuple(news), blocked, memory, facts.desired.health_interval)
+        return Plan(tuple(events), blocked, memory, facts.desired.health_interval)
     if facts.erasing:
         return _after_erasure(facts, memory)
     if facts.awaited_passwords and facts.lease is None:
-        return Plan(tuple(news), waiting_verdict(facts.awaited_passwords), memory, _later(facts, memory, now, SOON * 2))
-    actions: list[Action] = [*news, *_children(facts)]
+        return Plan(
+            tuple(events),
+            waiting_verdict(facts.awaited_passwords),
+            memory,
+            _idle_requeue_delay(facts, memory, now, SHORT_POLL * 2),
+        )
+    actions: list[Action] = [*events, *_children(facts)]
     if facts.lease is None:
         actions.append(CreateLease(bootstrap(facts.desired), facts.desired.replica, facts.desired.restore))
     elif facts.lease.epoch == 0 and facts.lease.bootstrap not in facts.desired.instances:
@@ -133,21 +142,21 @@ def _steps(facts: ClusterSnapshot, now: datetime) -> Plan:
         actions += scheduling_order.move_bootstrap(facts, now)
     if discarded := _discard_wrong_class(facts):
         verdict = Verdict.working("Creating", "Recreating the PVCs with the corrected storage class.")
-        return Plan((*actions, *discarded), verdict, memory, SOON)
+        return Plan((*actions, *discarded), verdict, memory, SHORT_POLL)
     if facts.held:
-        return _held(facts, memory, actions)
+        return _plan_awaiting_restore(facts, memory, actions)
     if facts.lease is not None and facts.lease.replacing:
         actions += rollout.replace_broken_pods(facts, now)
-        return _placed(_restored(facts, facts.lease, memory, actions), facts, now)
+        return _with_placement(_plan_restored_data(facts, facts.lease, memory, actions), facts, now)
     if not facts.desired.hibernate:
-        return _placed(hibernation.wake(_running(facts, memory, actions, now), facts, now), facts, now)
+        return _with_placement(hibernation.wake(_running(facts, memory, actions, now), facts, now), facts, now)
     if waits_for := hibernation.obstacle(facts, memory, now):
-        plan = _placed(hibernation.wake(_running(facts, memory, actions, now), facts, now), facts, now)
+        plan = _with_placement(hibernation.wake(_running(facts, memory, actions, now), facts, now), facts, now)
         return replace(plan, verdict=hibernation.postpone(plan.verdict, waits_for))
     return hibernation.stop(facts, memory, actions, now)
 
 
-def _placed(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
+def _with_placement(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
     """Amend a plan that starts instances, so that none of them keeps another from its volume."""
     return scheduling_order.place_in_order(placement_conflict.resolve(plan, facts, now), facts, now)
 
@@ -155,18 +164,21 @@ def _placed(plan: Plan, facts: ClusterSnapshot, now: datetime) -> Plan:
 def _discard_wrong_class(facts: ClusterSnapshot) -> list[Action]:
     """Delete the unprovisioned PVCs of a new cluster whose storage class was corrected, and their pending Pods."""
     actions: list[Action] = []
-    for i in facts.instances if facts.lease is not None and facts.lease.epoch == 0 else ():
-        if i.claim is not None and storage_class.has_wrong_class(i.claim, i.pod, facts.desired.storage_class):
-            if i.pod is not None:
-                actions.append(DeletePod(i.name, i.pod.uid, "the storage class was corrected"))
-            actions.append(DiscardClaim(i.name, i.claim.uid))
+    if facts.lease is not None and facts.lease.epoch == 0:
+        for instance in facts.instances:
+            if instance.claim is not None and storage_class.has_wrong_class(
+                instance.claim, instance.pod, facts.desired.storage_class
+            ):
+                if instance.pod is not None:
+                    actions.append(DeletePod(instance.name, instance.pod.uid, "the storage class was corrected"))
+                actions.append(DiscardClaim(instance.name, instance.claim.uid))
     return actions
 
 
 def _running(facts: ClusterSnapshot, memory: SavedState, actions: list[Action], now: datetime) -> Plan:
     """Plan for a cluster whose instances should run."""
     actions += _volumes_and_pods(facts)
-    leaving, removal_waits = planned_steps.admit(facts, _leaving(facts))
+    leaving, removal_waits = planned_steps.admit(facts, _scale_down_actions(facts))
     steps, started, note = one_disruption(facts, memory, now, busy=any(isinstance(a, DeletePod) for a in leaving))
     steps, restart_waits = planned_steps.admit(facts, steps)
     actions += [*leaving, *steps]
@@ -180,11 +192,11 @@ def _running(facts: ClusterSnapshot, memory: SavedState, actions: list[Action], 
     memory = upgrade.update_saved_state(facts, memory, verdict)
     if verdict.standing is Readiness.READY and not actions:
         return Plan((), verdict, memory, facts.desired.health_interval)
-    again = SOON if verdict.standing is Readiness.WORKING else SOON * 2
-    return Plan(tuple(actions), verdict, memory, again if actions else _later(facts, memory, now, again))
+    again = SHORT_POLL if verdict.standing is Readiness.WORKING else SHORT_POLL * 2
+    return Plan(tuple(actions), verdict, memory, again if actions else _idle_requeue_delay(facts, memory, now, again))
 
 
-def _later(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: float) -> float:
+def _idle_requeue_delay(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: float) -> float:
     """Return the seconds until the next reconcile of a cluster that is not ready and has nothing to do.
 
     The delay is a sixtieth of the time that it has not been ready, because a node can be down for days and each
@@ -196,11 +208,11 @@ def _later(facts: ClusterSnapshot, memory: SavedState, now: datetime, soonest: f
     return max(soonest, min(lasts / 60 if has_agents else lasts, facts.desired.health_interval))
 
 
-def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> Plan:
+def _plan_awaiting_restore(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> Plan:
     """Plan for a cluster that awaits its initial Restore: create only the volume to fill, and start no Pod."""
     first = facts.lease.bootstrap if facts.lease is not None else bootstrap(facts.desired)
-    found = facts.get(first)
-    if found is None or found.claim is None:
+    instance = facts.get(first)
+    if instance is None or instance.claim is None:
         actions.append(CreateClaim(first))
     name = facts.desired.restore_name
     if facts.restore_problem:
@@ -214,29 +226,29 @@ def _held(facts: ClusterSnapshot, memory: SavedState, actions: list[Action]) -> 
             f"Restore {name} is restoring the data to the volume of {first}; the instances start when it has finished."
         )
         verdict = Verdict.working("Restoring", message)
-    return Plan(tuple(actions), verdict, memory, SOON if actions else facts.desired.health_interval)
+    return Plan(tuple(actions), verdict, memory, SHORT_POLL if actions else facts.desired.health_interval)
 
 
-def _suspended(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
+def _plan_suspension(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
     """Delete all Pods for an in-place Restore.
 
     The primary's Pod is deleted first, so that its voters keep it from fencing itself during its clean shutdown.
     """
     if (last := terminating_pvcs.verdict(facts)) is not None:
         # Keep the Pods. The Restore then reports that the instances do not stop, and no data is lost.
-        return Plan(tuple(news), last, memory, SOON * 2)
+        return Plan(tuple(news), last, memory, SHORT_POLL * 2)
     hold = facts.lease.filling if facts.lease else None
     name = facts.restore_name
     actions = [*news]
-    why = "PostgreSQL is being upgraded" if hold and hold.is_upgrade else f"Restore {name} is replacing the data"
-    there = [i for i in facts.instances if i.pod is not None]
-    first = [i for i in there if i.name == facts.holder] or there
-    actions += [DeletePod(i.name, i.pod.uid, why) for i in first if i.pod is not None and not i.pod.terminating]
+    cause = "PostgreSQL is being upgraded" if hold and hold.is_upgrade else f"Restore {name} is replacing the data"
+    with_pod = [i for i in facts.instances if i.pod is not None]
+    first = [i for i in with_pod if i.name == facts.holder] or with_pod
+    actions += [DeletePod(i.name, i.pod.uid, cause) for i in first if i.pod is not None and not i.pod.terminating]
     message = f"Restore {name} is preparing the data that will replace this cluster's data; no instance runs meanwhile."
-    return Plan(tuple(actions), Verdict.working("Restoring", message), memory, SOON)
+    return Plan(tuple(actions), Verdict.working("Restoring", message), memory, SHORT_POLL)
 
 
-def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, actions: list[Action]) -> Plan:
+def _plan_restored_data(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, actions: list[Action]) -> Plan:
     """Plan for restored data that is authoritative, but that its instance has not yet recorded running on.
 
     No other instance may lead in the meantime.
@@ -254,17 +266,17 @@ def _restored(facts: ClusterSnapshot, lease: LeaseState, memory: SavedState, act
     message = (
         f"{first.name} is starting on the restored data: {describe(first)}. The other instances will then follow it."
     )
-    return Plan(tuple(actions), Verdict.working("StartingRestored", message), memory, SOON)
+    return Plan(tuple(actions), Verdict.working("StartingRestored", message), memory, SHORT_POLL)
 
 
-def _given_up(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
+def _plan_abandoned_hold(facts: ClusterSnapshot, memory: SavedState, news: Iterable[Action]) -> Plan:
     """Remove the hold of a Restore or major upgrade that will not deliver its data."""
     assert facts.lease is not None
     assert facts.lease.filling is not None
     message = f"{facts.restore_problem} Nothing was replaced: {facts.desired.cluster} keeps its existing data."
     reason = "UpgradeRolledBack" if facts.lease.filling.is_upgrade else "RestoreGivenUp"
-    actions = (*news, Resume(facts.lease.filling.restore), Announce(reason, message, warning=True))
-    return Plan(actions, Verdict.working(reason, message), memory, SOON)
+    actions = (*news, Resume(facts.lease.filling.restore), RecordEvent(reason, message, warning=True))
+    return Plan(actions, Verdict.working(reason, message), memory, SHORT_POLL)
 
 
 def _blocked(facts: ClusterSnapshot) -> Verdict | None:
@@ -279,7 +291,7 @@ def _blocked(facts: ClusterSnapshot) -> Verdict | None:
         )
     if facts.certificates.broken:
         return Verdict.stalled("CertificatesUnreadable", f"{facts.certificates.broken}: restore it")
-    return _data_gone(facts) if not facts.erasing else None
+    return _data_lost_verdict(facts) if not facts.erasing else None
 
 
 def _lease_is_missing(facts: ClusterSnapshot) -> bool:
@@ -295,40 +307,40 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
     cluster = facts.desired.cluster
     if facts.lease_problem:
         reason = "LeaseUnreadable"
-        what = f"The Lease {cluster} cannot be read ({facts.lease_problem})"
+        problem = f"The Lease {cluster} cannot be read ({facts.lease_problem})"
     elif facts.lease is None:
         reason = "LeaseLost"
-        what = f"The Lease {cluster} is gone"
+        problem = f"The Lease {cluster} is gone"
     else:
         reason = "LeaseRolledBack"
-        what = f"The Lease {cluster} was restored from an older copy"
-    found = recover_lease(facts.lease, facts.instances)
-    if isinstance(found, RecoveredLease):
-        message = f"{what}; it is being rewritten from the copy on {found.source}."
-        actions = (RestoreLease(found.state), Announce(reason, message, warning=True))
-        return Plan(actions, Verdict.working(reason, message), facts.memory, SOON)
+        problem = f"The Lease {cluster} was restored from an older copy"
+    recovered = recover_lease(facts.lease, facts.instances)
+    if isinstance(recovered, RecoveredLease):
+        message = f"{problem}; it is being rewritten from the copy on {recovered.source}."
+        actions = (RestoreLease(recovered.state), RecordEvent(reason, message, warning=True))
+        return Plan(actions, Verdict.working(reason, message), facts.memory, SHORT_POLL)
     claims = [i for i in facts.instances if i.claim is not None]
     if not claims:
         message = (
-            f"{what} and there are no volumes, but the status records database "
+            f"{problem} and there are no volumes, but the status records database "
             f"{facts.memory.system_identifier}, so nothing is initialized. Restore a backup into a new "
             "cluster, or delete this resource to start over."
         )
         return Plan((), Verdict.stalled(reason, message), facts.memory, facts.desired.health_interval)
     message = (
-        f"{what}, so no primary can be elected and nothing is initialized. It cannot be rewritten: "
-        f"{found.why}. Bring back the missing instances, restore the Lease from a newer etcd backup, or "
+        f"{problem}, so no primary can be elected and nothing is initialized. It cannot be rewritten: "
+        f"{recovered.why}. Bring back the missing instances, restore the Lease from a newer etcd backup, or "
         "delete the volumes (and the resource) to start with an empty database."
     )
     since = now - facts.memory.not_ready_since if facts.memory.not_ready_since is not None else timedelta(0)
-    standing = Readiness.STALLED if since >= STARTING_FOR else Readiness.WORKING
+    standing = Readiness.STALLED if since >= STARTUP_GRACE else Readiness.WORKING
     pods = [CreatePod(i.name) for i in claims if i.pod is None and i.claim is not None and not i.claim.terminating]
     steps = () if facts.refusals or facts.certificates.broken else (*_children(facts), *pods)
-    plan = Plan(tuple(steps), Verdict(standing, reason, message), replace(facts.memory, placing_since=None), SOON)
+    plan = Plan(tuple(steps), Verdict(standing, reason, message), replace(facts.memory, placing_since=None), SHORT_POLL)
     return scheduling_order.place_in_order(plan, facts, now)
 
 
-def _data_gone(facts: ClusterSnapshot) -> Verdict | None:
+def _data_lost_verdict(facts: ClusterSnapshot) -> Verdict | None:
     """Return a verdict if none of the Lease's members has a volume left. New, empty volumes would wait forever."""
     lease = facts.lease
     if lease is None or lease.epoch == 0 or lease.holder is None or facts.follows:
@@ -352,10 +364,10 @@ def _after_erasure(facts: ClusterSnapshot, memory: SavedState) -> Plan:
     memory = replace(memory, system_identifier="", holder=None)
     if any(not c.terminating for c in claims):
         verdict = Verdict.working("Adopting", "Adopting the remaining volumes.")
-        return Plan((ForgetErasure(),), verdict, memory, SOON)
+        return Plan((ForgetErasure(),), verdict, memory, SHORT_POLL)
     if claims:
         verdict = Verdict.working("Erasing", "Waiting for the previous volumes to be deleted.")
-        return Plan((), verdict, memory, SOON)
+        return Plan((), verdict, memory, SHORT_POLL)
     verdict = Verdict.working("Creating", "The previous data is deleted; creating a new cluster.")
     return Plan((FinishErasure(),), verdict, memory, 0.1)
 
@@ -371,24 +383,23 @@ def _children(facts: ClusterSnapshot) -> list[Action]:
     plan = facts.certificates
     actions: list[Action] = [Label(ref) for ref in facts.unlabelled]
     if plan.authority or plan.issue or plan.refresh:
-        actions.append(Certify(plan))
+        actions.append(IssueCertificates(plan))
     if facts.passwords_changed:
         actions.append(KeepPasswords())
     for secret in facts.passwords:
         event = None
         if secret in facts.kept_passwords:
             message = f"Secret {secret} or its password was deleted; it was restored with the same password."
-            event = Announce("PasswordRestored", message)
+            event = RecordEvent("PasswordRestored", message)
         elif facts.lease is not None and facts.lease.epoch > 0:
             message = f"Secret {secret} had no password; a new one was generated, and clients must read it again."
-            event = Announce("PasswordMade", message, warning=True)
+            event = RecordEvent("PasswordMade", message, warning=True)
         actions.append(MakePassword(secret, event))
-    held = (
-        {p.name for p in facts.poolers} if upgrade.awaits_turn(facts) else set()
-    )  # applying would replace their Pods too
+    # Applying would replace their Pods too.
+    held = {p.name for p in facts.poolers} if upgrade.awaits_turn(facts) else set()
     actions += [Apply(ref) for ref in facts.missing if ref.kind != "Deployment" or ref.name not in held]
     actions += [Remove(ref) for ref in facts.surplus]
-    actions += [Own(instance) for instance in facts.unowned]
+    actions += [AdoptPod(instance) for instance in facts.unowned]
     return actions
 
 
@@ -410,35 +421,46 @@ def _volumes_and_pods(facts: ClusterSnapshot) -> list[Action]:
     pods: list[Action] = []
     larger: list[Action] = []  # last, so that a storage class without volume expansion does not block the rest
     # A user may have expanded the volumes by hand and filled them, and a clone has to fit.
-    largest = max((i.claim.requested for i in facts.instances if i.claim is not None), default=0)
+    largest = max((instance.claim.requested for instance in facts.instances if instance.claim is not None), default=0)
     if volume_replacement.allows_smaller_volume(facts):
         largest = 0
-    for i in facts.instances:
-        if i.pod is not None and i.pod.finished and not i.pod.terminating:
-            if not terminating_pvcs.must_keep_pod(facts, i):
-                pods.append(DeletePod(i.name, i.pod.uid, "its Pod has terminated and will not restart"))
+    for instance in facts.instances:
+        if instance.pod is not None and instance.pod.finished and not instance.pod.terminating:
+            if not terminating_pvcs.must_keep_pod(facts, instance):
+                pods.append(DeletePod(instance.name, instance.pod.uid, "its Pod has terminated and will not restart"))
             continue
-        if not _must_run(facts, i):
+        if not _must_run(facts, instance):
             continue
-        if i.claim is None and i.name == facts.holder and facts.lease is not None and facts.lease.mode == "alone":
+        if (
+            instance.claim is None
+            and instance.name == facts.holder
+            and facts.lease is not None
+            and facts.lease.mode == "alone"
+        ):
             continue  # only the original volume has the data, and an empty PVC would get in the way of its return
-        if i.claim is None:
-            claims.append(CreateClaim(i.name, largest if largest > facts.desired.storage else 0))
-        elif i.claim.terminating:
+        if instance.claim is None:
+            claims.append(CreateClaim(instance.name, largest if largest > facts.desired.storage else 0))
+        elif instance.claim.terminating:
             continue  # a new Pod would keep a PVC alive that a user has deleted
-        elif i.claim.bound and i.claim.requested < facts.desired.storage and _is_worth_growing(facts, i):
-            larger.append(GrowClaim(i.name))
-        if i.pod is None:
-            pods.append(CreatePod(i.name))
+        elif (
+            instance.claim.bound
+            and instance.claim.requested < facts.desired.storage
+            and _is_worth_growing(facts, instance)
+        ):
+            larger.append(GrowClaim(instance.name))
+        if instance.pod is None:
+            pods.append(CreatePod(instance.name))
     return [*claims, *pods, *larger]
 
 
-def _is_worth_growing(facts: ClusterSnapshot, i: Instance) -> bool:
+def _is_worth_growing(facts: ClusterSnapshot, instance: Instance) -> bool:
     """A volume that awaits its replacement grows only if it is short of space, since its class may not allow that."""
-    return not volume_replacement.is_outdated(facts, i) or (i.agent is not None and i.agent.volume != "ok")
+    return not volume_replacement.is_outdated(facts, instance) or (
+        instance.agent is not None and instance.agent.volume != "ok"
+    )
 
 
-def _leaving(facts: ClusterSnapshot) -> list[Action]:
+def _scale_down_actions(facts: ClusterSnapshot) -> list[Action]:
     """Scale down: mark the instance as leaving, wait until the primary releases it, then delete its Pod and its PVC."""
     lease = facts.lease
     if lease is None or terminating_pvcs.verdict(facts) is not None:

@@ -12,7 +12,7 @@ from typing import Any
 from matriarch.decide.ha.election import REPLAYED_ALIKE
 
 SECONDS_PER_CLUSTER = 0.3  # up to 100 clusters keep the default of 30 s
-LONGEST_INTERVAL = 300.0
+MAX_INTERVAL = 300.0
 # Each is at or below the thresholds of the alerts, `doctor`, and the choice of a backup source or switchover target.
 _SMALL_LAG = {"lagBytes": REPLAYED_ALIKE, "lagSeconds": 10, "summariesBehindBytes": 256 << 20}
 _SMALL_ARCHIVE_DELAY = 5  # seconds
@@ -21,7 +21,7 @@ _SMALL_ARCHIVE_DELAY = 5  # seconds
 def report_interval(default: float, clusters: int, written: Mapping[str, Any], current: Mapping[str, Any]) -> float:
     """Return the seconds between writes for a cluster whose spec sets no interval, given its old and new status."""
     if _keeps_up(written) and _keeps_up(current) and _archive_state(written) == _archive_state(current):
-        return max(default, min(clusters * SECONDS_PER_CLUSTER, LONGEST_INTERVAL))
+        return max(default, min(clusters * SECONDS_PER_CLUSTER, MAX_INTERVAL))
     return default
 
 

@@ -31,24 +31,24 @@ STANDBY_NEEDS = frozenset(
 )
 """Parameters that must be at least as high on a standby as on its primary (PostgreSQL 17 manual, 26.4.3)."""
 
-GIVEN_UP_AFTER = timedelta(minutes=5)
+UNREADY_TIMEOUT = timedelta(minutes=5)
 """An outdated instance that runs but has not been ready for this long is replaced, as the new spec may fix it."""
 
-SILENT_GIVEN_UP_AFTER = timedelta(hours=1)
+UNRESPONSIVE_TIMEOUT = timedelta(hours=1)
 """The same if its agent does not answer. A clone can load the CPU or the disk so much that the answer is late."""
 
 REMOUNTED_AFTER = timedelta(minutes=1)
 """An instance that is down on a read-only volume for this long gets a new Pod, which is the only way to remount it."""
 
-KILLED_AGAIN = timedelta(minutes=2)
+MIN_KILLED_POD_AGE = timedelta(minutes=2)
 """The minimum age at which a Pod whose container keeps being killed is replaced.
 
 The kubelet doubles its restart back-off after each exit, up to five minutes, and a new Pod resets it.
 """
 
-CATCHES_UP_WITHIN = timedelta(minutes=10)
+CATCH_UP_TIMEOUT = timedelta(minutes=10)
 """A replica that has run for this long and still does not acknowledge commits is not expected to catch up."""
-PLACED_WITHIN = timedelta(minutes=30)
+SCHEDULING_TIMEOUT = timedelta(minutes=30)
 """How long an unscheduled Pod counts as possibly blocked by the new spec, which gives a user time to correct it.
 
 After that, the Pod's node is assumed to be gone for good, and the other instances stop waiting for it.
@@ -58,27 +58,29 @@ After that, the Pod's node is assumed to be gone for good, and the other instanc
 LOCKED_OUT = "its ServiceAccount was deleted, and the API server rejects its token"
 
 
-def _locked_out(facts: ClusterSnapshot, i: Instance) -> bool:
+def _locked_out(facts: ClusterSnapshot, instance: Instance) -> bool:
     """Return whether the API server rejects the agent's token, so that it can neither be elected nor write the Lease.
 
     A primary in mode `alone` needs neither, and can wait for the kubelet to deliver a new token.
     """
-    return i.pod is not None and i.pod.locked_out and facts.lease is not None and facts.lease.mode != "alone"
+    return (
+        instance.pod is not None and instance.pod.locked_out and facts.lease is not None and facts.lease.mode != "alone"
+    )
 
 
-def needs_replacement(facts: ClusterSnapshot, i: Instance) -> bool:
+def needs_replacement(facts: ClusterSnapshot, instance: Instance) -> bool:
     """Return whether the instance needs a new Pod as a repair, whatever the spec."""
-    return terminating_pvcs.has_terminating_pvc(i) or _locked_out(facts, i)
+    return terminating_pvcs.has_terminating_pvc(instance) or _locked_out(facts, instance)
 
 
-def outdated(facts: ClusterSnapshot, i: Instance) -> bool:
+def outdated(facts: ClusterSnapshot, instance: Instance) -> bool:
     """Return whether the Pod differs from the desired one, is locked out of the API server, or has a deleted PVC."""
-    if i.pod is None or i.pod.terminating:
+    if instance.pod is None or instance.pod.terminating:
         return False
-    if needs_replacement(facts, i):
+    if needs_replacement(facts, instance):
         return True
-    restart = facts.desired.restart is not None and i.pod.restart != facts.desired.restart
-    return i.pod.hash != i.wanted_hash or restart
+    restart = facts.desired.restart is not None and instance.pod.restart != facts.desired.restart
+    return instance.pod.hash != instance.wanted_hash or restart
 
 
 def replace_broken_pods(facts: ClusterSnapshot, now: datetime, *, waits: bool = False) -> Sequence[Action]:
@@ -121,7 +123,7 @@ def _replace_killed(facts: ClusterSnapshot, instances: Sequence[Instance], now: 
         pod = instance.pod
         if pod is None or not pod.killed or pod.terminating:
             continue
-        if pod.created is None or now - pod.created < KILLED_AGAIN:
+        if pod.created is None or now - pod.created < MIN_KILLED_POD_AGE:
             continue
         if facts.serving and instance.name != facts.holder and not outdated(facts, instance):
             cause = "it was killed, and the restart back-off would take minutes"
@@ -139,7 +141,7 @@ def _replace_stopped(
         pod = instance.pod
         if pod is None or pod.running:
             continue
-        may_restart = pod.node and not _given_up(instance, now)
+        may_restart = pod.node and not _is_unready_too_long(instance, now)
         if may_restart and (new_spec_may_fail or waits):
             continue
         state = pod.waiting or "not running"
@@ -155,24 +157,26 @@ def _replace_first_unready(facts: ClusterSnapshot, instances: Sequence[Instance]
         holds_lease = instance.name == facts.holder
         if holds_lease and is_any_copying and instance.agent is not None and instance.agent.role == "primary":
             continue  # a replica is cloning from this primary, which may be waiting for it before admitting clients
-        if _given_up(instance, now) or (holds_lease and _locked_out(facts, instance)):
+        if _is_unready_too_long(instance, now) or (holds_lease and _locked_out(facts, instance)):
             return [DeletePod(instance.name, pod.uid, "it did not become ready and is out of date", replaced=True)]
     return []
 
 
-def _may_be_copying(i: Instance, now: datetime) -> bool:
-    if i.agent is not None:
-        return i.agent.state in _COPYING
-    is_starting = i.pod is not None and i.pod.running and not i.pod.ready and not i.pod.locked_out
-    return is_starting and not _unready_for(i, SILENT_GIVEN_UP_AFTER, now)
+def _may_be_copying(instance: Instance, now: datetime) -> bool:
+    if instance.agent is not None:
+        return instance.agent.state in _COPYING
+    is_starting = (
+        instance.pod is not None and instance.pod.running and not instance.pod.ready and not instance.pod.locked_out
+    )
+    return is_starting and not _unready_for(instance, UNRESPONSIVE_TIMEOUT, now)
 
 
-def _given_up(i: Instance, now: datetime) -> bool:
-    return _unready_for(i, GIVEN_UP_AFTER, now)
+def _is_unready_too_long(instance: Instance, now: datetime) -> bool:
+    return _unready_for(instance, UNREADY_TIMEOUT, now)
 
 
-def _unready_for(i: Instance, time: timedelta, now: datetime) -> bool:
-    since = i.pod.ready_changed if i.pod is not None and not i.pod.ready else None
+def _unready_for(instance: Instance, time: timedelta, now: datetime) -> bool:
+    since = instance.pod.ready_changed if instance.pod is not None and not instance.pod.ready else None
     return since is not None and now - since >= time
 
 
@@ -204,18 +208,18 @@ def note_hold(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
 
 def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdict | None]:
     """Return the actions for the next instance that can be updated now, and a verdict on the rollout."""
-    mine = [i for i in facts.instances if i.name in facts.desired.instances]
-    due = [i for i in mine if outdated(facts, i) or (i.agent is not None and i.agent.pending)]
+    instances = [i for i in facts.instances if i.name in facts.desired.instances]
+    due = [i for i in instances if outdated(facts, i) or (i.agent is not None and i.agent.pending)]
     if not due or is_held(facts):
         return (), None
-    actions, verdict = _next(facts, mine, due, now)
+    actions, verdict = _next_restart(facts, instances, due, now)
     if verdict is not None and (gone := [i.name for i in due if terminating_pvcs.has_terminating_pvc(i)]):
         message = f"{verdict.message} This replaces the volumes whose PVCs were deleted: {', '.join(gone)}."
         verdict = replace(verdict, message=message)
     return actions, terminating_pvcs.verdict(facts) or verdict
 
 
-def _next(
+def _next_restart(
     facts: ClusterSnapshot, mine: list[Instance], due: list[Instance], now: datetime
 ) -> tuple[Sequence[Action], Verdict | None]:
     if facts.tried_by and any(outdated(facts, i) for i in due):
@@ -230,22 +234,23 @@ def _next(
         return (), Verdict.working("RollingUpdate", f"Restart pending for {names}; {waiting}")
     holder = next((i for i in mine if i.name == facts.holder), None)
     if len(mine) == 1 and holder is not None:
-        return _alone(facts, holder)
-    if holder is not None and _lowered(holder):
+        return _restart_only_instance(facts, holder)
+    if holder is not None and _lowered_parameters(holder):
         message = (
-            f"Restarting {holder.name} in place: the primary must be the first to lower {', '.join(_lowered(holder))}."
+            f"Restarting {holder.name} in place: the primary must be the first to lower "
+            f"{', '.join(_lowered_parameters(holder))}."
         )
         return [RestartPostgres(holder.name, in_place=True)], Verdict.working("RollingUpdate", message)
-    wanted = facts.desired.priorities
+    desired = facts.desired.priorities
     replicas = sorted(
-        (i for i in due if i.name != facts.holder), key=lambda i: (wanted.get(i.name, DEFAULT_PRIORITY), i.name)
+        (i for i in due if i.name != facts.holder), key=lambda i: (desired.get(i.name, DEFAULT_PRIORITY), i.name)
     )
     kept = [i for i in replicas if terminating_pvcs.must_keep_pod(facts, i)]
     copied: Verdict | None = None
     for i in replicas:
         if i in kept:
             continue
-        if not _spare(facts, i, now):
+        if not _can_spare(facts, i, now):
             message = f"Restart pending for {i.name}; waiting until enough other replicas stream."
             if terminating_pvcs.has_terminating_pvc(i):  # that may never happen, so continue with the other replicas
                 message += " Raise spec.instances until it has a new volume, because re-cloning takes a long time."
@@ -259,8 +264,8 @@ def _next(
             return (), Verdict.working("RollingUpdate", message)
         note = Verdict.working("RollingUpdate", f"Restarting {i.name}.")
         if outdated(facts, i) and i.pod is not None:
-            why = LOCKED_OUT if _locked_out(facts, i) else "rolling update"
-            return [DeletePod(i.name, i.pod.uid, why, replaced=True)], note
+            cause = LOCKED_OUT if _locked_out(facts, i) else "rolling update"
+            return [DeletePod(i.name, i.pod.uid, cause, replaced=True)], note
         return [RestartPostgres(i.name, in_place=False)], note
     if copied is not None and holder not in due:
         return (), copied
@@ -272,17 +277,17 @@ def _next(
         )
         return (), Verdict.working("RollingUpdate", message)
     if holder is not None and {i.name for i in mine} <= {holder.name, *facts.desired.nonvoting}:
-        return _alone(facts, holder)
+        return _restart_only_instance(facts, holder)
     return _primary_last(facts, holder)
 
 
-def _alone(facts: ClusterSnapshot, i: Instance) -> tuple[Sequence[Action], Verdict]:
-    note = Verdict.working("RollingUpdate", f"Restarting {i.name}, the only instance that can be primary.")
-    if outdated(facts, i) and i.pod is not None and not terminating_pvcs.must_keep_pod(facts, i):
-        return [DeletePod(i.name, i.pod.uid, "update of the only instance", replaced=True)], note
-    if i.agent is None or not i.agent.pending:
+def _restart_only_instance(facts: ClusterSnapshot, instance: Instance) -> tuple[Sequence[Action], Verdict]:
+    note = Verdict.working("RollingUpdate", f"Restarting {instance.name}, the only instance that can be primary.")
+    if outdated(facts, instance) and instance.pod is not None and not terminating_pvcs.must_keep_pod(facts, instance):
+        return [DeletePod(instance.name, instance.pod.uid, "update of the only instance", replaced=True)], note
+    if instance.agent is None or not instance.agent.pending:
         return (), note
-    return [RestartPostgres(i.name, in_place=True)], note
+    return [RestartPostgres(instance.name, in_place=True)], note
 
 
 def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequence[Action], Verdict | None]:
@@ -307,7 +312,7 @@ def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
     """Return what the rollout must wait for, or None. Disrupting an already degraded cluster would not help.
 
     An unscheduled instance does not block the others. Neither does a running instance that receives no WAL, which may
-    last for long. `_spare` still checks that enough replicas stream.
+    last for long. `_can_spare` still checks that enough replicas stream.
     """
     for i in mine:
         if i.pod is None or i.pod.terminating:
@@ -315,7 +320,7 @@ def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
         # The kubelet reports a Pod as unready only after three failed probes, and a server that was just restarted may
         # not come back. The agent's report therefore counts too.
         ready = i.pod.ready and (i.agent is None or i.agent.ready)
-        if i.pod.node and not ready and not _only_starves(i) and not (_serves(i) and outdated(facts, i)):
+        if i.pod.node and not ready and not _only_lacks_wal(i) and not (_serves(i) and outdated(facts, i)):
             return f"waiting for {i.name} to become ready."
         if i.pod.node and i.agent is None:
             return f"waiting for the agent of {i.name} to answer."
@@ -324,54 +329,54 @@ def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
     return None
 
 
-def _serves(i: Instance) -> bool:
-    return i.agent is not None and i.agent.ready
+def _serves(instance: Instance) -> bool:
+    return instance.agent is not None and instance.agent.ready
 
 
-def _only_starves(i: Instance) -> bool:
-    return i.agent is not None and i.agent.starved_since is not None and i.agent.state == "running"
+def _only_lacks_wal(instance: Instance) -> bool:
+    return instance.agent is not None and instance.agent.starved_since is not None and instance.agent.state == "running"
 
 
-def _spare(facts: ClusterSnapshot, i: Instance, now: datetime) -> bool:
-    """Return whether the cluster can spare replica `i` for a restart.
+def _can_spare(facts: ClusterSnapshot, instance: Instance, now: datetime) -> bool:
+    """Return whether the cluster can spare replica `instance` for a restart.
 
-    It can if k other voters stream (one in mode `async`, which has no k), or if `i` does not acknowledge commits. If
-    the Pod's spec changes while another Pod is unscheduled, one more voter is required, because the new spec may leave
-    this Pod unschedulable too.
+    It can if k other voters stream (one in mode `async`, which has no k), or if `instance` does not acknowledge
+    commits. If the Pod's spec changes while another Pod is unscheduled, one more voter is required, because the new
+    spec may leave this Pod unschedulable too.
 
     It also can if all other replicas that could ever vote are streaming, since a pause in writes is then unavoidable.
     There are two exceptions. Writes must not wait for a whole re-clone. And a primary that is locked out cannot renew
     the Lease, so only k voters keep it from fencing itself.
     """
     lease = facts.lease
-    if i.name in facts.desired.nonvoting:
+    if instance.name in facts.desired.nonvoting:
         return lease is not None
-    if lease is None or i.name not in facts.streaming_voters:
+    if lease is None or instance.name not in facts.streaming_voters:
         # The replica does not acknowledge commits now. Wait only if it is about to, because the cluster is then still
         # starting. One that has run for long will not catch up, and the change may be meant to fix it.
-        since = i.pod.created if i.pod is not None else None
-        return lease is not None and (lease.mode != "alone" or (since is not None and now - since >= CATCHES_UP_WITHIN))
-    others = facts.streaming_voters - {i.name}
-    able = set(facts.desired.instances) - {facts.holder, i.name, *facts.desired.nonvoting}
-    copied = terminating_pvcs.has_terminating_pvc(i) and facts.desired.required
+        since = instance.pod.created if instance.pod is not None else None
+        return lease is not None and (lease.mode != "alone" or (since is not None and now - since >= CATCH_UP_TIMEOUT))
+    others = facts.streaming_voters - {instance.name}
+    other_voters = set(facts.desired.instances) - {facts.holder, instance.name, *facts.desired.nonvoting}
+    copied = terminating_pvcs.has_terminating_pvc(instance) and facts.desired.required
     holder = facts.primary
     renews = holder is None or not _locked_out(facts, holder)
-    changes = i.pod is not None and i.pod.hash != i.wanted_hash
-    more = int(changes and any(_seeks_node(o, now) for o in facts.instances))
-    return len(others) >= max(lease.k, 1) + more or (able <= others and not copied and renews)
+    changes = instance.pod is not None and instance.pod.hash != instance.wanted_hash
+    more = int(changes and any(_awaits_scheduling(o, now) for o in facts.instances))
+    return len(others) >= max(lease.k, 1) + more or (other_voters <= others and not copied and renews)
 
 
-def _seeks_node(i: Instance, now: datetime) -> bool:
-    if i.pod is None or i.pod.node or i.pod.running:
+def _awaits_scheduling(instance: Instance, now: datetime) -> bool:
+    if instance.pod is None or instance.pod.node or instance.pod.running:
         return False
-    return i.pod.created is None or now - i.pod.created < PLACED_WITHIN
+    return instance.pod.created is None or now - instance.pod.created < SCHEDULING_TIMEOUT
 
 
-def _lowered(i: Instance) -> list[str]:
-    if i.agent is None:
+def _lowered_parameters(instance: Instance) -> list[str]:
+    if instance.agent is None:
         return []
-    found = []
-    for name, (old, new) in sorted(i.agent.pending.items()):
+    lowered = []
+    for name, (old, new) in sorted(instance.agent.pending.items()):
         if name in STANDBY_NEEDS and old.isdigit() and new.isdigit() and int(new) < int(old):
-            found.append(name)
-    return found
+            lowered.append(name)
+    return lowered

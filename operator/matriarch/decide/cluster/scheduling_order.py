@@ -77,17 +77,17 @@ def _order(plan: Plan, facts: ClusterSnapshot, now: datetime) -> tuple[list[Inst
     return first, [i for i in unplaced if not _has_volume(i)]
 
 
-def _has_volume(i: Instance) -> bool:
-    return i.claim is not None and not i.claim.unprovisioned
+def _has_volume(instance: Instance) -> bool:
+    return instance.claim is not None and not instance.claim.unprovisioned
 
 
-def _loses_pod(plan: Plan, i: Instance) -> bool:
-    is_planned = any(isinstance(action, DeletePod) and action.instance == i.name for action in plan.actions)
-    return is_planned or (i.pod is not None and i.pod.terminating)
+def _loses_pod(plan: Plan, instance: Instance) -> bool:
+    is_planned = any(isinstance(action, DeletePod) and action.instance == instance.name for action in plan.actions)
+    return is_planned or (instance.pod is not None and instance.pod.terminating)
 
 
-def _is_long_unavailable(i: Instance, now: datetime) -> bool:
-    if i.pod is None or i.pod.ready:
+def _is_long_unavailable(instance: Instance, now: datetime) -> bool:
+    if instance.pod is None or instance.pod.ready:
         return False
-    since = i.pod.ready_changed if i.pod.node else i.pod.created
+    since = instance.pod.ready_changed if instance.pod.node else instance.pod.created
     return since is not None and now - since >= MAX_WAIT

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 
-DELIVERY = timedelta(minutes=3)
+PROPAGATION_DELAY = timedelta(minutes=3)
 """The pause between steps. The kubelet updates a mounted Secret within two minutes, and agents poll every 30 s."""
 
 
@@ -32,15 +32,15 @@ class ServerCertificate:
         return own + cluster_ca if self.certificate else cluster_ca + own
 
 
-def next_certificate(current: ServerCertificate, wanted: ServerCertificate, *, delivered: bool) -> ServerCertificate:
-    """Return the next step from `current` to `wanted`. `delivered` means that every Pod has `current`."""
-    if untrusted := _missing(wanted, current):
+def next_certificate(current: ServerCertificate, desired: ServerCertificate, *, delivered: bool) -> ServerCertificate:
+    """Return the next step from `current` to `desired`. `delivered` means that every Pod has `current`."""
+    if untrusted := _missing(desired, current):
         return replace(current, authorities=(*current.authorities, *untrusted))
     if not delivered:
         return current
-    if current.certificate != wanted.certificate:
-        return replace(wanted, authorities=(*wanted.authorities, *_missing(current, wanted)))
-    return wanted
+    if current.certificate != desired.certificate:
+        return replace(desired, authorities=(*desired.authorities, *_missing(current, desired)))
+    return desired
 
 
 def _missing(source: ServerCertificate, other: ServerCertificate) -> tuple[str, ...]:

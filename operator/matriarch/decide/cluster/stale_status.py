@@ -19,7 +19,7 @@ CONDITION = "StatusCurrent"
 """Added as False to a stale status. It is never stored."""
 PHASE = "StatusStale"
 LEASE_AHEAD = "LeaseAhead"
-_RENEWED_WITHIN = timedelta(minutes=1)  # a serving primary renews its Lease at least every 10 s
+_MAX_RENEWAL_AGE = timedelta(minutes=1)  # a serving primary renews its Lease at least every 10 s
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ def corrected(cluster: Object, leases: Leases) -> Object:
             member["primary"] = moved[member["primary"]].holder
     has_recovered = False
     if lease := own or moved.get(status.get("primary")):
-        is_renewed = leases.now - lease.renewed < _RENEWED_WITHIN
+        is_renewed = leases.now - lease.renewed < _MAX_RENEWAL_AGE
         has_recovered = is_renewed and not lease.follows and status.get("primary") != lease.holder
         if ahead or is_renewed:
             _set_primary(status, lease)

@@ -11,25 +11,25 @@ from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime, timedelta
 
-from matriarch.decide.cluster.actions import Action, Announce, BeginSwitchover
+from matriarch.decide.cluster.actions import Action, BeginSwitchover, RecordEvent
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState, Switchover
 from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.decide.ha.failover_cause import describe_cause
 from matriarch.decide.verdict import Verdict
 
-GIVE_UP = timedelta(seconds=60)
+TIMEOUT = timedelta(seconds=60)
 """The timeout in case the primary dies during a switchover, which otherwise takes under a second or aborts itself."""
 
-BUSY = timedelta(minutes=30)
+RUNNING_TIMEOUT = timedelta(minutes=30)
 """The timeout while the primary reports that the switchover is running.
 
 The checkpoint, replay lag and poolers have their own limits in `agent/primary/demotion.py`.
 """
 
-RECLAIMED = timedelta(seconds=3)
+RECLAIMED_AFTER = timedelta(seconds=3)
 """A primary that handed over, but serves this long after the start, has reclaimed the Lease from a silent target."""
 
-PAUSE = timedelta(seconds=30)
+RETRY_DELAY = timedelta(seconds=30)
 """The delay between two attempts, so that a request that always fails does not keep interrupting clients."""
 
 BY_SPEC = "spec.primary"
@@ -57,9 +57,9 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
             memory = replace(memory, failed_over=now, failover_cause=cause)
         memory = replace(memory, holder=facts.holder)
     memory = _with_refined_cause(facts, memory)
-    wanted = facts.desired.primary
-    if wanted != memory.primary_handled and (wanted is None or wanted == facts.holder):
-        memory = replace(memory, primary_handled=wanted)
+    desired = facts.desired.primary
+    if desired != memory.primary_handled and (desired is None or desired == facts.holder):
+        memory = replace(memory, primary_handled=desired)
     if facts.desired.request is None and memory.request_handled is not None:
         memory = replace(memory, request_handled=None)
     return memory
@@ -82,32 +82,34 @@ def _failover_cause(facts: ClusterSnapshot, old_primary: str) -> str:
 
 def _with_refined_cause(facts: ClusterSnapshot, memory: SavedState) -> SavedState:
     """Add what the old primary's agent or kubelet reports, which can be after the failover."""
-    for i in facts.instances:
-        crash = describe_cause(i.agent.crash, i.name) if i.agent is not None else ""
-        if crash and memory.failover_cause == describe_cause("fenced", i.name):
+    for instance in facts.instances:
+        crash = describe_cause(instance.agent.crash, instance.name) if instance.agent is not None else ""
+        if crash and memory.failover_cause == describe_cause("fenced", instance.name):
             return replace(memory, failover_cause=crash)
-        if i.pod is None or i.pod.oom_killed_at is None or memory.failed_over is None:
+        if instance.pod is None or instance.pod.oom_killed_at is None or memory.failed_over is None:
             continue
-        was_killed = memory.failover_cause in (describe_cause("gone", i.name), describe_cause("fenced", i.name))
-        if was_killed and abs(memory.failed_over - i.pod.oom_killed_at) < timedelta(minutes=1):
-            return replace(memory, failover_cause=describe_cause("memory", i.name))
+        was_killed = memory.failover_cause in (
+            describe_cause("gone", instance.name),
+            describe_cause("fenced", instance.name),
+        )
+        if was_killed and abs(memory.failed_over - instance.pod.oom_killed_at) < timedelta(minutes=1):
+            return replace(memory, failover_cause=describe_cause("memory", instance.name))
     return memory
 
 
 def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Switchover:
     target = facts.get(running.to)
-    waits = (
-        target is not None and target.agent is not None and bool(target.agent.outdated)
-    )  # it held the Lease all along
+    # It held the Lease all along.
+    waits = target is not None and target.agent is not None and bool(target.agent.outdated)
     if facts.holder == running.to and facts.returned is None and not waits:
         return replace(running, state="done", finished=now, message=f"{running.to} is primary.")
     holder = facts.primary
     report = holder.agent.switchover if holder is not None and holder.agent is not None else None
     ended = report is not None and report[0] == running.to and report[1] != "running" and facts.serving
-    if report is not None and ended and (report[1] == "aborted" or now - running.started >= RECLAIMED):
+    if report is not None and ended and (report[1] == "aborted" or now - running.started >= RECLAIMED_AFTER):
         message = report[2] or f"{running.to} did not take over in time; {facts.holder} resumed as primary."
         return replace(running, state="aborted", finished=now, message=message)
-    limit = BUSY if report is not None and report[:2] == (running.to, "running") else GIVE_UP
+    limit = RUNNING_TIMEOUT if report is not None and report[:2] == (running.to, "running") else TIMEOUT
     if now - running.started >= limit:
         message = f"The primary did not change within {limit.seconds} s; the Lease still names {facts.holder}."
         return replace(running, state="aborted", finished=now, message=message)
@@ -116,16 +118,16 @@ def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Swi
 
 def change_events(before: SavedState, after: SavedState) -> list[Action]:
     """Return the Events for what has changed since the last reconcile."""
-    found: list[Action] = []
+    events: list[Action] = []
     if after.failed_over != before.failed_over:
         message = f"Failed over from {before.holder} to {after.holder}. {after.failover_cause}"
-        found.append(Announce("FailedOver", message.strip(), warning=True))
+        events.append(RecordEvent("FailedOver", message.strip(), warning=True))
     was = before.switchover
     now = after.switchover
     if was is not None and now is not None and was.state == "running" and now.state != "running":
         reason = "SwitchedOver" if now.state == "done" else "SwitchoverAborted"
-        found.append(Announce(reason, now.message, warning=now.state != "done"))
-    return found
+        events.append(RecordEvent(reason, now.message, warning=now.state != "done"))
+    return events
 
 
 def record_start(memory: SavedState, action: BeginSwitchover, now: datetime) -> SavedState:
@@ -133,18 +135,18 @@ def record_start(memory: SavedState, action: BeginSwitchover, now: datetime) -> 
     return replace(memory, switchover=Switchover(action.to, "running", now, action.why))
 
 
-def too_soon(memory: SavedState, now: datetime) -> bool:
-    """Return whether the last attempt failed less than PAUSE ago."""
+def is_backing_off(memory: SavedState, now: datetime) -> bool:
+    """Return whether the last attempt failed less than RETRY_DELAY ago."""
     last = memory.switchover
-    return last is not None and last.state == "aborted" and now - (last.finished or last.started) < PAUSE
+    return last is not None and last.state == "aborted" and now - (last.finished or last.started) < RETRY_DELAY
 
 
 def note_retry_delay(memory: SavedState, note: Verdict, now: datetime) -> Verdict:
     """Return `note`, extended with the reason for the delay if the last attempt failed recently."""
     last = memory.switchover
-    if last is None or not too_soon(memory, now):
+    if last is None or not is_backing_off(memory, now):
         return note
-    failed = f"The last attempt failed ({last.message.rstrip('.')}); retrying after {PAUSE.seconds} s."
+    failed = f"The last attempt failed ({last.message.rstrip('.')}); retrying after {RETRY_DELAY.seconds} s."
     return Verdict(note.standing, note.reason, f"{note.message} {failed}")
 
 
@@ -157,7 +159,9 @@ def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:
     holder = facts.primary
     lag = {s.instance: s.lag_bytes or 0 for s in (holder.agent.streams if holder and holder.agent else ())}
     candidates = [
-        i for i in facts.streaming_voters & among if (found := facts.get(i)) and found.agent and found.agent.ready
+        i
+        for i in facts.streaming_voters & among
+        if (instance := facts.get(i)) and instance.agent and instance.agent.ready
     ]
     order = {name: n for n, name in enumerate(sorted(candidates))}
     late = {i.name for i in facts.instances if i.agent is not None and i.agent.to_replay > REPLAYED_ALIKE}
@@ -174,17 +178,17 @@ def handle_request(
     """Handle a switchover that the user requested. The annotation takes precedence over spec.primary."""
     if facts.desired.request is not None and facts.desired.request != memory.request_handled:
         return _by_annotation(facts, memory, facts.desired.request, now)
-    wanted = facts.desired.primary
-    if wanted is None or wanted == memory.primary_handled or wanted == facts.holder:
+    desired = facts.desired.primary
+    if desired is None or desired == memory.primary_handled or desired == facts.holder:
         return [], memory, None
-    problem = _obstacle(facts, wanted)
+    problem = _obstacle(facts, desired)
     if problem is not None:
-        return [], memory, Verdict.working("SwitchoverPending", f"spec.primary is {wanted}: {problem}")
-    note = Verdict.working("SwitchingOver", f"Switching over to {wanted}, as spec.primary requests.")
-    if too_soon(memory, now):
+        return [], memory, Verdict.working("SwitchoverPending", f"spec.primary is {desired}: {problem}")
+    note = Verdict.working("SwitchingOver", f"Switching over to {desired}, as spec.primary requests.")
+    if is_backing_off(memory, now):
         return [], memory, note_retry_delay(memory, note, now)
     assert facts.holder is not None
-    action = BeginSwitchover(facts.holder, wanted, BY_SPEC)
+    action = BeginSwitchover(facts.holder, desired, BY_SPEC)
     return [action], record_start(memory, action, now), note
 
 
@@ -199,7 +203,7 @@ def _by_annotation(
     problem = _obstacle(facts, target)
     if problem is not None:
         refused = Switchover(target, "aborted", now, "annotation", problem, now)
-        event: Sequence[Action] = [Announce("SwitchoverRefused", f"Switchover to {target}: {problem}", warning=True)]
+        event: Sequence[Action] = [RecordEvent("SwitchoverRefused", f"Switchover to {target}: {problem}", warning=True)]
         return list(event), replace(memory, switchover=refused), None
     assert facts.holder is not None
     action = BeginSwitchover(facts.holder, target, "annotation")

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 
-from matriarch.decide.cluster.actions import Action, Announce, TakeOver
+from matriarch.decide.cluster.actions import Action, RecordEvent, TakeOver
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState, Switchover
 from matriarch.decide.ha.member import Member
 
@@ -37,26 +37,26 @@ def handle_request(facts: ClusterSnapshot, memory: SavedState, now: datetime) ->
     if request is None:
         return [], memory
     to, epoch = parse(request)
-    if to == facts.holder and _leads(facts, to):
+    if to == facts.holder and _holds_lease(facts, to):
         done = Switchover(to, "done", now, WHY, f"{to} is already the primary.", now)
         return [], replace(memory, switchover=done)
     if problem := _obstacle(facts, to, epoch):
         refused = Switchover(to, "aborted", now, WHY, problem, now)
-        event = Announce("TakeoverRefused", f"Forced takeover by {to}: {problem}", warning=True)
+        event = RecordEvent("TakeoverRefused", f"Forced takeover by {to}: {problem}", warning=True)
         return [event], replace(memory, switchover=refused)
     return [TakeOver(to, epoch)], replace(memory, switchover=Switchover(to, "running", now, WHY))
 
 
-def _leads(facts: ClusterSnapshot, to: str) -> bool:
+def _holds_lease(facts: ClusterSnapshot, to: str) -> bool:
     """Return whether the Lease names this instance's current incarnation, and its volume was not rolled back.
 
     A different volume of the same instance may take over.
     """
-    found = facts.get(to)
+    instance = facts.get(to)
     assert facts.lease is not None
-    if found is None or found.agent is None or found.agent.outdated:
+    if instance is None or instance.agent is None or instance.agent.outdated:
         return False
-    return facts.lease.holder == Member(to, found.agent.incarnation)
+    return facts.lease.holder == Member(to, instance.agent.incarnation)
 
 
 def _obstacle(facts: ClusterSnapshot, to: str, epoch: int) -> str:
@@ -71,7 +71,7 @@ def _obstacle(facts: ClusterSnapshot, to: str, epoch: int) -> str:
             f"the request is for epoch {epoch}, but the cluster is at {facts.lease.epoch}: check its status again "
             "first."
         )
-    found = facts.get(to)
-    if found is None or found.agent is None:
+    instance = facts.get(to)
+    if instance is None or instance.agent is None:
         return f"{to} does not answer; name an instance that does."
     return ""

@@ -74,7 +74,9 @@ def _describe_size(name: str, claim: Claim, desired_bytes: int) -> str:
     return f"{description} ({claim.resizing})" if claim.resizing else description
 
 
-def not_grown(facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_class: str, refusal: str) -> Verdict:
+def with_rejected_expansion(
+    facts: ClusterSnapshot, verdict: Verdict, instance: str, storage_class: str, refusal: str
+) -> Verdict:
     """Return `verdict`, amended because the expansion of the volume of `instance` was refused.
 
     Any other problem is reported first.

@@ -29,21 +29,21 @@ MAX_INSTANCES = 9
 MAX_FILL = 0.8  # of a smaller volume; the rest is for the file system, the ballast and the WAL of the clone
 MAX_LAG = 4 * SEGMENT_SIZE
 MAX_ARCHIVE_DELAY = 2.0  # seconds; a busy primary always has a segment in flight
-SCHEDULED_WITHIN = timedelta(minutes=5)
+SCHEDULING_TIMEOUT = timedelta(minutes=5)
 
 
 def record_edit(before: StorageState | None, desired: DesiredCluster) -> StorageState:
     """Compare the spec with the one seen last. Without that, as after an operator upgrade, nothing was edited."""
     # The autoscaler's size is not the user's, and falls back to the spec's when autoscaling is switched off.
-    wanted = 0 if desired.autoscales_storage else desired.storage
+    requested = 0 if desired.autoscales_storage else desired.storage
     if before is None:
-        return StorageState(wanted, desired.storage_class)
+        return StorageState(requested, desired.storage_class)
     largest = max(before.size, before.shrinking_from)
     return StorageState(
-        wanted,
+        requested,
         desired.storage_class,
         changing_class=before.changing_class or before.storage_class != desired.storage_class,
-        shrinking_from=largest if 0 < wanted < largest else 0,
+        shrinking_from=largest if 0 < requested < largest else 0,
         temporary_instance=before.temporary_instance,
     )
 
@@ -57,11 +57,13 @@ def is_running(facts: ClusterSnapshot) -> bool:
     return state.changing_class or state.shrinking_from > 0 or state.temporary_instance
 
 
-def is_outdated(facts: ClusterSnapshot, i: Instance) -> bool:
+def is_outdated(facts: ClusterSnapshot, instance: Instance) -> bool:
     """Return whether an edit of the spec asks for another volume than the instance has."""
-    if i.claim is None or i.claim.terminating:
+    if instance.claim is None or instance.claim.terminating:
         return False
-    return _is_too_large(facts, i.claim) or (_state(facts).changing_class and _has_other_class(facts, i.claim))
+    return _is_too_large(facts, instance.claim) or (
+        _state(facts).changing_class and _has_other_class(facts, instance.claim)
+    )
 
 
 def allows_smaller_volume(facts: ClusterSnapshot) -> bool:
@@ -121,8 +123,8 @@ def _is_too_large(facts: ClusterSnapshot, claim: Claim) -> bool:
 
 
 def _has_other_class(facts: ClusterSnapshot, claim: Claim) -> bool:
-    if (wanted := facts.desired.storage_class) is not None:
-        return wanted not in (claim.storage_class, claim.requested_class)  # an admission policy may rewrite the class
+    if (desired := facts.desired.storage_class) is not None:
+        return desired not in (claim.storage_class, claim.requested_class)  # an admission policy may rewrite the class
     defaults = {i.claim.storage_class for i in facts.instances if i.claim is not None and i.claim.requested_class == ""}
     return bool(claim.requested_class) and claim.storage_class not in defaults
 
@@ -193,25 +195,25 @@ def _wait_for(facts: ClusterSnapshot, instances: list[Instance], now: datetime) 
             continue
         if unavailable := storage_class.diagnose(i.claim, i.pod, now):
             return unavailable
-        if i.pod is not None and not i.pod.node and now - (i.pod.created or now) >= SCHEDULED_WITHIN:
+        if i.pod is not None and not i.pod.node and now - (i.pod.created or now) >= SCHEDULING_TIMEOUT:
             return _blocked(f"{i.name}: {missing}. Correct what `kubectl describe pvc/{i.name} pod/{i.name}` reports")
         return _working(f"Waiting for {i.name}: {missing}.")
     return None
 
 
-def _missing(facts: ClusterSnapshot, i: Instance) -> str:
+def _missing(facts: ClusterSnapshot, instance: Instance) -> str:
     """Return why the instance does not count as a complete copy, or an empty string if it does."""
-    if i.agent is None or not is_instance_ready(i) or terminating_pvcs.has_terminating_pvc(i):
-        return describe(i)
-    if i.name == facts.holder or i.name in facts.desired.delayed:
+    if instance.agent is None or not is_instance_ready(instance) or terminating_pvcs.has_terminating_pvc(instance):
+        return describe(instance)
+    if instance.name == facts.holder or instance.name in facts.desired.delayed:
         return ""
-    if i.agent.volume != "ok" and not is_outdated(facts, i):
+    if instance.agent.volume != "ok" and not is_outdated(facts, instance):
         return "its new volume is nearly full; raise spec.storage.size"
-    votes = i.name not in facts.desired.nonvoting
-    streams = i.name in facts.streaming_voters if votes else i.agent.streaming
-    if not streams or (lag_bytes(facts, i) or 0) > MAX_LAG:
+    votes = instance.name not in facts.desired.nonvoting
+    streams = instance.name in facts.streaming_voters if votes else instance.agent.streaming
+    if not streams or (lag_bytes(facts, instance) or 0) > MAX_LAG:
         return "it is catching up"
-    if votes and facts.primary_agent and (slots := facts.primary_agent.logical_slots - i.agent.logical_slots):
+    if votes and facts.primary_agent and (slots := facts.primary_agent.logical_slots - instance.agent.logical_slots):
         return f"it gets the logical slots {', '.join(sorted(slots))} only when their consumers read from them"
     return ""
 

@@ -272,8 +272,8 @@ def _expected(trigger: AuditTrigger, table: Table) -> tuple[str, ...]:
 
 def _trigger_statements(audit: Audit, table: TableName, arguments: tuple[str, ...], facts: DatabaseFacts) -> list[str]:
     def is_correct(trigger: AuditTrigger) -> bool:
-        found = (trigger.function_schema, trigger.events, trigger.arguments)
-        return trigger.unconditional and found == (audit.schema, TRIGGERS[trigger.name][0], arguments)
+        actual = (trigger.function_schema, trigger.events, trigger.arguments)
+        return trigger.unconditional and actual == (audit.schema, TRIGGERS[trigger.name][0], arguments)
 
     own = [trigger for trigger in facts.audit_triggers if trigger.table == table]
     copies = [trigger for trigger in facts.audit_triggers if trigger.inherited and trigger.arguments == arguments]

@@ -100,8 +100,9 @@ def _with_requirements(listed: Iterable[Extension], available: Mapping[str, Avai
     def visit(extension: Extension) -> Iterator[Extension]:
         if extension.name not in seen:
             seen.add(extension.name)
-            for name in available[extension.name].requires if extension.name in available else ():
-                yield from visit(by_name.get(name, Extension(name, schema=extension.schema)))
+            if extension.name in available:
+                for name in available[extension.name].requires:
+                    yield from visit(by_name.get(name, Extension(name, schema=extension.schema)))
             yield extension
 
     for extension in by_name.values():
@@ -117,16 +118,16 @@ def _extension_obstacle(
 ) -> Pending | None:
     name = extension.name
     subject = extension_subject(extension.name)
-    if why := next((why for pattern, why in _REFUSED.items() if re.fullmatch(pattern, name)), None):
-        return stalled(subject, "ExtensionRefused", f"A Database cannot have the extension {name}, because {why}.")
-    found = facts.extensions.get(name)
-    if found is None:
+    if cause := next((cause for pattern, cause in _REFUSED.items() if re.fullmatch(pattern, name)), None):
+        return stalled(subject, "ExtensionRefused", f"A Database cannot have the extension {name}, because {cause}.")
+    available = facts.extensions.get(name)
+    if available is None:
         message = f"The cluster's image has no extension {name}. {_missing_extension_hint(name)}"
         return stalled(subject, "ExtensionUnavailable", message)
-    if extension.version not in (None, found.installed_version, *found.versions):
+    if extension.version not in (None, available.installed_version, *available.versions):
         message = (
             f"The cluster's image has no version {extension.version} of the extension {name}. It has "
-            f"{', '.join(found.versions)}."
+            f"{', '.join(available.versions)}."
         )
         return stalled(subject, "ExtensionUnavailable", message)
     if name in conflicts:
@@ -134,11 +135,11 @@ def _extension_obstacle(
     library = EXTENSION_LIBRARIES.get(name)
     if library and (library not in facts.libraries or (name == "pg_cron" and facts.cron_database != database)):
         return waiting(subject, "WaitingForRestart", restart_message(library))
-    schema_owner = server.roles.get(facts.schemas.get(found.schema or "", ""))
-    if found.installed_version is None and schema_owner is not None and not schema_owner.superuser:
+    schema_owner = server.roles.get(facts.schemas.get(available.schema or "", ""))
+    if available.installed_version is None and schema_owner is not None and not schema_owner.superuser:
         message = (
-            f"The extension {name} needs the schema {found.schema} for itself, but {facts.schemas[found.schema or '']} "
-            "owns it. Drop or rename that schema."
+            f"The extension {name} needs the schema {available.schema} for itself, but "
+            f"{facts.schemas[available.schema or '']} owns it. Drop or rename that schema."
         )
         return stalled(subject, "SchemaTaken", message)
     return None
@@ -152,22 +153,22 @@ def _missing_extension_hint(name: str) -> str:
 
 def _plan_extension(extension: Extension, owner: str, facts: DatabaseFacts, scripts: ScriptPlanner) -> Plan:
     subject = extension_subject(extension.name)
-    found = facts.extensions[extension.name]
-    if found.installed_version is not None:
-        if extension.version is None or extension.version == found.installed_version:
+    available = facts.extensions[extension.name]
+    if available.installed_version is not None:
+        if extension.version is None or extension.version == available.installed_version:
             return []
         return [Change(subject, tuple(scripts.update(extension.name, extension.version)))]
-    schema = found.schema or extension.schema or _DEFAULT_SCHEMAS.get(extension.name, "public")
+    schema = available.schema or extension.schema or _DEFAULT_SCHEMAS.get(extension.name, "public")
     statements = scripts.create(extension, schema)
     statements += [grant.format(owner=quote(owner), schema=quote(schema)) for grant in _GRANTS.get(extension.name, ())]
     return [Change(subject, tuple(statements))]
 
 
 def _plan_pgaudit(desired: DesiredDatabase, facts: DatabaseFacts) -> Plan:
-    wanted = ",".join(sorted(desired.audit.pgaudit)) or None
-    if wanted == facts.pgaudit_log:
+    requested = ",".join(sorted(desired.audit.pgaudit)) or None
+    if requested == facts.pgaudit_log:
         return []
-    action = f"SET pgaudit.log = {literal(wanted)}" if wanted else "RESET pgaudit.log"
+    action = f"SET pgaudit.log = {literal(requested)}" if requested else "RESET pgaudit.log"
     return [Change("pgaudit settings", (f"ALTER DATABASE {quote(desired.name)} {action}",))]
 
 

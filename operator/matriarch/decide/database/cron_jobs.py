@@ -33,20 +33,20 @@ def names_in(code: str) -> set[str]:
 
 def cron_warnings(jobs: Iterable[CronJob], definitions: Mapping[str, str], policy_code: str) -> list[Condition]:
     """`definitions` has the code of functions and views by name. `policy_code` shows which settings name a tenant."""
-    found = []
+    warnings = []
     for job in jobs:
         code = _with_definitions(job.code, definitions).lower()
         sets_tenant = any(name == "role" or f"'{name}'" in policy_code.lower() for name in _SETS.findall(code))
         if sets_tenant or _LIFTS_FORCE.search(code) or not _USES_ROWS.search(code):
             continue
         if tables := [str(table) for table in job.filtered_tables if table.name.lower() in names_in(code)]:
-            found.append(f"{job.name} (on {listed(tables)})")
-    if not found:
+            warnings.append(f"{job.name} (on {listed(tables)})")
+    if not warnings:
         return []
     message = (
         f"These pg_cron jobs set no tenant, so they succeed without seeing the rows that policies hide: "
-        f"{listed(found)}. Set the tenant in the job, schedule it as a DatabaseRole with bypassRowSecurity, or delete "
-        "old rows with a MaintenanceSchedule (docs/advanced/row-security.md#scheduled-jobs)."
+        f"{listed(warnings)}. Set the tenant in the job, schedule it as a DatabaseRole with bypassRowSecurity, or "
+        "delete old rows with a MaintenanceSchedule (docs/advanced/row-security.md#scheduled-jobs)."
     )
     return [Condition("CronJobsSeeRows", "False", "FilteredByPolicy", message)]
 

@@ -30,19 +30,19 @@ class ScriptPlanner:
 
     def create(self, extension: Extension, schema: str) -> list[str]:
         name = extension.name
-        found = self._available[extension.name]
+        available = self._available[extension.name]
         version = f" VERSION {literal(extension.version)}" if extension.version else ""
         create = f"CREATE EXTENSION {quote(name)}{version} SCHEMA"
         required = self._required(name)
         self._schema_of[name] = schema
         setup = []
         if schema not in self._existing:  # This fails if another role has created the schema in the meantime.
-            authorization = "" if found.schema else f" AUTHORIZATION {quote(self._owner)}"
+            authorization = "" if available.schema else f" AUTHORIZATION {quote(self._owner)}"
             setup = [f"CREATE SCHEMA {quote(schema)}{authorization}"]
             self._existing.add(schema)
-            if found.schema:
+            if available.schema:
                 self._private.add(schema)
-        if found.relocatable:
+        if available.relocatable:
             script = self._isolate(name, f"{create} {_STAGING}", required, required)
             return [*setup, f"CREATE SCHEMA {_STAGING}", *script, self._move(name, schema), f"DROP SCHEMA {_STAGING}"]
         return setup + self._isolate(

@@ -47,20 +47,23 @@ def _most_severe(pending: Sequence[Pending]) -> Verdict | None:
 
 def extra_conditions(outcome: Outcome, *, protects_tables: bool) -> list[Condition]:
     """Return the conditions beside Ready, Reconciling and Stalled."""
-    found = list(outcome.warnings)
+    conditions = list(outcome.warnings)
     verdict = overall_verdict(outcome)
     if verdict.reason == "Conflict":
-        found.append(Condition("Conflict", "True", verdict.reason, verdict.message))
+        conditions.append(Condition("Conflict", "True", verdict.reason, verdict.message))
     if outcome.locale_difference:
-        found.append(Condition("LocaleMatches", "False", "LocaleDiffers", outcome.locale_difference))
+        conditions.append(Condition("LocaleMatches", "False", "LocaleDiffers", outcome.locale_difference))
     if not protects_tables:
-        return found
+        return conditions
     tables = [item for item in outcome.pending if item.subject.startswith(("row security", "audit", "redaction"))]
     if not outcome.complete:
-        return [*found, Condition("TablesProtected", "Unknown", verdict.reason, verdict.message)]
+        return [*conditions, Condition("TablesProtected", "Unknown", verdict.reason, verdict.message)]
     if problem := _most_severe(tables):
-        return [*found, Condition("TablesProtected", "False", problem.reason, problem.message)]
-    return [*found, Condition("TablesProtected", "True", "Applied", "All policies and audit triggers are in place.")]
+        return [*conditions, Condition("TablesProtected", "False", problem.reason, problem.message)]
+    return [
+        *conditions,
+        Condition("TablesProtected", "True", "Applied", "All policies and audit triggers are in place."),
+    ]
 
 
 def drifted(outcome: Outcome, *, spec_was_applied: bool, pending_before: Collection[str]) -> list[str]:

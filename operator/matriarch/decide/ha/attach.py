@@ -47,14 +47,14 @@ class AttachDecision:
     why: str = ""
 
 
-def verdict(f: AttachFacts) -> AttachDecision:
+def verdict(facts: AttachFacts) -> AttachDecision:
     """Return the standby's next action towards the Lease holder (step 9, S3, I3 in `docs/internals/protocol.md`)."""
-    lease = f.lease
-    if f.promised > lease.epoch and lease.mode != "follow":  # in mode `follow`, any promise predates the mode
-        return AttachDecision("wait", f"epoch {f.promised} is promised, but the Lease is at {lease.epoch}")
-    if f.rewind_failed:
+    lease = facts.lease
+    if facts.promised > lease.epoch and lease.mode != "follow":  # in mode `follow`, any promise predates the mode
+        return AttachDecision("wait", f"epoch {facts.promised} is promised, but the Lease is at {lease.epoch}")
+    if facts.rewind_failed:
         return AttachDecision("clone", "a rewind failed, or required WAL is gone")
-    match _relation(f.position, lease):
+    match _relation(facts.position, lease):
         case "ancestor":
             return AttachDecision("attach")
         case "unknown":
@@ -62,20 +62,20 @@ def verdict(f: AttachFacts) -> AttachDecision:
         case "diverged" if lease.mode == "follow":
             # The designated primary has already moved past the fork under the rules of
             # `decide/replica_cluster/source.py`, and a replica cluster takes no writes.
-            if lost := check_lost_writes(f.position, lease.site, lease.timeline, lease.lineage):
+            if lost := check_lost_writes(facts.position, lease.site, lease.timeline, lease.lineage):
                 return AttachDecision("wait", lost)
             return AttachDecision("rewind", "the local WAL has diverged from the source's timeline")
         case "diverged":
             pass
-    if f.confirmed is None:
+    if facts.confirmed is None:
         return AttachDecision(
             "wait", "the primary does not answer, and a rewind needs the primary or a standby that it confirmed"
         )
-    others = [v for v in lease.voters if v != f.me]
-    enough = sum(v in f.confirmed for v in others) >= lease.k
-    if f.me not in lease.voters or len(others) < lease.k or enough:
+    others = [v for v in lease.voters if v != facts.me]
+    enough = sum(v in facts.confirmed for v in others) >= lease.k
+    if facts.me not in lease.voters or len(others) < lease.k or enough:
         return AttachDecision("rewind", "the local WAL extends past the timeline fork")
-    if f.waited and sum(v in f.streaming for v in others) < lease.k:
+    if facts.waited and sum(v in facts.streaming for v in others) < lease.k:
         # Fewer than k other voters are alive, so rewind from the live primary without their confirmation. Otherwise two
         # diverged standbys would wait for each other forever.
         return AttachDecision("rewind", "the other voters are unavailable")

@@ -15,7 +15,7 @@ from matriarch.decide.ha.election import SECOND
 from matriarch.decide.ha.lease import Stall
 
 LOGIN_INTERVAL = 10 * SECOND
-LONGEST_GAP = 3 * SECOND
+MAX_GAP = 3 * SECOND
 """The most time that counts between two polls, because the whole machine may have been paused."""
 SLOW_POLLS, RECENT_POLLS = 6, 60
 """A primary is slow if this many of the recent polls found an attempt unanswered: three seconds in thirty."""
@@ -90,7 +90,7 @@ def advance(timers: StallTimers, poll: CanaryPoll) -> StallTimers:
         if wait is None:
             return 0
         is_working = wait == "cpu" or (wait == "disk" and (poll.disk_wrote or poll.wal_flushed))
-        return stalled if is_working else stalled + min(poll.elapsed, LONGEST_GAP)
+        return stalled if is_working else stalled + min(poll.elapsed, MAX_GAP)
 
     return StallTimers(0 if poll.wal_flushed else after(timers.commit, poll.commit), after(timers.login, poll.login))
 

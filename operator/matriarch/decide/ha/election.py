@@ -261,11 +261,11 @@ def no_quorum(need: int, replies: Sequence[PreVoteReply]) -> str:
     else:
         parts = [f"no quorum: {yes} of {need} voters would promise"]
     parts += [f"{r.instance}: {r.why}" for r in replies if not r.yes and r.why is not None]
-    parts += [f"{r.instance} {_seen(r.age)}" for r in replies if not r.yes and r.why is None]
+    parts += [f"{r.instance} {_format_age(r.age)}" for r in replies if not r.yes and r.why is None]
     return "; ".join(parts)
 
 
-def _seen(age: int | None) -> str:
+def _format_age(age: int | None) -> str:
     """Format `age` in coarse steps, so that the message does not change with every poll."""
     if age is None:
         return "was never seen by this instance"

@@ -14,7 +14,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import VoterChange
 
-RESTART = 30_000_000_000
+RESTART_TIMEOUT = 30_000_000_000
 """Nanoseconds that PostgreSQL may take to start before the Lease holder lets others win an election.
 
 In mode `async` a local restart loses nothing, while an election may. In mode `quorum` an election takes seconds if a
@@ -46,11 +46,11 @@ def guard_of(lease: LeaseState) -> Guard | None:
 def should_yield(lease: LeaseState, since_served: int) -> bool:
     """Return whether a Lease holder whose PostgreSQL has been down for `since_served` ns should stay silent now.
 
-    A silent holder sends neither renewals nor heartbeats. It alternates between active and silent periods of RESTART
-    each: an instance that cannot start must eventually let another one lead, but must keep trying if no other can be
-    elected. A silent period is longer than the voters wait before an election.
+    A silent holder sends neither renewals nor heartbeats. It alternates between active and silent periods of
+    RESTART_TIMEOUT each: an instance that cannot start must eventually let another one lead, but must keep trying if no
+    other can be elected. A silent period is longer than the voters wait before an election.
     """
-    return lease.mode in ("async", "quorum") and since_served // RESTART % 2 == 1
+    return lease.mode in ("async", "quorum") and since_served // RESTART_TIMEOUT % 2 == 1
 
 
 def guard_during(lease: LeaseState, change: VoterChange) -> Guard | None:

@@ -18,10 +18,10 @@ Mode = Literal["alone", "async", "quorum", "follow"]
 """`follow` is the mode of a replica cluster; see `decide/replica_cluster/following.py`."""
 
 
-LINEAGE = 1000
+MAX_LINEAGE = 1000
 """How many of the newest timelines the lineage keeps. Each takes 27 bytes, and annotations are limited to 256 KiB."""
 
-REPLACED = 16
+MAX_REPLACED_SYSTEMS = 16
 """How many replaced system identifiers are kept. A member that missed more restores needs manual intervention."""
 
 
@@ -126,7 +126,7 @@ class LeaseState:
     nonce: str = ""  # identifies the attempt that wrote this epoch, so a writer can recognize its own unconfirmed write
     system_identifier: str = ""
     opened: bool = False  # whether clients were admitted at least once
-    lineage: tuple[Switch, ...] = ()  # the history of the newest existing timeline, oldest first; see LINEAGE
+    lineage: tuple[Switch, ...] = ()  # the history of the newest existing timeline, oldest first; see MAX_LINEAGE
     claimed: int = 1  # the highest timeline number ever claimed
     promoting: Promotion | None = None
     switchover_target: Member | None = None

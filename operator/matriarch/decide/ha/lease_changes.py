@@ -16,8 +16,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from matriarch.decide.ha.lease import (
-    LINEAGE,
-    REPLACED,
+    MAX_LINEAGE,
+    MAX_REPLACED_SYSTEMS,
     UNKNOWN,
     CleanStop,
     LeaseState,
@@ -116,7 +116,7 @@ def bootstrapped(
         site=state.site,
         loss=state.loss,
         revision=state.revision,
-        replaced=(*state.replaced, state.system_identifier)[-REPLACED:],
+        replaced=(*state.replaced, state.system_identifier)[-MAX_REPLACED_SYSTEMS:],
     )
 
 
@@ -235,11 +235,11 @@ def set_voters(state: LeaseState, mode: Mode, voters: Iterable[Member], k: int) 
 
 
 def newest_switches(line: Iterable[Switch]) -> tuple[Switch, ...]:
-    """Return a timeline history as the Lease stores it: the newest LINEAGE switches, oldest first.
+    """Return a timeline history as the Lease stores it: the newest MAX_LINEAGE switches, oldest first.
 
     A member on a timeline that was dropped counts as past its fork. It is not elected, and is rewound or re-cloned.
     """
-    return tuple(sorted(line, key=lambda s: s.timeline))[-LINEAGE:]
+    return tuple(sorted(line, key=lambda s: s.timeline))[-MAX_LINEAGE:]
 
 
 def mark_opened(state: LeaseState) -> LeaseState:

@@ -95,7 +95,9 @@ def decode(text: str) -> LeaseState:
             revision=int(doc.get("revision") or 0),
             filling=_parse_filling(doc.get("filling"), int(doc["epoch"])),
             replaced=tuple(map(str, doc.get("replaced") or ())),
-            stall=Stall(int(s[0]), int(s[1]), int(s[2]), str(s[3])) if (s := doc.get("stall")) else None,
+            stall=Stall(int(stall[0]), int(stall[1]), int(stall[2]), str(stall[3]))
+            if (stall := doc.get("stall"))
+            else None,
             cause=str(doc.get("cause") or ""),
         )
     except (KeyError, IndexError, TypeError, ValueError) as e:
@@ -128,8 +130,8 @@ def _parse_filling(value: list[Any] | None, epoch: int) -> RestoreHold | None:
     """Parse a Restore's hold. Return None if it belongs to another epoch, which makes it void."""
     if not value:
         return None
-    found = RestoreHold(str(value[0]), bool(value[1]), int(value[2]) if len(value) > 2 else 0)
-    return found if found.epoch == epoch else None
+    hold = RestoreHold(str(value[0]), bool(value[1]), int(value[2]) if len(value) > 2 else 0)
+    return hold if hold.epoch == epoch else None
 
 
 def _parse(value: list[str] | None) -> Member | None:

@@ -58,31 +58,33 @@ def recover_lease(lease: LeaseState | None, instances: Sequence[Instance]) -> Re
     known = newest(instances)
     if known is None or known.holder is None:
         silent = [i.name for i in instances if i.agent is None]
-        return LeaseUnrecoverable(f"no member reports a copy; {_silent(silent)}" if silent else "no member has a copy")
-    forked = next((i for i in instances if _differs(i, known)), None)
+        return LeaseUnrecoverable(
+            f"no member reports a copy; {_describe_unresponsive(silent)}" if silent else "no member has a copy"
+        )
+    forked = next((i for i in instances if _has_conflicting_copy(i, known)), None)
     if forked is not None:
         return LeaseUnrecoverable(
             f"{forked.name} has a conflicting copy of the same age, which needs manual intervention"
         )
-    primary = next((i for i in instances if _leads(i, known)), None)
-    why = _unconfirmed(known, instances)
-    if primary is not None and not why:
-        return RecoveredLease(_again(known, lease, instances), primary.name)
+    primary = next((i for i in instances if _is_acting_primary(i, known)), None)
+    cause = _unconfirmed(known, instances)
+    if primary is not None and not cause:
+        return RecoveredLease(_reclaimed_copy(known, lease, instances), primary.name)
     missing = _missing(known, instances)
     if not missing:
         source = next(i.name for i in instances if i.agent is not None and i.agent.lease == known)
-        return RecoveredLease(_again(known, lease, instances), source)
+        return RecoveredLease(_reclaimed_copy(known, lease, instances), source)
     if primary is not None:
-        return LeaseUnrecoverable(f"{primary.name} is still primary, but {why}")
+        return LeaseUnrecoverable(f"{primary.name} is still primary, but {cause}")
     return LeaseUnrecoverable(
-        f"there is no primary, and an unreachable member may have a newer copy: {_silent(missing)}"
+        f"there is no primary, and an unreachable member may have a newer copy: {_describe_unresponsive(missing)}"
     )
 
 
-def _leads(i: Instance, known: LeaseState) -> bool:
+def _is_acting_primary(instance: Instance, known: LeaseState) -> bool:
     """Return whether the instance runs as the primary that the newest copy names, and has not fenced itself."""
-    agent = i.agent
-    if agent is None or agent.role != "primary" or known.holder != Member(i.name, agent.incarnation):
+    agent = instance.agent
+    if agent is None or agent.role != "primary" or known.holder != Member(instance.name, agent.incarnation):
         return False
     return agent.fenced < known.epoch and agent.lease is not None and not is_older(agent.lease, known)
 
@@ -119,15 +121,15 @@ def _missing(known: LeaseState, instances: Sequence[Instance]) -> list[str]:
     return sorted((named | {i.name for i in instances if i.claim is not None}) - reported - (new - named))
 
 
-def _differs(i: Instance, known: LeaseState) -> bool:
+def _has_conflicting_copy(instance: Instance, known: LeaseState) -> bool:
     """Return whether the instance has an equally new copy with another holder, voters or k: a second history."""
-    copy = i.agent.lease if i.agent is not None else None
+    copy = instance.agent.lease if instance.agent is not None else None
     if copy is None or is_older(copy, known) or not copy.revision:
         return False
     return (copy.holder, copy.voters, copy.k) != (known.holder, known.voters, known.k)
 
 
-def _again(known: LeaseState, found: LeaseState | None, instances: Sequence[Instance]) -> LeaseState:
+def _reclaimed_copy(known: LeaseState, found: LeaseState | None, instances: Sequence[Instance]) -> LeaseState:
     """Return the newest copy, reclaimed at an epoch above every reported promise and epoch."""
     seen = [i.agent for i in instances if i.agent is not None]
     above = [a.promised for a in seen] + [a.lease.epoch for a in seen if a.lease is not None]
@@ -147,5 +149,5 @@ def _again(known: LeaseState, found: LeaseState | None, instances: Sequence[Inst
     )
 
 
-def _silent(names: Sequence[str]) -> str:
+def _describe_unresponsive(names: Sequence[str]) -> str:
     return f"{', '.join(names)} {'does' if len(names) == 1 else 'do'} not answer"

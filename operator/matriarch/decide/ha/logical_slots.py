@@ -61,9 +61,9 @@ def must_disconnect_consumers(change: VoterChange, used: Collection[Member], num
     return change.mode == "quorum" and (number < change.k or not set(used) <= set(change.voters))
 
 
-def missing_slots(here: Collection[str], there: Collection[str]) -> tuple[str, ...]:
+def missing_slots(here: Collection[str], existing: Collection[str]) -> tuple[str, ...]:
     """Return the primary's logical slots of which the switchover target has no complete copy."""
-    return tuple(sorted(set(here) - set(there)))
+    return tuple(sorted(set(here) - set(existing)))
 
 
 def _chosen(

@@ -41,15 +41,15 @@ def check_applies(lease: LeaseState) -> bool:
     return lease.mode == "quorum" and lease.promoting is None
 
 
-def stale_reason(f: VolumeFacts) -> str:
+def stale_reason(facts: VolumeFacts) -> str:
     """Return why this Lease holder must not lead, or an empty string if it may."""
-    lease = f.lease
+    lease = facts.lease
     if not check_applies(lease):
         return ""
-    if f.timeline < lease.timeline:
-        return _message(f"it is on timeline {f.timeline}, but was on {lease.timeline}")
+    if facts.timeline < lease.timeline:
+        return _message(f"it is on timeline {facts.timeline}, but was on {lease.timeline}")
     # A position on an earlier timeline proves nothing, because the end of that timeline may legitimately be gone.
-    if lease.wal is None or lease.wal.timeline < f.timeline or f.has_lease_wal:
+    if lease.wal is None or lease.wal.timeline < facts.timeline or facts.has_lease_wal:
         return ""
     return _message(f"its WAL had reached {lease.wal}, but now ends earlier")
 

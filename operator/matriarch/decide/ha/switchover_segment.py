@@ -17,10 +17,10 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.voters import Stream
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
-LITTLE = 1 << 20  # bytes of WAL
-PIECE = LITTLE // 2
+SMALL_WAL_BYTES = 1 << 20  # bytes of WAL
+PIECE = SMALL_WAL_BYTES // 2
 """Bytes of filler per write. Commits that queue behind one piece wait for some tens of milliseconds."""
-SPARED = 2 * LITTLE
+RESERVED_BYTES = 2 * SMALL_WAL_BYTES
 """Bytes left free in a filled segment for client writes until the stop. Any more would spill into another segment."""
 
 
@@ -31,7 +31,7 @@ def end_of_segment(lsn: int) -> int:
 
 def filler(left: int) -> int:
     """Return how many filler bytes to write next into a segment with `left` bytes free, or 0 to stop."""
-    return max(0, min(PIECE, left - SPARED))
+    return max(0, min(PIECE, left - RESERVED_BYTES))
 
 
 def begins_segment(lease: LeaseState, streams: Sequence[Stream], *, flushed: int, strangers: bool) -> bool:
@@ -42,7 +42,7 @@ def begins_segment(lease: LeaseState, streams: Sequence[Stream], *, flushed: int
     return (
         lease.mode == "quorum"
         and not strangers
-        and flushed % SEGMENT_SIZE >= LITTLE
+        and flushed % SEGMENT_SIZE >= SMALL_WAL_BYTES
         and sorted(s.member for s in streams) == sorted(lease.voters)
-        and all(s.streaming and s.lag_bytes < LITTLE for s in streams)
+        and all(s.streaming and s.lag_bytes < SMALL_WAL_BYTES for s in streams)
     )

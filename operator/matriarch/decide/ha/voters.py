@@ -97,7 +97,7 @@ def next_change(
         # Leave mode `quorum` even if no replica is ready, because this change is then what unblocks writes.
         candidates = tuple(ready) or lease.voters
         return VoterChange("to-async", "async", candidates, 0, "sync.mode is async") if candidates else None
-    if lease.mode != "quorum" and not desired.asynchronous and (k := _within_reach(desired, len(ready))):
+    if lease.mode != "quorum" and not desired.asynchronous and (k := _achievable_quorum(desired, len(ready))):
         return VoterChange("to-quorum", "quorum", tuple(ready), k, "enough standbys are streaming")
     if lease.mode == "async":
         return _next_of_async(lease, desired, wanted, streams, absent_for)
@@ -107,14 +107,14 @@ def next_change(
         return VoterChange("to-alone", "alone", (), 0, "the spec needs no voters")
     if lease.k > desired.number:
         return VoterChange("lower-k", "quorum", lease.voters, desired.number, f"number is {desired.number}")
-    for gone, why in _removable(lease, wanted, streaming, absent_for):
+    for gone, cause in _removable(lease, wanted, streaming, absent_for):
         rest = tuple(v for v in lease.voters if v != gone)
         if sum(v in streaming for v in rest) >= lease.k:
-            return VoterChange("remove", "quorum", rest, lease.k, why)
+            return VoterChange("remove", "quorum", rest, lease.k, cause)
     if fresh := [m for m in ready if m not in lease.voters]:
         voters = tuple(sorted((*lease.voters, fresh[0])))
         return VoterChange("add", "quorum", voters, lease.k, f"{fresh[0].instance} is streaming")
-    if lease.k < (k := _within_reach(desired, sum(v in streaming for v in lease.voters))):
+    if lease.k < (k := _achievable_quorum(desired, sum(v in streaming for v in lease.voters))):
         return VoterChange("raise-k", "quorum", lease.voters, k, f"number is {desired.number}")
     left = sum(absent_for.get(v, 0) < DEGRADE_AFTER for v in lease.voters)
     if desired.required or left >= lease.k:
@@ -128,7 +128,7 @@ def next_change(
     return None
 
 
-def _within_reach(desired: DesiredQuorum, available: int) -> int:
+def _achievable_quorum(desired: DesiredQuorum, available: int) -> int:
     """Return the k that `available` streaming replicas allow, or 0 if they are too few."""
     return min(desired.number, available) if available >= desired.number or not desired.required else 0
 

@@ -17,10 +17,10 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 MB = 1 << 20
 GB = 1 << 30
 
-FASTEST = 4 * GB
+MAX_FILL_RATE = 4 * GB
 """The fastest rate at which a volume can fill, in bytes per second. It is the speed of writes to the page cache."""
 
-LAST_SEGMENTS = 2 * SEGMENT_SIZE
+STARTUP_RESERVE_BYTES = 2 * SEGMENT_SIZE
 """The free space that a start of PostgreSQL and its checkpoint need."""
 
 State = Literal["ok", "low", "full"]
@@ -104,12 +104,12 @@ def update_space(before: Space, total: int, free: int, ballast_bytes: int) -> Sp
     elif free < enough_above(total):
         state = "low"
     now = replace(before, total_bytes=total, free_bytes=free, ballast_bytes=ballast_bytes, state=state)
-    lent = max(0, now.desired_ballast - ballast_bytes)
+    released = max(0, now.desired_ballast - ballast_bytes)
     # PostgreSQL releases the ballast when a statement reaches the reserve. By the next poll, some space may be back
     # from the statement's temporary files or the file system's preallocation.
     was_full = before.writes_stopped or (before.ballast_bytes > 0 and ballast_bytes == 0)
     needed = enough_above(total) if was_full else full_below(total)
-    return replace(now, writes_stopped=free - lent < needed)
+    return replace(now, writes_stopped=free - released < needed)
 
 
 def should_drop_old_wal(former: int, total: int) -> bool:
@@ -125,7 +125,7 @@ def should_drop_old_wal(former: int, total: int) -> bool:
 def poll_interval(space: Space) -> float:
     """Return the seconds until the next poll. A bulk load can use up the remaining space in one second."""
     spare = space.free_bytes - 2 * enough_above(space.total_bytes)
-    return min(max(spare / FASTEST, 1.0), 2.0) if spare >= 0 else 0.2
+    return min(max(spare / MAX_FILL_RATE, 1.0), 2.0) if spare >= 0 else 0.2
 
 
 def should_release_ballast(space: Space, *, ended: bool, leads: bool) -> bool:
@@ -158,11 +158,11 @@ def should_stop_autovacuum(space: Space) -> bool:
     """Return whether autovacuum's WAL is about to take the space that queries need.
 
     Vacuuming a rolled-back load frees space in the end, but first writes about as much WAL as the load did. Queries
-    are restricted within `LAST_SEGMENTS`, so it stops two segments earlier, or one if the reserve is small.
+    are restricted within `STARTUP_RESERVE_BYTES`, so it stops two segments earlier, or one if the reserve is small.
     """
-    margin = space.reserved_bytes - LAST_SEGMENTS - SEGMENT_SIZE
+    margin = space.reserved_bytes - STARTUP_RESERVE_BYTES - SEGMENT_SIZE
     margin = min(max(margin, SEGMENT_SIZE), 2 * SEGMENT_SIZE)
-    return space.writes_stopped and space.free_bytes + space.ballast_bytes < LAST_SEGMENTS + margin
+    return space.writes_stopped and space.free_bytes + space.ballast_bytes < STARTUP_RESERVE_BYTES + margin
 
 
 def should_receive_wal(was_receiving: bool, space: Space) -> bool:
@@ -175,7 +175,7 @@ def should_receive_wal(was_receiving: bool, space: Space) -> bool:
         return True
     if was_receiving:
         return space.free_bytes >= SEGMENT_SIZE
-    return space.free_bytes >= (full_below(space.total_bytes) if space.ballast_bytes else LAST_SEGMENTS)
+    return space.free_bytes >= (full_below(space.total_bytes) if space.ballast_bytes else STARTUP_RESERVE_BYTES)
 
 
 def should_recreate_ballast(space: Space) -> bool:
@@ -186,7 +186,7 @@ def should_recreate_ballast(space: Space) -> bool:
     return space.free_bytes - (wanted - space.ballast_bytes) >= enough_above(space.total_bytes)
 
 
-PASSES_WITHIN = 30.0
+TEMP_FILES_GRACE = 30.0
 """Seconds to wait for a query whose temporary files fill the volume to fail or finish. It usually takes a few."""
 
 
@@ -197,7 +197,7 @@ def recovers_by_itself(space: Space, temporary: int, stopped_for: float) -> bool
     that query and all others. Recovery means that writes can resume, so space from a deleted ballast does not count.
     """
     after = update_space(space, space.total_bytes, space.free_bytes + temporary, space.ballast_bytes)
-    return stopped_for < PASSES_WITHIN and not after.writes_stopped
+    return stopped_for < TEMP_FILES_GRACE and not after.writes_stopped
 
 
 def successor(streaming: Mapping[str, Space | None]) -> str | None:
@@ -218,9 +218,11 @@ def advice(space: Space, *, leads: bool) -> str:
     """Return a message that explains the lack of space and what to do, or an empty string if there is enough."""
     if space.state == "ok" and not space.writes_stopped:
         return ""
-    what = "shared disk" if space.claim_bytes else "volume"
+    storage = "shared disk" if space.claim_bytes else "volume"
     fix = how_to_add_space(shared_disk=space.claim_bytes > 0)
-    used = f"{(space.total_bytes - space.free_bytes) // MB} of {space.total_bytes // MB} MiB of its {what} are in use"
+    used = (
+        f"{(space.total_bytes - space.free_bytes) // MB} of {space.total_bytes // MB} MiB of its {storage} are in use"
+    )
     if space.writes_stopped and leads:
         return (
             f"{used}, so writes are stopped. {fix}, or free up space: a session that begins "

@@ -15,12 +15,12 @@ from dataclasses import dataclass, replace
 
 SECOND = 1_000_000_000
 
-PROBE_EVERY = 5 * SECOND
+PROBE_INTERVAL = 5 * SECOND
 FROZEN_AFTER = 5 * SECOND
 """After this long, new readers are routed elsewhere. Existing sessions are not affected."""
-LONGEST_GAP = 2 * SECOND
+MAX_GAP = 2 * SECOND
 """The most time that counts between two polls, because the whole machine may have been paused."""
-BELIEVED_FOR = 30 * SECOND
+REPORT_TTL = 30 * SECOND
 """How long the primary trusts a replica's report about itself, unless the replica retracts it.
 
 A replica reports every three seconds, and less often while it waits for PostgreSQL to respond.
@@ -47,7 +47,7 @@ def update_probe(attempt: ProbeAttempt, context_switches: tuple[int, int] | None
     """
     if context_switches != attempt.context_switches:
         return None
-    return replace(attempt, seen=now, since=attempt.since + max(0, now - attempt.seen - LONGEST_GAP))
+    return replace(attempt, seen=now, since=attempt.since + max(0, now - attempt.seen - MAX_GAP))
 
 
 def frozen_since(attempt: ProbeAttempt | None) -> int:

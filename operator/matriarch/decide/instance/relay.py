@@ -19,13 +19,13 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 
 SECOND = 1_000_000_000
 
-WELL_FOR, LONGEST = 30 * SECOND, 600 * SECOND
-"""How long a relay must be healthy before it is used. The period doubles after each departure, up to LONGEST."""
-CALM_FOR = 1800 * SECOND
+MIN_HEALTHY_TIME, MAX_HEALTHY_TIME = 30 * SECOND, 600 * SECOND
+"""How long a relay must be healthy before it is used. This doubles after each departure, up to MAX_HEALTHY_TIME."""
+BACKOFF_RESET_AFTER = 1800 * SECOND
 """After streaming from a relay for this long, the replica resets its count of departures."""
-PATIENCE = 5 * SECOND
+FAULT_GRACE = 5 * SECOND
 """How long a fault is tolerated, so that an agent restart or a briefly broken stream causes no departure."""
-STILL_FOR = 10 * SECOND
+STALL_TIMEOUT = 10 * SECOND
 """How long the relay may deliver nothing while the primary has more WAL. Replica repair would start soon after."""
 
 
@@ -98,24 +98,28 @@ def update_relay_state(state: RelayState, observation: RelayObservation) -> Rela
         return state  # this replica's Lease is out of date
     if status is not None and state.seen != status.member:
         state = replace(state, relay=None, seen=status.member, since=0, unhealthy_since=0)
-    if why := _unfit(observation):
+    if cause := _rejection_reason(observation):
         unhealthy_since = state.unhealthy_since or now
         if state.relay is None:
-            return replace(state, since=0, unhealthy_since=unhealthy_since, why=why)
+            return replace(state, since=0, unhealthy_since=unhealthy_since, why=cause)
         return (
-            _left(state, why) if now - unhealthy_since >= PATIENCE else replace(state, unhealthy_since=unhealthy_since)
+            _leave_relay(state, cause)
+            if now - unhealthy_since >= FAULT_GRACE
+            else replace(state, unhealthy_since=unhealthy_since)
         )
     state = replace(state, since=state.since or now, unhealthy_since=0, why="")
     if state.relay is not None:
-        if _longer(now, observation.silent_since, PATIENCE) or _longer(now, observation.still_since, STILL_FOR):
-            return _left(state, "forwards no WAL")
-        return replace(state, departures=0) if now - state.since >= CALM_FOR else state
-    if now - state.since < min(WELL_FOR << min(state.departures, 10), LONGEST):
+        if _has_lasted(now, observation.silent_since, FAULT_GRACE) or _has_lasted(
+            now, observation.still_since, STALL_TIMEOUT
+        ):
+            return _leave_relay(state, "forwards no WAL")
+        return replace(state, departures=0) if now - state.since >= BACKOFF_RESET_AFTER else state
+    if now - state.since < min(MIN_HEALTHY_TIME << min(state.departures, 10), MAX_HEALTHY_TIME):
         return state
     return replace(state, relay=state.seen, since=now)
 
 
-def _unfit(observation: RelayObservation) -> str:
+def _rejection_reason(observation: RelayObservation) -> str:
     """Return why the relay must not be used, or an empty string if it may."""
     holder = observation.lease.holder
     status = observation.status
@@ -132,11 +136,11 @@ def _unfit(observation: RelayObservation) -> str:
     return ""
 
 
-def _left(state: RelayState, why: str) -> RelayState:
+def _leave_relay(state: RelayState, why: str) -> RelayState:
     return replace(state, relay=None, since=0, unhealthy_since=0, departures=state.departures + 1, why=why)
 
 
-def _longer(now: int, since: int, limit: int) -> bool:
+def _has_lasted(now: int, since: int, limit: int) -> bool:
     return since > 0 and now - since >= limit
 
 

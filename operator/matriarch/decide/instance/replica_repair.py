@@ -1,7 +1,7 @@
 """Diagnose a faulty standby and choose a repair, escalating from the lightest one to a re-clone.
 
 The agent supplies the symptoms, each with the time when it began. A repair that did not help within its time limit is
-not repeated for the same fault, and the history is reset once the standby has been healthy for `CLOSED_AFTER`.
+not repeated for the same fault, and the history is reset once the standby has been healthy for `REPAIRED_AFTER`.
 Re-clones are rate-limited, because they load the primary and one that did not help is unlikely to help the next time.
 
 Timestamps are boot-time nanoseconds in `StandbyObservation`, and wall-clock seconds in `RepairHistory`, which survives
@@ -47,11 +47,11 @@ Repair = Literal[
     "clone",
 ]
 
-LADDERS: dict[Fault, tuple[Repair, ...]] = {
+ESCALATIONS: dict[Fault, tuple[Repair, ...]] = {
     "VolumeFull": ("free-space",),  # a clone would not fit either; only free space helps
     "DataUnreadable": ("clone",),
     "SettingsFail": (),  # a clone would not start with these settings either
-    "CrashLoop": ("clone",),  # it has already been restarted CRASHES times
+    "CrashLoop": ("clone",),  # it has already been restarted CRASH_LOOP_COUNT times
     "NeverConsistent": ("attach", "restart", "clone"),
     "NoConnections": ("carry-on", "restart"),
     "RewindFailed": ("clone",),
@@ -77,26 +77,26 @@ TIMES: dict[Repair, float] = {
 }
 """Seconds that each repair gets to take effect."""
 
-FREE_SPACE_EVERY = 300.0
+FREE_SPACE_INTERVAL = 300.0
 """Seconds between two attempts to free space on a volume that stays full."""
 
-CRASHES = 4
-CRASHES_WITHIN = 300 * SECOND
+CRASH_LOOP_COUNT = 4
+CRASH_LOOP_WINDOW = 300 * SECOND
 UNREADABLE_FOR = 30 * SECOND
-CRASHES_OVER = 10 * SECOND
+MIN_CRASH_LOOP_SPAN = 10 * SECOND
 """A crash loop must span at least this long. Crashes within a shorter time may share one transient cause."""
-NO_LOOP = 30 * SECOND
+STABLE_AFTER = 30 * SECOND
 """A standby that has streamed for this long is not in a crash loop, because restarts are at most ten seconds apart."""
-START_STILL_FOR = 600 * SECOND
+STARTUP_STALL_TIMEOUT = 600 * SECOND
 """How long recovery may show no progress. The whole volume may have to be synced before replay starts."""
-WORK = 3.0
+PROGRESS_CPU_SECONDS = 3.0
 """CPU seconds that show that the startup process makes progress. Waiting for WAL uses one second in ten minutes."""
 WAL_MISSING_FOR = 12 * SECOND
 """Longer than it takes to compare the timelines."""
 NO_STREAM_FOR = 25 * SECOND
 """Longer than it takes to attach to the primary, ask again after 10 s, and attach once more."""
-RECEIVER_STILL_FOR = 20 * SECOND
-REPLAY_STILL_FOR = 300 * SECOND
+RECEIVER_STALL_TIMEOUT = 20 * SECOND
+REPLAY_STALL_TIMEOUT = 300 * SECOND
 """How long replay may stall, counted only while it also uses no CPU and does no I/O.
 
 A single record can take an hour to replay, for example one that copies a database.
@@ -105,13 +105,13 @@ PAUSED_FOR = 60 * SECOND
 FROZEN_FOR = 20 * SECOND
 """How long a standby may be frozen before a repair starts. By then no clients are routed to it."""
 
-CLOSED_AFTER = 600.0
+REPAIRED_AFTER = 600.0
 """Seconds after which a healthy standby counts as repaired, so that the next fault starts a new history."""
-CLONES_A_DAY = 3
+MAX_CLONES_PER_DAY = 3
 CLONE_PAUSES = (0.0, 300.0, 1800.0)
 """Seconds that must pass after the previous re-clone before the first, second and third re-clone of a day."""
 FAILED_PAUSE = 10.0
-LONGEST_PAUSE = 600.0
+MAX_PAUSE = 600.0
 DAY = 86400.0
 
 
@@ -213,75 +213,85 @@ _WAL_MISSING = Diagnosis("WalMissing", "the primary no longer has the WAL that i
 _REWIND_FAILED = Diagnosis("RewindFailed", "its WAL has diverged from the primary's timeline, and pg_rewind failed")
 
 
-def diagnose(s: StandbyObservation) -> Diagnosis | None:
+def diagnose(observation: StandbyObservation) -> Diagnosis | None:
     """Return the most fundamental fault, or None if there is none or the only problem is an unavailable primary."""
-    crashes = [end for end in s.crashes if s.now - end <= CRASHES_WITHIN]
+    crashes = [end for end in observation.crashes if observation.now - end <= CRASH_LOOP_WINDOW]
     recent = len(crashes)
-    if s.space.state == "full" and (recent or s.server != "standby" or s.no_stream_since):
-        free = s.space.free_bytes >> 20
-        total = s.space.total_bytes >> 20
-        why = f"its volume is full ({free} of {total} MiB are free); raise spec.storage.size"
-        return Diagnosis("VolumeFull", why)
-    if _longer(s.now, s.unreadable_since, UNREADABLE_FOR):
+    if observation.space.state == "full" and (recent or observation.server != "standby" or observation.no_stream_since):
+        free = observation.space.free_bytes >> 20
+        total = observation.space.total_bytes >> 20
+        cause = f"its volume is full ({free} of {total} MiB are free); raise spec.storage.size"
+        return Diagnosis("VolumeFull", cause)
+    if _has_lasted(observation.now, observation.unreadable_since, UNREADABLE_FOR):
         return Diagnosis("DataUnreadable", "its data directory cannot be read")
-    if recent > 1 and s.changed:
-        return Diagnosis("SettingsFail", f"PostgreSQL has failed to start since {', '.join(s.changed)} changed")
-    if recent >= CRASHES and max(crashes) - min(crashes) >= CRASHES_OVER:
-        return Diagnosis("CrashLoop", f"PostgreSQL exited {recent} times within {CRASHES_WITHIN // SECOND} s")
-    if s.frozen_since:
+    if recent > 1 and observation.changed:
+        return Diagnosis(
+            "SettingsFail", f"PostgreSQL has failed to start since {', '.join(observation.changed)} changed"
+        )
+    if recent >= CRASH_LOOP_COUNT and max(crashes) - min(crashes) >= MIN_CRASH_LOOP_SPAN:
+        return Diagnosis("CrashLoop", f"PostgreSQL exited {recent} times within {CRASH_LOOP_WINDOW // SECOND} s")
+    if observation.frozen_since:
         return Diagnosis("NoConnections", "PostgreSQL accepts no new connections")
-    if s.server == "starting":
-        if s.rewind_failed and s.source is not None:
+    if observation.server == "starting":
+        if observation.rewind_failed and observation.source is not None:
             return _REWIND_FAILED  # with its local WAL it may never accept connections
-        gone = s.source is not None and 0 < s.wanted_lsn < s.source.oldest_lsn
-        if gone and _longer(s.now, s.awaits_wal_since, WAL_MISSING_FOR):
+        gone = observation.source is not None and 0 < observation.wanted_lsn < observation.source.oldest_lsn
+        if gone and _has_lasted(observation.now, observation.awaits_wal_since, WAL_MISSING_FOR):
             return _WAL_MISSING
-        if not s.has_wal_receiver and _longer(s.now, s.start_still_since, START_STILL_FOR):
-            return Diagnosis("NeverConsistent", f"its recovery has made no progress for {START_STILL_FOR // SECOND} s")
+        if not observation.has_wal_receiver and _has_lasted(
+            observation.now, observation.start_still_since, STARTUP_STALL_TIMEOUT
+        ):
+            return Diagnosis(
+                "NeverConsistent", f"its recovery has made no progress for {STARTUP_STALL_TIMEOUT // SECOND} s"
+            )
         return None
-    if s.server == "stopped":
+    if observation.server == "stopped":
         return None
-    return _of_stream(s) or _of_replay(s)
+    return _diagnose_stream(observation) or _diagnose_replay(observation)
 
 
-def _of_stream(s: StandbyObservation) -> Diagnosis | None:
-    if s.source is None:
+def _diagnose_stream(observation: StandbyObservation) -> Diagnosis | None:
+    if observation.source is None:
         return None  # there is no primary to stream from, which an election has to resolve
-    if s.rewind_failed and s.no_stream_since:
+    if observation.rewind_failed and observation.no_stream_since:
         return _REWIND_FAILED
-    if s.waits:
+    if observation.waits:
         return None
-    if s.no_stream_since:
-        gone = 0 < s.received_lsn < s.source.oldest_lsn
-        if gone and _longer(s.now, s.no_stream_since, WAL_MISSING_FOR):
+    if observation.no_stream_since:
+        gone = 0 < observation.received_lsn < observation.source.oldest_lsn
+        if gone and _has_lasted(observation.now, observation.no_stream_since, WAL_MISSING_FOR):
             return _WAL_MISSING
-        if not _longer(s.now, s.no_stream_since, NO_STREAM_FOR):
+        if not _has_lasted(observation.now, observation.no_stream_since, NO_STREAM_FOR):
             return None
-        if s.source.slot != "there":
-            return Diagnosis("SlotLost", f"its slot on the primary is {s.source.slot}")
-        return Diagnosis("NoStream", f"it has not streamed for {(s.now - s.no_stream_since) // SECOND} s")
-    if _longer(s.now, s.receiver_still_since, RECEIVER_STILL_FOR):
+        if observation.source.slot != "there":
+            return Diagnosis("SlotLost", f"its slot on the primary is {observation.source.slot}")
+        return Diagnosis(
+            "NoStream", f"it has not streamed for {(observation.now - observation.no_stream_since) // SECOND} s"
+        )
+    if _has_lasted(observation.now, observation.receiver_still_since, RECEIVER_STALL_TIMEOUT):
         return Diagnosis("ReceiverStuck", "its WAL receiver receives nothing, although the primary has more WAL")
     return None
 
 
-def _of_replay(s: StandbyObservation) -> Diagnosis | None:
-    if _longer(s.now, s.paused_since, PAUSED_FOR) and s.settings_below_primary:
+def _diagnose_replay(observation: StandbyObservation) -> Diagnosis | None:
+    if _has_lasted(observation.now, observation.paused_since, PAUSED_FOR) and observation.settings_below_primary:
         return Diagnosis(
             "ReplayPaused",
-            f"its replay is paused because the primary has a higher {', '.join(s.settings_below_primary)}",
+            f"its replay is paused because the primary has a higher {', '.join(observation.settings_below_primary)}",
         )
-    if _longer(s.now, s.paused_since, PAUSED_FOR):
+    if _has_lasted(observation.now, observation.paused_since, PAUSED_FOR):
         return Diagnosis("ReplayPaused", "its replay was paused and not resumed")
-    if s.paused_since or s.max_replay_delay is None:
+    if observation.paused_since or observation.max_replay_delay is None:
         return None
-    if _longer(s.now, s.replay_still_since, max(REPLAY_STILL_FOR, 2 * s.max_replay_delay)):
-        still = (s.now - s.replay_still_since) // SECOND
+    if _has_lasted(
+        observation.now, observation.replay_still_since, max(REPLAY_STALL_TIMEOUT, 2 * observation.max_replay_delay)
+    ):
+        still = (observation.now - observation.replay_still_since) // SECOND
         return Diagnosis("ReplayStuck", f"it has replayed nothing for {still} s although it has more WAL")
     return None
 
 
-def _longer(now: int, since: int, limit: int) -> bool:
+def _has_lasted(now: int, since: int, limit: int) -> bool:
     return since > 0 and now - since >= limit
 
 
@@ -297,7 +307,7 @@ def choose_repair(
     diagnosis: Diagnosis, history: RepairHistory, observation: StandbyObservation, now: float
 ) -> RepairAction:
     """Return the next repair. `now` is the wall-clock time in seconds."""
-    ladder = LADDERS[diagnosis.fault]
+    ladder = ESCALATIONS[diagnosis.fault]
     if not ladder:
         return RepairAction(
             "wait", "see its log for the cause; the start is retried, immediately once the settings are corrected"
@@ -305,7 +315,7 @@ def choose_repair(
     tried = history.tried if history.ailment == diagnosis.fault else ()
     if tried and now - history.tried_at < TIMES[tried[-1]]:
         return RepairAction("wait", f"waiting for {tried[-1]} to take effect")
-    if diagnosis.fault == "NoConnections" and not _longer(observation.now, observation.frozen_since, FROZEN_FOR):
+    if diagnosis.fault == "NoConnections" and not _has_lasted(observation.now, observation.frozen_since, FROZEN_FOR):
         return RepairAction("wait", "it may recover by itself")
     if diagnosis.fault == "ReplayPaused" and observation.settings_below_primary:
         # Restart as often as needed. Each increase on the primary requires it, and resuming would crash the standby.
@@ -317,7 +327,7 @@ def choose_repair(
         return RepairAction("wait", "it is starting with the space that its ballast freed")
     if observation.held and repair not in ("free-space", "carry-on"):
         return RepairAction("wait", "replay on this delayed replica was paused manually, so it is left unchanged")
-    if repair == "free-space" and repair in tried and now - history.tried_at >= FREE_SPACE_EVERY:
+    if repair == "free-space" and repair in tried and now - history.tried_at >= FREE_SPACE_INTERVAL:
         return RepairAction(repair)  # WAL that was waiting to be archived may be stored by now
     if repair in tried and repair != "clone":
         return RepairAction("wait", f"{', '.join(tried)} did not help")
@@ -359,11 +369,11 @@ def _clone(history: RepairHistory, observation: StandbyObservation, now: float, 
 def clone_pause(history: RepairHistory, now: float) -> float:
     """Return the seconds until this instance may be re-cloned."""
     today = [t for t in history.clones if now - t < DAY]
-    if len(today) >= CLONES_A_DAY:
-        return today[-CLONES_A_DAY] + DAY - now
+    if len(today) >= MAX_CLONES_PER_DAY:
+        return today[-MAX_CLONES_PER_DAY] + DAY - now
     left = (today[-1] + CLONE_PAUSES[len(today)] - now) if today else 0.0
     if history.failed:
-        pause = min(FAILED_PAUSE * 2.0 ** min(history.failed - 1, 10), LONGEST_PAUSE)
+        pause = min(FAILED_PAUSE * 2.0 ** min(history.failed - 1, 10), MAX_PAUSE)
         left = max(left, history.clone_begun + pause - now)
     return max(0.0, left)
 
@@ -403,7 +413,7 @@ def record_healthy(history: RepairHistory, now: float) -> RepairHistory:
         return RepairHistory(clones=history.clones)  # the repair helped, and may help again
     if not history.well_since:
         return replace(history, well_since=now)
-    if now - history.well_since >= CLOSED_AFTER:
+    if now - history.well_since >= REPAIRED_AFTER:
         return RepairHistory(clones=history.clones)
     return history
 
@@ -413,7 +423,7 @@ def start_pause(crashes: Sequence[int], now: int) -> int:
 
     There is no delay after the first exit. Later ones wait 0.5, 1, 2, 4 and then 5 s.
     """
-    recent = [end for end in crashes if now - end <= CRASHES_WITHIN]
+    recent = [end for end in crashes if now - end <= CRASH_LOOP_WINDOW]
     if len(recent) < 2:
         return 0
     pause = min((SECOND // 2) << min(len(recent) - 2, 10), 5 * SECOND)

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 
 SECOND = 1_000_000_000
 
-STARVED_FOR = 60 * SECOND
+STALL_TIMEOUT = 60 * SECOND
 """Longer than a stream needs to start once there is a primary."""
-RENEWED_WITHIN = 30 * SECOND
+MAX_RENEWAL_AGE = 30 * SECOND
 """Three renewal intervals of a healthy primary."""
 
 
@@ -30,10 +30,10 @@ class StallFacts:
 
 def stall_start(before: int, s: StallFacts) -> int:
     """Return when the stall began, or 0 if there is none. `before` is the result of the previous poll."""
-    left_out = s.waits and s.holder_serves and not s.has_readers and s.now - s.renewed <= RENEWED_WITHIN
+    left_out = s.waits and s.holder_serves and not s.has_readers and s.now - s.renewed <= MAX_RENEWAL_AGE
     return (before or s.now) if left_out else 0
 
 
 def is_stalled(left_out_since: int, now: int) -> bool:
     """Return whether the stall has lasted so long that it will not end by itself."""
-    return left_out_since > 0 and now - left_out_since >= STARVED_FOR
+    return left_out_since > 0 and now - left_out_since >= STALL_TIMEOUT

@@ -1,7 +1,7 @@
 """Decisions that depend on how late kube-proxy applies changes. Pure; all times are in nanoseconds.
 
-kube-proxy applies a first EndpointSlice change at once, and a second one, of any slice, up to ROUND later (its
---iptables-min-sync-period). Two changes therefore take two rounds, and a third change waits for another.
+kube-proxy applies a first EndpointSlice change at once, and a second one, of any slice, up to PROXY_SYNC_PERIOD later
+(its --iptables-min-sync-period). Two changes therefore take two rounds, and a third change waits for another.
 
 **How long a former primary's Pod stays after a switchover.** The Pod's address disappears with it. Until kube-proxy
 updates the write Service, a client that connects would get no reply, and TCP retries only after a second (RFC 6298,
@@ -29,15 +29,15 @@ from dataclasses import dataclass
 
 from matriarch.postgres.config.preload import GateMode
 
-ROUND = 1_000_000_000
+PROXY_SYNC_PERIOD = 1_000_000_000
 
-REST = 2 * ROUND + ROUND // 5
+PROXY_IDLE_AFTER = 2 * PROXY_SYNC_PERIOD + PROXY_SYNC_PERIOD // 5
 """This long after the last change, both rounds are over and the next change is applied at once."""
 
 
 SECOND = 1_000_000_000
 
-PUT_OFF = 60 * SECOND
+REJOIN_DELAY = 60 * SECOND
 """How long a returning replica waits to join -r.
 
 This is long compared with the gaps in a burst of failures. A failover adds all replicas at once anyway.
@@ -45,30 +45,30 @@ This is long compared with the gaps in a burst of failures. A failover adds all 
 
 
 @dataclass(frozen=True, slots=True)
-class Joined:
+class ReadEndpoints:
     """The instances in the -r Service. `later` is the boot time at which missing ones join, otherwise 0."""
 
     members: frozenset[str]
     later: int = 0
 
 
-def read_endpoints(before: Joined | None, wanted: frozenset[str], *, now: int, busy: bool) -> Joined:
+def read_endpoints(before: ReadEndpoints | None, wanted: frozenset[str], *, now: int, busy: bool) -> ReadEndpoints:
     """Return the instances that the -r Service should route to now.
 
     `busy` means that kube-proxy already has changes to apply, so one more costs nothing. `before` is None on a new
     primary.
     """
     if before is None or before.members == wanted or not before.members <= wanted:
-        return Joined(wanted)
+        return ReadEndpoints(wanted)
     if not before.later and busy:
-        return Joined(wanted)
-    later = before.later or now + PUT_OFF  # ignore `busy` once deferred, because the change of -ro itself sets it
-    return Joined(wanted) if now >= later else Joined(before.members, later)
+        return ReadEndpoints(wanted)
+    later = before.later or now + REJOIN_DELAY  # ignore `busy` once deferred, because the change of -ro itself sets it
+    return ReadEndpoints(wanted) if now >= later else ReadEndpoints(before.members, later)
 
 
-AFTER_MOVE = 2 * ROUND
+EXIT_AFTER_MOVE = 2 * PROXY_SYNC_PERIOD
 
-LONGEST = 5 * SECOND
+MAX_EXIT_DELAY = 5 * SECOND
 """The longest time that the Pod stays. If no successor takes over the Service, staying only delays the next start."""
 
 
@@ -85,16 +85,16 @@ class ShutdownFacts:
     """The number of other voters. A single one needs this Pod to restart before it can commit, so there is no delay."""
 
 
-def should_delay_exit(f: ShutdownFacts) -> bool:
+def should_delay_exit(facts: ShutdownFacts) -> bool:
     """Return whether the Pod should stay a little longer before it exits."""
-    if f.others < 2 or not f.last_routed_here or f.now >= f.ended + LONGEST:
+    if facts.others < 2 or not facts.last_routed_here or facts.now >= facts.ended + MAX_EXIT_DELAY:
         return False
-    return f.now < f.last_routed_here + AFTER_MOVE
+    return facts.now < facts.last_routed_here + EXIT_AFTER_MOVE
 
 
-CLOSE_AFTER_MOVE = 3 * ROUND
+CLOSE_AFTER_MOVE = 3 * PROXY_SYNC_PERIOD
 
-AFTER_SILENCE = 60 * SECOND
+WATCH_RECOVERY_TIME = 60 * SECOND
 """How long kube-proxy's watch may be dead or backing off after an outage of the API server.
 
 client-go detects a dead connection after 45 s (30 s of silence and 15 s for a ping), and backs off for up to 60 s
@@ -117,16 +117,15 @@ class StandbyAccessFacts:
     """When the API server last failed to respond."""
 
 
-def gate_state(f: StandbyAccessFacts) -> GateMode:
+def gate_state(facts: StandbyAccessFacts) -> GateMode:
     """Return the state of the standby's connection gate: whether new clients are admitted, kept waiting or refused."""
-    if f.now < f.clients_expected_until:
+    if facts.now < facts.clients_expected_until:
         return "waits"
-    if not f.follows:
+    if not facts.follows:
         return "refuses"
-    led = max(
-        f.last_routed_here, f.clients_expected_until
-    )  # if no switchover came, refuse the waiting clients before opening
-    unsure = f.api_failed_at and f.api_failed_at > led - AFTER_SILENCE
-    if led and f.now < led + (AFTER_SILENCE if unsure else CLOSE_AFTER_MOVE):
+    # If no switchover came, refuse the waiting clients before opening.
+    led = max(facts.last_routed_here, facts.clients_expected_until)
+    unsure = facts.api_failed_at and facts.api_failed_at > led - WATCH_RECOVERY_TIME
+    if led and facts.now < led + (WATCH_RECOVERY_TIME if unsure else CLOSE_AFTER_MOVE):
         return "refuses"
     return "open"

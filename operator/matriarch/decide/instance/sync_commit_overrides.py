@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-MOST = 3
+MAX_REPORTED = 3
 """The most overrides to report in full, which keeps the status short."""
 
 
@@ -24,10 +24,11 @@ class SyncCommitOverride:
 
 def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
     """Return a warning for each override, with what it applies to, its effect, and how to undo it."""
-    messages = [_message(each) for each in found[:MOST]]
-    if len(found) > MOST:
+    messages = [_message(each) for each in found[:MAX_REPORTED]]
+    if len(found) > MAX_REPORTED:
         messages.append(
-            f"{len(found) - MOST} more settings of synchronous_commit in pg_db_role_setting have the same effect"
+            f"{len(found) - MAX_REPORTED} more settings of synchronous_commit in pg_db_role_setting have the same "
+            "effect"
         )
     return tuple(messages)
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-OLD = 1_000_000_000
+WARNING_AGE = 1_000_000_000
 """The age that triggers a warning. Autovacuum freezes at 200 million transactions, and writes stop at 2.1 billion."""
-MOST = 3
+MAX_REPORTED = 3
 """The most databases to report for each problem. A problem in one database usually affects all of them."""
 
 
@@ -32,7 +32,7 @@ def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
         "pg_stat_activity, pg_prepared_xacts, pg_replication_slots), then run in that database: VACUUM "
         "(FREEZE)"
         for each in found
-        if each.age > OLD
+        if each.age > WARNING_AGE
     ]
     resorted = [
         f"the image's collation version differs from that of database {each.name}, so its indexes may miss "
@@ -41,4 +41,4 @@ def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
         for each in found
         if each.collation_changed
     ]
-    return (*old[:MOST], *resorted[:MOST])
+    return (*old[:MAX_REPORTED], *resorted[:MAX_REPORTED])

@@ -28,7 +28,8 @@ class Cascade:
     def describe(self, rows: int | None) -> str:
         """Return a line for the report. `rows` is None if they cannot be counted."""
         key = self.reference
-        amount = "an unknown number of" if rows is None else f"{'' if self.is_complete else 'at least '}{rows:,}"
+        qualifier = "" if self.is_complete else "at least "
+        amount = "an unknown number of" if rows is None else f"{qualifier}{rows:,}"
         if key.on_delete == "CASCADE":
             return f"Would also delete {amount} rows from {key.child} (ON DELETE CASCADE from {key.parent})."
         if key.on_delete.startswith("SET"):

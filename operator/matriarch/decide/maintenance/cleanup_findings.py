@@ -42,17 +42,17 @@ def ambiguous_rows(cleanup: Cleanup, counts: Counter[RowState]) -> Iterator[Find
         if cleanup.time_zone is None:
             fix += f" To delete them on time, state the zone: {_option(cleanup, 'timeZone: UTC', ':zone=UTC')}."
         cause = f"{cleanup.column} has no time zone, and they may not have expired yet"
-        yield _kept("cleanup-time-zone", "info", cleanup, rows, cause, fix)
+        yield _kept_rows_finding("cleanup-time-zone", "info", cleanup, rows, cause, fix)
     if rows := counts[RowState.PLACEHOLDER]:
         cause = f"{cleanup.column} has a date such as 0001-01-01 or 1970-01-01, which often means that it is not set"
         fix = "Store NULL for a row that never expires, and a real time for one that has expired."
-        yield _kept("cleanup-placeholder", "warning", cleanup, rows, cause, fix)
+        yield _kept_rows_finding("cleanup-placeholder", "warning", cleanup, rows, cause, fix)
     if rows := counts[RowState.DURATION]:
         cause = f"{cleanup.column} is a round number, which may be a duration instead of a time"
         fix = "A clean-up needs a column with the time at which a row expires."
         if cleanup.unit is None:
             fix += f" If this is one, state its unit: {_option(cleanup, 'unit: milliseconds', ':unit=milliseconds')}."
-        yield _kept("cleanup-duration", "warning", cleanup, rows, cause, fix)
+        yield _kept_rows_finding("cleanup-duration", "warning", cleanup, rows, cause, fix)
     fixes = []
     if counts[RowState.UNKNOWN_UNIT] and cleanup.unit is None:
         option = _option(cleanup, "unit: seconds", ":unit=seconds")
@@ -63,13 +63,13 @@ def ambiguous_rows(cleanup: Cleanup, counts: Counter[RowState]) -> Iterator[Find
         fixes.append("Store times as ISO 8601 text or as numbers, and NULL for a row that never expires.")
     if rows := counts[RowState.UNKNOWN_UNIT] + counts[RowState.UNREADABLE]:
         cause = f"{cleanup.column} is not a time in a known format and unit"
-        yield _kept("cleanup-unreadable", "warning", cleanup, rows, cause, " ".join(fixes))
+        yield _kept_rows_finding("cleanup-unreadable", "warning", cleanup, rows, cause, " ".join(fixes))
 
 
 def blocked_rows(cleanup: Cleanup, rows: int, error: str | None) -> Finding:
     cause = f"the database rejected their deletion: {error}" if error else "a trigger or a policy skipped them"
     fix = "Clean up the referencing table in an earlier rule, or change the foreign key or trigger that keeps them."
-    return _kept("cleanup-blocked", "warning", cleanup, rows, cause, fix)
+    return _kept_rows_finding("cleanup-blocked", "warning", cleanup, rows, cause, fix)
 
 
 def hidden_rows(cleanup: Cleanup, owner: str) -> Finding:
@@ -78,7 +78,7 @@ def hidden_rows(cleanup: Cleanup, owner: str) -> Finding:
     return Finding("cleanup-filtered", "warning", cleanup.label, title, fix)
 
 
-def _kept(name: str, severity: Severity, cleanup: Cleanup, rows: int, cause: str, fix: str) -> Finding:
+def _kept_rows_finding(name: str, severity: Severity, cleanup: Cleanup, rows: int, cause: str, fix: str) -> Finding:
     title = f"{rows:,} {'row' if rows == 1 else 'rows'} of {cleanup.label} kept, because {cause}"
     return Finding(name, severity, cleanup.label, title, fix, evidence={"rows": rows})
 

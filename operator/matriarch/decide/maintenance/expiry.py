@@ -18,7 +18,7 @@ from matriarch.decide.epoch_units import LAST_SECOND, NEAR_EPOCH_SECONDS, NUMBER
 from matriarch.decide.maintenance.cleanup import Cleanup, require_zone
 
 _EXTREME_OFFSETS = (timedelta(hours=-12), timedelta(hours=14))
-_LONGEST_CLOCK_CHANGE = timedelta(hours=2)
+_MAX_CLOCK_CHANGE = timedelta(hours=2)
 _HOUR, _DAY, _YEARS = 3600, 86_400, (31_536_000, 31_557_600)  # in seconds; a year has 365 or 365.25 days
 _YEAR_2001 = 10**9  # As a duration, these seconds are 31 years.
 
@@ -74,7 +74,7 @@ def plan_expiry(
     unit = cleanup.unit or known_unit
     zones = known_zones if cleanup.time_zone is None else (require_zone(cleanup.time_zone),)
     # When daylight saving time ends, a local time occurs twice.
-    nearby = (cutoff - _LONGEST_CLOCK_CHANGE, cutoff + _LONGEST_CLOCK_CHANGE)
+    nearby = (cutoff - _MAX_CLOCK_CHANGE, cutoff + _MAX_CLOCK_CHANGE)
     offsets = [time.astimezone(zone).utcoffset() or timedelta() for zone in zones for time in nearby]
     local = [cutoff.replace(tzinfo=None) + offset for offset in offsets or _EXTREME_OFFSETS]
 

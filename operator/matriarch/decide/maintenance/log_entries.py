@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, NamedTuple
 
+_MAX_FIELD_LENGTH = 64  # characters kept of each field of a log entry
 MAX_GROUPS = 1000
 UNVERIFIED = "(name withheld)"
 OTHERS = "(others)"
@@ -70,12 +71,12 @@ class LogParser:
         if "pooler error: " in line and (entry := _decode(line)).get("logger") == "pgbouncer":
             login = _POOLER_LOGIN.fullmatch(str(entry.get("message")))
             sqlstate = "28P01" if login and login["password"] else "28000"
-            return Source(sqlstate, self._shown(login["user"]), login["client"][:64]) if login else None
+            return Source(sqlstate, self._shown(login["user"]), login["client"][:_MAX_FIELD_LENGTH]) if login else None
         return UNREADABLE if not line.startswith("{") and _TEXT_ERROR.search(line) else None
 
     def _postgres(self, entry: dict[str, Any]) -> Source | None:
         sqlstate, user, client, process, detail = (
-            str(entry.get(key, ""))[:64] for key in ("sqlstate", "user", "client", "process", "detail")
+            str(entry.get(key, ""))[:_MAX_FIELD_LENGTH] for key in ("sqlstate", "user", "client", "process", "detail")
         )
         exists = (
             entry.get("severity") == "ERROR"  # Before authentication has succeeded, every error is FATAL.

@@ -80,7 +80,8 @@ def review_log(task: str, tally: LogTally, logs: Sequence[Coverage]) -> TaskResu
 
 def _group_lines(tally: LogTally) -> Iterator[str]:
     kind = "Failed logins and denied permissions" if tally.security_only else "Errors"
-    yield f"{kind} in the logs: {sum(group.count for group in tally.groups.values()):,}."
+    total_count = sum(group.count for group in tally.groups.values())
+    yield f"{kind} in the logs: {total_count:,}."
     ordered = _by_importance(tally)
     for source, group in ordered[:LISTED_GROUPS]:
         origin = f"role {source.role}, client {source.client}" if source.role else f"process {source.client}"
@@ -135,7 +136,8 @@ def _security_findings(tally: LogTally) -> Iterator[Finding]:
 
 def _code(source: Source) -> str:
     meaning = _MEANINGS.get(source.sqlstate) or _MEANINGS.get(source.sqlstate[:2])
-    return f"{'PANIC ' if source.is_panic else ''}{source.sqlstate}{f' ({meaning})' if meaning else ''}"
+    code = f"PANIC {source.sqlstate}" if source.is_panic else source.sqlstate
+    return f"{code} ({meaning})" if meaning else code
 
 
 def _period(first: datetime, last: datetime) -> str:

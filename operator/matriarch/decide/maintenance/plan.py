@@ -14,9 +14,9 @@ from matriarch.decide.maintenance.tasks import due_tasks, parse_request
 from matriarch.decide.maintenance.window import Window, latest_opening
 from matriarch.decide.verdict import Verdict
 
-ROLLOUT_FIRST = timedelta(minutes=30)
+ROLLOUT_WAIT = timedelta(minutes=30)
 """How long after the window opens a run waits for restarts, which would interrupt it."""
-SHORTEST_RUN = timedelta(minutes=2)
+MIN_RUN_TIME = timedelta(minutes=2)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,9 +70,9 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
             return _begin(Run(tasks=tasks, deadline=deadline, request=facts.request, dry_run=dry_run))
     opening = latest_opening(facts.window, facts.now)
     tasks = due_tasks(facts.periods, facts.completed, opening.day)
-    if facts.suspended or opening.end - facts.now < SHORTEST_RUN or facts.last_window == opening.day or not tasks:
+    if facts.suspended or opening.end - facts.now < MIN_RUN_TIME or facts.last_window == opening.day or not tasks:
         return SchedulePlan(idle)
-    if facts.restarts_pending and facts.now - opening.start < ROLLOUT_FIRST:
+    if facts.restarts_pending and facts.now - opening.start < ROLLOUT_WAIT:
         return SchedulePlan(Verdict.ready("WaitingForCluster", "Waiting for the cluster's rolling update."))
     return _begin(Run(tasks=tasks, deadline=opening.end, day=opening.day))
 

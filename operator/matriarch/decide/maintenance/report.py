@@ -177,8 +177,8 @@ def _shortened(finding: Finding) -> Finding:
 
 def unique_findings(tasks: Iterable[TaskResult]) -> list[Finding]:
     """Return the findings of all tasks, worst first. Several tasks can report the same one."""
-    found = {(each.id, each.database, each.subject): each for task in tasks for each in task.findings}
-    return sorted(found.values(), key=lambda finding: _SEVERITIES.index(finding.severity))
+    findings = {(each.id, each.database, each.subject): each for task in tasks for each in task.findings}
+    return sorted(findings.values(), key=lambda finding: _SEVERITIES.index(finding.severity))
 
 
 def format_report(report: RunReport) -> str:

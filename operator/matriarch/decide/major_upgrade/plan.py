@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.decide.major_upgrade.facts import (
     RETRY_ANNOTATION,
     STOPPED_STEPS,
@@ -25,10 +26,10 @@ from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
-POD_STARTS_WITHIN = timedelta(minutes=15)
-STOPPED_PATIENCE = timedelta(minutes=5)
+POD_START_TIMEOUT = timedelta(minutes=15)
+STOPPED_TIMEOUT = timedelta(minutes=5)
 """How long the primary's Pod may take to stop, and the Job's Pod to start, while the database is down."""
-START_PATIENCE = timedelta(minutes=30)
+START_TIMEOUT = timedelta(minutes=30)
 """How long the upgrade hides the cluster's own Stalled verdict, which counts the time since the upgrade began."""
 
 _ACTIVITY = {
@@ -57,12 +58,12 @@ def plan_upgrade(facts: UpgradeFacts) -> UpgradePlan:
         upgrade = replace(upgrade, warnings=facts.result.warnings)
     match upgrade.step:
         case UpgradeStep.CHECK:
-            return _job_step(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, upgrade, UpgradeStep.BACK_UP)
+            return _job_step(facts, upgrade, POD_START_TIMEOUT) or _enter(facts, upgrade, UpgradeStep.BACK_UP)
         case UpgradeStep.BACK_UP:
             return _backup_step(facts, upgrade)
         case UpgradeStep.REHEARSE:
             rehearsed = replace(upgrade, rehearsal_seconds=int((facts.now - upgrade.step_started_at).total_seconds()))
-            return _job_step(facts, upgrade, POD_STARTS_WITHIN) or _enter(facts, rehearsed, UpgradeStep.WAIT)
+            return _job_step(facts, upgrade, POD_START_TIMEOUT) or _enter(facts, rehearsed, UpgradeStep.WAIT)
         case UpgradeStep.WAIT:
             return _wait(facts, upgrade)
         case UpgradeStep.STOP:
@@ -94,10 +95,10 @@ def _idle(facts: UpgradeFacts, last: Upgrade | None) -> UpgradePlan:
     return _working(facts, upgrade)
 
 
-def _stalled(facts: UpgradeFacts, reason: str, why: str) -> Verdict:
+def _stalled(facts: UpgradeFacts, reason: str, cause: str) -> Verdict:
     if facts.cluster.standing is not Readiness.READY:  # The cluster's own trouble is more urgent.
         return facts.cluster
-    return Verdict.stalled(reason, f"The cluster stays on PostgreSQL {facts.data_version}. {why}")
+    return Verdict.stalled(reason, f"The cluster stays on PostgreSQL {facts.data_version}. {cause}")
 
 
 def _job_step(facts: UpgradeFacts, upgrade: Upgrade, patience: timedelta) -> UpgradePlan | None:
@@ -148,7 +149,7 @@ def _stop(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
         return _working(facts, upgrade, action=Action.HOLD)
     if not facts.primary_has_pod:
         return _enter(facts, replace(upgrade, epoch=facts.held_epoch), UpgradeStep.UPGRADE)
-    if facts.now - upgrade.step_started_at > STOPPED_PATIENCE:
+    if facts.now - upgrade.step_started_at > STOPPED_TIMEOUT:
         return _fail(facts, upgrade, "NotStopped", "The primary's Pod did not stop; check its node.")
     return _working(facts, upgrade)
 
@@ -157,7 +158,7 @@ def _convert(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
     # Any primary that started since would have a higher epoch, and writes that the new data lacks.
     if facts.held_epoch is None or facts.held_epoch != upgrade.epoch:
         return _fail(facts, upgrade, "HoldLost", "The Lease no longer keeps the instances stopped.")
-    return _job_step(facts, upgrade, STOPPED_PATIENCE) or _working(facts, upgrade, action=Action.COMMIT)
+    return _job_step(facts, upgrade, STOPPED_TIMEOUT) or _working(facts, upgrade, action=Action.COMMIT)
 
 
 def _after_commit(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
@@ -177,27 +178,27 @@ def _enter(facts: UpgradeFacts, upgrade: Upgrade, step: UpgradeStep) -> UpgradeP
 def _working(facts: UpgradeFacts, upgrade: Upgrade, detail: str = "", *, action: Action | None = None) -> UpgradePlan:
     message = f"Upgrading to PostgreSQL {upgrade.to_version}: {_ACTIVITY[upgrade.step]} {detail}".strip()
     verdict = Verdict.working(OperationState.UPGRADING, message)
-    starting = upgrade.step is UpgradeStep.START and facts.now - upgrade.step_started_at < START_PATIENCE
+    starting = upgrade.step is UpgradeStep.START and facts.now - upgrade.step_started_at < START_TIMEOUT
     if starting and facts.cluster.reason != "StartingRestored":
         verdict = replace(verdict, message=f"{message} {facts.cluster.message}")
     elif not starting and upgrade.step not in STOPPED_STEPS and facts.cluster.standing is not Readiness.READY:
         verdict = facts.cluster
-    return UpgradePlan(replace(upgrade, message=message[:1024]), verdict, action)
+    return UpgradePlan(replace(upgrade, message=message[:MAX_STATUS_TEXT]), verdict, action)
 
 
-def fail_upgrade(facts: UpgradeFacts, why: str) -> UpgradePlan:
+def fail_upgrade(facts: UpgradeFacts, cause: str) -> UpgradePlan:
     """Return the plan for an upgrade whose Job or Backup could not be created."""
     assert facts.upgrade is not None
     if facts.data_version == facts.upgrade.to_version:
-        return _end(facts, facts.upgrade, Phase.COMPLETE, "BackupFailed", f"The old data is kept. {why}")
-    return _fail(facts, facts.upgrade, "ObjectRefused", why)
+        return _end(facts, facts.upgrade, Phase.COMPLETE, "BackupFailed", f"The old data is kept. {cause}")
+    return _fail(facts, facts.upgrade, "ObjectRefused", cause)
 
 
-def _fail(facts: UpgradeFacts, upgrade: Upgrade, reason: str, why: str) -> UpgradePlan:
-    message = f"The upgrade to {upgrade.to_version} failed in step {upgrade.step}: {why}"
+def _fail(facts: UpgradeFacts, upgrade: Upgrade, reason: str, cause: str) -> UpgradePlan:
+    message = f"The upgrade to {upgrade.to_version} failed in step {upgrade.step}: {cause}"
     return _end(facts, upgrade, Phase.FAILED, reason, message)
 
 
 def _end(facts: UpgradeFacts, upgrade: Upgrade, phase: Phase, reason: str, message: str) -> UpgradePlan:
-    ended = replace(upgrade, phase=phase, reason=reason, message=message[:1024])
+    ended = replace(upgrade, phase=phase, reason=reason, message=message[:MAX_STATUS_TEXT])
     return UpgradePlan(ended, _idle(facts, ended).verdict)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
-from matriarch.decide.backup.chain import LONGEST_CHAIN, NEW_CHAIN_AFTER
+from matriarch.decide.backup.chain import MAX_CHAIN_LENGTH, NEW_CHAIN_AFTER
 from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.migration.facts import MigrationStep, Run
 from matriarch.decide.objects import status_of
@@ -35,7 +35,7 @@ def must_be_incremental(run: Run) -> bool:
 
 
 def max_increments(run: Run) -> int:
-    return LONGEST_CHAIN if must_be_incremental(run) else NEW_CHAIN_AFTER
+    return MAX_CHAIN_LENGTH if must_be_incremental(run) else NEW_CHAIN_AFTER
 
 
 def rollback_backups(migrations: Iterable[Mapping[str, Any]], backups: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:

@@ -19,7 +19,7 @@ from matriarch.decide.migration.advice import physical_rollback, with_next_step
 from matriarch.decide.migration.backups import needs_catch_up
 from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
-from matriarch.decide.restore.application import APPLICATION_WITHIN
+from matriarch.decide.restore.application import APPLICATION_STOP_TIMEOUT
 from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
@@ -176,19 +176,19 @@ def _stop_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
     busy = ", ".join(str(w) for w in facts.workloads if w.replicas or w.there)
     if not busy:
         return _enter(facts, run, MigrationStep.BACKUP if facts.backs_up else MigrationStep.DEPLOY)
-    if facts.now - (run.step_started_at or facts.now) > APPLICATION_WITHIN:
-        message = f"{busy} did not stop within {_minutes(APPLICATION_WITHIN)}. {_UNCHANGED}"
+    if facts.now - (run.step_started_at or facts.now) > APPLICATION_STOP_TIMEOUT:
+        message = f"{busy} did not stop within {_minutes(APPLICATION_STOP_TIMEOUT)}. {_UNCHANGED}"
         return _fail(facts, run, Failure("ApplicationDoesNotStop", message))
-    return _stay(run, Action.STOP_APPLICATION, f"Waiting for {busy}.")
+    return _stay_in_step(run, Action.STOP_APPLICATION, f"Waiting for {busy}.")
 
 
 def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
     backup = facts.backup
     awaited = await_backup(facts.backup)
     if awaited.state is WaitState.ABSENT:
-        return _stay(run, Action.CREATE_BACKUP)
+        return _stay_in_step(run, Action.CREATE_BACKUP)
     if awaited.state is WaitState.RUNNING:
-        return _stay(run, detail=awaited.message)
+        return _stay_in_step(run, detail=awaited.message)
     if awaited.state is not WaitState.SUCCEEDED:
         return _fail(facts, run, Failure("BackupFailed", f"{awaited.message} {_UNCHANGED}"))
     if facts.restores and not facts.restores_one_database and backup.databases > 1:
@@ -228,16 +228,16 @@ def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
             return MigrationPlan(
                 run, waiting_for(f"the cluster's operation {facts.other_operation}", "ClusterNotReady")
             )
-        return _wait_for_turn(facts, run, beside_backups=True) or _stay(run, Action.CREATE_JOB)
+        return _wait_for_turn(facts, run, beside_backups=True) or _stay_in_step(run, Action.CREATE_JOB)
     run = replace(run, created=True)
     state = await_job(job, result, "deploy", facts.now, needs_result=True).state
     if job is not None and state in (WaitState.RUNNING, WaitState.NOT_STARTED):
         ends = state is WaitState.NOT_STARTED or facts.data_replaced  # its next Pod would change the restored data
-        return _stay(run, Action.DELETE_JOB if ends else None, job.waiting or _follow(job.name))
+        return _stay_in_step(run, Action.DELETE_JOB if ends else None, job.waiting or _follow(job.name))
     if state is WaitState.SUCCEEDED:
-        return _wind_up(facts, run)
+        return _finish_run(facts, run)
     if facts.job_has_pods:
-        return _stay(run, detail="Waiting for the Pod of the deploy to stop.")
+        return _stay_in_step(run, detail="Waiting for the Pod of the deploy to stop.")
     if facts.data_replaced:
         return _fail(facts, run, Failure("DatabaseRestored", f"Restore {facts.restoring} interrupted the deploy."))
     if result is None or facts.pending is None:
@@ -263,11 +263,11 @@ def _restore(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if restore.phase is Phase.COMPLETE:
         restored = "whole cluster" if facts.backup.is_physical else "database"
         note = f"The {restored} was then restored from Backup {facts.backup.name}, so nothing of this deploy remains."
-        return _wind_up(facts, replace(run, restored=True, error=_with_note(run.error, note)))
+        return _finish_run(facts, replace(run, restored=True, error=_with_note(run.error, note)))
     if restore.phase is Phase.FAILED:
         cause = f"Restore {restore.name} failed: {restore.message}"
     elif restore.phase is not None:
-        return _stay(replace(run, created=True), detail=restore.message)
+        return _stay_in_step(replace(run, created=True), detail=restore.message)
     elif run.created:
         cause = f"Restore {restore.name} was deleted before it finished."
     elif running := _running(facts):
@@ -275,14 +275,14 @@ def _restore(facts: MigrationFacts, run: Run) -> MigrationPlan:
     elif facts.refused is not None:
         cause = f"Kubernetes refused the Restore: {facts.refused}"
     else:
-        return _stay(run, Action.CREATE_RESTORE)
-    plan = _wind_up(facts, replace(run, error=_with_note(run.error, cause)))
+        return _stay_in_step(run, Action.CREATE_RESTORE)
+    plan = _finish_run(facts, replace(run, error=_with_note(run.error, cause)))
     return replace(plan, step_failure=Failure("RestoreFailed", cause))
 
 
 def _start_application(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if any(w.stopped_by == facts.uid for w in facts.workloads):
-        return _stay(run, Action.START_APPLICATION, facts.refused or "")
+        return _stay_in_step(run, Action.START_APPLICATION, facts.refused or "")
     return _conclude(facts, run)
 
 
@@ -293,9 +293,9 @@ def _inspect(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if run.revision != facts.revision or not facts.cluster_exists or facts.refused is not None:
         return _finish(facts, run)
     if job is None:
-        return _stay(run, Action.CREATE_JOB)
+        return _stay_in_step(run, Action.CREATE_JOB)
     if await_job(job, result, "inspection", facts.now).state is WaitState.RUNNING:
-        return _stay(run, detail=job.waiting)
+        return _stay_in_step(run, detail=job.waiting)
     if run.restored or result is None:
         return _finish(facts, run)
     if result.ok and facts.pending == 0:  # the deploy had finished, and only its result was lost
@@ -306,20 +306,20 @@ def _inspect(facts: MigrationFacts, run: Run) -> MigrationPlan:
 def _job_step(facts: MigrationFacts, run: Run, what: str) -> MigrationPlan | None:
     """Run a Job that can safely be repeated. Return None once it has succeeded."""
     if facts.job is None:
-        return _stay(run, Action.CREATE_JOB)
+        return _stay_in_step(run, Action.CREATE_JOB)
     job = await_job(facts.job, facts.result, what, facts.now, needs_result=True)
     if job.state is WaitState.RUNNING:
-        return _stay(run, detail=job.message or _follow(facts.job.name))
+        return _stay_in_step(run, detail=job.message or _follow(facts.job.name))
     if job.state is WaitState.SUCCEEDED:
         return None
     return _fail(facts, run, Failure(job.reason, job.message if facts.result else f"{job.message} {_UNCHANGED}"))
 
 
 def _fail(facts: MigrationFacts, run: Run, failure: Failure) -> MigrationPlan:
-    return replace(_wind_up(facts, replace(run, error=failure)), step_failure=failure)
+    return replace(_finish_run(facts, replace(run, error=failure)), step_failure=failure)
 
 
-def _wind_up(facts: MigrationFacts, run: Run) -> MigrationPlan:
+def _finish_run(facts: MigrationFacts, run: Run) -> MigrationPlan:
     return _enter(facts, run, MigrationStep.START_APPLICATION) if run.selector is not None else _conclude(facts, run)
 
 
@@ -329,7 +329,7 @@ def _conclude(facts: MigrationFacts, run: Run) -> MigrationPlan:
 
 
 def _enter(facts: MigrationFacts, run: Run, step: MigrationStep) -> MigrationPlan:
-    return _stay(replace(run, step=step, step_started_at=facts.now, created=False))
+    return _stay_in_step(replace(run, step=step, step_started_at=facts.now, created=False))
 
 
 def _finish(facts: MigrationFacts, run: Run) -> MigrationPlan:
@@ -346,7 +346,7 @@ def _final_verdict(facts: MigrationFacts, run: Run) -> Verdict:
     return Verdict.stalled(run.error.reason, message)
 
 
-def _stay(run: Run, action: Action | None = None, detail: str = "") -> MigrationPlan:
+def _stay_in_step(run: Run, action: Action | None = None, detail: str = "") -> MigrationPlan:
     assert run.step is not None
     reason, message = _PROGRESS[run.step]
     return MigrationPlan(run, Verdict.working(reason, f"{message} {detail}".strip()), action)

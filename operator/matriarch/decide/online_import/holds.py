@@ -60,7 +60,7 @@ def _operation_on(resource: Object, cluster: str) -> Operation | None:
     return None if only_checks else Operation(IMPORT_WRITABLE, name)
 
 
-def rival(resource: Object, imports: Iterable[Object]) -> str | None:
+def competing_import(resource: Object, imports: Iterable[Object]) -> str | None:
     """Return an unfinished Import that shares a cluster with this one and goes first."""
     clusters = [name for name in (resource["spec"]["cluster"], resource["spec"]["source"].get("cluster")) if name]
     for other in imports:

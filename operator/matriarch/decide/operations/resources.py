@@ -92,14 +92,16 @@ def operations_of(resources: Iterable[Object], now: datetime) -> tuple[Operation
         "MaintenanceSchedule": _maintenance,
         "DatabaseCluster": _cluster,
     }
-    found: list[Operation] = []
+    operations: list[Operation] = []
     for each in resources:
         metadata = each["metadata"]
         status = each.get("status") or {}
         if not metadata.get("deletionTimestamp") and status.get("phase") not in (Phase.COMPLETE, Phase.FAILED):
             conditions = {condition["type"]: condition for condition in status.get("conditions") or ()}
-            found += readers[each["kind"]](_Resource(metadata["name"], metadata, each["spec"], status, conditions, now))
-    return tuple(found)
+            operations += readers[each["kind"]](
+                _Resource(metadata["name"], metadata, each["spec"], status, conditions, now)
+            )
+    return tuple(operations)
 
 
 def inherited(of_parent: Iterable[Operation]) -> tuple[Operation, ...]:

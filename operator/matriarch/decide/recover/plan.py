@@ -197,9 +197,8 @@ def _ransomware(request: Request, diagnosis: Diagnosis, draft: _Draft) -> None:
     draft.steps += [RecoveryStep(Action.REPLACE_PASSWORDS, copy), RecoveryStep(Action.VERIFY, copy)]
     if cluster is not None:
         draft.steps.append(RecoveryStep(Action.ADMIT_CLIENTS, copy, cluster.client_access))
-        draft.steps.append(
-            RecoveryStep(Action.HIBERNATE, name)
-        )  # only now, because the restore needs its last WAL archived
+        # Only now, because the restore needs its last WAL archived.
+        draft.steps.append(RecoveryStep(Action.HIBERNATE, name))
     draft.follow_up.append(f"Look for unknown roles, functions, event triggers and scheduled jobs in {copy}.")
     draft.follow_up.append("Change the stores' credentials. Keep the backup keys: all stored backups need them.")
     if cluster is not None and cluster.password_sources:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from matriarch.postgres.timeline import Switch
 
-GIVE_UP = 60.0
+ARCHIVE_TIMEOUT = 60.0
 """How long a forced promotion waits for an unresponsive archive, which may have been lost with the source."""
 WAY_OUT = "remove replica.source.archive from the spec"
 
@@ -60,7 +60,7 @@ def promotion_wait_reason(f: FollowerProgress) -> str:
             f"the source's archive must be replayed first, but cannot be read: {f.refusal.removesuffix('.')}. "
             f"Fix that or, to promote without the archived WAL, {WAY_OUT}"
         )
-    if f.failing is not None and min(f.failing, f.asked) > GIVE_UP:
+    if f.failing is not None and min(f.failing, f.asked) > ARCHIVE_TIMEOUT:
         return ""
     if f.diverged:
         return (

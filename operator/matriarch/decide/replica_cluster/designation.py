@@ -18,7 +18,7 @@ from matriarch.postgres.timeline import WalPosition
 SECOND = 1_000_000_000
 REPLACE_AFTER = 15 * SECOND
 """The designated primary is replaced after this long without a Lease renewal. It renews every two seconds."""
-TURN = 5 * SECOND
+CANDIDATE_DELAY = 5 * SECOND
 """How long each candidate, starting with the best, gets to take the Lease before the next one tries."""
 
 
@@ -37,17 +37,17 @@ class DesignationFacts:
     priorities: Mapping[str, int] = field(default_factory=dict)
 
 
-def should_take_over(f: DesignationFacts) -> bool:
+def should_take_over(facts: DesignationFacts) -> bool:
     """Return whether this instance should make itself the designated primary now."""
-    holder = f.lease.holder
-    if f.lease.mode != "follow" or holder is None or holder == f.me or f.me not in f.standbys:
+    holder = facts.lease.holder
+    if facts.lease.mode != "follow" or holder is None or holder == facts.me or facts.me not in facts.standbys:
         return False
-    if f.me.instance in f.lease.leaving:
+    if facts.me.instance in facts.lease.leaving:
         return False
-    if f.silent < REPLACE_AFTER:
+    if facts.silent < REPLACE_AFTER:
         return False
-    turn = (f.silent - REPLACE_AFTER) // TURN
-    return ranked(f.standbys, f.priorities).index(f.me) <= turn
+    rank = (facts.silent - REPLACE_AFTER) // CANDIDATE_DELAY
+    return ranked(facts.standbys, facts.priorities).index(facts.me) <= rank
 
 
 def ranked(standbys: Mapping[Member, WalPosition], priorities: Mapping[str, int]) -> list[Member]:

@@ -18,7 +18,7 @@ from matriarch.decide.ha.lease_changes import initial as first
 from matriarch.decide.ha.lease_changes import newest_switches
 from matriarch.decide.ha.member import Member
 from matriarch.decide.replica_cluster import token as tokens
-from matriarch.decide.replica_cluster.site import REMEMBERED, Site
+from matriarch.decide.replica_cluster.site import MAX_SPENT_TOKENS, Site
 from matriarch.decide.replica_cluster.token import Token
 from matriarch.postgres.timeline import Switch, WalPosition
 
@@ -81,7 +81,7 @@ def promoted(state: LeaseState, epoch: int, position: WalPosition, nonce: str, t
         claimed=claim,
         promoting=Promotion(claim, position.timeline, position.lsn),
         opened=False,
-        site=Site("", used[-REMEMBERED:], "" if token else str(position)),
+        site=Site("", used[-MAX_SPENT_TOKENS:], "" if token else str(position)),
     )
 
 

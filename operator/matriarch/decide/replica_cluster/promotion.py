@@ -52,53 +52,53 @@ class PromotionDecision:
     token: str | None = None
 
 
-def verdict(f: PromotionFacts) -> PromotionDecision:
+def verdict(facts: PromotionFacts) -> PromotionDecision:
     """Return what the designated primary should do about the promotion request."""
-    if f.lease.mode != "follow" or f.lease.holder is None or f.request.enabled:
+    if facts.lease.mode != "follow" or facts.lease.holder is None or facts.request.enabled:
         return PromotionDecision("none")
-    if f.request.forced and f.archive_blocker:
-        return PromotionDecision("wait", f"{f.archive_blocker}; this cluster is at {f.position}")
-    if f.request.forced:
+    if facts.request.forced and facts.archive_blocker:
+        return PromotionDecision("wait", f"{facts.archive_blocker}; this cluster is at {facts.position}")
+    if facts.request.forced:
         return PromotionDecision(
-            "promote", f"forced at {f.position}: any later writes on the source are missing from this cluster"
+            "promote", f"forced at {facts.position}: any later writes on the source are missing from this cluster"
         )
-    if not f.request.token:
+    if not facts.request.token:
         return PromotionDecision(
             "refuse",
             "replica.enabled is false, but a promotion needs replica.promotionToken. Copy it from "
             "status.demotionToken of the former primary cluster. If that cluster is lost, promote with "
             "replica.promotion: forced",
         )
-    return _by_token(f)
+    return _by_token(facts)
 
 
-def _by_token(f: PromotionFacts) -> PromotionDecision:
-    site = f.lease.site or Site()
+def _by_token(facts: PromotionFacts) -> PromotionDecision:
+    site = facts.lease.site or Site()
     try:
-        token = tokens.decode(f.request.token)
+        token = tokens.decode(facts.request.token)
     except ValueError as e:
         return PromotionDecision(
             "refuse", f"replica.promotionToken: {e}; copy status.demotionToken of the demoted cluster again"
         )
-    if tokens.digest(f.request.token) in site.spent:
+    if tokens.digest(facts.request.token) in site.spent:
         return PromotionDecision(
             "refuse",
             f"the promotion token of {token.cluster} was already used, and is valid only once: demote the "
             "current primary cluster and use its new token",
         )
-    if site.demoted and tokens.digest(f.request.token) == tokens.digest(site.demoted):
+    if site.demoted and tokens.digest(facts.request.token) == tokens.digest(site.demoted):
         return PromotionDecision(
             "refuse",
             "the promotion token was issued by this cluster, and may have promoted another cluster: set "
             "replica.promotion: forced if you are sure that it did not",
         )
-    if token.system_identifier != f.lease.system_identifier:
+    if token.system_identifier != facts.lease.system_identifier:
         return PromotionDecision(
             "refuse",
             f"the promotion token is for database system {token.system_identifier}, but this cluster is a "
-            f"copy of {f.lease.system_identifier}: use the token of this cluster's source",
+            f"copy of {facts.lease.system_identifier}: use the token of this cluster's source",
         )
-    if token.successor_ca_ids and not set(token.successor_ca_ids) & set(f.ca_ids):
+    if token.successor_ca_ids and not set(token.successor_ca_ids) & set(facts.ca_ids):
         return PromotionDecision(
             "refuse",
             f"the promotion token is for the cluster at {token.successor_host}, which {token.cluster} now follows. "
@@ -106,30 +106,30 @@ def _by_token(f: PromotionFacts) -> PromotionDecision:
             "replica.promotion: forced here only if that cluster is permanently lost and was never promoted, "
             f"or if it is this cluster and {token.cluster} has an outdated copy of its Secret",
         )
-    if not follows(token.position, f.position.timeline, f.lease.lineage):
-        if token.timeline > f.position.timeline:
-            return _behind(f, token)
-        return _stale(f, token)
-    if f.position.timeline > token.timeline:
-        return _stale(f, token)  # a primary resumed writing after that demotion
-    if f.replayed <= token.lsn:
-        return _behind(f, token)
+    if not follows(token.position, facts.position.timeline, facts.lease.lineage):
+        if token.timeline > facts.position.timeline:
+            return _behind(facts, token)
+        return _stale(facts, token)
+    if facts.position.timeline > token.timeline:
+        return _stale(facts, token)  # a primary resumed writing after that demotion
+    if facts.replayed <= token.lsn:
+        return _behind(facts, token)
     return PromotionDecision(
-        "promote", f"all WAL up to the demotion of {token.cluster} has been replayed", f.request.token
+        "promote", f"all WAL up to the demotion of {token.cluster} has been replayed", facts.request.token
     )
 
 
-def _behind(f: PromotionFacts, token: tokens.Token) -> PromotionDecision:
+def _behind(facts: PromotionFacts, token: tokens.Token) -> PromotionDecision:
     return PromotionDecision(
         "wait",
         f"waiting for the last write of {token.cluster}, at {token.position}: replayed up to "
-        f"{format_lsn(f.replayed)}. If the source is permanently lost, promote with replica.promotion: forced",
+        f"{format_lsn(facts.replayed)}. If the source is permanently lost, promote with replica.promotion: forced",
     )
 
 
-def _stale(f: PromotionFacts, token: tokens.Token) -> PromotionDecision:
+def _stale(facts: PromotionFacts, token: tokens.Token) -> PromotionDecision:
     return PromotionDecision(
         "refuse",
         f"the promotion token is from an older demotion: it names {token.position}, but this cluster is at "
-        f"{f.position}, so a primary has written since. Use the token of the current primary cluster",
+        f"{facts.position}, so a primary has written since. Use the token of the current primary cluster",
     )

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-REMEMBERED = 32
+MAX_SPENT_TOKENS = 32
 """How many spent tokens are kept. An older token names a timeline that was left long ago, and is refused for that."""
 
 

@@ -39,11 +39,11 @@ def reclone_instructions(instances: Iterable[str]) -> str:
 
 def other_system(folder: str, system_identifier: str) -> str:
     """Return an error if the archive's folder name shows another system identifier, otherwise an empty string."""
-    found = re.search(r"-(\d{10,20})$", folder)
-    if found is None or found[1] == system_identifier:
+    match = re.search(r"-(\d{10,20})$", folder)
+    if match is None or match[1] == system_identifier:
         return ""
     return (
-        f"the archive {folder} belongs to database system {found[1]}, but this cluster is {system_identifier} "
+        f"the archive {folder} belongs to database system {match[1]}, but this cluster is {system_identifier} "
         "and cannot follow it: correct replica.source.archive, or set replica.enabled: false"
     )
 
@@ -99,8 +99,8 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
         # Wait if the history followed so far included this cluster's writes, but the source has since forked before
         # them.
         end = tokens.decode(demoted).position
-        had = follows(end, lease.timeline, lease.lineage)
-        if had and not follows(end, source.timeline, source.line):
+        is_in_history = follows(end, lease.timeline, lease.lineage)
+        if is_in_history and not follows(end, source.timeline, source.line):
             return SourceDecision("wait", _left_out(end))
     return SourceDecision(
         "rewind", f"the source is on timeline {source.timeline}, which forked before the end of the local WAL"

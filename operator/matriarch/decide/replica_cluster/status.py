@@ -41,9 +41,9 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
 def conditions(facts: ClusterSnapshot) -> list[Condition]:
     """Return the conditions that only a replica cluster has, or that differ for it."""
     message = f"This is a replica cluster of {facts.desired.source} and accepts no writes."
-    found = [Condition("Available", "False", "ReplicaCluster", message)]
+    result = [Condition("Available", "False", "ReplicaCluster", message)]
     if not facts.desired.replica:  # a user is waiting for writes here, and must learn why there are none yet
-        found = [
+        result = [
             Condition(
                 "Available",
                 "False",
@@ -53,21 +53,21 @@ def conditions(facts: ClusterSnapshot) -> list[Condition]:
         ]
     site = _site(facts)
     if facts.serving and site.streaming:
-        found.append(
+        result.append(
             Condition("FollowsSource", "True", "Streaming", f"{facts.holder} streams from {facts.desired.source}.")
         )
     elif facts.serving and site.replays and facts.desired.replica:
-        found.append(Condition("FollowsSource", "True", "ReplayingArchive", _replaying(facts, site)))
+        result.append(Condition("FollowsSource", "True", "ReplayingArchive", _replaying(facts, site)))
     elif not facts.desired.replica:
-        found.append(
+        result.append(
             Condition(
                 "FollowsSource", "False", "Promoting", site.message or "This cluster is waiting for its promotion."
             )
         )
     else:
         problem = site.problem or f"the designated primary {facts.holder} is not streaming"
-        found.append(Condition("FollowsSource", "False", "NoStream", f"{problem}."))
-    return found
+        result.append(Condition("FollowsSource", "False", "NoStream", f"{problem}."))
+    return result
 
 
 def _replaying(facts: ClusterSnapshot, site: Site) -> str:

@@ -9,19 +9,19 @@ from __future__ import annotations
 
 import base64
 import binascii
-import hashlib
 import json
 import re
 from dataclasses import dataclass
 from typing import Any
 
+from matriarch.common.digests import short_digest
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.postgres.timeline import WalPosition
 
 PREFIX = "mt1"
 """The prefix of the text form, which includes the format version."""
-LONGEST = 1024
-MOST_AUTHORITIES = 3
+MAX_LENGTH = 1024
+MAX_CAS = 3
 """A cluster has one CA, or two or three during a CA rotation."""
 
 
@@ -99,16 +99,16 @@ def authorities(bundle: str) -> tuple[str, ...]:
     The result is empty if the bundle has more certificates than one cluster would. A public CA or a system trust store
     does not identify a cluster.
     """
-    found = re.findall(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----", bundle)
-    if len(found) > MOST_AUTHORITIES:
+    bodies = re.findall(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----", bundle)
+    if len(bodies) > MAX_CAS:
         return ()
-    return tuple(sorted({hashlib.sha256("".join(text.split()).encode()).hexdigest()[:16] for text in found}))
+    return tuple(sorted({short_digest("".join(text.split())) for text in bodies}))
 
 
 def digest(text: str) -> str:
     """Return the digest under which a spent token is remembered."""
-    return hashlib.sha256("".join(text.split()).encode()).hexdigest()[:24]
+    return short_digest("".join(text.split()), length=24)
 
 
 def _checksum(content: str) -> str:
-    return hashlib.sha256(content.encode()).hexdigest()[:8]
+    return short_digest(content, length=8)

@@ -42,11 +42,11 @@ class SlotChanges:
 
 def slot_for(application_name: str) -> str | None:
     """Return the slot that all instances of a replica cluster share, or None for any other kind of client."""
-    found = _APPLICATION_NAME.fullmatch(application_name)
-    if found is None:
+    match = _APPLICATION_NAME.fullmatch(application_name)
+    if match is None:
         return None
-    readable = re.sub(r"[^a-z0-9]", "_", found[1])[:39]
-    return f"{SITE_SLOT_PREFIX}{readable}_{zlib.crc32(found[1].encode()):08x}"
+    readable = re.sub(r"[^a-z0-9]", "_", match[1])[:39]
+    return f"{SITE_SLOT_PREFIX}{readable}_{zlib.crc32(match[1].encode()):08x}"
 
 
 def plan(slots: Sequence[SiteSlot], positions: Mapping[str, int], hours: int) -> SlotChanges:

@@ -13,10 +13,10 @@ from datetime import timedelta
 
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep, StepState
-from matriarch.decide.restore.steps import done, failed, in_progress, late
+from matriarch.decide.restore.steps import done, failed, in_progress, is_overdue
 from matriarch.decide.verdict import Verdict
 
-APPLICATION_WITHIN = timedelta(minutes=15)
+APPLICATION_STOP_TIMEOUT = timedelta(minutes=15)
 """How long the application's Pods may take to terminate. This exceeds any usual grace period."""
 
 GATE_TIMEOUT = timedelta(minutes=5)
@@ -39,8 +39,8 @@ def stop_application(facts: RestoreFacts) -> RestorePlan:
     if not runs and not ends:
         return done(facts, step)
     who = ", ".join(str(w) for w in (*runs, *ends))
-    if late(facts, APPLICATION_WITHIN):
-        minutes = APPLICATION_WITHIN // timedelta(minutes=1)
+    if is_overdue(facts, APPLICATION_STOP_TIMEOUT):
+        minutes = APPLICATION_STOP_TIMEOUT // timedelta(minutes=1)
         message = (
             f"{who} did not stop within {minutes} minutes. Nothing was changed, and the application is started again."
         )
@@ -58,10 +58,10 @@ def close(facts: RestoreFacts) -> RestorePlan:
     step = RestoreStep.CLOSE
     if facts.skip_safety:  # a cluster that cannot be backed up may not answer, and no backup could miss a write
         return done(facts, step)
-    verdict = _letting_in(facts)
+    verdict = _open_gates_verdict(facts)
     if verdict is None:
         return done(facts, step)
-    if late(facts, GATE_TIMEOUT):
+    if is_overdue(facts, GATE_TIMEOUT):
         minutes = GATE_TIMEOUT // timedelta(minutes=1)
         message = f"{verdict.message} Timed out after {minutes} minutes. Nothing was changed."
         return failed(facts, step, _NEVER.get(verdict.reason, verdict.reason), message)
@@ -71,7 +71,7 @@ def close(facts: RestoreFacts) -> RestorePlan:
 _NEVER = {"ClosingDoor": "DoorDoesNotClose"}
 
 
-def _letting_in(facts: RestoreFacts) -> Verdict | None:
+def _open_gates_verdict(facts: RestoreFacts) -> Verdict | None:
     """Return a verdict that names the instances that still admit clients or might, or None if there are none."""
     if facts.unaware:
         return check_agent_versions(facts)
@@ -99,15 +99,15 @@ def check_agent_versions(facts: RestoreFacts) -> Verdict | None:
     return Verdict.working(OperationState.AGENTS_NOT_READY, message)
 
 
-def open_again(facts: RestoreFacts) -> RestorePlan:
+def await_open_gate(facts: RestoreFacts) -> RestorePlan:
     """Wait until the primary admits clients.
 
     A timeout also completes the step, because the data is restored and the cluster reports its own state.
     """
     holder = facts.hold.instance if facts.hold is not None else ""
-    found = facts.client_access.get(holder)
-    opened = found is not None and found.lets_in and not found.requested_by
-    if opened or late(facts, GATE_TIMEOUT):
+    access = facts.client_access.get(holder)
+    opened = access is not None and access.lets_in and not access.requested_by
+    if opened or is_overdue(facts, GATE_TIMEOUT):
         return done(facts, RestoreStep.OPEN)
     verdict = Verdict.working("OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")
     return in_progress(facts, RestoreStep.OPEN, verdict, again=POLL_INTERVAL)

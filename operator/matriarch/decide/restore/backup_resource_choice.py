@@ -32,15 +32,15 @@ def choose_for_target(backups: Iterable[PhysicalBackup], target: Target) -> Phys
 
     The position of a transaction or a restore point is unknown until replay, so those get the oldest Backup.
     """
-    found = sorted(backups, key=lambda b: (b.finished, b.name))
+    ordered = sorted(backups, key=lambda b: (b.finished, b.name))
     if target.kind == "time":
-        found = [b for b in found if b.finished + timedelta(seconds=1) <= datetime.fromisoformat(target.value)]
+        ordered = [b for b in ordered if b.finished + timedelta(seconds=1) <= datetime.fromisoformat(target.value)]
     else:  # LSNs and transaction IDs are reused after an in-place restore.
-        found = [b for b in found if b.current_data] or found
+        ordered = [b for b in ordered if b.current_data] or ordered
     if target.kind == "lsn":
-        found = [b for b in found if b.lsn <= parse_lsn(target.value)]
+        ordered = [b for b in ordered if b.lsn <= parse_lsn(target.value)]
     if target.kind != "immediate":
-        found = [b for b in found if b.beside_archive] or found
-    if not found:
+        ordered = [b for b in ordered if b.beside_archive] or ordered
+    if not ordered:
         return None
-    return found[0] if target.kind in ("xid", "name") else found[-1]
+    return ordered[0] if target.kind in ("xid", "name") else ordered[-1]

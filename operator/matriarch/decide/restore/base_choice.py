@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from matriarch.decide.restore.pitr import Archive, Route, Target, Written, newest_before, route
+from matriarch.decide.restore.pitr import Archive, CoveringPosition, Route, Target, newest_before, route
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
-_WRAP = 1 << 32  # PostgreSQL's 32-bit transaction IDs, including those in the WAL, wrap around here
+_XID_WRAP = 1 << 32  # PostgreSQL's 32-bit transaction IDs, including those in the WAL, wrap around here
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class BaseChoice:
     made: BaseBackup
     guessed: bool = False
 
-    def says(self, name: str, target: Target) -> str:
+    def explain(self, name: str, target: Target) -> str:
         """Return a message that explains a guessed choice, or an empty string. `name` is the backup's name."""
         if not self.guessed:
             return ""
@@ -54,7 +54,7 @@ def choose(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> Bas
     if newest is None or target.kind not in ("xid", "name"):
         return None if newest is None else BaseChoice(newest)
     earliest = min(bases, key=lambda b: b.timeline)
-    if archive.hides(earliest) is not None:  # it may be the right one, and routing it reports the problem
+    if archive.history_error(earliest) is not None:  # it may be the right one, and routing it reports the problem
         return BaseChoice(earliest)
     way = route(newest, archive, target)
     if not isinstance(way, Route):
@@ -62,11 +62,13 @@ def choose(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> Bas
     if target.kind == "xid":
         began = full_xid(int(target.value), bases)
         known = (b for b in reversed(bases) if b.next_xid is not None and b.next_xid <= began)
-        if (found := next((b for b in known if _leads(b, way.timeline, 0, archive, target)), None)) is not None:
-            return BaseChoice(found)
+        if (
+            base := next((b for b in known if _reaches_timeline(b, way.timeline, 0, archive, target)), None)
+        ) is not None:
+            return BaseChoice(base)
     # The segment in which the newest backup ended may not be archived yet.
     until = newest.stop // SEGMENT_SIZE * SEGMENT_SIZE
-    first = next((b for b in bases if _leads(b, way.timeline, until, archive, target)), newest)
+    first = next((b for b in bases if _reaches_timeline(b, way.timeline, until, archive, target)), newest)
     return BaseChoice(first, guessed=first != newest)
 
 
@@ -77,32 +79,32 @@ def choose_accepting(
     good = list(good)
     every = [*good, *suspect]
     choice = choose(good, target, archive)
-    if choice is not None and _surely(choice.made, every, target):
+    if choice is not None and _is_known_to_precede(choice.made, every, target):
         return choice
     return choose(every, target, archive)
 
 
 def can_replace(earlier: BaseBackup, later: BaseBackup, target: Target, archive: Archive) -> bool:
     """Return whether a recovery from `earlier` to `target` has all the writes of `later`."""
-    found = route(earlier, archive, target, torn=True)
-    if target.kind == "immediate" or not isinstance(found, Route):
+    earlier_route = route(earlier, archive, target, torn=True)
+    if target.kind == "immediate" or not isinstance(earlier_route, Route):
         return False
-    was_idle = found.idle is not None and found.idle.covers(later.timeline, later.stop, later.finished)
-    return was_idle or found.holds(Written(later.timeline, later.stop), archive)
+    was_idle = earlier_route.idle is not None and earlier_route.idle.covers(later.timeline, later.stop, later.finished)
+    return was_idle or earlier_route.holds(CoveringPosition(later.timeline, later.stop), archive)
 
 
-def _surely(made: BaseBackup, bases: Sequence[BaseBackup], target: Target) -> bool:
+def _is_known_to_precede(base: BaseBackup, bases: Sequence[BaseBackup], target: Target) -> bool:
     """Return whether the backup is known to have ended before `target`. For a time or an LSN, `choose` ensures that."""
     if target.kind == "xid":
         bases = sorted(bases, key=lambda b: (b.finished, b.id))
-        return made.next_xid is not None and made.next_xid <= full_xid(int(target.value), bases)
+        return base.next_xid is not None and base.next_xid <= full_xid(int(target.value), bases)
     return target.kind != "name"
 
 
-def _leads(made: BaseBackup, timeline: int, until: int, archive: Archive, target: Target) -> bool:
+def _reaches_timeline(base: BaseBackup, timeline: int, until: int, archive: Archive, target: Target) -> bool:
     """Return whether WAL continues from the backup to `timeline`, without a gap before the LSN `until`."""
-    found = route(made, archive, target)
-    return isinstance(found, Route) and found.timeline == timeline and found.end >= until
+    result = route(base, archive, target)
+    return isinstance(result, Route) and result.timeline == timeline and result.end >= until
 
 
 def full_xid(xid: int, bases: Sequence[BaseBackup]) -> int:
@@ -112,7 +114,7 @@ def full_xid(xid: int, bases: Sequence[BaseBackup]) -> int:
     compares transaction IDs in the same way.
     """
     near = next((b.next_xid for b in reversed(bases) if b.next_xid is not None), None)
-    if near is None or xid >= _WRAP:
+    if near is None or xid >= _XID_WRAP:
         return xid
-    nearest = near + (xid - near + _WRAP // 2) % _WRAP - _WRAP // 2
+    nearest = near + (xid - near + _XID_WRAP // 2) % _XID_WRAP - _XID_WRAP // 2
     return nearest if nearest >= 0 else xid

@@ -19,13 +19,13 @@ from matriarch.decide.jobs import JobFacts, Result
 from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_job
 
-MADE_WITHIN = timedelta(hours=1)
+JOB_CREATION_TIMEOUT = timedelta(hours=1)
 """How long the API server may reject the Job before the drill fails."""
 
-SCRATCH_WITHIN = timedelta(hours=4)
+SCRATCH_TIMEOUT = timedelta(hours=4)
 """How long a drill waits for disk space on a node. Another drill may free it, or an autoscaler may add a node."""
 
-LOOK_EVERY = timedelta(seconds=30)
+LOOK_INTERVAL = timedelta(seconds=30)
 """The requeue interval while a drill runs. The end of its Job also triggers a reconcile."""
 
 
@@ -127,14 +127,14 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
     due = cron.due
     next_run = cron.next_run
     if facts.active is not None:
-        ended = _ended(facts, facts.active)
+        ended = _finished_drill(facts, facts.active)
     elif due is not None or _requested(facts):
         last_run = due or last_run
         handled = facts.request if _requested(facts) else handled
-        if (why := _why_not(facts)) is not None:
+        if (cause := _drill_blocker(facts)) is not None:
             name = facts.newest.name if facts.newest is not None else None
             ended = FinishedDrill(
-                passed=False, backup=name, reason=why[0], message=why[1], started=facts.now, scheduled=due
+                passed=False, backup=name, reason=cause[0], message=cause[1], started=facts.now, scheduled=due
             )
         else:
             assert facts.newest is not None
@@ -160,7 +160,7 @@ def _requested(facts: DrillFacts) -> bool:
     return bool(facts.request) and facts.request != facts.handled
 
 
-def _why_not(facts: DrillFacts) -> tuple[str, str] | None:
+def _drill_blocker(facts: DrillFacts) -> tuple[str, str] | None:
     if facts.newest is None:
         return "NoBackup", "This schedule has no good backup to restore: check its Backups."
     if facts.blocked is not None:
@@ -168,12 +168,12 @@ def _why_not(facts: DrillFacts) -> tuple[str, str] | None:
     return None
 
 
-def _ended(facts: DrillFacts, active: ActiveDrill) -> FinishedDrill | None:
+def _finished_drill(facts: DrillFacts, active: ActiveDrill) -> FinishedDrill | None:
     """Return the outcome of the active drill, or None while it is running."""
-    found = _outcome(facts, active)
-    if found is None:
+    outcome = _outcome(facts, active)
+    if outcome is None:
         return None
-    passed, reason, message = found
+    passed, reason, message = outcome
     return FinishedDrill(
         passed=passed,
         backup=active.backup,
@@ -190,14 +190,14 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
     if job is None:
         if active.seen:
             return False, "JobVanished", "The drill's Job was deleted before its result was read."
-        if facts.now - active.started > MADE_WITHIN:
+        if facts.now - active.started > JOB_CREATION_TIMEOUT:
             return (
                 False,
                 "JobRefused",
                 "The API server did not accept the drill's Job within an hour: see the schedule's Events.",
             )
         return None
-    if job.lacks_scratch and job.pending > SCRATCH_WITHIN:
+    if job.lacks_scratch and job.pending > SCRATCH_TIMEOUT:
         return False, "NoRoom", job.waiting
     awaited = await_job(job, result, "drill", facts.now, start_within=None)
     if awaited.state is WaitState.RUNNING:
@@ -223,8 +223,8 @@ def _restorable(
         last = LastDrill(passed=ended.passed, backup=ended.backup or "", reason=ended.reason, message=ended.message)
     when = f"the next drill is at {next_run:%Y-%m-%dT%H:%M:%SZ}" if next_run else "no drill is planned"
     if last is not None and not last.passed:
-        what = f"The drill of Backup {last.backup} failed" if last.backup else "The drill failed"
-        return Condition("Restorable", "False", last.reason, f"{what}: {last.message}")
+        summary = f"The drill of Backup {last.backup} failed" if last.backup else "The drill failed"
+        return Condition("Restorable", "False", last.reason, f"{summary}: {last.message}")
     if facts.asked and facts.refusal:
         return Condition("Restorable", "Unknown", "InvalidSchedule", f"spec.drill: {facts.refusal}")
     if facts.job is not None and facts.job.lacks_scratch:
@@ -248,4 +248,4 @@ def _requeue(
 ) -> timedelta | None:
     if begin is not None or ended is not None:  # to create the Job, or to handle a request that came meanwhile
         return CLOCK_SLACK
-    return LOOK_EVERY if facts.active is not None else cron.requeue
+    return LOOK_INTERVAL if facts.active is not None else cron.requeue

@@ -297,7 +297,7 @@ class RestorePlan:
     remark: str = ""
     """A remark on the step that has just ended."""
     note_target: str | None = None
-    jobs_made: int = 0
+    jobs_created: int = 0
     job_noted: bool = False
     create_cluster: bool = False
     create_safety: bool = False

@@ -8,26 +8,27 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.facts import HoldFacts, Mode, RestoreFacts, RestorePlan, RestoreStep
 from matriarch.decide.restore.steps import (
-    READY_WITHIN,
+    READY_TIMEOUT,
     done,
     failed,
     in_progress,
-    late,
+    is_overdue,
     target_lost,
     unknown_outcome_message,
 )
 from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
-STOP_WITHIN = timedelta(minutes=15)
+STOP_TIMEOUT = timedelta(minutes=15)
 """How long Pods may take to terminate. On an unavailable node they would never finish."""
 
-LONGEST = timedelta(hours=24)
+LONG_STEP_TIMEOUT = timedelta(hours=24)
 """The limit for work of unpredictable duration, such as cloning a large database."""
-SLOWEST_CLONE = 2 << 20
+MIN_CLONE_RATE = 2 << 20
 """Bytes per second. A clone ends by itself when it stalls, so its limit is extended to allow this rate."""
 
 POLL_INTERVAL = timedelta(seconds=2)
@@ -45,7 +46,7 @@ def take_base_backup(facts: RestoreFacts) -> RestorePlan:
     if facts.skip_safety or backup.state is WaitState.SUCCEEDED:
         return done(facts, step)
     if backup.state is WaitState.FAILED:
-        return done(facts, step, remark=f"The safety backup may take longer. {backup.message}"[:1024])
+        return done(facts, step, remark=f"The safety backup may take longer. {backup.message}"[:MAX_STATUS_TEXT])
     message = f"Taking the base of Backup {facts.safety_name}; clients are still served. {backup.message}"
     verdict = Verdict.working("SafetyBackup", message.strip())
     return in_progress(facts, step, verdict, create_safety=backup.state is WaitState.ABSENT)
@@ -55,7 +56,7 @@ def stop(facts: RestoreFacts) -> RestorePlan:
     """Put a hold in the cluster's Lease, then wait until all instances have stopped."""
     hold = facts.hold
     name = facts.target_name
-    overdue = late(facts, STOP_WITHIN)
+    overdue = is_overdue(facts, STOP_TIMEOUT)
     if hold is None or not hold.system:
         if overdue:
             message = f"The Lease {name} is gone or cannot be read. {unchanged(facts)}"
@@ -89,9 +90,9 @@ def stop(facts: RestoreFacts) -> RestorePlan:
     if not facts.pods:
         return done(facts, RestoreStep.STOP)
     since = facts.stopping_since
-    if (since is not None and facts.now - since > STOP_WITHIN) or late(facts, LONGEST):
+    if (since is not None and facts.now - since > STOP_TIMEOUT) or is_overdue(facts, LONG_STEP_TIMEOUT):
         message = (
-            f"{', '.join(facts.pods)} did not stop within {STOP_WITHIN // timedelta(minutes=1)} minutes and "
+            f"{', '.join(facts.pods)} did not stop within {STOP_TIMEOUT // timedelta(minutes=1)} minutes and "
             f"may still be writing. {unchanged(facts)}"
         )
         return failed(facts, RestoreStep.STOP, "InstancesDoNotStop", message)
@@ -142,7 +143,7 @@ def check_job_start(facts: RestoreFacts) -> RestorePlan | None:
     """Fail the Restore if its Job has long had no Pod, or one that does not start, since clients are locked out."""
     # A Job that has reported progress has no Pod only between an eviction and the replacement.
     active_at = facts.now if facts.work.began else facts.step_started
-    job = await_job(facts.work.job, None, "Job", facts.now, start_within=STOP_WITHIN, active_at=active_at)
+    job = await_job(facts.work.job, None, "Job", facts.now, start_within=STOP_TIMEOUT, active_at=active_at)
     if job.state is not WaitState.NOT_STARTED:
         return None
     outcome = unknown_outcome_message(facts) if facts.mode is Mode.IN_PLACE and facts.work.began else unchanged(facts)
@@ -182,7 +183,7 @@ def start(facts: RestoreFacts) -> RestorePlan:
     if target.ready and target.system == facts.system:
         return done(facts, RestoreStep.START)
     limit = starts_within(facts)
-    if late(facts, limit):
+    if is_overdue(facts, limit):
         message = (
             f"The data is restored, but DatabaseCluster {name} did not become ready within "
             f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It keeps trying to "
@@ -199,8 +200,8 @@ def starts_within(facts: RestoreFacts) -> timedelta:
     for one of them.
     """
     begun = facts.hold is not None and facts.hold.system == facts.system
-    cloning = timedelta(seconds=facts.size / SLOWEST_CLONE)
-    return max(LONGEST, cloning) if begun else READY_WITHIN
+    cloning = timedelta(seconds=facts.size / MIN_CLONE_RATE)
+    return max(LONG_STEP_TIMEOUT, cloning) if begun else READY_TIMEOUT
 
 
 def _mib(size: int) -> str:

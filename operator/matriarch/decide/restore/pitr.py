@@ -15,9 +15,9 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Literal
 
-from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, begin_of, leads, reach, timeline_at
+from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, leads, reach, timeline_at, timeline_starts
 from matriarch.decide.restore.segment_ranges import SegmentRanges
-from matriarch.decide.restore.wal_gaps import SETTLED
+from matriarch.decide.restore.wal_gaps import SETTLED_AFTER
 from matriarch.decide.verdict import Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
@@ -37,11 +37,11 @@ class Target:
     value: str = ""
 
     def __post_init__(self) -> None:
-        if (why := _wrong(self.kind, self.value)) is not None:
-            raise ValueError(why)
+        if (cause := _target_problem(self.kind, self.value)) is not None:
+            raise ValueError(cause)
 
 
-def _wrong(kind: Kind, value: str) -> str | None:
+def _target_problem(kind: Kind, value: str) -> str | None:
     if kind in ("latest", "immediate"):
         return None if not value else f"target {kind} takes no value"
     try:
@@ -84,17 +84,17 @@ class Archive:
         stored = self.stored
         return max(map(stored.latest_upload, stored.ranges), default=None)
 
-    def hides(self, made: BaseBackup) -> Verdict | None:
-        """Return the error of an unreadable history file that recovery from `made` may need, or None.
+    def history_error(self, base: BaseBackup) -> Verdict | None:
+        """Return the error of an unreadable history file that recovery from `base` may need, or None.
 
         That file may describe the target timeline, or PostgreSQL may request it on the way there. PostgreSQL requests
         no history file from before the backup's timeline, because the later files include their content.
         """
-        return next((why for timeline, why in sorted(self.unread.items()) if timeline >= made.timeline), None)
+        return next((cause for timeline, cause in sorted(self.unread.items()) if timeline >= base.timeline), None)
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class CoveringPosition:
     """A WAL position that covers the target time: every commit up to that time lies before `lsn` on `timeline`.
 
     The primary reported the position after the target time. WAL that reaches it and has no later commit is complete up
@@ -131,14 +131,14 @@ class Route:
             return False
         return datetime.fromisoformat(target.value) <= self.idle.until
 
-    def holds(self, written: Written, archive: Archive) -> bool:
+    def holds(self, written: CoveringPosition, archive: Archive) -> bool:
         """Return whether the route includes all WAL up to `written`. A history that forked earlier does not."""
         left = [s.lsn for s in archive.histories.get(self.timeline, ()) if s.parent == written.timeline]
         if self.timeline != written.timeline and (not left or left[0] < written.lsn):
             return False
         return self.end >= written.lsn
 
-    def goes_on_after(self, lsn: int) -> bool:
+    def has_wal_after(self, lsn: int) -> bool:
         """Return whether a full replay that ended at `lsn` left out some WAL.
 
         The last segment is ignored, because a segment switch can occur anywhere in it.
@@ -147,40 +147,40 @@ class Route:
 
 
 def route(
-    made: BaseBackup, archive: Archive, target: Target, written: Written | None = None, *, torn: bool = False
+    base: BaseBackup, archive: Archive, target: Target, written: CoveringPosition | None = None, *, torn: bool = False
 ) -> Route | Verdict:
     """Return the route to `target`, or a verdict that explains why there is none. In that case nothing may be changed.
 
     `written` applies only to a time target. `torn` lets `latest` stop before a gap at the very end of the archive.
     Several files are archived concurrently, so an earlier one may never arrive if the cluster was lost meanwhile.
     """
-    if (hidden := archive.hides(made)) is not None:
+    if (hidden := archive.history_error(base)) is not None:
         return hidden
-    timeline = max((t for t, line in archive.histories.items() if leads(made, line)), default=made.timeline)
-    line = archive.histories.get(timeline, ()) if timeline != made.timeline else ()
-    lost = _unfollowed(made, timeline, archive)
+    timeline = max((t for t, line in archive.histories.items() if leads(base, line)), default=base.timeline)
+    line = archive.histories.get(timeline, ()) if timeline != base.timeline else ()
+    lost = _timeline_without_history(base, timeline, archive)
     segments = archive.stored
     if lost is not None:  # it may be the right timeline, so follow no WAL past its possible start
         segments = segments.select(each.part(0, lost[1]) for each in segments.ranges)
-    far = reach(made, timeline, line, segments)
+    far = reach(base, timeline, line, segments)
     number = far.last // SEGMENT_SIZE
-    begins = begin_of(made, line)
+    begins = timeline_starts(base, line)
     behind = list(segments.along(begins, number))
     is_idle_later = lost is None and _is_idle_after(archive.idle, timeline, number)
     forks_later = lost is None and number < begins[-1][1]
     lacks = segment_name(timeline_at(begins, number), far.last) if behind or is_idle_later or forks_later else ""
-    found = Route(timeline=timeline, end=far.last, until=far.last_time, lacks=lacks)
+    result = Route(timeline=timeline, end=far.last, until=far.last_time, lacks=lacks)
     if archive.idle is not None and lost is None and archive.idle.continues(timeline, far.last):
-        found = replace(found, until=max(found.until, archive.idle.until), idle=archive.idle)
+        result = replace(result, until=max(result.until, archive.idle.until), idle=archive.idle)
     torn = torn and not is_idle_later  # An idle record is written when no upload is pending.
     if torn and behind and (last_upload := archive.last_upload) is not None:
-        torn = min(map(segments.earliest_upload, behind)) >= last_upload - SETTLED
-    if written is not None and target.kind == "time" and found.holds(written, archive):
-        found = replace(found, until=max(found.until, datetime.fromisoformat(target.value)))
+        torn = min(map(segments.earliest_upload, behind)) >= last_upload - SETTLED_AFTER
+    if written is not None and target.kind == "time" and result.holds(written, archive):
+        result = replace(result, until=max(result.until, datetime.fromisoformat(target.value)))
     return (
-        _given_up(made, archive, target, found)
-        or _refusal(made, archive, target, found, begins, lost, torn=torn)
-        or found
+        _refuse_abandoned_timeline(base, archive, target, result)
+        or _refusal(base, archive, target, result, begins, lost, torn=torn)
+        or result
     )
 
 
@@ -191,7 +191,7 @@ def _is_idle_after(idle: IdleRecord | None, timeline: int, number: int) -> bool:
     return idle.segment > segment_name(timeline, number * SEGMENT_SIZE)
 
 
-def _left_behind(made: BaseBackup, archive: Archive) -> tuple[Switch, datetime] | None:
+def _earlier_fork(base: BaseBackup, archive: Archive) -> tuple[Switch, datetime] | None:
     """Return the fork and the time of its first archived WAL, if the newest timeline forked before the backup's end.
 
     This happens to a backup of an instance that did not follow a failover, and after an in-place restore to an earlier
@@ -200,33 +200,35 @@ def _left_behind(made: BaseBackup, archive: Archive) -> tuple[Switch, datetime] 
     lines = {t: line for t, line in archive.histories.items() if line}
     stored = archive.stored
     newest = max(stored.timelines & lines.keys(), default=0)
-    if newest <= made.timeline or any(t >= newest and leads(made, line) for t, line in lines.items()):
+    if newest <= base.timeline or any(t >= newest and leads(base, line) for t, line in lines.items()):
         return None
-    own = {made.timeline, *(s.parent for s in lines.get(made.timeline, ()))}
+    own = {base.timeline, *(s.parent for s in lines.get(base.timeline, ()))}
     fork = next(s for s in lines[newest] if s.timeline not in own)
     since = {s.timeline for s in lines[newest] if s.timeline >= fork.timeline}
     return fork, min(stored.earliest_upload(each) for each in stored.ranges if each.timeline in since)
 
 
-def _given_up(made: BaseBackup, archive: Archive, target: Target, found: Route) -> Verdict | None:
+def _refuse_abandoned_timeline(
+    base: BaseBackup, archive: Archive, target: Target, recovery_route: Route
+) -> Verdict | None:
     """Refuse to restore an abandoned timeline as the latest state. It is restored only for a target that lies on it."""
-    if target.kind not in ("latest", "time") or (left := _left_behind(made, archive)) is None:
+    if target.kind not in ("latest", "time") or (left := _earlier_fork(base, archive)) is None:
         return None
     fork, begun = left
-    if target.kind == "time" and datetime.fromisoformat(target.value) < max(begun, made.finished):
+    if target.kind == "time" and datetime.fromisoformat(target.value) < max(begun, base.finished):
         return None
     left_at = format_lsn(fork.lsn)
     return Verdict.stalled(
         "TargetTooLate",
-        f"This backup ended at {format_lsn(made.stop)} on timeline {made.timeline}, but timeline "
+        f"This backup ended at {format_lsn(base.stop)} on timeline {base.timeline}, but timeline "
         f"{fork.timeline} forked from timeline {fork.parent} at {left_at}, so its commits cannot be replayed "
         f"onto the backup. Use a backup that ended before {left_at} on timeline {fork.parent}, or one from "
         f"timeline {fork.timeline} or later. To restore the abandoned timeline, specify an LSN up to "
-        f"{format_lsn(found.end)} on timeline {found.timeline}.",
+        f"{format_lsn(recovery_route.end)} on timeline {recovery_route.timeline}.",
     )
 
 
-def _unfollowed(made: BaseBackup, timeline: int, archive: Archive) -> tuple[int, int] | None:
+def _timeline_without_history(base: BaseBackup, timeline: int, archive: Archive) -> tuple[int, int] | None:
     """Return the earliest-starting later timeline that has WAL but no history file, and its first segment number.
 
     A timeline that starts before the backup's end cannot descend from the backup, and is ignored.
@@ -235,8 +237,8 @@ def _unfollowed(made: BaseBackup, timeline: int, archive: Archive) -> tuple[int,
     for each in archive.stored.ranges:
         if each.timeline > timeline and each.timeline not in archive.histories:
             first.setdefault(each.timeline, each.first)
-    able = ((t, n) for t, n in first.items() if n >= made.stop // SEGMENT_SIZE)
-    return min(able, key=lambda found: (found[1], found[0]), default=None)
+    later = ((t, n) for t, n in first.items() if n >= base.stop // SEGMENT_SIZE)
+    return min(later, key=lambda found: (found[1], found[0]), default=None)
 
 
 def newest_before(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> BaseBackup | None:
@@ -245,50 +247,50 @@ def newest_before(bases: Iterable[BaseBackup], target: Target, archive: Archive)
     For a transaction ID or a restore point this is simply the newest backup, and `base_choice` refines the choice. A
     backup on an abandoned timeline is chosen for a time that it can reach, and otherwise only if there is no other.
     """
-    able = [
+    eligible = [
         b
         for b in bases
         if not (target.kind == "time" and datetime.fromisoformat(target.value) < b.finished)
         and not (target.kind == "lsn" and parse_lsn(target.value) < b.stop)
     ]
-    able.sort(key=lambda b: (b.finished, b.id), reverse=True)
-    return next((b for b in able if is_followed(b, archive, target)), able[0] if able else None)
+    eligible.sort(key=lambda b: (b.finished, b.id), reverse=True)
+    return next((b for b in eligible if is_followed(b, archive, target)), eligible[0] if eligible else None)
 
 
-def is_followed(made: BaseBackup, archive: Archive, target: Target) -> bool:
-    if _left_behind(made, archive) is None:
+def is_followed(base: BaseBackup, archive: Archive, target: Target) -> bool:
+    if _earlier_fork(base, archive) is None:
         return True
-    return target.kind == "time" and isinstance(route(made, archive, target), Route)
+    return target.kind == "time" and isinstance(route(base, archive, target), Route)
 
 
-def expected_end(made: BaseBackup, archive: Archive, found: Route, target: Target) -> int:
+def expected_end(base: BaseBackup, archive: Archive, recovery_route: Route, target: Target) -> int:
     """Estimate the LSN at which replay to `target` ends, for progress reporting."""
     if target.kind == "lsn":
-        return min(max(parse_lsn(target.value), made.stop), found.end)
+        return min(max(parse_lsn(target.value), base.stop), recovery_route.end)
     if target.kind == "immediate":
-        return made.stop
+        return base.stop
     if target.kind == "time":
         moment = datetime.fromisoformat(target.value)
-        line = archive.histories.get(found.timeline, ()) if found.timeline != made.timeline else ()
-        begins = begin_of(made, line)
-        for number in range(made.stop // SEGMENT_SIZE, found.end // SEGMENT_SIZE):
+        line = archive.histories.get(recovery_route.timeline, ()) if recovery_route.timeline != base.timeline else ()
+        begins = timeline_starts(base, line)
+        for number in range(base.stop // SEGMENT_SIZE, recovery_route.end // SEGMENT_SIZE):
             stored = archive.segments.get((timeline_at(begins, number), number))
             if stored is not None and stored >= moment:
-                return min((number + 1) * SEGMENT_SIZE, found.end)
-    return found.end
+                return min((number + 1) * SEGMENT_SIZE, recovery_route.end)
+    return recovery_route.end
 
 
 def _refusal(
-    made: BaseBackup,
+    base: BaseBackup,
     archive: Archive,
     target: Target,
-    found: Route,
+    recovery_route: Route,
     begins: list[tuple[int, int]],
     lost: tuple[int, int] | None,
     *,
     torn: bool,
 ) -> Verdict | None:
-    number = found.end // SEGMENT_SIZE
+    number = recovery_route.end // SEGMENT_SIZE
     before, missing = (timeline_at(begins, n) for n in (number - 1, number))
     # PostgreSQL would substitute an older timeline's segment, and replay WAL that was abandoned with that timeline.
     forks = any(before <= t < missing and (t, number) in archive.segments for t, _ in begins)
@@ -297,14 +299,17 @@ def _refusal(
         gap = (
             f" {lost[0]:08X}.history is not in the archive, although WAL of its timeline is. Put it back: without it, "
         )
-        gap += f"the timeline after {format_lsn(found.end)} is unknown."
+        gap += f"the timeline after {format_lsn(recovery_route.end)} is unknown."
     elif forks:
-        gap = f" {segment_name(missing, found.end)} is not in the archive yet, and its timeline begins there."
-    elif found.lacks:
-        gap = f" {found.lacks} is not in the archive, although later WAL was written, so the later WAL "
+        gap = f" {segment_name(missing, recovery_route.end)} is not in the archive yet, and its timeline begins there."
+    elif recovery_route.lacks:
+        gap = f" {recovery_route.lacks} is not in the archive, although later WAL was written, so the later WAL "
         gap += "cannot be replayed."
-    window = f"the recovery window is {_at(made.finished)} to {_at(found.until)}, {format_lsn(made.stop)} to "
-    window += f"{format_lsn(found.end)} on timeline {found.timeline}"
+    window = (
+        f"the recovery window is {_format_time(base.finished)} to {_format_time(recovery_route.until)}, "
+        f"{format_lsn(base.stop)} to "
+    )
+    window += f"{format_lsn(recovery_route.end)} on timeline {recovery_route.timeline}"
     unsure = forks or lost is not None
     if gap and ((target.kind == "latest" and not (torn and not unsure)) or (unsure and target.kind in ("xid", "name"))):
         return Verdict.stalled(
@@ -312,24 +317,26 @@ def _refusal(
         )
     if target.kind == "time":
         moment = datetime.fromisoformat(target.value)
-        if moment < made.finished:
+        if moment < base.finished:
             return Verdict.stalled(
                 "TargetTooEarly",
-                f"{_at(moment)} is before the backup's end: use an earlier backup. For this one, {window}.",
+                f"{_format_time(moment)} is before the backup's end: use an earlier backup. For this one, {window}.",
             )
-        if moment > found.until:
-            return Verdict.stalled("TargetTooLate", f"{_at(moment)} is after the newest archived WAL: {window}.{gap}")
+        if moment > recovery_route.until:
+            return Verdict.stalled(
+                "TargetTooLate", f"{_format_time(moment)} is after the newest archived WAL: {window}.{gap}"
+            )
     if target.kind == "lsn":
         lsn = parse_lsn(target.value)
-        if lsn < made.stop:
+        if lsn < base.stop:
             return Verdict.stalled(
                 "TargetTooEarly",
                 f"{target.value} is before the backup's end: use an earlier backup. For this one, {window}.",
             )
-        if lsn > found.end:
+        if lsn > recovery_route.end:
             return Verdict.stalled("TargetTooLate", f"{target.value} is after the newest archived WAL: {window}.{gap}")
     return None
 
 
-def _at(time: datetime) -> str:
+def _format_time(time: datetime) -> str:
     return f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%f}Z"

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from matriarch.decide.backup.plan import START_WITHIN
+from matriarch.decide.backup.plan import START_TIMEOUT
 from matriarch.decide.jobs import Phase, check_dependencies
 from matriarch.decide.operations.holder import (
     BACKUP,
@@ -35,12 +35,12 @@ from matriarch.decide.operations.holder import (
 from matriarch.decide.restore import application, in_place, live
 from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, RestoreStep, StepState
 from matriarch.decide.restore.steps import (
-    READY_WITHIN,
+    READY_TIMEOUT,
     complete,
     done,
     failed,
     in_progress,
-    late,
+    is_overdue,
     plan_job_step,
     suspect,
     target_lost,
@@ -99,7 +99,7 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
         case RestoreStep.CLOSE:
             return application.close(facts)
         case RestoreStep.SAFETY:
-            return _safety(facts)
+            return _plan_safety_backup(facts)
         case RestoreStep.RESTORE:
             return _restore(facts)
         case RestoreStep.TABLES | RestoreStep.UNDO:
@@ -111,7 +111,7 @@ def plan_restore(facts: RestoreFacts) -> RestorePlan:
         case RestoreStep.START:
             return in_place.start(facts) if facts.mode is Mode.REPLACE else _start(facts)
         case RestoreStep.OPEN:
-            return application.open_again(facts)
+            return application.await_open_gate(facts)
         case RestoreStep.START_APPLICATION:
             return application.start_application(facts)
 
@@ -126,7 +126,7 @@ def _check(facts: RestoreFacts) -> RestorePlan:
     # Restore either.
     if verdict.reason in ("BackupInProgress", "BackupNotComplete", "ClusterNotReady") and facts.busy_heard is not None:
         since = max(since, min(facts.busy_heard, facts.now))
-    if verdict.standing is Readiness.STALLED or facts.now - since > START_WITHIN:
+    if verdict.standing is Readiness.STALLED or facts.now - since > START_TIMEOUT:
         return failed(facts, RestoreStep.CHECK, verdict.reason, verdict.message)
     return in_progress(facts, RestoreStep.CHECK, verdict, phase=Phase.PENDING)
 
@@ -226,10 +226,10 @@ def _verify(facts: RestoreFacts) -> RestorePlan:
         return failed(facts, RestoreStep.VERIFY, unfit.reason, unfit.message)
     if facts.unsettled is not None and facts.source is None and facts.work.job is None and not facts.work.noted:
         return in_progress(
-            facts, RestoreStep.VERIFY, facts.unsettled, jobs_made=facts.work.made, again=timedelta(seconds=2)
+            facts, RestoreStep.VERIFY, facts.unsettled, jobs_created=facts.work.made, again=timedelta(seconds=2)
         )
     # Clients are still served, so only a Pod that is pending counts, and not the time without one.
-    job = await_job(facts.work.job, None, "Job", facts.now, start_within=in_place.STOP_WITHIN, active_at=facts.now)
+    job = await_job(facts.work.job, None, "Job", facts.now, start_within=in_place.STOP_TIMEOUT, active_at=facts.now)
     if facts.mode.in_place and job.state is WaitState.NOT_STARTED:
         return failed(
             facts, RestoreStep.VERIFY, job.reason, f"The backup could not be checked. {job.message} {nothing}"
@@ -257,20 +257,20 @@ def _ready(facts: RestoreFacts) -> RestorePlan:
     assert facts.target is not None
     if facts.target.ready:
         return done(facts, RestoreStep.READY)
-    if late(facts, READY_WITHIN):
+    if is_overdue(facts, READY_TIMEOUT):
         return failed(
             facts,
             RestoreStep.READY,
             "ClusterNotReady",
             f"DatabaseCluster {facts.target_name} was created but did not become ready within "
-            f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {facts.target_name}`. "
+            f"{READY_TIMEOUT // timedelta(minutes=1)} minutes; see `kubectl describe dbc {facts.target_name}`. "
             "It is empty: delete it and create a new Restore.",
         )
     verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {facts.target_name} is starting.")
     return in_progress(facts, RestoreStep.READY, verdict, again=timedelta(seconds=5))
 
 
-def _safety(facts: RestoreFacts) -> RestorePlan:
+def _plan_safety_backup(facts: RestoreFacts) -> RestorePlan:
     verdict = Verdict.working(
         "SafetyBackup",
         f"Taking Backup {facts.safety_name} of the data that will be replaced.",
@@ -290,9 +290,9 @@ def _safety(facts: RestoreFacts) -> RestorePlan:
         )
         return failed(facts, RestoreStep.SAFETY, "SafetyBackupFailed", message)
     worked = facts.safety.progress_at  # a Pod that is evicted after hours of work gets time to find another node
-    idle = worked is None or facts.now - worked > in_place.STOP_WITHIN
-    if facts.safety.waiting and idle and late(facts, in_place.STOP_WITHIN):
-        minutes = in_place.STOP_WITHIN // timedelta(minutes=1)
+    idle = worked is None or facts.now - worked > in_place.STOP_TIMEOUT
+    if facts.safety.waiting and idle and is_overdue(facts, in_place.STOP_TIMEOUT):
+        minutes = in_place.STOP_TIMEOUT // timedelta(minutes=1)
         message = (
             f"The safety backup {facts.safety_name} did not start within {minutes} minutes, and clients are "
             f"refused while it waits. {facts.safety.waiting} Nothing was changed; the cluster serves its data "
@@ -313,13 +313,13 @@ def _prepare(facts: RestoreFacts) -> RestorePlan:
         return failed(facts, RestoreStep.PREPARE, "TargetHasData", message)
     if hold is not None and hold.volume:
         return done(facts, RestoreStep.PREPARE)
-    if late(facts, READY_WITHIN):
+    if is_overdue(facts, READY_TIMEOUT):
         return failed(
             facts,
             RestoreStep.PREPARE,
             "ClusterNotReady",
             f"DatabaseCluster {name} was created but got no volume within "
-            f"{READY_WITHIN // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. "
+            f"{READY_TIMEOUT // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. "
             f"{_held(facts)}",
         )
     verdict = Verdict.working("WaitingForVolume", f"The first volume of {name} is being created.")
@@ -345,7 +345,7 @@ def _start(facts: RestoreFacts) -> RestorePlan:
         )
         return failed(facts, RestoreStep.START, "AnotherDatabase", message)
     limit = in_place.starts_within(facts)
-    if late(facts, limit):
+    if is_overdue(facts, limit):
         message = (
             f"The data is restored, but DatabaseCluster {name} did not become ready within "
             f"{limit // timedelta(minutes=1)} minutes; see `kubectl describe dbc {name}`. It keeps trying to "

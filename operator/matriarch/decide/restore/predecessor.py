@@ -92,10 +92,10 @@ class Candidate:
     def __str__(self) -> str:
         until = datetime.fromisoformat(self.until).astimezone(UTC)
         content = size(self.size) if self.method else "no good backup"
-        fate = ", then replaced by an in-place restore or a major upgrade" if self.replaced else ""
+        suffix = ", then replaced by an in-place restore or a major upgrade" if self.replaced else ""
         if self.lost_until and self.method:
-            fate += f"; the later writes until {self.lost_until} need a bad backup"
-        return f"{self.folder} ({content}, written until {until:%Y-%m-%d %H:%M:%S} UTC{fate})"
+            suffix += f"; the later writes until {self.lost_until} need a bad backup"
+        return f"{self.folder} ({content}, written until {until:%Y-%m-%d %H:%M:%S} UTC{suffix})"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -176,14 +176,14 @@ class Choice:
 def merge(results: Mapping[str, SearchResult], requested: str | None = None) -> list[Choice]:
     """Return each candidate folder once, from the store that has its latest data. The newest folder comes first."""
     superseded = {system for result in results.values() for system in result.superseded}
-    found = [
+    choices = [
         Choice(store, candidate)
         for store, result in results.items()
         for candidate in result.candidates
         if candidate.folder == requested or candidate.folder.rpartition("-")[2] not in superseded
     ]
     best: dict[str, Choice] = {}
-    for choice in sorted(found, key=lambda c: (c.candidate.method is not None, c.candidate.until), reverse=True):
+    for choice in sorted(choices, key=lambda c: (c.candidate.method is not None, c.candidate.until), reverse=True):
         first = best.setdefault(choice.candidate.folder, choice)
         if choice.candidate.lost_until > max(first.candidate.until, first.candidate.lost_until):
             candidate = replace(first.candidate, lost_until=choice.candidate.lost_until)
@@ -194,29 +194,31 @@ def merge(results: Mapping[str, SearchResult], requested: str | None = None) -> 
 def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Choice | Verdict | None:
     """Return what to restore, why the cluster must wait, or None to start empty. `results` covers every store."""
     requested = None if any(result.request_done for result in results.values()) else request.folder
-    found = merge(results, requested)
-    skipped = sorted({f for result in results.values() for f in result.skipped} - {c.candidate.folder for c in found})
-    listed = "; ".join(str(choice.candidate) for choice in sorted(found, key=lambda c: c.candidate.replaced))
-    if requested is not None and not (found := [choice for choice in found if choice.candidate.folder == requested]):
+    choices = merge(results, requested)
+    skipped = sorted({f for result in results.values() for f in result.skipped} - {c.candidate.folder for c in choices})
+    listed = "; ".join(str(choice.candidate) for choice in sorted(choices, key=lambda c: c.candidate.replaced))
+    if requested is not None and not (
+        choices := [choice for choice in choices if choice.candidate.folder == requested]
+    ):
         message = f"No store has the folder {requested}: correct spec.bootstrap.fromFolder. Found: {listed or 'none'}."
         return Verdict.stalled("PredecessorNotFound", message)
-    if len(found) > 1:
+    if len(choices) > 1:
         message = f"Several earlier clusters had this name. Set spec.bootstrap.fromFolder to one of: {listed}."
         if requested != request.folder:
             message += " Its current value was used by an earlier cluster; to use that folder again, create a Restore."
-        if any(choice.candidate.replaced for choice in found):
+        if any(choice.candidate.replaced for choice in choices):
             message += (
                 " A folder is restored to its end, including what an in-place restore undid. For an earlier point, "
                 "delete this DatabaseCluster and create a Restore with source.store and a recoveryTarget."
             )
         return Verdict.stalled("SeveralPredecessors", message)
-    if not found:
+    if not choices:
         if not request.required and not skipped:
             return None
         message = "No store has a backup of a cluster with this name and namespace: check the bucket and the prefix."
         return Verdict.stalled("PredecessorNotFound", f"{message} {_TO_START_EMPTY}")
     warning = f"Writes to {', '.join(skipped)} are lost: it ended before its first backup." if skipped else ""
-    candidate = found[0].candidate
+    candidate = choices[0].candidate
     if (obstacle := _obstacle(candidate, request)) is not None:
         return obstacle
     if candidate.lost_until:
@@ -229,7 +231,7 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
         warning = f"The writes after {candidate.until} are lost. {warning}".strip()
     if candidate.replaced:
         warning = f"{warning} Writes after the in-place restore or major upgrade that replaced it are lost.".strip()
-    return Choice(found[0].store, candidate, warning)
+    return Choice(choices[0].store, candidate, warning)
 
 
 def _obstacle(candidate: Candidate, request: BootstrapRequest) -> Verdict | None:

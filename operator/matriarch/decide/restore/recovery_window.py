@@ -99,18 +99,18 @@ def recovery(
             if timeline != base.timeline and not leads(base, line_of):
                 continue
             reached.add(timeline)
-            if timeline != base.timeline and _passed(timeline, line_of, histories, stored):
+            if timeline != base.timeline and _is_empty_timeline(timeline, line_of, histories, stored):
                 continue
             reaches.append(reach(base, timeline, line_of, usable, stored))
     lowest = min((b.timeline for b in bases), default=None)
     for timeline in timelines:
         if lowest is None or timeline < lowest or timeline in histories or timeline in reached:
             continue
-        why = f"cannot be read ({unread[timeline]})" if timeline in unread else "is missing"
-        gaps.append(f"{history_file(timeline)} {why}: the WAL of timeline {timeline} cannot be followed.")
+        cause = f"cannot be read ({unread[timeline]})" if timeline in unread else "is missing"
+        gaps.append(f"{history_file(timeline)} {cause}: the WAL of timeline {timeline} cannot be followed.")
     gaps += [f"{r.backup}, timeline {r.timeline}: {r.gap}" for r in reaches if r.gap]
-    lonely = tuple(t for t in timelines if t not in reached and t in stored.timelines)
-    return RecoveryWindow(tuple(reaches), tuple(gaps), lonely)
+    unreachable = tuple(t for t in timelines if t not in reached and t in stored.timelines)
+    return RecoveryWindow(tuple(reaches), tuple(gaps), unreachable)
 
 
 def merge_periods(periods: Iterable[tuple[datetime, datetime]]) -> list[tuple[datetime, datetime]]:
@@ -129,7 +129,7 @@ def leads(base: BaseBackup, line_of: Iterable[Switch]) -> bool:
     return any(s.parent == base.timeline and s.lsn >= base.stop for s in line_of)
 
 
-def _passed(
+def _is_empty_timeline(
     timeline: int,
     line_of: tuple[Switch, ...],
     histories: Mapping[int, tuple[Switch, ...]],
@@ -146,7 +146,7 @@ def _passed(
     )
 
 
-def begin_of(base: BaseBackup, line_of: Iterable[Switch]) -> list[tuple[int, int]]:
+def timeline_starts(base: BaseBackup, line_of: Iterable[Switch]) -> list[tuple[int, int]]:
     """Return the timelines from the backup's onwards, each with the number of the segment in which it begins."""
     return [(base.timeline, 0)] + [(s.timeline, s.lsn // SEGMENT_SIZE) for s in line_of if s.timeline > base.timeline]
 
@@ -165,7 +165,7 @@ def reach(
 ) -> RecoveryRange:
     """Return how far WAL reaches from `base` on `timeline`. `listed` also has the damaged segments."""
     listed = usable if listed is None else listed
-    begins = begin_of(base, line_of)
+    begins = timeline_starts(base, line_of)
     gap_end = listed.end_of_timeline(timeline)
     if timeline != base.timeline:
         gap_end = max(gap_end, begins[-1][1] + 1)  # without WAL of its own, the timeline's first segment is missing

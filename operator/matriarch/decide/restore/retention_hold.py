@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from matriarch.decide.restore.drill import LastDrill
 
-_SAYS_NOTHING = frozenset(
+_INCONCLUSIVE = frozenset(
     {
         # The drill lacked space, a node or time.
         "TimedOut", "OutOfMemory", "NoRoom", "JobFailed", "JobVanished", "JobRefused", "NoResult", "Cancelled",
@@ -32,13 +32,13 @@ DRILL_FAILED = "DrillFailed"
 
 def blocking_drill(newest_first: Iterable[LastDrill]) -> LastDrill | None:
     """Return the drill that puts retention on hold: the newest conclusive one, if it failed."""
-    telling = next((d for d in newest_first if is_conclusive(d)), None)
-    return telling if telling is not None and not telling.passed else None
+    conclusive = next((d for d in newest_first if is_conclusive(d)), None)
+    return conclusive if conclusive is not None and not conclusive.passed else None
 
 
 def is_conclusive(drill: LastDrill) -> bool:
     """Return whether the drill's outcome is conclusive about the backup."""
-    return drill.passed or (drill.reason not in _SAYS_NOTHING and _FULL not in drill.message)
+    return drill.passed or (drill.reason not in _INCONCLUSIVE and _FULL not in drill.message)
 
 
 def hold_message(drill: LastDrill, schedule: str) -> str:

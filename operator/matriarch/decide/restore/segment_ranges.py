@@ -71,8 +71,8 @@ class SegmentRanges(Mapping[tuple[int, int], datetime]):
 
     def __getitem__(self, key: tuple[int, int]) -> datetime:
         timeline, number = key
-        for found in self.between(timeline, number, number + 1):
-            return self.time_at(found.position)
+        for segment_range in self.between(timeline, number, number + 1):
+            return self.time_at(segment_range.position)
         raise KeyError(key)
 
     def __iter__(self) -> Iterator[tuple[int, int]]:
@@ -95,10 +95,10 @@ class SegmentRanges(Mapping[tuple[int, int], datetime]):
 
     def between(self, timeline: int, first: int, end: int) -> Iterator[SegmentRange]:
         for index in range(bisect_right(self.ranges, (timeline, first), key=_end_of), len(self.ranges)):
-            found = self.ranges[index]
-            if found.timeline != timeline or max(first, found.first) >= end:
+            segment_range = self.ranges[index]
+            if segment_range.timeline != timeline or max(first, segment_range.first) >= end:
                 return
-            yield found.part(first, end)
+            yield segment_range.part(first, end)
 
     def along(self, begins: Sequence[tuple[int, int]], first: int, end: int = NO_END) -> Iterator[SegmentRange]:
         """Yield the ranges that a recovery would read, in order. `begins` has each timeline with its first segment."""

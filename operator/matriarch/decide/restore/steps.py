@@ -11,13 +11,13 @@ from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePla
 from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_job, delay_verdict
 
-READY_WITHIN = timedelta(minutes=30)
+READY_TIMEOUT = timedelta(minutes=30)
 """How long a cluster may take to become ready."""
 
-SOON = timedelta(0)
+IMMEDIATELY = timedelta(0)
 
 
-def late(facts: RestoreFacts, limit: timedelta) -> bool:
+def is_overdue(facts: RestoreFacts, limit: timedelta) -> bool:
     """Return whether the current step has been running for longer than `limit`."""
     return facts.step_started is not None and facts.now - facts.step_started > limit
 
@@ -58,14 +58,14 @@ def plan_job_step(facts: RestoreFacts, step: RestoreStep, what: str, *, after: s
             return failed(facts, step, facts.source.reason, f"{facts.source.message} {after}")
         if job is None:
             return in_progress(
-                facts, step, working, make_job=step, jobs_made=max(1, work.made), again=timedelta(seconds=2)
+                facts, step, working, make_job=step, jobs_created=max(1, work.made), again=timedelta(seconds=2)
             )
-        return in_progress(facts, step, working, jobs_made=work.made, job_noted=True, again=SOON)
+        return in_progress(facts, step, working, jobs_created=work.made, job_noted=True, again=IMMEDIATELY)
     awaited = await_job(job, work.result, what, facts.now, start_within=None)
     if job is None or (awaited.state is WaitState.SUCCEEDED and work.result is None):
         if repeatable and work.made < MAX_JOBS:
             retry = Verdict.working("Retrying", f"The {what} Job is gone without a result and is being recreated.")
-            return in_progress(facts, step, retry, jobs_made=work.made + 1, again=SOON)
+            return in_progress(facts, step, retry, jobs_created=work.made + 1, again=IMMEDIATELY)
         if not repeatable and job is not None:
             return done(facts, step)  # the Job succeeded, and only the counts from its comparison are lost
         outcome = after if repeatable else unknown_outcome_message(facts)
@@ -76,9 +76,9 @@ def plan_job_step(facts: RestoreFacts, step: RestoreStep, what: str, *, after: s
         outcome = after if repeatable or work.result is not None else unknown_outcome_message(facts)
         return failed(facts, step, awaited.reason, f"{awaited.message} {outcome}".rstrip())
     if work.suspended:
-        return in_progress(facts, step, working, jobs_made=work.made, job_noted=True, resume_job=True)
+        return in_progress(facts, step, working, jobs_created=work.made, job_noted=True, resume_job=True)
     working = delay_verdict(job, work.result, what) or working
-    return in_progress(facts, step, working, jobs_made=work.made, job_noted=True)
+    return in_progress(facts, step, working, jobs_created=work.made, job_noted=True)
 
 
 def suspect(facts: RestoreFacts) -> str:
@@ -145,7 +145,7 @@ def done(facts: RestoreFacts, step: RestoreStep, note_target: str | None = None,
         step=following,
         remark=remark,
         note_target=note_target or facts.target_uid,
-        requeue=SOON,
+        requeue=IMMEDIATELY,
     )
 
 
@@ -163,7 +163,7 @@ def in_progress(
     lift: bool = False,
     scale: tuple[Workload, ...] = (),
     start: bool = False,
-    jobs_made: int = 0,
+    jobs_created: int = 0,
     job_noted: bool = False,
     again: timedelta = REQUEUE_DELAY,
 ) -> RestorePlan:
@@ -174,7 +174,7 @@ def in_progress(
         step=step,
         message=verdict.message,
         note_target=facts.target_uid,
-        jobs_made=jobs_made,
+        jobs_created=jobs_created,
         job_noted=job_noted,
         create_cluster=create_cluster,
         create_safety=create_safety,
@@ -196,7 +196,7 @@ def failed(facts: RestoreFacts, step: RestoreStep, reason: str, message: str) ->
         step=step,
         message=message,
         note_target=facts.target_uid,
-        jobs_made=facts.work.made,
+        jobs_created=facts.work.made,
         job_noted=facts.work.noted,
         finished=True,
     )

@@ -12,6 +12,7 @@ from matriarch.common.reasons import Reason
 from matriarch.postgres.kept_schemas import is_kept_schema
 from matriarch.postgres.sql import quote
 
+_MAX_LISTED = 10  # items that are reported individually
 MAX_NAME_BYTES = 63
 COPY_MARK = "Restored by Matriarch"
 """How the comment of a copy begins."""
@@ -53,12 +54,12 @@ def resolve_tables(
 def _resolve(text: str, tables: Collection[TableName], place: str, advice: str) -> TableName:
     # The rows that a restore replaced are older than the backup, so they are taken only with their schema's name.
     eligible = [table for table in tables if not is_kept_schema(table.schema) or table.schema.lower() in text.lower()]
-    found = [table for table in eligible if text in table.spellings()]
-    found = found or [table for table in eligible if text.lower() in map(str.lower, table.spellings())]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        choices = ", ".join(table.sql for table in sorted(found)[:10])
+    matches = [table for table in eligible if text in table.spellings()]
+    matches = matches or [table for table in eligible if text.lower() in map(str.lower, table.spellings())]
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        choices = ", ".join(table.sql for table in sorted(matches)[:_MAX_LISTED])
         raise Refused(f"{text} matches several tables. Name one of them: {choices}.", reason=Reason.BAD_SPEC)
     name = text.rpartition(".")[2].strip('"').lower()
     close = difflib.get_close_matches(name, {table.name.lower() for table in tables})

@@ -14,14 +14,14 @@ from datetime import datetime, timedelta
 from types import MappingProxyType
 
 from matriarch.decide.conditions import Condition
-from matriarch.decide.restore.recovery_window import BaseBackup, begin_of, leads, reach, timeline_at
+from matriarch.decide.restore.recovery_window import BaseBackup, leads, reach, timeline_at, timeline_starts
 from matriarch.decide.restore.segment_ranges import SegmentRanges
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, history_file
 
-SETTLED = timedelta(minutes=10)
+SETTLED_AFTER = timedelta(minutes=10)
 """Files are archived concurrently. Once a file has been stored for this long, no earlier file is still in flight."""
-OVERDUE = timedelta(seconds=90)
+OVERDUE_AFTER = timedelta(seconds=90)
 """The same for a gap that a backup follows. It raises no alarm, and the store's next inspection may be a day away."""
 
 TYPE = "WalContinuous"
@@ -52,8 +52,8 @@ def find_gaps(
     history file exists but cannot be read here, each with the reason.
     """
     stored = SegmentRanges.of(stored)
-    settled = next((at for at in stored.newest_first() if now - stored[at] >= SETTLED), _NO_SEGMENT)
-    overdue = next((at for at in stored.newest_first() if now - stored[at] >= OVERDUE), _NO_SEGMENT)
+    settled = next((at for at in stored.newest_first() if now - stored[at] >= SETTLED_AFTER), _NO_SEGMENT)
+    overdue = next((at for at in stored.newest_first() if now - stored[at] >= OVERDUE_AFTER), _NO_SEGMENT)
     bases = sorted(bases, key=lambda b: b.stop)
     if not bases:
         return "The archive's store has no good physical backup, and WAL alone cannot be restored: take one."
@@ -68,18 +68,18 @@ def find_gaps(
     led = [b for b in bases if b.timeline == timeline or leads(b, line)]
     if not led:
         own = reach(bases[-1], bases[-1].timeline, histories.get(bases[-1].timeline, ()), stored)
-        why = f"no backup leads to timeline {timeline}." if line else f"{history_file(timeline)} is missing."
-        return (WalGap(since=own.last_time, until=None, lacking=why),)
-    found = [reach(b, timeline, line, stored) for b in led]
+        cause = f"no backup leads to timeline {timeline}." if line else f"{history_file(timeline)} is missing."
+        return (WalGap(since=own.last_time, until=None, lacking=cause),)
+    ranges = [reach(b, timeline, line, stored) for b in led]
     begun = min(segments.first for segments in stored.ranges)
     ends: dict[int, WalGap] = {}
-    for base, one in zip(led, found, strict=True):
+    for base, one in zip(led, ranges, strict=True):
         if not one.gap:
             continue
         first = one.last // SEGMENT_SIZE  # the first missing segment
-        following = bisect_right(found, one.last, key=lambda each: each.first)
-        until = found[following].first_time if following < len(found) else None
-        missing = (timeline_at(begin_of(base, line), first), first)
+        following = bisect_right(ranges, one.last, key=lambda each: each.first)
+        until = ranges[following].first_time if following < len(ranges) else None
+        missing = (timeline_at(timeline_starts(base, line), first), first)
         if missing > (settled if until is None else overdue):  # it may be in flight
             continue
         if until is None or first >= begun:  # WAL from before archiving began is not a gap

@@ -37,13 +37,13 @@ def definition_changes(desired: DesiredRole, roles: Roles) -> list[Change]:
     for login in login_roles(desired.name):
         if login not in roles and (desired.credentials is None or login != desired.credentials.username):
             continue
-        found = roles.get(login, ActualRole())
+        existing = roles.get(login, ActualRole())
         is_expected = desired.credentials is not None and desired.credentials.is_new
-        setup = [*_attributes(login, attributes, limit, roles), *_memberships(login, {desired.name: True}, found)]
+        setup = [*_attributes(login, attributes, limit, roles), *_memberships(login, {desired.name: True}, existing)]
         changes += [Change(change.sql, change.summary, not is_expected) for change in setup]
-        copied = _settings(login, {**settings, ("", "role"): desired.name}, found)
+        copied = _settings(login, {**settings, ("", "role"): desired.name}, existing)
         changes += [Change(change.sql, change.summary, is_drift=False) for change in copied]
-        changes += _password(login, desired.credentials, found)
+        changes += _password(login, desired.credentials, existing)
     return changes
 
 
@@ -59,13 +59,13 @@ def membership_changes(desired: DesiredRole, roles: Roles) -> list[Change]:
 
 def reachable_roles(groups: frozenset[str], roles: Roles) -> set[str]:
     """Return the existing roles that a member of `groups` belongs to, directly or not."""
-    found = set()
+    reachable = set()
     pending = list(groups)
     while pending:
-        if (name := pending.pop()) in roles and name not in found:
-            found.add(name)
+        if (name := pending.pop()) in roles and name not in reachable:
+            reachable.add(name)
             pending += [membership.role for membership in roles[name].memberships]
-    return found
+    return reachable
 
 
 def _attributes(name: str, attributes: Mapping[str, bool], limit: int, roles: Roles) -> Iterator[Change]:

@@ -31,7 +31,7 @@ _HISTORY_TABLE = re.compile(
 
 def privilege_changes(desired: DesiredRole, catalog: DatabaseCatalog) -> list[Change]:
     """Return the grants and revocations that leave the role with exactly its privileges in the schemas it covers."""
-    wanted: dict[Target, frozenset[str]] = defaultdict(frozenset)
+    requested: dict[Target, frozenset[str]] = defaultdict(frozenset)
     partitions = {} if desired.attributes.get("BYPASSRLS") else catalog.unprotected_partitions
     for grant in desired.grants:
         for target, owner, privileges in _expand(grant, catalog):
@@ -40,19 +40,19 @@ def privilege_changes(desired: DesiredRole, catalog: DatabaseCatalog) -> list[Ch
             if owner.startswith("matriarch_"):  # The operator's tables, such as the audit log, can only be read.
                 privileges &= {"USAGE"} if target.kind == "SCHEMA" else {"SELECT"}  # noqa: PLW2901
             if owner != desired.name:
-                wanted[target] |= privileges
+                requested[target] |= privileges
     schemas = desired.schemas
     present = catalog.privileges.get(desired.name, {})
     held = {t: p for t, p in present.items() if t.schema in schemas}
     for partition, table in partitions.items():
         if table.schema in schemas:
             # TimescaleDB copies a grant on the table to its chunks. The revocations below come after the grants.
-            copied = wanted[table] - held.get(table, _NONE) - wanted[partition]
+            copied = requested[table] - held.get(table, _NONE) - requested[partition]
             held[partition] = present.get(partition, _NONE) | copied
     batches: dict[tuple[str, str, str], list[Target]] = defaultdict(list)
-    for target in {*wanted, *held}:
+    for target in {*requested, *held}:
         has = held.get(target, _NONE)
-        needs = wanted[target]
+        needs = requested[target]
         for verb, privileges in (("REVOKE", has - needs), ("GRANT", needs - has)):
             if privileges:
                 batches[verb, ", ".join(sorted(privileges)), target.kind].append(target)

@@ -47,8 +47,8 @@ def _selects(selector: Object, labels: Mapping[str, str]) -> bool:
     for expression in selector.get("matchExpressions") or ():
         key = expression["key"]
         operator = expression["operator"]
-        found = labels.get(key) in (expression.get("values") or ()) if operator in ("In", "NotIn") else key in labels
-        if found != (operator in ("In", "Exists")):
+        matches = labels.get(key) in (expression.get("values") or ()) if operator in ("In", "NotIn") else key in labels
+        if matches != (operator in ("In", "Exists")):
             return False
     return all(labels.get(key) == value for key, value in (selector.get("matchLabels") or {}).items())
 

@@ -92,7 +92,7 @@ def _unencrypted_backups(facts: SecurityFacts) -> Iterator[Finding]:
         title = f"The changes that {cluster} ships with Litestream are not encrypted"
         fix = "Encrypt the bucket and restrict access to it, or remove spec.backup.shipping."
         yield Finding("unencrypted-shipping", "warning", cluster, title, fix)
-    plain = [each["metadata"]["name"] for each in facts.backups if status_of(each).get("encrypted") is False]
+    plain = [backup["metadata"]["name"] for backup in facts.backups if status_of(backup).get("encrypted") is False]
     if plain:
         yield Finding(
             "unencrypted-backups",

@@ -79,8 +79,8 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
     stoppable = pod is not None and not pod.terminating
     if facts.awaits_volume and storage_class.has_wrong_class(claim, pod, facts.storage_class):
         verdict = Verdict.working("Creating", "Recreating the PVC with the corrected storage class.")
-        why = "the storage class was corrected"
-        return SqlitePlan(verdict=verdict, discard_claim=True, delete_pod=stoppable, why_deleted=why)
+        cause = "the storage class was corrected"
+        return SqlitePlan(verdict=verdict, discard_claim=True, delete_pod=stoppable, why_deleted=cause)
     if facts.hibernates:
         stopping = Verdict.working("Hibernating", f"Stopping {facts.instance}.")
         return SqlitePlan(
@@ -98,7 +98,7 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
         elif facts.awaits_restore:
             verdict = Verdict.working("Restoring", "Waiting for the Restore that created this cluster.")
         else:
-            verdict = _growing(facts) or verdict
+            verdict = _expansion_verdict(facts) or verdict
     return SqlitePlan(
         verdict=verdict,
         create_claim=claim is None,
@@ -151,7 +151,7 @@ def availability(facts: SqliteFacts) -> Verdict:
     pod = facts.pod
     if report is not None and report.free_bytes < FULL_BELOW:
         message = f"The volume {facts.instance} is full, so writes fail. Raise spec.storage.size."
-        return _growing(facts) or Verdict.stalled("VolumeFull", message)
+        return _expansion_verdict(facts) or Verdict.stalled("VolumeFull", message)
     if report is not None and report.fault is not None:
         return Verdict.stalled(report.fault.reason, report.fault.message)
     if is_pod_ready(facts):
@@ -161,7 +161,7 @@ def availability(facts: SqliteFacts) -> Verdict:
     return Verdict.working(reason, f"Pod {facts.instance} is not ready{cause}.")
 
 
-def _growing(facts: SqliteFacts) -> Verdict | None:
+def _expansion_verdict(facts: SqliteFacts) -> Verdict | None:
     claim = facts.claim
     if claim is None or (claim.capacity or claim.requested) >= facts.storage_bytes:
         return None
@@ -170,7 +170,7 @@ def _growing(facts: SqliteFacts) -> Verdict | None:
     return Verdict.working("VolumeGrowing", message)
 
 
-def not_grown(facts: SqliteFacts, error: str) -> Verdict:
+def rejected_expansion_verdict(facts: SqliteFacts, error: str) -> Verdict:
     """Return the verdict for an expansion that the API server rejected with `error`."""
     assert facts.claim is not None
     message = (
@@ -184,30 +184,30 @@ def cluster_conditions(facts: SqliteFacts, verdict: Verdict) -> list[Condition]:
     """Return the cluster's conditions, except those of the backup reconciler."""
     if facts.hibernates:
         return hibernation_conditions(verdict, stopped=facts.pod is None)
-    found = readiness_conditions(verdict)
+    conditions = readiness_conditions(verdict)
     report = facts.report
     available = availability(facts)
     if available.standing is Readiness.READY:
-        found.append(Condition("Available", "True", "PrimaryServes", f"{facts.instance} accepts writes."))
+        conditions.append(Condition("Available", "True", "PrimaryServes", f"{facts.instance} accepts writes."))
     else:
         cause = _obstacle(facts) or available
-        found.append(Condition("Available", "False", cause.reason, cause.message))
+        conditions.append(Condition("Available", "False", cause.reason, cause.message))
     if report is not None and report.free_bytes < LOW_BELOW * report.total_bytes:
         message = f"The volume {facts.instance} has {size(report.free_bytes)} free. Raise spec.storage.size."
-        found.append(Condition("VolumePressure", "True", "SeeMessage", message))
+        conditions.append(Condition("VolumePressure", "True", "SeeMessage", message))
     if expansion := unfinished_expansion({facts.instance: facts.claim}, facts.storage_bytes):
-        found.append(Condition("VolumesExpanded", "False", expansion.reason, expansion.message))
+        conditions.append(Condition("VolumesExpanded", "False", expansion.reason, expansion.message))
     if report is not None and report.replaced_files:
         message = (
             "Restores have kept the files that they replaced. When they are no longer needed, run: "
             f"kubectl exec {facts.instance} -- rm {' '.join(report.replaced_files)}"
         )
-        found.append(Condition("ReplacedDataKept", "True", "NotConfirmed", message))
+        conditions.append(Condition("ReplacedDataKept", "True", "NotConfirmed", message))
     advice = [
         f"The annotation {name} does not apply to engine sqlite: remove it." for name in facts.ignored_annotations
     ]
     if facts.claim is not None and facts.claim.requested > facts.storage_bytes:
         advice.append(f"The volume cannot shrink: set spec.storage.size to {size_text(facts.claim.requested)}.")
     if advice:
-        found.append(Condition("Advice", "True", "ReviewSpec", " ".join(advice)))
-    return found
+        conditions.append(Condition("Advice", "True", "ReviewSpec", " ".join(advice)))
+    return conditions

@@ -12,7 +12,7 @@ from datetime import timedelta
 from matriarch.common.progress import size
 from matriarch.decide.restore.application import GATE_TIMEOUT, POLL_INTERVAL
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep, SqliteRestoreFacts
-from matriarch.decide.restore.steps import done, failed, in_progress, late, target_lost
+from matriarch.decide.restore.steps import done, failed, in_progress, is_overdue, target_lost
 from matriarch.decide.verdict import Verdict
 
 _UNCHANGED = "Nothing was changed."
@@ -35,9 +35,8 @@ def plan_step(facts: RestoreFacts, sqlite: SqliteRestoreFacts, step: RestoreStep
             f"the current file. Raise spec.storage.size and create a new Restore. {_UNCHANGED}"
         )
         return failed(facts, step, "NoRoom", message)
-    if (
-        step is RestoreStep.CLOSE and facts.safety is None
-    ):  # a safety backup that exists too early fails as for PostgreSQL
+    # A safety backup that exists too early fails as for PostgreSQL.
+    if step is RestoreStep.CLOSE and facts.safety is None:
         return target_lost(facts, step) or _wait_until_unused(facts, sqlite)
     if step is RestoreStep.OPEN:
         return done(facts, step)
@@ -48,7 +47,7 @@ def _wait_until_unused(facts: RestoreFacts, sqlite: SqliteRestoreFacts) -> Resto
     if not sqlite.users:
         return done(facts, RestoreStep.CLOSE)
     pods = ", ".join(sqlite.users[:5])
-    if late(facts, GATE_TIMEOUT):
+    if is_overdue(facts, GATE_TIMEOUT):
         message = (
             f"The volume was still mounted by {pods} after {GATE_TIMEOUT // timedelta(minutes=1)} minutes. "
             f"{_UNCHANGED} Stop these Pods, or select their workloads with inPlace.applicationSelector."

@@ -12,6 +12,7 @@ from matriarch.decide.jobs import Phase
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Verdict
 
+_MAX_MESSAGE_LENGTH = 4000  # characters; within the limit of a condition's message
 POINT_INTERVAL = timedelta(seconds=45)
 """With polling and archiving, this leaves the newest restore point at most about a minute old."""
 
@@ -37,11 +38,13 @@ def combine(kind: str, parts: Sequence[Part], *, needs_all: bool = True) -> Verd
     """
     failed = [part for part in parts if part.phase is Phase.FAILED]
     if failed and (needs_all or len(failed) == len(parts)):
-        return Verdict.stalled("MemberFailed", f"{kind} {failed[0].name} failed: {failed[0].message}"[:4000])
+        return Verdict.stalled(
+            "MemberFailed", f"{kind} {failed[0].name} failed: {failed[0].message}"[:_MAX_MESSAGE_LENGTH]
+        )
     if waiting := [part for part in parts if part.phase not in (Phase.COMPLETE, Phase.FAILED)]:
         done = f"{len(parts) - len(waiting)} of {len(parts)} members are done."
         message = f"{done} {kind} {waiting[0].name}: {waiting[0].message or 'not started yet.'}"
-        return Verdict.working("WaitingForMembers", message[:4000])
+        return Verdict.working("WaitingForMembers", message[:_MAX_MESSAGE_LENGTH])
     return None
 
 

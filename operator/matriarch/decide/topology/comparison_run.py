@@ -9,12 +9,13 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from enum import Enum, StrEnum, auto
 
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.decide.backup.outcome import BackupOutcome
-from matriarch.decide.jobs import BEGINS_WITHIN, JobFacts, Result
+from matriarch.decide.jobs import START_TIMEOUT, JobFacts, Result
 from matriarch.decide.waits import WaitState, await_backup, await_job
 
-LONGEST_WAIT = timedelta(hours=1)  # A repair must not pause writes long after it was requested.
-LONGEST_BACKUP = timedelta(days=1)
+MAX_WAIT = timedelta(hours=1)  # A repair must not pause writes long after it was requested.
+BACKUP_TIMEOUT = timedelta(days=1)
 _ACTIVITY_INTERVAL = timedelta(minutes=1)  # limits status updates
 
 
@@ -108,7 +109,7 @@ def _start(run: ComparisonState, facts: ComparisonFacts) -> ComparisonPlan:
     if facts.other_operation or facts.unavailable:
         other = facts.other_operation
         awaited = f"the operation {other}" if other else f"writer {facts.unavailable[0]}"
-        if facts.now - run.started_at > LONGEST_WAIT:
+        if facts.now - run.started_at > MAX_WAIT:
             return fail_comparison(run, facts.now, "TimedOut", f"It waited an hour for {awaited}. Nothing was changed.")
         return ComparisonPlan(replace(run, message=f"Waiting for {awaited}."))
     if not run.is_repair:
@@ -126,7 +127,7 @@ def _backup_step(run: ComparisonState, facts: ComparisonFacts) -> ComparisonPlan
             return fail_comparison(run, facts.now, "BackupFailed", f"Nothing was changed. {cause}")
     if all(backup.state is WaitState.SUCCEEDED for backup in backups.values()):
         return _enter_job_step(run)
-    if facts.now - run.started_at > LONGEST_BACKUP:
+    if facts.now - run.started_at > BACKUP_TIMEOUT:
         message = "The Backups did not finish within a day. Nothing was changed."
         return fail_comparison(run, facts.now, "TimedOut", message)
     return ComparisonPlan(run)
@@ -143,7 +144,7 @@ def _job_step(run: ComparisonState, facts: ComparisonFacts) -> ComparisonPlan:
         if run.job is not None:
             return fail_comparison(run, now, "JobDeleted", f"Job {name} was deleted before its result was read.")
         return ComparisonPlan(replace(run, job=name), ComparisonAction.CREATE_JOB)
-    what, limit = ("repair", BEGINS_WITHIN) if run.is_repair else ("comparison", None)
+    what, limit = ("repair", START_TIMEOUT) if run.is_repair else ("comparison", None)
     job = await_job(facts.job, facts.result, what, now, start_within=limit, active_at=run.active_at, needs_result=True)
     if job.state is WaitState.SUCCEEDED:
         return _finish(run, now, ComparisonPhase.COMPLETE, job.reason, job.message)
@@ -156,8 +157,8 @@ def _job_step(run: ComparisonState, facts: ComparisonFacts) -> ComparisonPlan:
     if run.is_repair and has_pod and now - (run.active_at or run.started_at) > _ACTIVITY_INTERVAL:
         run = replace(run, active_at=now)
     activity = f"Copying rows from {run.source}. Writes pause." if run.is_repair else "Comparing the writers."
-    return ComparisonPlan(replace(run, job=name, message=job.message[:1024] or activity))
+    return ComparisonPlan(replace(run, job=name, message=job.message[:MAX_STATUS_TEXT] or activity))
 
 
 def _finish(run: ComparisonState, now: datetime, phase: ComparisonPhase, reason: str, message: str) -> ComparisonPlan:
-    return ComparisonPlan(replace(run, phase=phase, reason=reason, message=message[:1024], finished_at=now))
+    return ComparisonPlan(replace(run, phase=phase, reason=reason, message=message[:MAX_STATUS_TEXT], finished_at=now))

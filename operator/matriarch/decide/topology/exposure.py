@@ -20,9 +20,9 @@ def sharded_exposure(
 
 def writers_exposure(members: Mapping[str, ObjectiveFacts], lags: Sequence[int | None]) -> Exposure:
     """One writer's archive is enough while it receives the others' writes. A lag is None while its link is down."""
-    found = sorted(_each(members), key=_seconds) or [Exposure(None, "no writer is active yet.")]
-    best = found[0]
-    worst = found[-1]
+    exposures = sorted(_each(members), key=_seconds) or [Exposure(None, "no writer is active yet.")]
+    best = exposures[0]
+    worst = exposures[-1]
     if best.seconds is None or not lags or None in lags:
         return worst
     if lag := max(lag or 0 for lag in lags):

@@ -20,7 +20,9 @@ def wanted_members(mode: str, count: int) -> tuple[str, ...]:
 
 
 def role_of(member: str) -> Literal["writer", "coordinator", "shard"]:
-    return "coordinator" if member == COORDINATOR else "writer" if member.startswith("w") else "shard"
+    if member == COORDINATOR:
+        return "coordinator"
+    return "writer" if member.startswith("w") else "shard"
 
 
 def next_states(

@@ -44,11 +44,11 @@ def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]
         )
         return verdict, hibernation_conditions(verdict, stopped=stopped)
     verdict = _verdict(facts)
-    found = [*readiness_conditions(verdict), _available(facts, verdict)]
+    conditions = [*readiness_conditions(verdict), _available(facts, verdict)]
     if facts.warnings:
         reasons, messages = zip(*facts.warnings, strict=True)
-        found.append(Condition("Advice", "True", reasons[0], " ".join(messages)))
-    return verdict, found
+        conditions.append(Condition("Advice", "True", reasons[0], " ".join(messages)))
+    return verdict, conditions
 
 
 def _verdict(facts: TopologyFacts) -> Verdict:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.decide.objects import without_none
 
 Status = Mapping[str, Any]
@@ -19,13 +20,13 @@ def drill_state(copies: Mapping[str, Status]) -> dict[str, Any]:
     """Return `status.drill`. A request is handled once every member has handled it."""
     states = [copy.get("drill") or {} for copy in copies.values()]
     handled = {state.get("handled") for state in states}
-    found = {
+    fields = {
         "handled": handled.pop() if len(handled) == 1 else None,
         "active": next((state["active"] for state in states if "active" in state), None),
         "nextRun": min((state["nextRun"] for state in states if "nextRun" in state), default=None),
         "lastRun": max((state["lastRun"] for state in states if "lastRun" in state), default=None),
     }
-    return without_none(found)
+    return without_none(fields)
 
 
 def drill_record(copies: Mapping[str, Status]) -> dict[str, Any] | None:
@@ -33,7 +34,7 @@ def drill_record(copies: Mapping[str, Status]) -> dict[str, Any] | None:
     records = {name: copy["lastDrill"] for name, copy in copies.items() if "lastDrill" in copy}
     for name, record in records.items():
         if record["result"] != "Passed":
-            return {**record, "message": f"{name}: {record.get('message', '')}"[:1024]}
+            return {**record, "message": f"{name}: {record.get('message', '')}"[:MAX_STATUS_TEXT]}
     is_one_round = len({record.get("scheduledFor") for record in records.values()}) == 1
     if len(records) < len(copies) or not is_one_round or "active" in drill_state(copies):
         return None
@@ -50,10 +51,10 @@ def drill_record(copies: Mapping[str, Status]) -> dict[str, Any] | None:
 def retention_state(copies: Mapping[str, Status]) -> dict[str, Any]:
     """Return `status.retention`. A backup counts as kept while every member keeps one."""
     runs = {name: copy["retention"] for name, copy in copies.items() if "retention" in copy}
-    found: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     for key, pick in (("finishedAt", min), ("kept", min), ("deleted", max), ("expiringTotal", max)):
         if values := [run[key] for run in runs.values() if key in run]:
-            found[key] = pick(values)
+            fields[key] = pick(values)
     if frozen := [f"{name}: {run['frozen']}" for name, run in runs.items() if "frozen" in run]:
-        found["frozen"] = frozen[0][:1024]
-    return found
+        fields["frozen"] = frozen[0][:MAX_STATUS_TEXT]
+    return fields

@@ -115,13 +115,13 @@ def _group_jumps(steps: Indexes, sizes: Values) -> list[Jump]:
 
 def _continue_jumps(jumps: list[Jump], smooth: Values, now: int) -> Values:
     """Return the median sum of future jumps at each step from `now`. `smooth` is the series without any jumps."""
-    none = np.zeros(len(smooth) - now)
+    zeros = np.zeros(len(smooth) - now)
     if len(jumps) < 2:
-        return none
+        return zeros
     large = np.quantile([abs(jump.size) for jump in jumps], 0.75)
     jumps = [jump for jump in jumps if abs(jump.size) >= large / 4]
     if len(jumps) < (3 if jumps[0].size > 0 else 2):  # Two imports are no reason to warn of a third.
-        return none
+        return zeros
     steps = np.array([jump.step for jump in jumps])
     sizes = np.array([jump.size for jump in jumps])
     # A scheduled job recurs after some time, and autovacuum after some growth. The more regular measure is used.
@@ -132,10 +132,10 @@ def _continue_jumps(jumps: list[Jump], smooth: Values, now: int) -> Values:
     intervals = np.diff(clock[steps])
     elapsed = clock[now - 1 :] - clock[steps[-1]]
     if elapsed[0] > 1.5 * intervals.max():
-        return none  # They have stopped, as when an old transaction blocks vacuum.
+        return zeros  # They have stopped, as when an old transaction blocks vacuum.
     random = np.random.default_rng(0)
     variance = (intervals.std() / intervals.mean()) ** 2 * (1 + 2 / len(intervals)) + 1e-6
-    count = min(len(none), int(2 * elapsed[-1] / intervals.mean()) + 2)
+    count = min(len(zeros), int(2 * elapsed[-1] / intervals.mean()) + 2)
     draws = random.gamma(1 / variance, intervals.mean() * variance, (_SIMULATIONS, count))
     pending = draws[draws > elapsed[0]]
     draws[:, 0] = random.choice(pending, _SIMULATIONS) if len(pending) else elapsed[1]

@@ -65,19 +65,20 @@ class Comparison(NamedTuple):
 
 def comparisons(plan: Plan) -> list[Comparison]:
     """Return the conditions on the user's tables, by the aliases of `Plan.scans`."""
-    found: list[Comparison] = []
+    result: list[Comparison] = []
     for node in plan.nodes():
         if node["Node Type"] != "Aggregate":  # Its filter is the HAVING clause.
             for condition in filter(None, map(node.get, CONDITIONS)):
-                found += _parse(plan, condition, "filter")
-    return list(dict.fromkeys(found))
+                result += _parse(plan, condition, "filter")
+    return list(dict.fromkeys(result))
 
 
 def distances(plan: Plan) -> Iterator[Comparison]:
     """Yield the operations by which a plan with a LIMIT sorts first, such as the distance to a vector."""
-    for node in plan.nodes() if plan.has("Limit") else ():
-        for expression in node.get("Sort Key", ())[:1]:
-            yield from _parse(plan, expression, "ordering")
+    if plan.has("Limit"):
+        for node in plan.nodes():
+            for expression in node.get("Sort Key", ())[:1]:
+                yield from _parse(plan, expression, "ordering")
 
 
 def orderings(plan: Plan) -> Iterator[tuple[str, list[IndexKey]]]:
@@ -86,13 +87,14 @@ def orderings(plan: Plan) -> Iterator[tuple[str, list[IndexKey]]]:
     for node in plan.nodes():
         alias = ""
         keys = []
-        for text in node.get("Sort Key", ()) if has_limit else ():
-            match = _ORDER.fullmatch(text)
-            parsed = match and _parse_key(plan, _unwrap(match[1]))
-            if not match or not parsed or alias not in ("", parsed[0]) or not parsed[1].is_complete:
-                break
-            alias = parsed[0]
-            keys.append(parsed[1]._replace(options=match[2]))
+        if has_limit:
+            for text in node.get("Sort Key", ()):
+                match = _ORDER.fullmatch(text)
+                parsed = match and _parse_key(plan, _unwrap(match[1]))
+                if not match or not parsed or alias not in ("", parsed[0]) or not parsed[1].is_complete:
+                    break
+                alias = parsed[0]
+                keys.append(parsed[1]._replace(options=match[2]))
         if keys:
             yield alias, keys
         if node["Node Type"] == "Aggregate" and node.get("Strategy") == "Plain":

@@ -9,6 +9,7 @@ from matriarch.insights.postgresql import health_facts as facts
 from matriarch.reports.activity import RunningStatement
 from matriarch.reports.insights import Finding, Severity, Value
 
+_MAX_LISTED = 20  # items that are reported individually
 MIB = 1 << 20
 LOCK_WAIT_SECONDS = 1.0  # as log_lock_waits with the default deadlock_timeout
 CRITICAL_LOCK_WAIT_SECONDS = 60.0
@@ -78,7 +79,7 @@ def blocking_chains(sessions: Sequence[RunningStatement]) -> Iterator[Finding]:
             evidence={
                 **_session_evidence(root),
                 "blockedSessions": len(blocked),
-                "blockedPids": ", ".join(map(str, sorted(blocked)[:20])),
+                "blockedPids": ", ".join(map(str, sorted(blocked)[:_MAX_LISTED])),
                 "chainDepth": depth,
                 "waitingSeconds": _rounded(longest.waiting_seconds),
             },
@@ -206,22 +207,22 @@ def invalid_indexes(database: str, indexes: Iterable[facts.InvalidIndex]) -> Ite
 
 
 def dead_rows(database: str, tables: Iterable[facts.DeadRows]) -> Iterator[Finding]:
-    for each in tables:
-        share = each.dead_rows / max(1, each.dead_rows + each.live_rows)
-        if each.dead_rows >= DEAD_ROWS and share >= DEAD_SHARE:
+    for table in tables:
+        share = table.dead_rows / max(1, table.dead_rows + table.live_rows)
+        if table.dead_rows >= DEAD_ROWS and share >= DEAD_SHARE:
             yield Finding(
                 id="dead-rows",
                 severity="warning",
-                subject=each.table,
-                title=f"{share:.0%} of the rows in {each.table} are dead",
+                subject=table.table,
+                title=f"{share:.0%} of the rows in {table.table} are dead",
                 fix="Vacuum the table. If the dead rows remain, an old transaction or a replication slot holds them. "
                 "If they return, lower the table's autovacuum_vacuum_scale_factor.",
                 evidence={
-                    "deadRows": each.dead_rows,
-                    "liveRows": each.live_rows,
-                    "sinceVacuumSeconds": _rounded(each.seconds_since_vacuum),
+                    "deadRows": table.dead_rows,
+                    "liveRows": table.live_rows,
+                    "sinceVacuumSeconds": _rounded(table.seconds_since_vacuum),
                 },
-                sql=f"VACUUM (ANALYZE) {each.table};",
+                sql=f"VACUUM (ANALYZE) {table.table};",
                 database=database,
             )
 
@@ -247,42 +248,42 @@ def bloat(database: str, relations: Iterable[facts.RelationSize]) -> Iterator[Fi
 
 
 def sequence_exhaustion(database: str, sequences: Iterable[facts.SequenceUse]) -> Iterator[Finding]:
-    for each in sequences:
+    for sequence in sequences:
         # A descending sequence is mirrored, so that all values grow.
-        sign = 1 if each.increment > 0 else -1
-        low, high = sorted((sign * each.minimum, sign * each.maximum))
-        column_high = 2 ** (8 * (each.column_bytes or 8) - 1) - (sign > 0)
-        if each.cycles and high <= column_high:
+        sign = 1 if sequence.increment > 0 else -1
+        low, high = sorted((sign * sequence.minimum, sign * sequence.maximum))
+        column_high = 2 ** (8 * (sequence.column_bytes or 8) - 1) - (sign > 0)
+        if sequence.cycles and high <= column_high:
             continue
         limit = min(high, column_high)
-        origin = max(low, min(sign * each.start, 0))
-        last = sign * each.last_value
+        origin = max(low, min(sign * sequence.start, 0))
+        last = sign * sequence.last_value
         share = min(1.0, (last - origin) / (limit - origin)) if limit > origin else 1.0
         if share < SEQUENCE_SHARE:
             continue
-        column_is_full = column_high <= high and each.column_bytes in (2, 4)
-        steps = [f"ALTER TABLE {each.table} ALTER COLUMN {each.column} TYPE bigint;"] if column_is_full else []
+        column_is_full = column_high <= high and sequence.column_bytes in (2, 4)
+        steps = [f"ALTER TABLE {sequence.table} ALTER COLUMN {sequence.column} TYPE bigint;"] if column_is_full else []
         if high < 2**63 - 1:
-            steps.append(f"ALTER SEQUENCE {each.name} AS bigint NO {'MAXVALUE' if sign > 0 else 'MINVALUE'};")
+            steps.append(f"ALTER SEQUENCE {sequence.name} AS bigint NO {'MAXVALUE' if sign > 0 else 'MINVALUE'};")
         obstacle = ""
-        if column_is_full and each.dependents:  # PostgreSQL would reject the statement.
+        if column_is_full and sequence.dependents:  # PostgreSQL would reject the statement.
             steps = []
-            obstacle = f" In the same migration, drop and create again: {each.dependents}."
-        column = f"{each.table}.{each.column}" if each.table else None
+            obstacle = f" In the same migration, drop and create again: {sequence.dependents}."
+        column = f"{sequence.table}.{sequence.column}" if sequence.table else None
         yield Finding(
             id="sequence-exhaustion",
             severity=_severity(critical=share >= CRITICAL_SEQUENCE_SHARE),
-            subject=each.name,
-            title=f"The sequence {each.name} has used {share:.0%} of "
+            subject=sequence.name,
+            title=f"The sequence {sequence.name} has used {share:.0%} of "
             + (f"the values that fit into {column}" if column_is_full else "its values"),
             fix="Change the column, and the columns that refer to it, to bigint before inserts fail. This rewrites the "
             f"table and blocks it meanwhile.{obstacle}"
             if column_is_full
             else "Extend the sequence's range, or restart it in an unused range, before inserts fail.",
             evidence={
-                "lastValue": each.last_value,
+                "lastValue": sequence.last_value,
                 "limit": sign * limit,
-                "remainingValues": max(0, (limit - last) // abs(each.increment)),
+                "remainingValues": max(0, (limit - last) // abs(sequence.increment)),
                 "column": column,
             },
             sql=" ".join(steps) or None,

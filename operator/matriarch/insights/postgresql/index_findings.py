@@ -153,8 +153,8 @@ def current_usage(
     """Return the fresh usage of this instance, then that of each standby, or None if any is missing."""
     fresh = {one.instance: one for one in sorted(usage, key=lambda one: one.time) if now - one.time <= HOUR}
     # The application name of an instance ends in its incarnation.
-    found = [fresh.get(instance), *(fresh.get(name) or fresh.get(name.rpartition("-")[0]) for name in standbys)]
-    return [one for one in found if one] if all(found) else None
+    usages = [fresh.get(instance), *(fresh.get(name) or fresh.get(name.rpartition("-")[0]) for name in standbys)]
+    return [one for one in usages if one] if all(usages) else None
 
 
 def unused_indexes(

@@ -100,28 +100,28 @@ def _relation_rows(database: str, report: RelationReport) -> list[Row]:
         rows.append(Row(name, database, "skipped", detail=detail))
 
     if not report.used_amcheck and (report.checked or report.unread or report.denied):
-        why = "amcheck is not installed, or this role may not execute it"
-        skipped("amcheck", f"Indexes, sequences, large objects and catalogs were not checked: {why}.")
+        reason = "amcheck is not installed, or this role may not execute it"
+        skipped("amcheck", f"Indexes, sequences, large objects and catalogs were not checked: {reason}.")
     for name, fault, is_index in report.damaged:
         rows.append(
             Row(check, database, "failed", name, f"{fault}. {'REINDEX it' if is_index else 'Restore a backup'}.")
         )
     if report.checked and not report.damaged:
-        what = (
+        scope = (
             "tables, TOAST tables, sequences and B-tree indexes, including catalogs"
             if report.used_amcheck
             else "tables"
         )
         recounted = f"Tables compared with an index for lost rows: {report.recounted}."
-        rows.append(Row(check, database, "ok", detail=f"No damage found in {report.checked} {what}. {recounted}"))
+        rows.append(Row(check, database, "ok", detail=f"No damage found in {report.checked} {scope}. {recounted}"))
     if report.unsupported:
-        skipped(check, f"These kinds of relation cannot be checked: {_some(report.unsupported)}.")
+        skipped(check, f"These kinds of relation cannot be checked: {_abbreviate(report.unsupported)}.")
     if report.denied:
-        skipped(check, f"Privileges or row security hide {_some(report.denied)}. amcheck can read them.")
+        skipped(check, f"Privileges or row security hide {_abbreviate(report.denied)}. amcheck can read them.")
     if report.unread:
-        skipped("coverage", f"Not read: {_some(list(report.unread))} ({next(iter(report.unread.values()))}).")
+        skipped("coverage", f"Not read: {_abbreviate(list(report.unread))} ({next(iter(report.unread.values()))}).")
     return rows
 
 
-def _some(names: Sequence[str]) -> str:
+def _abbreviate(names: Sequence[str]) -> str:
     return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")

@@ -8,6 +8,7 @@ from matriarch.common.progress import duration
 from matriarch.reports.activity import RunningStatement
 from matriarch.reports.insights import Finding
 
+_MAX_LISTED = 20  # items that are reported individually
 LONG_SECONDS = 60.0
 
 
@@ -33,7 +34,7 @@ def long_statements(sessions: Iterable[RunningStatement]) -> Iterator[Finding]:
                 "application": each.application,
                 "ageSeconds": round(each.age_seconds, 1),
                 "waitEvent": each.wait_event,
-                "blockedBy": ", ".join(map(str, each.blocked_by[:20])) or None,
+                "blockedBy": ", ".join(map(str, each.blocked_by[:_MAX_LISTED])) or None,
                 "statementId": each.id,
             },
             database=each.database,

@@ -36,8 +36,8 @@ def query_findings(statements: Sequence[Statement], foreign_keys: Sequence[Forei
     notable = [(each, _describe(each)) for each in queries if any(rule(each, "") for rule in rules)]
     counts = Counter(name for _, name in notable)
     named = [(each, name if counts[name] == 1 else f"{name} (ID {each.id})") for each, name in notable]
-    found = [rule(statement, name) for statement, name in named for rule in rules]
-    return [*filter(None, found), *n_plus_one(queries, foreign_keys)]
+    findings = [rule(statement, name) for statement, name in named for rule in rules]
+    return [*filter(None, findings), *n_plus_one(queries, foreign_keys)]
 
 
 def slow_query(statement: Statement, name: str) -> Finding | None:

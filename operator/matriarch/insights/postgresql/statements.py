@@ -73,7 +73,7 @@ def identifiers(text: str) -> set[str]:
 def table_names(text: str) -> list[Table]:
     """Return the names in the places of tables, with an empty schema if unqualified. Some may be CTEs or functions."""
     tokens = [*(token for token in tokenize(text) if token.kind != "space"), *[Token("symbol", ";")] * 2]
-    found = []
+    names = []
     in_from, expects_table = [False], False  # `in_from` has an entry for each open parenthesis
     for token, following, third in zip(tokens, tokens[1:], tokens[2:], strict=False):
         word = token.text.lower()
@@ -86,9 +86,9 @@ def table_names(text: str) -> list[Table]:
             in_from[-1] = expects_table = word not in _ENDS_LIST
         elif word not in ("only", "lateral"):
             if expects_table and (name := _identifier(token)):
-                found.append(Table(name, _identifier(third)) if following.text == "." else Table("", name))
+                names.append(Table(name, _identifier(third)) if following.text == "." else Table("", name))
             expects_table = word == "," and in_from[-1]
-    return found
+    return names
 
 
 def keywords(text: str) -> set[str]:
@@ -120,11 +120,15 @@ def with_shared_parameters(text: str) -> str:
     parts = [token.text for token in tokens]
     positions = [index for index, token in enumerate(tokens) if token.kind != "space"]
     shape = ["$" if tokens[index].kind == "parameter" else parts[index].lower() for index in positions]
-    for start, end in sorted(_grouped_expressions(shape), key=lambda span: span[0] - span[1]):
+    longest_first = sorted(_grouped_expressions(shape), key=lambda span: span[0] - span[1])
+    for start, end in longest_first:
         expression = shape[start:end]
-        for other in range(len(shape)) if "$" in expression and len(expression) > 1 else ():
+        parameter_offsets = [offset for offset, word in enumerate(expression) if word == "$"]
+        if not parameter_offsets or len(expression) == 1:
+            continue
+        for other in range(len(shape)):
             if shape[other : other + len(expression)] == expression:
-                for offset in (offset for offset, word in enumerate(expression) if word == "$"):
+                for offset in parameter_offsets:
                     parts[positions[other + offset]] = parts[positions[start + offset]]
     return "".join(parts)
 

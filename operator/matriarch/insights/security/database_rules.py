@@ -146,15 +146,15 @@ def pooled_row_security(database: str, tables: Sequence[str]) -> Iterator[Findin
 
 
 def unprotected_partitions(database: str, tables: Sequence[UnprotectedPartitions]) -> Iterator[Finding]:
-    for each in tables:
+    for table in tables:
         yield Finding(
             "unprotected-partition",
             "warning",
-            each.table,
-            f"Roles can bypass the policies of {each.table} by naming its partitions",
+            table.table,
+            f"Roles can bypass the policies of {table.table} by naming its partitions",
             "Revoke their privileges on the partitions, which queries on the table do not need. A DatabaseRole with "
             "a preset or grants also does so for future partitions.",
-            {"roles": ", ".join(each.roles[:5]), "count": each.count, "example": each.example},
+            {"roles": ", ".join(table.roles[:5]), "count": table.count, "example": table.example},
             database=database,
         )
 

@@ -69,7 +69,9 @@ def _rejects_plain_clients(earlier: HbaRule, rule: HbaRule) -> bool:
     """Return whether `earlier` rejects every client without TLS that `rule` would admit."""
     if earlier.method != "reject" or earlier.type not in ("host", "hostnossl"):
         return False
-    family = 6 if ":" in (rule.netmask or "") else 4 if rule.netmask else None
+    family = None
+    if rule.netmask:
+        family = 6 if ":" in rule.netmask else 4
     covers_address = (
         earlier.address == "all"
         or (earlier.address, earlier.netmask) == (rule.address, rule.netmask)

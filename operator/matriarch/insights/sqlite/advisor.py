@@ -174,7 +174,8 @@ def _walks_and_filters(statement: str, plan: Sequence[str]) -> bool:
 
 @contextlib.contextmanager
 def _temporary_index(copy: apsw.Connection, name: str, table: str, columns: Sequence[IndexColumn]) -> Iterator[None]:
-    copy.execute(f"CREATE INDEX {name} ON {quote(table)} ({', '.join(column.sql for column in columns)})")
+    column_list = ", ".join(column.sql for column in columns)
+    copy.execute(f"CREATE INDEX {name} ON {quote(table)} ({column_list})")
     try:
         yield
     finally:

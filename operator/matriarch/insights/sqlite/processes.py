@@ -24,15 +24,15 @@ class Process(NamedTuple):
 def list_processes(path: Path) -> list[Process]:
     target = path.resolve()
     states = _lock_states(path)
-    found = []
+    processes = []
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):  # The process ended, or belongs to another user.
             pid = int(process.name)
             count = sum(_target(link) == target for link in (process / "fd").iterdir())
             if count and pid != os.getpid():
                 program = (process / "comm").read_text(errors="replace").strip()
-                found.append(Process(pid, program, states.get(pid, "idle"), count))
-    return sorted(found)
+                processes.append(Process(pid, program, states.get(pid, "idle"), count))
+    return sorted(processes)
 
 
 def _target(link: Path) -> Path | None:

@@ -54,7 +54,8 @@ def _advise(reader: Reader, queries: Sequence[str], notes: list[str], skipped: l
     schema = reader.read(collectors.read_schema)
     deadline = time.monotonic() + reader.time_limit
     advice = advise(schema, queries, lambda: reader.stop.is_set() or time.monotonic() > deadline)
-    notes.append(f"Planned {sum(bool(each.plan) for each in advice)} of {len(queries)} statements.")
+    planned_count = sum(bool(each.plan) for each in advice)
+    notes.append(f"Planned {planned_count} of {len(queries)} statements.")
     if len(advice) < len(queries):
         skipped.append(
             SkippedCheck("indexes", f"the statements after number {len(advice)}", "the time limit was reached")
@@ -63,9 +64,9 @@ def _advise(reader: Reader, queries: Sequence[str], notes: list[str], skipped: l
 
 
 def _check_foreign_keys(reader: Reader, skipped: list[SkippedCheck]) -> list[Finding]:
-    hurried = replace(reader, time_limit=reader.time_limit * _FOREIGN_KEY_SHARE)
+    limited_reader = replace(reader, time_limit=reader.time_limit * _FOREIGN_KEY_SHARE)
     try:
-        violations, unchecked = hurried.read(collectors.read_violations, is_bad=lambda result: bool(result[0]))
+        violations, unchecked = limited_reader.read(collectors.read_violations, is_bad=lambda result: bool(result[0]))
     except Unavailable as error:
         skipped.append(SkippedCheck("resources", "foreign keys", str(error)))
         return []

@@ -94,7 +94,8 @@ def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding
                 query=query,
             )
         for index in each.indexes:
-            subject = f"{index.table}({', '.join(column.name for column in index.columns)})"
+            column_list = ", ".join(column.name for column in index.columns)
+            subject = f"{index.table}({column_list})"
             if subject in advised:
                 continue
             advised.add(subject)
@@ -142,4 +143,5 @@ def _row_evidence(rows: int | None) -> dict[str, Value]:
 
 def _create_index(table: str, columns: Sequence[IndexColumn]) -> str:
     name = re.sub(r"\W", "_", "_".join((table, *(column.name for column in columns), "idx")))  # as Prisma names it
-    return f"CREATE INDEX {quote(name)} ON {quote(table)} ({', '.join(column.sql for column in columns)});"
+    column_list = ", ".join(column.sql for column in columns)
+    return f"CREATE INDEX {quote(name)} ON {quote(table)} ({column_list});"

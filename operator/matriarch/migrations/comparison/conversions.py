@@ -122,9 +122,9 @@ def _plain(text: str, kind: str) -> str:
     text = text.strip()
     if kind == "inet":
         return text.removesuffix("/128" if ":" in text else "/32")
-    if kind.startswith("interval") and (found := _INTERVAL.fullmatch(text)):
+    if kind.startswith("interval") and (match := _INTERVAL.fullmatch(text)):
         return str(
-            sum(Decimal(part) * unit for part, unit in zip(found.groups("0"), (86400, 3600, 60, 1), strict=True))
+            sum(Decimal(part) * unit for part, unit in zip(match.groups("0"), (86400, 3600, 60, 1), strict=True))
         )
     if kind == "money":
         return text.replace("$", "").replace(",", "")

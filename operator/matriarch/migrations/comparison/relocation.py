@@ -56,14 +56,16 @@ class ColumnSearch:
     async def run(self) -> None:
         """Replace each loss of the compared table's columns with a move, if all the values are elsewhere."""
         old = self.comparison.old
-        found = self.comparison.found
+        differences = self.comparison.found
         keys = [pair for pair in self.comparison.columns if pair.old.in_key]
         if not len(keys) == len(old.key) == 1:
             return
-        for loss in [each for each in found.losses if each.table == old.label and each.kind in ("Column", "Values")]:
+        for loss in [
+            each for each in differences.losses if each.table == old.label and each.kind in ("Column", "Values")
+        ]:
             if moved := await self._follow(loss.column or "", keys[0].before, keys[0].new.name):
-                found.losses.remove(loss)
-                found.moved.append(moved)
+                differences.losses.remove(loss)
+                differences.moved.append(moved)
         for rows in filter(None, self._stored.values()):
             self.comparison.scratch.drop(rows)
 
@@ -181,19 +183,20 @@ def _find_column(scratch: Scratch, pairs: str, place: _Place) -> str | None:
     has_set_flags = is_flag and scratch.count(pairs, is_set) > 0
     required = f"(SELECT * FROM {pairs} WHERE {is_set if has_set_flags else 'octet_length(v) > 0'})"
     for (value, name), key in itertools.product(_holders(scratch, place, required, "v"), place.keys):
-        found = f"SELECT {key}, {value} FROM {place.rows} WHERE +{key} IN (SELECT k FROM {pairs})"
-        known = f"{found} AND +{value} IN (SELECT v FROM {pairs} WHERE octet_length(v) > 0)"
+        matching_rows = f"SELECT {key}, {value} FROM {place.rows} WHERE +{key} IN (SELECT k FROM {pairs})"
+        known = f"{matching_rows} AND +{value} IN (SELECT v FROM {pairs} WHERE octet_length(v) > 0)"
         if (
             key != value
-            and _is_subset(scratch, f"SELECT k, v FROM {required}", found)
+            and _is_subset(scratch, f"SELECT k, v FROM {required}", matching_rows)
             and _is_subset(scratch, known, f"SELECT k, v FROM {pairs}")
         ):
             return name
-    for key, name in place.keys.items() if has_set_flags and place.is_new_table else ():
-        flagged = f"SELECT k FROM {required}"
-        listed = f"SELECT {key} FROM {place.rows}"
-        if _is_subset(scratch, flagged, listed) and _is_subset(scratch, listed, flagged):
-            return name
+    if has_set_flags and place.is_new_table:
+        for key, name in place.keys.items():
+            flagged = f"SELECT k FROM {required}"
+            listed = f"SELECT {key} FROM {place.rows}"
+            if _is_subset(scratch, flagged, listed) and _is_subset(scratch, listed, flagged):
+                return name
     return None
 
 

@@ -282,7 +282,7 @@ class RowComparison:
         """Yield the primary key, and the unique keys that have a value in every row."""
         if primary:
             yield primary
-        for unique in (each for each in self.old.constraints if each.is_key):
+        for unique in (constraint for constraint in self.old.constraints if constraint.is_key):
             key = [column for column in self.columns if column.old.name in unique.columns]
             nulls = " OR ".join(f"{column.before} IS NULL" for column in key)
             if (

@@ -78,22 +78,38 @@ class SqliteValueReader:
         names = [name for (name,) in self._query("SELECT name FROM pragma_table_xinfo(?)", table)]
         if key := frozenset(column.name for column in columns if column.in_key):
             yield Constraint("unique", f"{table}_pkey", key)
+        yield from self._read_unique_indexes(table, names)
+        yield from self._read_foreign_keys(table)
+        yield from self._read_checks(table, names)
+
+    def _read_unique_indexes(self, table: str, column_names: list[str]) -> Iterator[Constraint]:
         for index, sql in self._query(_UNIQUE_INDEXES, table):
             parts = self._query("SELECT name, upper(coll) FROM pragma_index_xinfo(?) WHERE key", index)
+            key_names = [name for name, _ in parts]  # None for an expression
             definition, *predicate = split_clauses(sql or "", r"\bWHERE\b")
-            keys = definition.partition("(")[2]
-            if all(name for name, _ in parts):
-                keys = ",".join(f"lower({quote(name)})" if how == "NOCASE" else quote(name) for name, how in parts)
-            label = index if sql else "_".join([table, *(name for name, _ in parts), "key"])
-            yield unique_index(label, keys, "".join(predicate), names, "sqlite")
-        references = self._query('SELECT id, "table", "from" FROM pragma_foreign_key_list(?)', table)
-        for number, parent in dict.fromkeys(row[:2] for row in references):
-            children = [name for each, _, name in references if each == number]
-            label = "_".join([table, *children, "fkey"])
-            yield Constraint("foreign key", label, frozenset(children), parent=parent.lower())
+            if all(key_names):
+                terms = [f"lower({quote(name)})" if collation == "NOCASE" else quote(name) for name, collation in parts]
+                keys = ",".join(terms)
+            else:
+                _, _, keys = definition.partition("(")
+            label = index if sql else "_".join([table, *key_names, "key"])
+            yield unique_index(label, keys, "".join(predicate), column_names, "sqlite")
+
+    def _read_foreign_keys(self, table: str) -> Iterator[Constraint]:
+        keys: dict[tuple[int, str], list[str]] = {}
+        for number, parent, column in self._query('SELECT id, "table", "from" FROM pragma_foreign_key_list(?)', table):
+            keys.setdefault((number, parent), []).append(column)
+        for (_, parent), columns in keys.items():
+            label = "_".join([table, *columns, "fkey"])
+            yield Constraint("foreign key", label, frozenset(columns), parent=parent.lower())
+
+    def _read_checks(self, table: str, column_names: list[str]) -> Iterator[Constraint]:
         for (sql,) in self._query("SELECT sql FROM sqlite_schema WHERE name = ? AND sql LIKE '%check%'", table):
-            for rest in re.split(r"(?i)\bCHECK ?\(", next(split_statements(sql, "sqlite")).code)[1:]:
-                used, _ = parse_expression(split_clauses(rest, ";")[0], names, "sqlite")
+            code = next(split_statements(sql, "sqlite")).code
+            _, *checks = re.split(r"(?i)\bCHECK ?\(", code)
+            for check in checks:
+                expression = split_clauses(check, ";")[0]
+                used, _ = parse_expression(expression, column_names, "sqlite")
                 yield Constraint("check", "_".join([table, *sorted(used), "check"]), used)
 
     def _query(self, sql: str, *arguments: str) -> list[Any]:

@@ -57,7 +57,7 @@ class TableState:
     @property
     def parents(self) -> dict[str, str]:
         """The columns that are a foreign key by themselves, with the `name` of the table that each refers to."""
-        keys = [each for each in self.constraints if each.parent]
+        keys = [constraint for constraint in self.constraints if constraint.parent]
         return {name: key.parent for name in self.column_names for key in keys if key.columns == {name}}
 
 

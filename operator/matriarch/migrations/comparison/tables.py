@@ -58,14 +58,14 @@ class Comparison:
         self, copy: Database, hints: Hints = NO_HINTS, observed: Sequence[Loss] = (), *, untouched: Collection[str] = ()
     ) -> Differences:
         """`observed` has the losses that the effect check found, which the values may disprove."""
-        found = Differences()
+        differences = Differences()
         if not self._watched:
-            return found
+            return differences
         reader = await copy.value_reader()
         states = await reader.read_states()
         successors = _Successors(self._watched, states)
         touched = [state for state in states if state.label not in untouched]
-        written = _written(self._states, touched, successors.newly_named)
+        written = _changed_tables(self._states, touched, successors.newly_named)
 
         copied: set[str] = set()
         dropped: list[tuple[_Watched, Loss]] = []
@@ -86,27 +86,29 @@ class Comparison:
                 successors.added.remove(new)
                 copied.add(label)
             if new is not None:
-                await self._compare_table(reader, table, new, hints, found, destinations=Destinations(states, written))
-                found.losses += _not_disproved(suspected, found, hints)
+                await self._compare_table(
+                    reader, table, new, hints, differences, destinations=Destinations(states, written)
+                )
+                differences.losses += _not_disproved(suspected, differences, hints)
                 continue
 
             self._watched.remove(table)
             if (rows := self._count(table)) != 0:
-                found.losses.append(Loss("Table", label, rows=rows))
-                dropped.append((table, found.losses[-1]))
+                differences.losses.append(Loss("Table", label, rows=rows))
+                dropped.append((table, differences.losses[-1]))
 
         for table, loss in dropped:
             if moved := await interruptible(self._scratch.connection, partial(self._follow_merged, table, hints)):
-                found.losses.remove(loss)
-                found.moved += moved
+                differences.losses.remove(loss)
+                differences.moved += moved
                 copied.add(loss.table)
 
-        found.dropped_empty = _without_data(_removed(self._states, states), found, copied)
+        differences.dropped_empty = _without_data(_removed(self._states, states), differences, copied)
         self._states = states
-        if _may_have_moved_data(found):
+        if _may_have_moved_data(differences):
             # The data may have moved into new tables, columns or rows, which a later migration must not drop unnoticed.
             await self._watch_all(reader, states)
-        return found
+        return differences
 
     async def _save_original(self, table: _Watched) -> None:
         if self._original_url is not None and table.unsaved is not None:
@@ -184,7 +186,7 @@ class Comparison:
         table: _Watched,
         new: TableState,
         hints: Hints,
-        found: Differences,
+        differences: Differences,
         *,
         destinations: Destinations,
     ) -> None:
@@ -201,24 +203,24 @@ class Comparison:
             ]
             rows = await scratch.store(reader, new)
             if table.rows is None or rows is None:
-                found.losses += [Loss("Column", old.label, column.name, self._count(table)) for column in dropped]
-                found.not_compared.append(old.label)
+                differences.losses += [Loss("Column", old.label, column.name, self._count(table)) for column in dropped]
+                differences.not_compared.append(old.label)
             else:
-                comparison = RowComparison(scratch, old, new, table.rows, rows, pairs, dropped, hints, found)
+                comparison = RowComparison(scratch, old, new, table.rows, rows, pairs, dropped, hints, differences)
                 names |= await interruptible(scratch.connection, comparison.run)
                 await ColumnSearch(comparison, reader, destinations).run()
                 scratch.drop(table.rows)
             table.rows, table.columns = rows, set(names.values())
-        found.dropped += _follow_constraints(table, new, names)
+        differences.dropped += _follow_constraints(table, new, names)
         is_rebuilt = (old.id, old.storage) != (new.id, new.storage)
         if is_rebuilt:
-            found.losses += _lost_triggers(table, new)
+            differences.losses += _lost_triggers(table, new)
         if new.counter is not None and new.counter < table.counter:
             self._lost_counters.setdefault(old.label, table.counter)
             if new.counter < await reader.highest_id(new):  # Inserts would fail.
-                found.losses.append(Loss("Counter", old.label))
+                differences.losses.append(Loss("Counter", old.label))
             elif is_rebuilt and not old.reuses_ids:  # Only the IDs of deleted rows are given out again.
-                found.dropped.append(Loss("Counter", old.label))
+                differences.dropped.append(Loss("Counter", old.label))
         table.state, table.counter = new, min(table.counter, new.counter or 0)
 
     def _count(self, table: _Watched) -> int | None:
@@ -241,17 +243,17 @@ class _Successors:
         return self._by_id.get(old.id or 0) or self._by_label.get(old.label)
 
 
-def _without_data(removed: Iterable[Loss], found: Differences, copied_tables: set[str]) -> list[Loss]:
+def _without_data(removed: Iterable[Loss], differences: Differences, copied_tables: set[str]) -> list[Loss]:
     """Return the removed tables and columns whose data was neither lost nor found elsewhere, so that they had none."""
-    lost = {loss.object_name for loss in found.losses}
-    moved = {f"{values.table}.{values.column}" for values in found.moved}
+    lost = {loss.object_name for loss in differences.losses}
+    moved = {f"{values.table}.{values.column}" for values in differences.moved}
     with_data = copied_tables | lost | moved
     return [each for each in removed if each.object_name not in with_data]
 
 
-def _may_have_moved_data(found: Differences) -> bool:
-    is_relocated = any(values.target_table for values in found.moved)
-    return is_relocated or any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in found.losses)
+def _may_have_moved_data(differences: Differences) -> bool:
+    is_relocated = any(values.target_table for values in differences.moved)
+    return is_relocated or any(loss.kind in ("Table", "Column", "Rows", "Values") for loss in differences.losses)
 
 
 def _removed(before: Sequence[TableState], after: Sequence[TableState]) -> Iterator[Loss]:
@@ -266,7 +268,7 @@ def _removed(before: Sequence[TableState], after: Sequence[TableState]) -> Itera
         yield from (Loss("Column", old.label, column.name) for column in old.columns if column not in kept)
 
 
-def _written(
+def _changed_tables(
     before: Sequence[TableState], after: Sequence[TableState], created: Sequence[TableState]
 ) -> dict[str, list[str]]:
     """Return the labels of the tables that may have changed, each with its new columns."""
@@ -293,16 +295,16 @@ def _pair_columns(old: TableState, new: TableState, names: set[str]) -> list[Col
     ]
 
 
-def _not_disproved(observed: Sequence[Loss], found: Differences, hints: Hints) -> Iterator[Loss]:
+def _not_disproved(observed: Sequence[Loss], differences: Differences, hints: Hints) -> Iterator[Loss]:
     """Yield the observed losses that the comparison has not found, because other rows have taken the same keys."""
     for loss in observed:
         is_copied = loss.table.rpartition(".")[2].lower() in hints.copied
-        is_changed = any(rows.table == loss.table for rows in found.changed)
+        is_changed = any(rows.table == loss.table for rows in differences.changed)
         is_refilled = loss.kind == "Table" and is_changed and not is_copied
         # The rows of a partition may have moved to another.
         is_emptied = loss.kind == "Rows" and loss.rows is None and (is_changed or loss.column is None)
-        is_known = any(each.object_name == loss.object_name for each in found.losses)
-        if not is_known and (is_emptied or is_refilled or loss.table in found.not_compared):
+        is_known = any(each.object_name == loss.object_name for each in differences.losses)
+        if not is_known and (is_emptied or is_refilled or loss.table in differences.not_compared):
             yield loss
 
 

@@ -38,6 +38,10 @@ class Lock:
     mode: str  # one of LOCK_MODES
     table: str | None = None
 
+    @property
+    def description(self) -> str:
+        return f"{self.mode} on {self.table}" if self.table else self.mode
+
     def strength(self) -> int:
         return LOCK_MODES.index(self.mode)
 

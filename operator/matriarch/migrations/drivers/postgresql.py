@@ -441,8 +441,8 @@ def _error_line(statements: Sequence[Statement], position: str | None) -> int | 
 def _documented_lock(statement: Statement) -> Lock | None:
     """Return the lock of a statement outside a transaction, which has released it before it can be observed."""
     if statement.match(CONCURRENT) or statement.match(r"VACUUM\b(?!.*\bFULL\b)"):
-        found = statement.match(rf"(?:CREATE .*? ON(?: ONLY)?|ALTER TABLE|REINDEX TABLE CONCURRENTLY) ({QUALIFIED})")
-        table = ".".join(parse_name(found[1], "postgresql")).removeprefix("public.") if found else None
+        match = statement.match(rf"(?:CREATE .*? ON(?: ONLY)?|ALTER TABLE|REINDEX TABLE CONCURRENTLY) ({QUALIFIED})")
+        table = ".".join(parse_name(match[1], "postgresql")).removeprefix("public.") if match else None
         return Lock("ShareUpdateExclusiveLock", table)
     # Even REPACK (CONCURRENTLY) takes this lock at its end, so it keeps the lock timeout.
     return Lock("AccessExclusiveLock") if statement.match(r"(VACUUM|CLUSTER|REINDEX|REPACK)\b") else None

@@ -76,7 +76,7 @@ _NO_EXTENSIONS = (
     "Migrations cannot load SQLite extensions such as sqlite-vec. If this file needs one, apply it with a program that "
     "loads the extension, and record it with `matriarch migrate resolve --applied`"
 )
-_LONGEST_BUSY_TIMEOUT = 2**31 - 1  # milliseconds
+_MAX_BUSY_TIMEOUT = 2**31 - 1  # milliseconds
 
 
 @contextlib.asynccontextmanager
@@ -110,7 +110,7 @@ class SqliteDatabase:
 
     def _connect(self, name: str) -> apsw.Connection:
         connection = apsw.Connection(name)
-        connection.set_busy_timeout(round(self._timeouts.lock * 1000) or _LONGEST_BUSY_TIMEOUT)
+        connection.set_busy_timeout(round(self._timeouts.lock * 1000) or _MAX_BUSY_TIMEOUT)
         connection.set_progress_handler(lambda: self._cancelled or time.monotonic() > self._deadline, 100_000)
         connection.pragma("foreign_keys", 1)  # as in Prisma's connections
         if not self._durable:

@@ -37,13 +37,13 @@ def find_deletes(sql: str, engine: Engine, columns: Columns) -> dict[str, bool]:
     """
     tables: dict[str, bool] = {}
     for code in code_levels(sql, engine):
-        for found in _DELETE.finditer(code):
-            table = parse_name(found["table"], engine)[-1] if found["table"] else ""
-            rest = split_clauses(code[found.end() :], r";|\bRETURNING\b|\bORDER BY\b")[0]
-            if found["merge"] and not re.search(r"\bTHEN DELETE\b", rest, re.IGNORECASE):
+        for match in _DELETE.finditer(code):
+            table = parse_name(match["table"], engine)[-1] if match["table"] else ""
+            rest = split_clauses(code[match.end() :], r";|\bRETURNING\b|\bORDER BY\b")[0]
+            if match["merge"] and not re.search(r"\bTHEN DELETE\b", rest, re.IGNORECASE):
                 continue
-            names = (table, *parse_name(found["alias"] or "", engine))
-            conditions = split_clauses(rest, r"\b(ON|WHEN)\b" if found["merge"] else r"\bWHERE\b")[1:]
+            names = (table, *parse_name(match["alias"] or "", engine))
+            conditions = split_clauses(rest, r"\b(ON|WHEN)\b" if match["merge"] else r"\bWHERE\b")[1:]
             is_targeted = any(selects_rows(condition, names, engine, columns) for condition in conditions)
             sources = [parse_name(n, engine)[-1] for n in re.findall(rf"(?i)\b(?:FROM|USING|INTO) ({QUALIFIED})", code)]
             matches_itself = sources.count(table) > 1 and not _FILTERS.search(code)
@@ -64,21 +64,37 @@ def code_levels(sql: str, engine: Engine) -> Iterator[str]:
     for kind, start, end in scan(sql, engine):
         token = sql[start:end]
         if kind == "string":
-            tag = token.index("$", 1) + 1 if token[0] == "$" else 0
-            body = token[tag:-tag] if tag else token[token.index("'") + 1 : -1].replace("''", "'")
+            body = _string_body(token)
             may_be_code = engine == "postgresql" and "delete" in body.lower()
             if may_be_code and not _PRECEDES_TEXT.search("".join(pieces).rpartition(";")[2]):
                 yield from code_levels(re.sub(r"%(\d+\$)?[Is]", "_", body), engine)
-            token = "'?'" if body.strip("%.*") else "'%'" if body else "''"
+            token = _placeholder(body)
         pieces.append(" " if kind == "comment" else token)
     yield " ".join("".join(pieces).split())
 
 
+def _string_body(literal: str) -> str:
+    """Return the text between a literal's quotes or dollar tags."""
+    if literal.startswith("$"):
+        tag_length = literal.index("$", 1) + 1
+        return literal[tag_length:-tag_length]
+    return literal[literal.index("'") + 1 : -1].replace("''", "'")
+
+
+def _placeholder(body: str) -> str:
+    """Keep only whether a string is empty, consists of wildcards, or has other text."""
+    if not body:
+        return "''"
+    return "'?'" if body.strip("%.*") else "'%'"
+
+
 def _are_complementary(branches: list[str]) -> bool:
     """Return whether the branches cover less than, equal to and greater than the same number."""
-    found = [match for branch in branches if (match := _COMPARISON.fullmatch(branch.strip())) and "'" not in branch]
-    signs = "".join(match[2].replace("!=", "<>") for match in found)
-    return len({(match[1], match[3]) for match in found}) == 1 and set(signs) == set("<=>")
+    comparisons = [
+        match for branch in branches if (match := _COMPARISON.fullmatch(branch.strip())) and "'" not in branch
+    ]
+    signs = "".join(match[2].replace("!=", "<>") for match in comparisons)
+    return len({(match[1], match[3]) for match in comparisons}) == 1 and set(signs) == set("<=>")
 
 
 def selects_rows(condition: str, names: tuple[str, ...], engine: Engine, columns: Columns) -> bool:

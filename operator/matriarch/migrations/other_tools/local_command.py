@@ -37,9 +37,10 @@ from matriarch.migrations.restored_copy import Copy
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Server
 
+_MAX_ERROR_LENGTH = 400  # characters
 NAME = "command"  # stands for the name of the migration
 _KEPT_OUTPUT = 16_000  # characters
-_STOP_WITHIN = 10  # seconds
+_STOP_TIMEOUT = 10  # seconds
 _KEY_VARIABLE = "BACKUP_ENCRYPTION_KEY"
 _TLS_SETTINGS = ("sslmode", "sslrootcert", "sslcert", "sslkey")
 
@@ -57,7 +58,7 @@ class LocalCommand:
 
     @property
     def known(self) -> KnownTool | None:
-        return found[0] if (found := recognise_command(self.words)) else None
+        return recognised[0] if (recognised := recognise_command(self.words)) else None
 
     async def deploy(self, url: str, echo: Echo) -> CommandOutcome:
         return await self._run(self.words, url, echo, is_copy=False)
@@ -74,8 +75,8 @@ class LocalCommand:
 
         `on_copy_missed` is called unless the command is known to have opened the copy, however it ends.
         """
-        if found := recognise_command(self.words):
-            await self._require_copy_is_reached(copy, *found)
+        if recognised := recognise_command(self.words):
+            await self._require_copy_is_reached(copy, *recognised)
 
         async def run() -> CommandOutcome:
             opened = False
@@ -102,7 +103,7 @@ class LocalCommand:
         missed_the_column = outcome.exit_code != 0 and tool.history_column in output
         if opened and (missed_the_column if has_history else outcome.exit_code == 0):
             return
-        last_lines = re.sub(r"://\S*@", "://", " ".join(output.splitlines()[-3:]))[-400:]
+        last_lines = re.sub(r"://\S*@", "://", " ".join(output.splitlines()[-3:]))[-_MAX_ERROR_LENGTH:]
         failure = f" It exited with code {outcome.exit_code}: {last_lines}" if outcome.exit_code else ""
         raise Refused(
             f"{tool.name}'s read-only command `{shlex.join(tool.status)}` did not read the copy, so a "
@@ -234,4 +235,4 @@ async def _run_process(
             for number in (signal.SIGTERM, signal.SIGKILL):
                 with contextlib.suppress(ProcessLookupError, PermissionError, TimeoutError):
                     os.killpg(process.pid, number)
-                    await asyncio.wait_for(process.wait(), _STOP_WITHIN)
+                    await asyncio.wait_for(process.wait(), _STOP_TIMEOUT)

@@ -162,5 +162,5 @@ def _objects(sql: str, *patterns: str) -> Iterator[tuple[str, ...] | None]:
     """Yield for each statement the name that one of the patterns captures, or None."""
     for statement in split_statements(sql, "postgresql"):
         if not statement.match(r"(BEGIN|COMMIT)\b"):
-            found = next(filter(None, map(statement.match, patterns)), None)
-            yield parse_name(".".join(found.groups()), "sqlite") if found else None
+            match = next(filter(None, map(statement.match, patterns)), None)
+            yield parse_name(".".join(match.groups()), "sqlite") if match else None

@@ -19,8 +19,8 @@ _CODE_COMPANION = re.compile(r"_test\.go$|\.(d|test|spec)\.[cm]?[jt]s$|\$.*\.cla
 
 def file_number(name: str) -> tuple[int, ...]:
     """Return the number that a name such as `007_users` or `V1.2__users` begins with, or () if there is none."""
-    found = _NUMBER.match(name)
-    return tuple(map(int, re.split(r"[._-]", found[1] or found[2] or found[3]))) if found else ()
+    match = _NUMBER.match(name)
+    return tuple(map(int, re.split(r"[._-]", match[1] or match[2] or match[3]))) if match else ()
 
 
 def diesel_version(name: str) -> str:

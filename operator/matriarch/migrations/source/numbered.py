@@ -191,10 +191,10 @@ def _foreign_keys(file: MigrationFile, layout: Layout) -> ForeignKeys:
     deleted: set[str] = set()
     mode: ForeignKeys = "on"
     for statement in writes:
-        if found := statement.match(rf"(?:WITH .*\b)?DELETE\sFROM ?({QUALIFIED})"):
-            deleted.add(parse_name(found[1], "sqlite")[-1])
-        elif found := statement.match(rf"(?:WITH .*\b)?(INSERT(?: OR \w+)?|REPLACE) INTO ?({QUALIFIED})"):
-            if found[1].upper().endswith("REPLACE") or parse_name(found[2], "sqlite")[-1] in deleted:
+        if match := statement.match(rf"(?:WITH .*\b)?DELETE\sFROM ?({QUALIFIED})"):
+            deleted.add(parse_name(match[1], "sqlite")[-1])
+        elif match := statement.match(rf"(?:WITH .*\b)?(INSERT(?: OR \w+)?|REPLACE) INTO ?({QUALIFIED})"):
+            if match[1].upper().endswith("REPLACE") or parse_name(match[2], "sqlite")[-1] in deleted:
                 return "off"
             mode = "deferred"
     # A plain INSERT replaces rows too if the table says ON CONFLICT REPLACE.

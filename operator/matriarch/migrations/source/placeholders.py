@@ -34,22 +34,22 @@ def replace_flyway(file: MigrationFile, values: Mapping[str, str], prefix: str, 
 
 def only_in_strings(sql: str) -> bool:
     """Return whether each `${` may be text, as in a template. SQLite also reads a phrase in double quotes as text."""
-    found = ((kind, sql[start:end]) for kind, start, end in tokens(sql) if "${" in sql[start:end])
-    return all(kind in ("string", "comment") or (kind == "name" and " " in text) for kind, text in found)
+    with_placeholder = ((kind, sql[start:end]) for kind, start, end in tokens(sql) if "${" in sql[start:end])
+    return all(kind in ("string", "comment") or (kind == "name" and " " in text) for kind, text in with_placeholder)
 
 
 def replace_goose(file: MigrationFile, placeholders: Placeholders) -> MigrationFile:
     """Replace the variables between `ENVSUB ON` and `ENVSUB OFF`."""
 
-    def value_of(found: re.Match[str]) -> str | None:
-        name = found["bare"] or found["name"]
-        operator = found["operator"]
+    def value_of(match: re.Match[str]) -> str | None:
+        name = match["bare"] or match["name"]
+        operator = match["operator"]
         if name is None:
             return "$"
-        if found["rest"] and (operator is None or "$" in found["rest"]):
-            raise ValueError(found[0])
+        if match["rest"] and (operator is None or "$" in match["rest"]):
+            raise ValueError(match[0])
         value = placeholders.given.get(name, placeholders.environment.get(name))
-        return found["rest"] if (operator == "-" and value is None) or (operator == ":-" and not value) else value
+        return match["rest"] if (operator == "-" and value is None) or (operator == ":-" and not value) else value
 
     try:
         return replace(file, up_sql=_GOOSE_REGION.sub(lambda part: _substitute(part[0], _GOOSE, value_of), file.sql))
@@ -65,10 +65,10 @@ def _substitute(sql: str, pattern: re.Pattern[str], value_of: Callable[[re.Match
         return sql
     comments = [range(start, end) for kind, start, end in tokens(sql) if kind == "comment"]
 
-    def replacement(found: re.Match[str]) -> str:
-        value = found[0] if any(found.start() in comment for comment in comments) else value_of(found)
+    def replacement(match: re.Match[str]) -> str:
+        value = match[0] if any(match.start() in comment for comment in comments) else value_of(match)
         if value is None:
-            raise KeyError(found[0])
+            raise KeyError(match[0])
         return value
 
     return pattern.sub(replacement, sql)

@@ -9,6 +9,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from matriarch.common.text_limits import MAX_ECHOED_INPUT
 from matriarch.migrations.source.comments import Comment, find_comments, has_statements, line_at, normalize
 from matriarch.migrations.source.dividers import POINTS_TO_FILE, find_unknown_divider
 from matriarch.migrations.source.model import Layout, MigrationFile
@@ -86,8 +87,8 @@ def parse_migration(name: str, text: str) -> MigrationFile:
 
 def _find(pattern: str, comments: Sequence[Comment], notation: _Notation) -> list[Comment]:
     marker = re.compile(pattern, re.IGNORECASE)
-    found = [comment for comment in comments if comment.own_line and marker.match(comment.text)]
-    return [comment for comment in found if not (notation.is_prose and comment.in_statement)]
+    matches = [comment for comment in comments if comment.own_line and marker.match(comment.text)]
+    return [comment for comment in matches if not (notation.is_prose and comment.in_statement)]
 
 
 def _doubtful_down(sql: str, ups: Sequence[Comment], down: Comment) -> str | None:
@@ -129,7 +130,8 @@ def _cut(
 def _refuse_divider(file: MigrationFile, line: int, text: str) -> MigrationFile:
     return replace(
         file,
-        refusal=f"`{' '.join(text.split())[:80]}` at line {line} may start a down section, which would run too. Mark "
+        refusal=f"`{' '.join(text.split())[:MAX_ECHOED_INPUT]}` at line {line} may start a down section, "
+        "which would run too. Mark "
         "the sections with unindented `-- migrate:up` and `-- migrate:down`, or reword the comment if all statements "
         "should run.",
     )

@@ -164,7 +164,8 @@ class _Parser:
             return _negate(self._operation(left, self._take().upper(), precedence))
         if operator == "IN":
             _require(_is_comparable(left))
-            return Operand(f"({left.sql} IN ({', '.join(_coerce(item, left.type) for item in self._list())}))", BOOLEAN)
+            item_list = ", ".join(_coerce(item, left.type) for item in self._list())
+            return Operand(f"({left.sql} IN ({item_list}))", BOOLEAN)
         if operator == "IS":
             return self._is(left, precedence)
         right = self.expression(precedence)
@@ -231,7 +232,8 @@ def _is_comparable(operand: Operand) -> bool:
 def _call(name: str, arguments: list[Operand]) -> Operand:
     first = arguments[0]
     if name in ("coalesce", "ifnull"):
-        return Operand(f"coalesce({', '.join(_coerce(argument, first.type) for argument in arguments)})", first.type)
+        argument_list = ", ".join(_coerce(argument, first.type) for argument in arguments)
+        return Operand(f"coalesce({argument_list})", first.type)
     _require(len(arguments) == 1)
     match name, family(first.type):
         case ("length", "text" | "bytea"):

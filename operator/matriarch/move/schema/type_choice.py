@@ -105,9 +105,8 @@ class TypeChoice:
         if self._closest is not None:
             if kind.sql != self._closest.sql:
                 note = f"created as {kind.sql}, because some values do not fit {self._closest.sql}"
-        elif (
-            self._classes & {str, InvalidText, bytes} or not self._classes
-        ):  # Text that looks like a number stays text.
+        # Text that looks like a number stays text.
+        elif self._classes & {str, InvalidText, bytes} or not self._classes:
             kind = BYTEA if bytes in self._classes else TEXT
             if len(self._classes) > 1:
                 note = f"created as {kind.sql}, because it holds values of several types"

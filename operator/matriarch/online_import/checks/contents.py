@@ -99,27 +99,27 @@ _PAUSED = {
 
 async def check_contents(source: Side, tables: Sequence[ImportedTable], *, offline: bool) -> list[Finding]:
     session = source.session
-    found = []
+    findings = []
     for finding, query in (_ALWAYS if offline else _ALWAYS | _ONLINE).items():
-        found += about(finding, await names(session, query))
+        findings += about(finding, await names(session, query))
     fix = f"{_USE_BACKUP} Large objects cannot be left out."
-    found += about(
+    findings += about(
         Finding("obstacle", "UnsupportedObject", "The import does not copy objects such as these", fix),
         await description.unsupported_objects(session),
     )
     reasons = [] if offline else [(table, await paused_tables.reason_to_pause(source, table)) for table in tables]
     configuration = [(rows.table, "ExtensionRows") for rows in await paused_tables.filled_configuration(source)]
     for reason, (subject, fix) in _PAUSED.items():
-        if paused := [table for table, why in (*reasons, *configuration) if why == reason]:
+        if paused := [table for table, cause in (*reasons, *configuration) if cause == reason]:
             size_bytes, seconds = await paused_tables.estimate(source, paused)
             message = f"{subject} are copied during the pause. Their {size(size_bytes)} add about {seconds:.1f} s to it"
-            found += about(Finding("consent", reason, message, fix), paused)
-    keyless = [table for table, why in reasons if table.needs_identity and not why]
+            findings += about(Finding("consent", reason, message, fix), paused)
+    keyless = [table for table, cause in reasons if table.needs_identity and not cause]
     indexed = "Until the import ends, these tables get a replica identity, and their updates write more WAL"
     full = "Until the import ends, these tables without a usable key get REPLICA IDENTITY FULL"
     slow = "Each replicated UPDATE or DELETE may scan the table; a primary key avoids that."
     return [
-        *found,
+        *findings,
         *about(Finding("consent", "ReplicaIdentity", indexed), [table for table in keyless if table.unique_index]),
         *about(Finding("consent", "ReplicaIdentityFull", full, slow), [t for t in keyless if not t.unique_index]),
     ]

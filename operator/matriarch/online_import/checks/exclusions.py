@@ -56,28 +56,28 @@ async def check_exclusions(source: Side, target: Side, state: State) -> tuple[li
     given = state.left_out
     triggers = state.provider_triggers
     await scope.leave_out(source, given, triggers)
-    found = await _describe(source, given, triggers)
+    findings = await _describe(source, given, triggers)
     obstacles, proposed = await _propose(source, target, state)
     if proposed:
         await scope.leave_out(source, proposed)
         effects = await _stored_rows(source) + [each.name for each in await scope.read_dependents(source, proposed)]
         message = "Objects of the provider or of other roles can be left out."
         message += f" That includes: {', '.join(effects)}." if effects else " Nothing else depends on them."
-        found.append(Finding("warning", "ProviderObjects", message, f"Add {proposed}"))
+        findings.append(Finding("warning", "ProviderObjects", message, f"Add {proposed}"))
     await scope.leave_out(source, given | proposed if obstacles else given, triggers)
-    return obstacles + found, proposed
+    return obstacles + findings, proposed
 
 
 async def _describe(source: Side, given: LeftOut, triggers: list[str]) -> list[Finding]:
-    found = about(Finding("consent", "LeftOut", "The provider's event triggers are left out"), triggers)
+    findings = about(Finding("consent", "LeftOut", "The provider's event triggers are left out"), triggers)
     if not given:
-        return found
+        return findings
     dependents = await scope.read_dependents(source, given)
     named = [*(f"schema {name}" for name in given.schemas), *(f"extension {name}" for name in given.extensions)]
     unknown = "The source has nothing to leave out by these names"
     needed = "Imported tables need what is left out"
     return [
-        *found,
+        *findings,
         *about(
             Finding("obstacle", "UnknownExclusion", unknown, "Write a table as schema.table."),
             await scope.unknown_names(source, given),
@@ -102,7 +102,7 @@ async def _stored_rows(source: Side) -> list[str]:
 
 async def _propose(source: Side, target: Side, state: State) -> tuple[list[Finding], LeftOut]:
     session = source.session
-    found = []
+    findings = []
     proposed = LeftOut()
     available = await names(target.session, "SELECT name FROM pg_available_extensions")
     query = f"SELECT extname FROM pg_extension o WHERE {kept('o')} AND extname <> ALL ($1) ORDER BY 1"
@@ -116,15 +116,15 @@ async def _propose(source: Side, target: Side, state: State) -> tuple[list[Findi
         else:
             fix = "Install it there, or leave it out."
             proposed = proposed | extension
-        found.append(Finding("obstacle", "MissingExtension", message, fix))
+        findings.append(Finding("obstacle", "MissingExtension", message, fix))
     await scope.leave_out(source, state.left_out | proposed)
 
     unreadable = await read_tables(session, _UNREADABLE)
     unregistered = await description.extension_rows(session)
     fix = "Give it SELECT, and BYPASSRLS if they have row security, or leave them out."
-    found += about(Finding("obstacle", "NotOwner", "The source's login cannot read all rows of", fix), unreadable)
+    findings += about(Finding("obstacle", "NotOwner", "The source's login cannot read all rows of", fix), unreadable)
     message = "These extensions' tables are not registered for dumps, or the source's login cannot read all their rows"
-    found += about(Finding("obstacle", "ExtensionRows", message, "Leave them out."), unregistered)
+    findings += about(Finding("obstacle", "ExtensionRows", message, "Leave them out."), unregistered)
 
     tables = unreadable + unregistered
     proposed_tables = LeftOut(tables=tuple(map(str, tables)))
@@ -136,4 +136,4 @@ async def _propose(source: Side, target: Side, state: State) -> tuple[list[Findi
         more = {*await scope.read_dependents(source, least | schema)} - {*await scope.read_dependents(source, least)}
         if all(each.is_event_trigger for each in more):
             proposed |= schema
-    return found, proposed | LeftOut(tables=tuple(str(t) for t in tables if t.schema not in proposed.schemas))
+    return findings, proposed | LeftOut(tables=tuple(str(t) for t in tables if t.schema not in proposed.schemas))

@@ -115,34 +115,36 @@ async def _check_empty(target: Side, size_bytes: int, options: Options) -> list[
     objects = [key.replace(":", "", 1) for key in described if not key.startswith(("schema:", "extension:"))]
     objects += await description.unsupported_objects(target.session)
     not_empty = Finding("obstacle", Reason.TARGET_NOT_EMPTY, "The target is not empty", "Use a new database.")
-    found = about(not_empty, objects[:3])
+    findings = about(not_empty, objects[:3])
     needed = size_bytes * 5 // 4
     free = options.target_free_bytes
     message = f"The target needs about {size(needed)} of free space, plus its WAL."
     if free is None:
-        found.append(Finding("warning", "Space", message, "SQL does not show free space, so this was not checked."))
+        findings.append(Finding("warning", "Space", message, "SQL does not show free space, so this was not checked."))
     elif free < needed:
-        found.append(Finding("obstacle", "Space", message, f"It has {size(free)}: enlarge its volume."))
-    return found
+        findings.append(Finding("obstacle", "Space", message, f"It has {size(free)}: enlarge its volume."))
+    return findings
 
 
 async def _check_roles(source: Side, target: Side, options: Options) -> list[Finding]:
-    found = []
+    findings = []
     for side in (source, target):
         if not await side.session.fetchval(_OWNS_DATABASE):
             message = f"The {side.name}'s login does not own the database, so it cannot close it."
-            found.append(Finding("obstacle", "NotOwner", message, f"Connect as {side.owner} or a member of it."))
+            findings.append(Finding("obstacle", "NotOwner", message, f"Connect as {side.owner} or a member of it."))
     renamed = await renamed_roles(source, target, options.owner)
     existing = await read_roles(target)
-    found += about(Finding("warning", "OwnerChanges", "The owner changes"), [f"{a} to {b}" for a, b in renamed.items()])
+    findings += about(
+        Finding("warning", "OwnerChanges", "The owner changes"), [f"{a} to {b}" for a, b in renamed.items()]
+    )
     message = 'With the new owner, "$user" in the search path no longer finds these schemas'
-    found += about(
+    findings += about(
         Finding("consent", "UserSchema", message, "Name them in ALTER DATABASE … SET search_path on the source."),
         await names(source.session, "SELECT nspname FROM pg_namespace WHERE nspname = ANY ($1)", [*renamed]),
     )
     roles = [role for role in (await read_roles(source)).values() if role.referenced and role.name not in renamed]
     fix = "Their functions and views would run as a superuser. Give the target database an ordinary owner instead."
-    found += about(
+    findings += about(
         Finding("consent", "OwnerIsSuperuser", "These owners are superusers only on the target", fix),
         [r.name for r in roles if r.owns and not r.superuser and r.name in existing and existing[r.name].superuser],
     )
@@ -151,14 +153,14 @@ async def _check_roles(source: Side, target: Side, options: Options) -> list[Fin
     )
     if target.superuser:
         message = "Event triggers are copied, and also run for the DDL of the target's superusers"
-        return found + about(
+        return findings + about(
             Finding("consent", "EventTriggers", message), [t for t in triggers if not t.startswith("matriarch_")]
         )
-    found += about(Finding("obstacle", "EventTriggers", "Event triggers need a superuser on the target"), triggers)
+    findings += about(Finding("obstacle", "EventTriggers", "Event triggers need a superuser on the target"), triggers)
     usable = await names(target.session, "SELECT rolname FROM pg_roles WHERE pg_has_role(oid, 'USAGE')")
     may_create = await target.session.fetchval("SELECT rolcreaterole FROM pg_roles WHERE rolname = current_user")
     fix = "Create them and grant it those that own objects, or use a superuser."
-    return found + about(
+    return findings + about(
         Finding("obstacle", "MissingRoles", "The target's login cannot create or act as these roles", fix),
         [r.name for r in roles if (r.owns and r.name not in usable if r.name in existing else not may_create)],
     )
@@ -174,30 +176,37 @@ async def check_replication(source: Side, target: Side, options: Options, state:
         return [Finding("warning", NO_ROLLBACK, "An offline import has no rollback.")]
     own_slot = link_name(state, "source") if state else "-"
     ours = await read_replication_facts(source, options.source_conninfo, own_slot)
-    theirs = await read_replication_facts(target, options.target_conninfo, own_slot)
-    found = [replace(f, fix=f"{f.fix} Or use --offline.") for f in replication_obstacles(ours, theirs)]
-    back = list(replication_obstacles(theirs, ours))
+    target_facts = await read_replication_facts(target, options.target_conninfo, own_slot)
+    findings = [replace(f, fix=f"{f.fix} Or use --offline.") for f in replication_obstacles(ours, target_facts)]
+    reverse_obstacles = list(replication_obstacles(target_facts, ours))
     message = "Forced row security or revoked privileges require a superuser to apply the changes of"
     restricted = await relations(source.session, OWNER_CANNOT_APPLY)
-    found += about(Finding("warning" if target.superuser else "obstacle", "AppliedAsSuperuser", message), restricted)
-    back += [] if source.superuser else about(Finding("obstacle", "AppliedAsSuperuser", message), restricted)
-    if not back:
+    findings += about(Finding("warning" if target.superuser else "obstacle", "AppliedAsSuperuser", message), restricted)
+    reverse_obstacles += (
+        [] if source.superuser else about(Finding("obstacle", "AppliedAsSuperuser", message), restricted)
+    )
+    if not reverse_obstacles:
         message = "The source cannot apply changes, because these need a search path"
-        back = about(Finding("obstacle", "FunctionSearchPath", message), await failing_on_source(source))
+        reverse_obstacles = about(Finding("obstacle", "FunctionSearchPath", message), await failing_on_source(source))
     if not options.rollback:
-        back = [Finding("warning", NO_ROLLBACK, "It is switched off.")]
-    found += [Finding("warning", NO_ROLLBACK, f"A rollback will not be possible. {f.message}", f.fix) for f in back]
-    for facts in (theirs,) if back else (ours, theirs):
+        reverse_obstacles = [Finding("warning", NO_ROLLBACK, "It is switched off.")]
+    findings += [
+        Finding("warning", NO_ROLLBACK, f"A rollback will not be possible. {f.message}", f.fix)
+        for f in reverse_obstacles
+    ]
+    for facts in (target_facts,) if reverse_obstacles else (ours, target_facts):
         if facts.logs_password:
             message = f"pgaudit will write the other side's password to the {facts.name}'s log."
             fix = "Set pgaudit.log to none for the import's login there, or change that password after `finish`."
-            found.append(Finding("consent", "PasswordLogged", message, fix))
-    for facts in (ours,) if back else (ours, theirs):
+            findings.append(Finding("consent", "PasswordLogged", message, fix))
+    for facts in (ours,) if reverse_obstacles else (ours, target_facts):
         if not facts.wal_capped and options.max_retained_bytes is None:
             message = f"If replication stops, the import's slot can fill the {facts.name}'s disk with WAL."
-            found.append(Finding("warning", "UncappedWal", message, "Set max_slot_wal_keep_size there."))
+            findings.append(Finding("warning", "UncappedWal", message, "Set max_slot_wal_keep_size there."))
     cap = await read_wal_cap(source, options)
     if cap is not None and cap != options.max_retained_bytes and not ours.wal_capped:
         message = f"The import's slot may retain up to {size(cap)} of WAL on the source."
-        found.append(Finding("warning", "UncappedWal", message, "If it has less free space, set spec.maxRetainedWal."))
-    return found + unwatched_keys(source) + ([] if back else unwatched_keys(target))
+        findings.append(
+            Finding("warning", "UncappedWal", message, "If it has less free space, set spec.maxRetainedWal.")
+        )
+    return findings + unwatched_keys(source) + ([] if reverse_obstacles else unwatched_keys(target))

@@ -15,7 +15,7 @@ from matriarch.postgres.sql import quote_list
 from matriarch.sql.application import application_settings
 from matriarch.sql.catalog import resolve_table
 
-_SAMPLE = 20  # rows
+_SAMPLE_ROWS = 20  # rows
 _EXPRESSIONS = f"""
     SELECT c.oid::regclass::text, coalesce(printed, pg_get_expr(expression, c.oid)),
            ARRAY(SELECT p.oid::regprocedure::text FROM regexp_matches(expression::text, 'funcid ([0-9]{{5,}})', 'g') id
@@ -47,15 +47,15 @@ class TableExpression(NamedTuple):
 
 
 async def failing_on_source(source: Side) -> list[TableExpression]:
-    found = [TableExpression(*row) for row in await source.session.fetch(_EXPRESSIONS)]
-    return [each for each in found if await _fails(source, each, f"ONLY {each.table} LIMIT {_SAMPLE}")]
+    expressions = [TableExpression(*row) for row in await source.session.fetch(_EXPRESSIONS)]
+    return [each for each in expressions if await _fails(source, each, f"ONLY {each.table} LIMIT {_SAMPLE_ROWS}")]
 
 
 async def fails_on_target(source: Side, target: Side, expression: TableExpression) -> bool:
     """Evaluate it for some rows of the source. A newer version of an extension may need no search path."""
     table = await resolve_table(target.session, expression.table)
     columns = quote_list(column.name for column in table.columns)
-    rows = await names(source.session, f"SELECT ROW({columns})::text FROM {table.own_rows} LIMIT {_SAMPLE}")
+    rows = await names(source.session, f"SELECT ROW({columns})::text FROM {table.own_rows} LIMIT {_SAMPLE_ROWS}")
     return await _fails(
         target, expression, f"unnest($1::text[]::{table.identifier}[]) {quote_list([table.name])}", rows
     )

@@ -18,7 +18,7 @@ from matriarch.online_import.state import ImportRun
 from matriarch.postgres.providers import LeftOut
 from matriarch.sql.catalog import read_tables
 
-_MOST_ERRORS = 3  # Later ones mostly follow from the first.
+_MAX_ERRORS = 3  # Later ones mostly follow from the first.
 _EXTENSIONS = f"SELECT extname, extversion, extnamespace::regnamespace::text FROM pg_extension o WHERE {kept('o')}"
 
 
@@ -42,11 +42,11 @@ async def try_schema(
             await copy_roles(run)
             await schema.prepare_schemas(run)
             rejected = await _load(run, [*before_rows, *sorted(after_rows, key=lambda each: each.kind != "index")])
-            found = rejected + await _compare_extensions(run)
+            findings = rejected + await _compare_extensions(run)
             if rejected:
-                return found, expressions
-            found += await _compare(run)
-            return found, [each for each in expressions if await fails_on_target(source, target, each)]
+                return findings, expressions
+            findings += await _compare(run)
+            return findings, [each for each in expressions if await fails_on_target(source, target, each)]
     except asyncpg.OutOfMemoryError:
         return [not_checked("one transaction cannot lock all of it (max_locks_per_transaction)")], expressions
     except (asyncpg.ObjectNotInPrerequisiteStateError, asyncpg.DeadlockDetectedError):
@@ -58,9 +58,9 @@ async def try_schema(
 
 
 async def _load(run: ImportRun, definitions: list[Definition]) -> list[Finding]:
-    found: list[Finding] = []
+    findings: list[Finding] = []
     batches = schema.in_batches(definitions)
-    while batches and len(found) < _MOST_ERRORS:
+    while batches and len(findings) < _MAX_ERRORS:
         batch = batches.pop(0)
         try:
             async with run.target.session.transaction():
@@ -71,8 +71,8 @@ async def _load(run: ImportRun, definitions: list[Definition]) -> list[Finding]:
             if len(batch) > 1:
                 batches[:0] = [[each] for each in batch]
             else:
-                found.append(_rejection(batch[0].name, error))
-    return found
+                findings.append(_rejection(batch[0].name, error))
+    return findings
 
 
 def _rejection(name: str, error: asyncpg.PostgresError) -> Finding:
@@ -100,19 +100,19 @@ async def _compare(run: ImportRun) -> list[Finding]:
     ours, theirs = await description.describe_both(run)
     state.equivalent = description.changed_by_dump(ours, theirs)
     differences = description.differences(ours, theirs, state.equivalent | description.equivalents(ours, theirs))
-    found = about(Finding("obstacle", DIFFERS, "The copy's schema would not be the source's"), differences)
+    findings = about(Finding("obstacle", DIFFERS, "The copy's schema would not be the source's"), differences)
     if state.equivalent:
-        found += await _ask_about_changes(run)
+        findings += await _ask_about_changes(run)
     for rows in await paused_tables.filled_configuration(source):
         table = rows.table
         writable = "(nspname, relname) = ($1, $2) AND has_table_privilege(c.oid, 'INSERT')"
-        there = await read_tables(target.session, writable, table.schema, table.name)
-        if not there or not set(table.copied_columns) <= set(there[0].copied_columns):
+        target_tables = await read_tables(target.session, writable, table.schema, table.name)
+        if not target_tables or not set(table.copied_columns) <= set(target_tables[0].copied_columns):
             message = f"The target's {table} lacks columns of the source's, or its login cannot write to it."
             fix = f"Use a superuser and the same version of the extension, or add {LeftOut(tables=(str(table),))}"
-            found.append(Finding("obstacle", "ExtensionRows", message, fix))
-    found += [Finding("warning", "NotCopied", text) for text in (*state.warnings, *state.omissions)]
-    return found + await compare_logins(run)
+            findings.append(Finding("obstacle", "ExtensionRows", message, fix))
+    findings += [Finding("warning", "NotCopied", text) for text in (*state.warnings, *state.omissions)]
+    return findings + await compare_logins(run)
 
 
 async def _ask_about_changes(run: ImportRun) -> list[Finding]:
@@ -126,8 +126,8 @@ async def _ask_about_changes(run: ImportRun) -> list[Finding]:
 
 
 async def _compare_extensions(run: ImportRun) -> list[Finding]:
-    there = {row[0]: row for row in await run.target.session.fetch(_EXTENSIONS)}
-    pairs = [(row, there[row[0]]) for row in await run.source.session.fetch(_EXTENSIONS) if row[0] in there]
+    installed = {row[0]: row for row in await run.target.session.fetch(_EXTENSIONS)}
+    pairs = [(row, installed[row[0]]) for row in await run.source.session.fetch(_EXTENSIONS) if row[0] in installed]
     moved = Finding(
         "obstacle", "ExtensionSchema", "The target has these extensions in another schema", "Drop them there."
     )

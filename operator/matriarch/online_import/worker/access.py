@@ -6,7 +6,6 @@ that publishes gets a login that can only read, for the duration of the import.
 
 from __future__ import annotations
 
-import hashlib
 import secrets
 import ssl
 from contextlib import AbstractAsyncContextManager
@@ -14,6 +13,7 @@ from pathlib import Path
 
 import asyncpg
 
+from matriarch.common.digests import short_digest
 from matriarch.jobs.import_spec import Endpoint
 from matriarch.postgres.conninfo import render_conninfo
 from matriarch.postgres.scram import verifier
@@ -128,5 +128,5 @@ class SideAccess:
         return {**settings, "sslmode": remote.sslmode, **tls}
 
     def _ca_on_subscriber(self) -> str:
-        digest = hashlib.sha256(f"{self.remote.host}:{self.remote.port}".encode()).hexdigest()[:16]
+        digest = short_digest(f"{self.remote.host}:{self.remote.port}")
         return f"/tmp/matriarch-import-{digest}.crt"  # noqa: S108 - a volume that is private to the instance's Pod

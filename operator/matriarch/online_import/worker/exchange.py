@@ -30,8 +30,8 @@ class Exchange:
         return from_document(Config, config), from_document(Request, request)
 
     async def read_report(self) -> Report:
-        found = await self._kube.get("ConfigMap", self._namespace, self._name) or {}
-        return from_document(Report, json.loads((found.get("data") or {}).get(REPORT_KEY, "{}")))
+        config_map = await self._kube.get("ConfigMap", self._namespace, self._name) or {}
+        return from_document(Report, json.loads((config_map.get("data") or {}).get(REPORT_KEY, "{}")))
 
     async def write_report(self, report: Report) -> None:
         async with self._lock:

@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 TASK_POLL = 1.0  # seconds
 FIRST_BACKOFF = 3.0
-LONGEST_BACKOFF = 60.0
+MAX_BACKOFF = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +198,7 @@ class Worker:
         elif request == self._request:
             last = self._failures.get(step) if step != "recover" else None  # Both sides may be closed.
             count = last.count + 1 if last else 1
-            retry_at = time.monotonic() + backoff(count, FIRST_BACKOFF, LONGEST_BACKOFF)
+            retry_at = time.monotonic() + backoff(count, FIRST_BACKOFF, MAX_BACKOFF)
             self._failures[step] = FailedAttempt(verdict, count, retry_at)
 
     def _update(self, fields: dict[str, Any]) -> None:

@@ -135,26 +135,30 @@ def _encoding(_: Parameter, value: str) -> str | None:
     return None if _ENCODING.fullmatch(plain) else f"{value!r} is not a known encoding: use a name such as UTF8"
 
 
-def _whole(parameter: Parameter, value: str) -> int:
+def _integer_value(parameter: Parameter, value: str) -> int:
     return int(parameter.number(value).to_integral_value())
 
 
-def _banks(parameter: Parameter, value: str) -> str | None:
-    blocks = _whole(parameter, value)
+def _slru_buffers(parameter: Parameter, value: str) -> str | None:
+    blocks = _integer_value(parameter, value)
     return None if blocks % 16 == 0 else f"{value} is {blocks} blocks of 8kB, and only multiples of 16 are allowed"
 
 
-def _ring(parameter: Parameter, value: str) -> str | None:
-    size = _whole(parameter, value)
+def _ring_buffer_size(parameter: Parameter, value: str) -> str | None:
+    size = _integer_value(parameter, value)
     return None if size == 0 or size >= 128 else f"{value} is too low: use 0, or 128kB or more"
 
 
-def _stack(parameter: Parameter, value: str) -> str | None:
-    return None if _whole(parameter, value) <= 7168 else f"{value} exceeds the container's stack size: use 7MB or less"
+def _stack_depth(parameter: Parameter, value: str) -> str | None:
+    return (
+        None
+        if _integer_value(parameter, value) <= 7168
+        else f"{value} exceeds the container's stack size: use 7MB or less"
+    )
 
 
 def _archive_timeout(parameter: Parameter, value: str) -> str | None:
-    if 1 <= _whole(parameter, value) <= 1200:
+    if 1 <= _integer_value(parameter, value) <= 1200:
         return None
     return f"{value} is not between 1s and 20min: remove it, and a WAL archive gets every commit within about a minute"
 
@@ -179,7 +183,9 @@ def _log_connections(parameter: Parameter, value: str) -> str | None:
 
 
 def _io_concurrency(parameter: Parameter, value: str) -> str | None:
-    return None if _whole(parameter, value) else "0 is not allowed: use -1 to let PostgreSQL choose, or 1 or more"
+    return (
+        None if _integer_value(parameter, value) else "0 is not allowed: use -1 to let PostgreSQL choose, or 1 or more"
+    )
 
 
 def _per_transaction(_: Parameter, __: str) -> str | None:
@@ -190,7 +196,7 @@ _CHECKS: Mapping[str, Check] = {
     "archive_timeout": _archive_timeout,
     "backtrace_functions": _functions,
     "client_encoding": _encoding,
-    "commit_timestamp_buffers": _banks,
+    "commit_timestamp_buffers": _slru_buffers,
     "createrole_self_grant": _any_of("set", "inherit"),
     "datestyle": _date_style,
     "debug_io_direct": _any_of("data", "wal", "wal_init"),
@@ -204,24 +210,24 @@ _CHECKS: Mapping[str, Check] = {
     "log_connections": _log_connections,
     "log_min_messages": _log_level,
     "log_timezone": _zone,
-    "max_stack_depth": _stack,
-    "multixact_member_buffers": _banks,
-    "multixact_offset_buffers": _banks,
-    "notify_buffers": _banks,
-    "serializable_buffers": _banks,
+    "max_stack_depth": _stack_depth,
+    "multixact_member_buffers": _slru_buffers,
+    "multixact_offset_buffers": _slru_buffers,
+    "notify_buffers": _slru_buffers,
+    "serializable_buffers": _slru_buffers,
     "restrict_nonsystem_relation_kind": _any_of("view", "foreign-table"),
     "search_path": _identifiers,
     "session_preload_libraries": _in_a_session,
     "shared_preload_libraries": _at_start,
-    "subtransaction_buffers": _banks,
+    "subtransaction_buffers": _slru_buffers,
     "temp_tablespaces": _identifiers,
     "timezone": _zone,
     "timezone_abbreviations": _one_of("default", "australia", "india"),
-    "transaction_buffers": _banks,
+    "transaction_buffers": _slru_buffers,
     "transaction_deferrable": _per_transaction,
     "transaction_isolation": _per_transaction,
     "transaction_read_only": _per_transaction,
-    "vacuum_buffer_usage_limit": _ring,
+    "vacuum_buffer_usage_limit": _ring_buffer_size,
     "wal_consistency_checking": _any_of(
         "all", "heap", "heap2", "btree", "hash", "gin", "gist", "sequence", "spgist", "brin", "generic"
     ),

@@ -72,8 +72,10 @@ def validate(parameters: Mapping[str, str], version: str, *, own_image: bool = F
     for an unknown version.
     """
     known = catalogue(version)
-    found = [f for name in sorted(parameters) if (f := _check(name, str(parameters[name]), known, version, own_image))]
-    return found or _check_together({name.lower(): str(value) for name, value in parameters.items()}, known)
+    findings = [
+        f for name in sorted(parameters) if (f := _check(name, str(parameters[name]), known, version, own_image))
+    ]
+    return findings or _check_together({name.lower(): str(value) for name, value in parameters.items()}, known)
 
 
 def merge(*layers: Mapping[str, str]) -> dict[str, str]:
@@ -157,10 +159,10 @@ def _plain(name: str, value: str) -> str | None:
 def _limit(parameter: Parameter, value: str) -> str | None:
     if parameter.name not in FLOORS:
         return None
-    least, why = FLOORS[parameter.name]
+    least, reason = FLOORS[parameter.name]
     if parameter.number(value) >= least or parameter.number(value) == -1:  # -1 means no limit
         return None
-    return f"{value} is too low, because {why}: use {least}{parameter.unit} or more"
+    return f"{value} is too low, because {reason}: use {least}{parameter.unit} or more"
 
 
 _STAGES = ("log_parser_stats", "log_planner_stats", "log_executor_stats")
@@ -172,11 +174,11 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
     def number(name: str, default: int) -> Decimal:
         return known[name].number(parameters.get(name, str(default)))
 
-    found = []
+    findings = []
     connections = number("max_connections", SHARED_DEFAULTS["max_connections"])
     reserved = number("superuser_reserved_connections", 4) + number("reserved_connections", 4)
     if reserved >= connections:
-        found.append(
+        findings.append(
             Finding(
                 "max_connections",
                 "InvalidParameter",
@@ -191,7 +193,7 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
         + sum(number(name, SHARED_DEFAULTS[name]) for name in ("max_worker_processes", "max_wal_senders"))
     )
     if processes > MAX_PROCESSES:
-        found.append(
+        findings.append(
             Finding(
                 "max_connections",
                 "InvalidParameter",
@@ -202,7 +204,7 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
         )
     parts = [n for n in _STAGES if truth(parameters.get(n, "off"))]
     if parts and truth(parameters.get("log_statement_stats", "off")):
-        found.append(
+        findings.append(
             Finding(
                 "log_statement_stats",
                 "InvalidParameter",
@@ -210,16 +212,16 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
                 "one of them",
             )
         )
-    return found
+    return findings
 
 
 def _differs(parameter: Parameter | None, old: str | None, new: str | None) -> bool:
     if old is None or new is None or parameter is None:
         return old != new
-    return _meaning(parameter, old) != _meaning(parameter, new)
+    return _normalize(parameter, old) != _normalize(parameter, new)
 
 
-def _meaning(parameter: Parameter, value: str) -> object:
+def _normalize(parameter: Parameter, value: str) -> object:
     """Normalize a value for comparison, so that 64MB equals 65536kB and `on` equals `true`."""
     match parameter.type:
         case "bool":

@@ -25,7 +25,7 @@ like `JSON_LOG`.
 """
 RESERVED_SPACE = f"{SPACE_GUARD}.reserved"
 
-DOOR = "matriarch_door"
+GATE_LIBRARY = "matriarch_door"
 """Matriarch's connection gate library. While the file `CLOSED` exists in the data directory, it makes clients wait
 after authentication instead of rejecting them.
 """
@@ -88,14 +88,14 @@ Other prefixes belong to applications, or to libraries that are always loaded or
 """
 
 
-def split_by_presence(wanted: Iterable[str], there: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def split_by_presence(wanted: Iterable[str], existing: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Split the libraries that Matriarch wants to preload into those that the image has and those that it lacks.
 
-    `there` lists the files in PostgreSQL's library directory, and is empty if that could not be read.
+    `existing` lists the files in PostgreSQL's library directory, and is empty if that could not be read.
     """
-    found = {PurePath(name).stem for name in there}
+    installed = {PurePath(name).stem for name in existing}
     wanted = tuple(wanted)
-    return tuple(w for w in wanted if w in found), tuple(w for w in wanted if w not in found)
+    return tuple(w for w in wanted if w in installed), tuple(w for w in wanted if w not in installed)
 
 
 def libraries(value: str) -> tuple[str, ...]:

@@ -23,7 +23,7 @@ from matriarch.repository.crypto.keys import PASSPHRASE, Kek, LocalKey, Passphra
 from matriarch.repository.manifest import Manifest
 
 FORMAT = "matriarch-recovery-bundle/1"
-NEWEST = 20  # number of manifests listed
+MAX_LISTED_MANIFESTS = 20  # number of manifests listed
 MIN_PASSPHRASE_LENGTH = 12  # minimum passphrase length
 _SCRYPT = "SCRYPT-A256GCM"
 _N, _R, _P = 1 << 17, 8, 1  # each guess costs 128 MiB and about half a second
@@ -80,7 +80,7 @@ def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
                 "kind": m.body.kind,
                 "finished": m.body.finished,
             }
-            for m in known.manifests[:NEWEST]
+            for m in known.manifests[:MAX_LISTED_MANIFESTS]
         ],
         "key": {"id": key.label, "alg": algorithm, "sealed": None if sealed is None else dict(sealed)},
         "decryptor": known.decryptor,

@@ -150,8 +150,8 @@ def _object_keys(dek: Dek, salt: bytes, context: bytes) -> tuple[bytes, bytes]:
     return both[:32], both[32:]
 
 
-def _corrupt(why: str) -> Corrupt:
-    return Corrupt(f"The object is damaged: {why}.", reason=Reason.OBJECT_CORRUPT)
+def _corrupt(cause: str) -> Corrupt:
+    return Corrupt(f"The object is damaged: {cause}.", reason=Reason.OBJECT_CORRUPT)
 
 
 @dataclass(slots=True)
@@ -276,10 +276,10 @@ def _dek_from(dek_id: str, slots: bytes, keys: Iterable[Kek]) -> Dek:
     from matriarch.repository.crypto.keys import open_slots
 
     try:
-        found = json.loads(slots)["slots"]
+        parsed_slots = json.loads(slots)["slots"]
     except (ValueError, KeyError, TypeError, RecursionError):
         raise _corrupt("its key slots are not valid JSON") from None
-    return open_slots(dek_id, found, keys, what="The object")
+    return open_slots(dek_id, parsed_slots, keys, what="The object")
 
 
 def seal(dek: Dek, context: Mapping[str, Any], codec: str, data: bytes, slots: Iterable[Mapping[str, str]]) -> bytes:

@@ -140,12 +140,12 @@ class Kek(ABC):
         An unreadable named key raises Refused, as in `read`. Missing or invalid earlier keys are skipped.
         """
         names = tuple(names)
-        found = [Kek.read(folder / name) for name in names]
+        keys = [Kek.read(folder / name) for name in names]
         earlier = []
         for path in sorted(path for name in names for path in folder.glob(f"{name}.*")):
             with contextlib.suppress(Refused):
                 earlier.append(Kek.read(path))
-        return (*found, *earlier)
+        return (*keys, *earlier)
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,7 +39,7 @@ T = TypeVar("T")
 PART = 4 << 20  # bytes per block; small, because the library needs much of a Job's memory
 RANGE = 2 << 20  # bytes per request of a streamed read; each parallel reader holds at least one
 _PLANNED_BLOCKS = 12_500  # Azure allows 50,000, so an object can be four times its estimate
-_PAGE = 1000  # entries per page of a listing
+_PAGE_SIZE = 1000  # entries per page of a listing
 _CONFLICTS = ("BlobAlreadyExists", "ConditionNotMet")
 
 
@@ -142,18 +142,18 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
         result = self.request(once, expected=(*_CONFLICTS, "InvalidBlockList"))
         if not isinstance(result, RequestFailed):
             return
-        found = self._properties(key)
-        if found is None and result.code not in _CONFLICTS:
+        properties = self._properties(key)
+        if properties is None and result.code not in _CONFLICTS:
             raise unavailable(self.address, f"the uploaded blocks of {key} were discarded")
-        if found is None or found.metadata.get(UPLOAD_MARK) != token:
+        if properties is None or properties.metadata.get(UPLOAD_MARK) != token:
             raise ObjectExists(key)
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> BlockUpload:
         return BlockUpload(self, key, max(min(part or PART, PART), estimate // _PLANNED_BLOCKS))
 
     def size(self, key: str) -> int | None:
-        found = self._properties(key)
-        return None if found is None else int(found.size)
+        properties = self._properties(key)
+        return None if properties is None else int(properties.size)
 
     def _properties(self, key: str) -> BlobProperties | None:
         return self._unless_missing(lambda: self.blob(key).get_blob_properties())
@@ -163,7 +163,7 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
         start = self._prefix + after if self._prefix + after > below else None  # inclusive
 
         def page(marker: str | None) -> tuple[tuple[BlobProperties, ...], str | None]:
-            blobs = self.client.list_blobs(below, ["metadata"], results_per_page=_PAGE, start_from=start)
+            blobs = self.client.list_blobs(below, ["metadata"], results_per_page=_PAGE_SIZE, start_from=start)
             pages: Any = blobs.by_page(marker)
             return tuple(next(pages)), pages.continuation_token
 

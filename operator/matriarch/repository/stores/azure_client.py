@@ -103,20 +103,20 @@ def download_range(blob: BlobClient, offset: int, length: int, etag: str = "") -
 def _credential(
     spec: AzureStore, url: str, where: str
 ) -> AzureNamedKeyCredential | AzureSasCredential | TokenCredential:
-    found = find_credential(spec)
-    if found is None:
+    credential = find_credential(spec)
+    if credential is None:
         return _workload_identity(url, where)
-    if found.account not in (None, spec.account) or account_url(spec.account, found.endpoint or url) != url:
+    if credential.account not in (None, spec.account) or account_url(spec.account, credential.endpoint or url) != url:
         raise Refused(
-            f"The connection string is for {found.endpoint}, but {where} is at {url}; set the store's account and "
+            f"The connection string is for {credential.endpoint}, but {where} is at {url}; set the store's account and "
             "endpoint to match it.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
-    if found.kind == "key":  # The key signs requests and is never sent.
-        return AzureNamedKeyCredential(spec.account, found.secret)
+    if credential.kind == "key":  # The key signs requests and is never sent.
+        return AzureNamedKeyCredential(spec.account, credential.secret)
     if urlsplit(url).hostname not in ("localhost", "127.0.0.1", "::1"):
         _require_tls(url)
-    return AzureSasCredential(found.secret)
+    return AzureSasCredential(credential.secret)
 
 
 def _workload_identity(url: str, where: str) -> TokenCredential:

@@ -54,13 +54,13 @@ def environment_credential() -> AzureCredential | None:
 def parse_credential(text: str, origin: str) -> AzureCredential:
     """Parse an account key, a SAS token or a connection string. `origin` names its source in errors."""
     text = text.strip()
-    found = _connection_string(text) if ";" in text else _sas_token(text) or _account_key(text)
-    if found is None:
+    credential = _connection_string(text) if ";" in text else _sas_token(text) or _account_key(text)
+    if credential is None:
         raise Refused(
             f"{origin} holds no valid account key, SAS token or connection string; copy one from the storage account.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
-    return found
+    return credential
 
 
 def _account_key(text: str) -> AzureCredential | None:
@@ -78,13 +78,17 @@ def _sas_token(text: str) -> AzureCredential | None:
 
 def _connection_string(text: str) -> AzureCredential | None:
     fields = {name.strip().lower(): value.strip() for name, _, value in (f.partition("=") for f in text.split(";"))}
-    found = _account_key(fields.get("accountkey", "")) or _sas_token(fields.get("sharedaccesssignature", ""))
+    credential = _account_key(fields.get("accountkey", "")) or _sas_token(fields.get("sharedaccesssignature", ""))
     account = fields.get("accountname")
     endpoint = fields.get("blobendpoint")
     if endpoint is None and account is not None:
         scheme = fields.get("defaultendpointsprotocol", "https")
         suffix = fields.get("endpointsuffix")
         endpoint = f"{scheme}://{account}.blob.{suffix or 'core.windows.net'}"
-    if found is None or not re.fullmatch(ENDPOINT, endpoint or "") or (account and not re.fullmatch(ACCOUNT, account)):
+    if (
+        credential is None
+        or not re.fullmatch(ENDPOINT, endpoint or "")
+        or (account and not re.fullmatch(ACCOUNT, account))
+    ):
         return None
-    return AzureCredential(found.kind, found.secret, account, endpoint)
+    return AzureCredential(credential.kind, credential.secret, account, endpoint)

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.repository.stores.errors import clock_skewed, tls_failed, unavailable
 
 T = TypeVar("T")
@@ -53,7 +54,7 @@ def _reduce(error: Exception) -> RequestFailed:
         return RequestFailed(f"Microsoft Entra ID returned {refused[0]}", 401 if status == 400 else status)
     response = getattr(error, "response", None)
     if response is None or response.status_code < 400:
-        return RequestFailed(f"{type(error).__name__}: {text[:300]}")
+        return RequestFailed(f"{type(error).__name__}: {text[:MAX_ERROR_EXCERPT]}")
     # The body is not quoted, because it can repeat parts of the request.
     code = re.sub(r"\W", "", response.headers.get("x-ms-error-code", ""))[:64]
     if re.search("date header too (old|far)", text, re.IGNORECASE):

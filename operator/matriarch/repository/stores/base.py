@@ -173,12 +173,12 @@ def read_head(store: Store, key: str, size: int) -> bytes:
 
     One piece may not be enough, because a broken connection can cut it short.
     """
-    found = bytearray()
+    head = bytearray()
     with store.read(key) as pieces:
         for piece in pieces:
-            found += piece
-            if len(found) >= size:
+            head += piece
+            if len(head) >= size:
                 break
         if hasattr(pieces, "close"):
             pieces.close()
-    return bytes(found)
+    return bytes(head)

@@ -45,7 +45,7 @@ T = TypeVar("T")
 CONNECT_TIMEOUT = 5.0
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
 GOOGLE = "https://storage.googleapis.com"
-_PAGE = 1000  # entries per page of a listing
+_PAGE_SIZE = 1000  # entries per page of a listing
 
 
 class Gcs(RemoteStore[GcsStore, Any]):
@@ -83,7 +83,7 @@ class Gcs(RemoteStore[GcsStore, Any]):
         return self.client.bucket(self._spec.bucket).blob(self._prefix + key)
 
     def _date_header(self) -> str | None:
-        _, date = self._described(self._objects, prefix=self._prefix, maxResults="1", fields="kind")
+        _, date = self._get_json(self._objects, prefix=self._prefix, maxResults="1", fields="kind")
         return date
 
     @property
@@ -93,27 +93,27 @@ class Gcs(RemoteStore[GcsStore, Any]):
     def _object(self, key: str) -> str:
         return f"{self._objects}/{quote(self._prefix + key, safe='')}"
 
-    def _described(self, url: str, **params: str) -> tuple[dict[str, Any], str | None]:
+    def _get_json(self, url: str, **params: str) -> tuple[dict[str, Any], str | None]:
         """GET a JSON resource and return it with the Date header. An incomplete body is an error."""
-        answer = self.session.get(url, params={**params, "prettyPrint": "false"}, timeout=self.timeout)
-        require_status(answer, 200)
-        found = answer.json()
-        if not isinstance(found, dict) or "kind" not in found:
+        response = self.session.get(url, params={**params, "prettyPrint": "false"}, timeout=self.timeout)
+        require_status(response, 200)
+        document = response.json()
+        if not isinstance(document, dict) or "kind" not in document:
             raise ConnectionError("the response is incomplete")
-        return found, answer.headers.get("Date")
+        return document, response.headers.get("Date")
 
     def get(self, key: str) -> bytes | None:
         def once() -> bytes:
-            with self._opened(key, {}) as answer:
-                size = length(answer)
+            with self._opened(key, {}) as response:
+                size = length(response)
                 data = bytearray()
-                for piece in answer.iter_content(PIECE):
+                for piece in response.iter_content(PIECE):
                     data += piece
                     if max(size, len(data)) > MAX_GET_BYTES:
                         raise object_too_large(self.address, key)
                 if len(data) != size:
                     raise ConnectionError(f"the response ended at byte {len(data)} of {size}")
-                if (expected_crc := stored_crc(answer)) is not None and expected_crc != Crc.of(bytes(data)):
+                if (expected_crc := stored_crc(response)) is not None and expected_crc != Crc.of(bytes(data)):
                     raise ConnectionError("the data was corrupted in transit")
                 return bytes(data)
 
@@ -129,13 +129,13 @@ class Gcs(RemoteStore[GcsStore, Any]):
         while total < 0 or done < total:
             try:
                 more = {"generation": generation, "start": str(done)} if total >= 0 else {}
-                with self._opened(key, more) as answer:
-                    found = header(answer, "x-goog-generation")
-                    if generation not in ("", found):
+                with self._opened(key, more) as response:
+                    current_generation = header(response, "x-goog-generation")
+                    if generation not in ("", current_generation):
                         raise object_replaced(self.address, key)
-                    generation, total = found, done + length(answer)
-                    expected_crc = expected_crc or stored_crc(answer)
-                    for piece in answer.iter_content(PIECE):
+                    generation, total = current_generation, done + length(response)
+                    expected_crc = expected_crc or stored_crc(response)
+                    for piece in response.iter_content(PIECE):
                         done += len(piece)
                         crc.update(piece)
                         failing_since = 0.0
@@ -164,9 +164,9 @@ class Gcs(RemoteStore[GcsStore, Any]):
             params["ifGenerationMatch"] = more["generation"]
         with self.session.get(
             self._object(key), params=params, headers=headers, timeout=self.timeout, stream=True
-        ) as answer:
-            require_status(answer, *((206,) if more.get("start", "0") != "0" else (200, 206)))
-            yield answer
+        ) as response:
+            require_status(response, *((206,) if more.get("start", "0") != "0" else (200, 206)))
+            yield response
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         lost = False  # whether an earlier attempt may have succeeded, so that an existing object may be ours
@@ -199,27 +199,31 @@ class Gcs(RemoteStore[GcsStore, Any]):
         return ResumableUpload(self, key, part)
 
     def size(self, key: str) -> int | None:
-        found = self.described(key)
-        return None if found is None else int(found["size"])
+        metadata = self.described(key)
+        return None if metadata is None else int(metadata["size"])
 
     def described(self, key: str) -> dict[str, Any] | None:
         """Return an object's size and metadata, or None if it does not exist."""
 
         def once() -> dict[str, Any]:
-            found, _ = self._described(self._object(key), fields="kind,size,metadata")
-            if "size" not in found:
+            session_url, _ = self._get_json(self._object(key), fields="kind,size,metadata")
+            if "size" not in session_url:
                 raise ConnectionError("the response has no size")
-            return found
+            return session_url
 
         return self._unless_missing(key, once)
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
         below = f"{self._prefix}{folder}/" if folder else self._prefix
-        query = {"prefix": below, "maxResults": str(_PAGE), "fields": "kind,items(name,size,timeCreated),nextPageToken"}
+        query = {
+            "prefix": below,
+            "maxResults": str(_PAGE_SIZE),
+            "fields": "kind,items(name,size,timeCreated),nextPageToken",
+        }
         if after:
             query["startOffset"] = self._prefix + after  # inclusive
         while True:
-            page, _ = self.call(lambda: self._described(self._objects, **query))
+            page, _ = self.call(lambda: self._get_json(self._objects, **query))
             for e in page.get("items", ()):
                 # Objects are immutable and an overwrite creates a new generation, so this is the write time.
                 written = datetime.fromisoformat(e["timeCreated"])
@@ -261,9 +265,9 @@ class Gcs(RemoteStore[GcsStore, Any]):
             return False
         wanted = self._prefix + key
         page, _ = self.call(
-            lambda: self._described(self._objects, prefix=wanted, maxResults="1", fields="kind,items(name)")
+            lambda: self._get_json(self._objects, prefix=wanted, maxResults="1", fields="kind,items(name)")
         )
-        return all(found["name"] != wanted for found in page.get("items", ()))
+        return all(item["name"] != wanted for item in page.get("items", ()))
 
 
 PART = 16 << 20  # bytes, a multiple of 256 KiB; two parts are in memory at once
@@ -283,7 +287,7 @@ class ResumableUpload:
         self._crc = Crc()
         self._token = secrets.token_hex(16)  # identifies the finished object as this upload's
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix="upload")
-        self._flying: Future[None] | None = None
+        self._in_flight: Future[None] | None = None
 
     def write(self, data: bytes) -> None:
         if self._taken:
@@ -295,14 +299,14 @@ class ResumableUpload:
             try:
                 if self._session is None:
                     self._session = self._begin()
-                self._landed()
+                self._await_part()
             except ObjectExists:
                 self._session = None
                 self._taken = True
                 self._buffer.clear()
                 return
             self._crc.update(part)
-            self._flying = self._pool.submit(self._transmit, self._session, self._sent, part)
+            self._in_flight = self._pool.submit(self._transmit, self._session, self._sent, part)
             self._sent += len(part)
 
     def _begin(self) -> str:
@@ -312,22 +316,22 @@ class ResumableUpload:
             blob = self._store.blob(self._key)
             blob.metadata = {UPLOAD_MARK: self._token}
             try:
-                found = blob.create_resumable_upload_session(
+                session_url = blob.create_resumable_upload_session(
                     content_type=BINARY, checksum=None, if_generation_match=0, timeout=self._store.timeout, retry=None
                 )
             except Exception as error:
                 if is_precondition_failed(error):
                     raise ObjectExists(self._key) from None
                 raise
-            return str(found)
+            return str(session_url)
 
         return self._store.call(once)
 
-    def _landed(self) -> None:
-        if self._flying is not None:
-            flying = self._flying
-            self._flying = None
-            flying.result()
+    def _await_part(self) -> None:
+        if self._in_flight is not None:
+            in_flight = self._in_flight
+            self._in_flight = None
+            in_flight.result()
 
     def finish(self) -> None:
         if self._taken:
@@ -341,7 +345,7 @@ class ResumableUpload:
         self._buffer = bytearray()
         self._crc.update(last)
         try:
-            self._landed()
+            self._await_part()
             self._pool.shutdown()
             self._transmit(self._session, self._sent, last, total=self._sent + len(last))
         except ObjectExists:
@@ -369,7 +373,7 @@ class ResumableUpload:
                 except Exception as error:
                     # After a lost response, a missing session or an existing key may mean that this upload finished.
                     ended = is_missing(error) or is_precondition_failed(error)
-                    if ended and lost and total is not None and self._is_there():
+                    if ended and lost and total is not None and self._is_stored():
                         return
                     if is_precondition_failed(error):
                         raise ObjectExists(self._key) from None
@@ -407,17 +411,17 @@ class ResumableUpload:
             headers["Content-Range"] = f"bytes {at}-{at + len(body) - 1}/{'*' if total is None else total}"
         if total is not None and at is not None:
             headers["X-Goog-Hash"] = f"crc32c={self._crc.value()}"
-        answer = self._store.session.put(
+        response = self._store.session.put(
             session, data=body, headers=headers, timeout=self._store.timeout, allow_redirects=False
         )
-        if answer.status_code == 308:
-            known = str(answer.headers.get("Range") or "")  # absent if the store has no bytes
-            stands = int(known.rpartition("-")[2]) + 1 if known else 0
-            if at is not None and stands <= at:
+        if response.status_code == 308:
+            known = str(response.headers.get("Range") or "")  # absent if the store has no bytes
+            stored_bytes = int(known.rpartition("-")[2]) + 1 if known else 0
+            if at is not None and stored_bytes <= at:
                 raise ConnectionError(f"the store accepted no data after byte {at}")
-            return False, stands
-        require_status(answer, 200, 201)
-        self._compare(answer.json(), total)
+            return False, stored_bytes
+        require_status(response, 200, 201)
+        self._compare(response.json(), total)
         return True, total or 0
 
     def _compare(self, made: Any, total: int | None) -> None:
@@ -434,16 +438,16 @@ class ResumableUpload:
                 )
             raise UploadSessionExpired("the data was corrupted in transit")
 
-    def _is_there(self) -> bool:
+    def _is_stored(self) -> bool:
         """Return whether this upload's object exists. Size is not enough, because another writer's could match."""
-        found = self._store.described(self._key)
-        return found is not None and (found.get("metadata") or {}).get(UPLOAD_MARK) == self._token
+        metadata = self._store.described(self._key)
+        return metadata is not None and (metadata.get("metadata") or {}).get(UPLOAD_MARK) == self._token
 
     def abort(self) -> None:
         self._pool.shutdown(wait=False, cancel_futures=True)
-        if self._flying is not None:
+        if self._in_flight is not None:
             with suppress(Exception):
-                self._flying.result(timeout=30)
+                self._in_flight.result(timeout=30)
         if self._session is not None:
             session = self._session
             self._session = None

@@ -35,8 +35,8 @@ class _Session(AuthorizedSession):  # type: ignore[misc] # the library is untype
     ca: str | None = None
 
     def merge_environment_settings(self, *args: Any, **kwargs: Any) -> Any:
-        found = super().merge_environment_settings(*args, **kwargs)
-        return {**found, "verify": self.ca} if self.ca else found
+        settings = super().merge_environment_settings(*args, **kwargs)
+        return {**settings, "verify": self.ca} if self.ca else settings
 
 
 def make_client(spec: GcsStore, url: str, connections: int, where: str) -> Any:

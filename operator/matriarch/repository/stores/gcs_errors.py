@@ -6,6 +6,7 @@ import ssl
 
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.repository.stores.errors import bucket_missing, clock_skewed, tls_failed, unavailable
 
 _RETRYABLE = {408, 429}  # retried, as is every status from 500 up
@@ -24,7 +25,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
 
     if isinstance(error, MatriarchError):
         return error
-    text = " ".join(str(error).split())[:300]
+    text = " ".join(str(error).split())[:MAX_ERROR_EXCERPT]
     if isinstance(error, api.GoogleAPICallError):
         return _explain_response(int(error.code or 0), _reasons(error), text, where)
     if isinstance(error, auth.GoogleAuthError):
@@ -44,8 +45,8 @@ def explain(error: BaseException, where: str) -> MatriarchError:
 
 
 def _reasons(error: BaseException) -> set[str]:
-    found = getattr(error, "errors", None) or ()
-    return {str(e.get("reason", "")) for e in found if isinstance(e, dict)}
+    details = getattr(error, "errors", None) or ()
+    return {str(e.get("reason", "")) for e in details if isinstance(e, dict)}
 
 
 def _explain_response(status: int, reasons: set[str], text: str, where: str) -> MatriarchError:

@@ -36,32 +36,32 @@ def is_precondition_failed(error: BaseException) -> bool:
     return status_of(error) == 412
 
 
-def require_status(answer: Any, *wanted: int) -> None:
+def require_status(response: Any, *wanted: int) -> None:
     """Raise unless the response has one of the `wanted` statuses. HTTP errors raise the library's exception."""
-    if answer.status_code in wanted:
+    if response.status_code in wanted:
         return
-    if answer.status_code < 400:
-        raise ConnectionError(f"unexpected response status {answer.status_code}")
+    if response.status_code < 400:
+        raise ConnectionError(f"unexpected response status {response.status_code}")
     from google.api_core.exceptions import from_http_response
 
-    raise from_http_response(answer)
+    raise from_http_response(response)
 
 
-def header(answer: Any, name: str) -> str:
+def header(response: Any, name: str) -> str:
     """Return a required header. Raises ConnectionError, because a cut-off response just lacks headers."""
-    found: str | None = answer.headers.get(name)
-    if found is None:
+    value: str | None = response.headers.get(name)
+    if value is None:
         raise ConnectionError(f"the response ended before its {name}")
-    return found
+    return value
 
 
-def length(answer: Any) -> int:
-    return int(header(answer, "content-length"))
+def length(response: Any) -> int:
+    return int(header(response, "content-length"))
 
 
-def stored_crc(answer: Any) -> str | None:
+def stored_crc(response: Any) -> str | None:
     """Return the CRC-32C of the whole object, even for a ranged request."""
-    for part in (answer.headers.get("x-goog-hash") or "").split(","):
+    for part in (response.headers.get("x-goog-hash") or "").split(","):
         name, _, value = part.strip().partition("=")
         if name == "crc32c" and value:
             return str(value)

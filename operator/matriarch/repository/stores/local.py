@@ -23,8 +23,8 @@ from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.base import Entry, ObjectExists, UnfinishedUpload, is_stray
 
 _PART = ".part"
-_PIECE = 1 << 20
-_WRITEBACK = 8 << 20  # bytes
+_PIECE_BYTES = 1 << 20
+_WRITEBACK_BYTES = 8 << 20  # bytes
 _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK}
 
 
@@ -46,12 +46,12 @@ class LocalDirectory:
                 f"The directory {self._root} does not exist; create it, or mount its volume.",
                 reason=Reason.BUCKET_MISSING,
             )
-        with _explained(self._base), contextlib.suppress(FileNotFoundError):
+        with _translate_errors(self._base), contextlib.suppress(FileNotFoundError):
             os.scandir(self._base).close()
 
     def get(self, key: str) -> bytes | None:
         path = self._path(key)
-        with _explained(path):
+        with _translate_errors(path):
             try:
                 return path.read_bytes()
             except (FileNotFoundError, NotADirectoryError):
@@ -60,15 +60,15 @@ class LocalDirectory:
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
         path = self._path(key)
-        with _explained(path):
+        with _translate_errors(path):
             try:
                 file = path.open("rb", buffering=0)
             except (FileNotFoundError, NotADirectoryError):
                 raise Corrupt(f"The object {path} is missing.", reason=Reason.OBJECT_MISSING) from None
 
         def pieces() -> Iterator[bytes]:
-            with _explained(path):
-                while piece := file.read(_PIECE):
+            with _translate_errors(path):
+                while piece := file.read(_PIECE_BYTES):
                     yield piece
 
         with file:
@@ -77,7 +77,7 @@ class LocalDirectory:
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         folder, _, name = key.partition("/")
         if folder == "manifests":  # create tombstones/ while there is space: a directory needs a block
-            with _explained(self._base):
+            with _translate_errors(self._base):
                 self._base.mkdir(mode=0o700, parents=True, exist_ok=True)
                 (self._base / "tombstones").mkdir(mode=0o700, exist_ok=True)
         try:
@@ -119,7 +119,7 @@ class LocalDirectory:
 
     def size(self, key: str) -> int | None:
         path = self._path(key)
-        with _explained(path):
+        with _translate_errors(path):
             try:
                 return path.stat().st_size
             except (FileNotFoundError, NotADirectoryError):
@@ -134,7 +134,7 @@ class LocalDirectory:
 
     def delete(self, key: str) -> None:
         path = self._path(key)
-        with _explained(path), contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        with _translate_errors(path), contextlib.suppress(FileNotFoundError, NotADirectoryError):
             path.unlink()
             _sync_folder(path.parent)
 
@@ -157,7 +157,7 @@ class LocalDirectory:
         top = self._base / folder
         prefix = f"{folder}/" if folder else ""
         names = []
-        with _explained(top), contextlib.suppress(FileNotFoundError), os.scandir(top) as entries:
+        with _translate_errors(top), contextlib.suppress(FileNotFoundError), os.scandir(top) as entries:
             for entry in entries:
                 if entry.is_dir(follow_symlinks=False):
                     if self._decoded(f"{prefix}{entry.name}/\U0010ffff") > after:
@@ -174,7 +174,7 @@ class LocalDirectory:
         parts = key.split("/")
         if any(part in ("", ".", "..") for part in parts):
             raise Refused(f"{key!r} is not a valid object key.", reason=Reason.STORE_REFUSED)
-        if ":" in key and not self._holds_colons():
+        if ":" in key and not self._allows_colons():
             parts = [part.replace(":", "%3A") for part in parts]
         return self._base.joinpath(*parts)
 
@@ -182,9 +182,9 @@ class LocalDirectory:
         return self._decoded(path.relative_to(self._base).as_posix())
 
     def _decoded(self, key: str) -> str:
-        return key if "%3A" not in key or self._holds_colons() else key.replace("%3A", ":")
+        return key if "%3A" not in key or self._allows_colons() else key.replace("%3A", ":")
 
-    def _holds_colons(self) -> bool:
+    def _allows_colons(self) -> bool:
         """Return whether file names may contain `:`, which FAT and SMB reject. A probe file tests this once."""
         if self._colons is None:
             probe = self._base / f".probe:{secrets.token_hex(4)}{_PART}"
@@ -205,35 +205,35 @@ class _LocalUpload:
         self._path = path
         self._replace = replace
         self._part = path.with_name(f".{path.name}.{secrets.token_hex(8)}{_PART}")
-        with _explained(self._part):
+        with _translate_errors(self._part):
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._fd = os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         self._open = True
         self._size = self._writeback_from = 0
 
     def write(self, data: bytes) -> None:
-        with _explained(self._part):
+        with _translate_errors(self._part):
             view = memoryview(data)
             while view:
                 view = view[os.write(self._fd, view) :]
         self._size += len(data)
-        if sys.platform == "linux" and self._size - self._writeback_from >= _WRITEBACK:
+        if sys.platform == "linux" and self._size - self._writeback_from >= _WRITEBACK_BYTES:
             # This advice starts writing dirty pages without waiting for them, which shortens the final fsync.
             with contextlib.suppress(OSError):
                 os.posix_fadvise(self._fd, self._writeback_from, 0, os.POSIX_FADV_DONTNEED)
             self._writeback_from = self._size
 
     def finish(self) -> None:
-        with _explained(self._path):
+        with _translate_errors(self._path):
             os.fsync(self._fd)
             self._close()
             if self._replace:
                 self._part.replace(self._path)
             else:
-                self._appear()
+                self._publish()
             _sync_folder(self._path.parent)
 
-    def _appear(self) -> None:
+    def _publish(self) -> None:
         try:
             os.link(self._part, self._path)
         except FileExistsError:
@@ -270,7 +270,7 @@ def _sync_folder(folder: Path) -> None:
 
 
 @contextmanager
-def _explained(path: Path) -> Iterator[None]:
+def _translate_errors(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -278,17 +278,17 @@ def _explained(path: Path) -> Iterator[None]:
 
 
 def _explain(error: OSError, path: Path) -> MatriarchError:
-    why = os.strerror(error.errno) if error.errno else str(error)
+    cause = os.strerror(error.errno) if error.errno else str(error)
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         return Unavailable(
-            f"The store is full at {path} ({why}): expand its volume (`local.size`), or delete backups with "
+            f"The store is full at {path} ({cause}): expand its volume (`local.size`), or delete backups with "
             "`matriarch delete-backup`; retention deletes only after a good backup.",
             reason=Reason.STORE_FULL,
         )
     if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
         return Refused(
-            f"Cannot access the store at {path} ({why}); give this user permission to read there, and to "
+            f"Cannot access the store at {path} ({cause}); give this user permission to read there, and to "
             "write if the command changes the store.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
-    return Unavailable(f"I/O error in the store at {path} ({why}).", reason=Reason.STORE_UNAVAILABLE)
+    return Unavailable(f"I/O error in the store at {path} ({cause}).", reason=Reason.STORE_UNAVAILABLE)

@@ -13,6 +13,7 @@ from typing import Any
 
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.repository.stores.errors import bucket_missing, clock_skewed, tls_failed, unavailable
 
 _RETRYABLE = {
@@ -51,7 +52,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
         (boto.BotoCoreError, unavailable),
         (OSError, unavailable),
     )
-    text = " ".join(str(error).split())[:300]
+    text = " ".join(str(error).split())[:MAX_ERROR_EXCERPT]
     if "header value" in text:  # http.client quotes the value, which may be a credential
         text = "a value is not valid in an HTTP header"
     for kind, make in table:
@@ -83,10 +84,10 @@ def explain_lock(error: Exception | None, where: str) -> MatriarchError:
 
 
 def _explain_response(error: Exception, where: str) -> MatriarchError:
-    answer = getattr(error, "response", {})
-    code = str(answer.get("Error", {}).get("Code", ""))
-    text = str(answer.get("Error", {}).get("Message", ""))[:300]
-    status = int(answer.get("ResponseMetadata", {}).get("HTTPStatusCode", 0))
+    response = getattr(error, "response", {})
+    code = str(response.get("Error", {}).get("Code", ""))
+    text = str(response.get("Error", {}).get("Message", ""))[:MAX_ERROR_EXCERPT]
+    status = int(response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0))
     if code == "NoSuchBucket":
         return bucket_missing(where)
     if code == "RequestTimeTooSkewed":
@@ -143,24 +144,24 @@ def _refused(where: str, text: str) -> MatriarchError:
 
 
 def code_of(error: BaseException) -> str:
-    answer = getattr(error, "response", None) or {}
-    return str(answer.get("Error", {}).get("Code", ""))
+    response = getattr(error, "response", None) or {}
+    return str(response.get("Error", {}).get("Code", ""))
 
 
 def may_have_worked(error: BaseException) -> bool:
     """Return whether the failed request, or an earlier attempt by botocore, may have taken effect."""
-    answer = getattr(error, "response", None)
-    if answer is None:
+    response = getattr(error, "response", None)
+    if response is None:
         return True
-    about = answer.get("ResponseMetadata", {})
+    about = response.get("ResponseMetadata", {})
     return int(about.get("HTTPStatusCode", 500)) >= 500 or int(about.get("RetryAttempts", 0)) > 0
 
 
-def required_field(answer: Any, name: str) -> Any:
+def required_field(response: Any, name: str) -> Any:
     """Return a required response field. Raises ConnectionError, because a cut-off response just lacks headers."""
-    if name not in answer:
+    if name not in response:
         raise ConnectionError(f"the response ended before its {name}")
-    return answer[name]
+    return response[name]
 
 
 NAMED = ("NoSuchKey", "NoSuchUpload")

@@ -78,16 +78,16 @@ class AsOf:
 
     def _at(self, begin: str) -> dict[str, Version | None]:
         """Return the version that each key with the prefix `begin` had at that time."""
-        found: dict[str, tuple[tuple[object, ...], Version]] = {}
+        newest: dict[str, tuple[tuple[object, ...], Version]] = {}
         for key, size, modified, latest, version in self._bucket.versions(begin):
             when = version_time(version, modified)
             if when > self._when:
                 continue
             # Within one second, a delete marker sorts after a version, unless that version is the latest.
             order = (when, latest, size is None)
-            if key not in found or order > found[key][0]:
-                found[key] = (order, Version(when, version if size is not None else None, size or 0))
-        return {key: version if version.id is not None else None for key, (_, version) in found.items()}
+            if key not in newest or order > newest[key][0]:
+                newest[key] = (order, Version(when, version if size is not None else None, size or 0))
+        return {key: version if version.id is not None else None for key, (_, version) in newest.items()}
 
     def _of(self, key: str) -> Version | None:
         if key not in self._known:

@@ -19,9 +19,9 @@ from matriarch.resources.jobs.job import JobTemplate, job, job_resources, labels
 FOLDER = "/var/lib/matriarch-drill"
 RETRIES = 2
 """The number of Pod failures that the Job tolerates."""
-START_WITHIN = 900
+STARTUP_ALLOWANCE = 900
 """Seconds added to the drill's own timeout for scheduling, volume provisioning, the image pull and retry backoff."""
-KEPT = 24 * 3600
+FINISHED_TTL = 24 * 3600
 """Seconds that a finished Job and its log are kept, so that a controller still finds the result after an outage.
 
 A volume from a storage class exists as long as the finished Pod does. The controller therefore shortens the TTL of such
@@ -67,11 +67,11 @@ class DrillJobTemplate:
 def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     """Build the Job to create. Its Pod template is never changed afterwards."""
     # A drill can wait, and must not preempt other Pods.
-    made = job(replace(template, account=None, priority_class=None, deadline=drill.timeout))
-    spec = made["spec"]
+    manifest = job(replace(template, account=None, priority_class=None, deadline=drill.timeout))
+    spec = manifest["spec"]
     spec["backoffLimit"] = RETRIES
-    spec["activeDeadlineSeconds"] = drill.timeout + START_WITHIN
-    spec["ttlSecondsAfterFinished"] = KEPT
+    spec["activeDeadlineSeconds"] = drill.timeout + STARTUP_ALLOWANCE
+    spec["ttlSecondsAfterFinished"] = FINISHED_TTL
     policy = spec["podFailurePolicy"]
     policy["rules"] = [rule for rule in policy["rules"] if rule["action"] != "Ignore"]
     pod = spec["template"]["spec"]
@@ -90,12 +90,12 @@ def drill_job(template: JobTemplate, drill: DrillJobTemplate) -> Object:
     for mount in container["volumeMounts"]:
         mount["readOnly"] = mount["name"] != "tmp"
     mount_volume(pod, {"name": "drill", **_volume(template, drill.volume)}, FOLDER)
-    return made
+    return manifest
 
 
-def has_claim(made: Object) -> bool:
+def has_claim(manifest: Object) -> bool:
     """Return whether this Job's Pods have an ephemeral PVC, which stays allocated until they are deleted."""
-    return any("ephemeral" in volume for volume in made["spec"]["template"]["spec"].get("volumes") or ())
+    return any("ephemeral" in volume for volume in manifest["spec"]["template"]["spec"].get("volumes") or ())
 
 
 def _resources(drill: DrillJobTemplate, memory: str) -> Object:

@@ -9,13 +9,13 @@ The task contains no secrets. They are mounted as files, at the paths that `jobs
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common import stalls
+from matriarch.common.digests import short_digest
 from matriarch.common.units import quantity
 from matriarch.decide.objects import owner_references
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, custom_libraries
@@ -32,6 +32,7 @@ from matriarch.resources.metadata import with_metadata
 from matriarch.resources.placement import with_pod_affinity
 from matriarch.resources.store_secrets import SecretFiles, projected_volume
 
+_UID_DIGITS = 10  # enough to keep generated names apart
 CONTAINER = "backup"
 TLS_PATH = "/etc/matriarch/tls"
 KEY_PATH = "/etc/matriarch/key"
@@ -51,22 +52,22 @@ SLOW_DEADLINE = 7 * DEADLINE
 """The time limit for rate-limited Jobs and for restores. A restore loads data, builds indexes and compares the result,
 which takes longer than the backup did, and a retry would have to start from the beginning.
 """
-LONGEST_DEADLINE = "matriarch.dev/longest-deadline"
+MAX_DEADLINE = "matriarch.dev/longest-deadline"
 """The annotation with the seconds up to which the controller extends a running Job's deadline."""
-FINISHED_KEPT = 3600
+FINISHED_TTL = 3600
 """Seconds that a finished Job and its log are kept. Its result is copied to a status long before that."""
-VOLUME_KEPT = 300
+FINISHED_TTL_WITH_VOLUME = 300
 """Seconds that a finished Job is kept if it mounts an instance's volume.
 
 A PVC cannot be deleted while any Pod refers to it, even a finished one, so the Job would delay the cluster's deletion.
 If the result is not read in time, running the same task again reports it again.
 """
-NODE_GONE = 30
+NODE_FAILURE_TOLERATION = 30
 """Seconds that a Pod tolerates an unreachable or not-ready node, instead of Kubernetes' default of 300."""
 GRACE = 60
 """The termination grace period in seconds, in which the engine aborts its upload."""
 MEMORY = "256Mi"
-_PARTS = 7000
+_PLANNED_PARTS = 7000
 """The number of upload parts to plan for. S3 allows 10,000 per object, and the rest is a safety margin."""
 FINAL_EXIT_CODES = (20, 30)
 """The exit codes for refused requests and corrupt data; see `jobs/spec.py`."""
@@ -175,7 +176,7 @@ def job(template: JobTemplate) -> Object:
         litestream.add_program(spec["template"]["spec"], template.litestream_image)
     if not template.keep:
         mounts_data = template.member or template.fills or template.sqlite_volume
-        spec["ttlSecondsAfterFinished"] = VOLUME_KEPT if mounts_data else FINISHED_KEPT
+        spec["ttlSecondsAfterFinished"] = FINISHED_TTL_WITH_VOLUME if mounts_data else FINISHED_TTL
     manifest: Object = {
         "apiVersion": "batch/v1",
         "kind": "Job",
@@ -188,7 +189,7 @@ def job(template: JobTemplate) -> Object:
         "spec": spec,
     }
     if template.longest_deadline is not None:
-        manifest["metadata"]["annotations"] = {LONGEST_DEADLINE: str(template.longest_deadline)}
+        manifest["metadata"]["annotations"] = {MAX_DEADLINE: str(template.longest_deadline)}
     return manifest
 
 
@@ -217,13 +218,13 @@ def logical_memory(volume: int, *, compressed: bool) -> str:
     The limit is 112 MiB plus two upload parts, and at least 256 MiB. The part size grows with the possible size of the
     dump, which uncompressed can be twice the volume because bytea doubles in SQL text.
     """
-    needed = 112 + 2 * -(-volume * (1 if compressed else 2) // _PARTS >> 20)
+    needed = 112 + 2 * -(-volume * (1 if compressed else 2) // _PLANNED_PARTS >> 20)
     return MEMORY if needed <= 256 else f"{needed}Mi"
 
 
 def job_name(cluster: str, purpose: str, uid: str, attempt: int) -> str:
     """Return a name such as `orders-backup-1a2b3c4d5e-1`. It fits in 63 characters for a cluster name of 40."""
-    return f"{cluster}-{purpose}-{uid.replace('-', '')[:10]}-{attempt}"
+    return f"{cluster}-{purpose}-{uid.replace('-', '')[:_UID_DIGITS]}-{attempt}"
 
 
 def labels(cluster: str, purpose: str) -> dict[str, str]:
@@ -261,12 +262,12 @@ def _pod(template: JobTemplate) -> Object:
         member = {names.CLUSTER_LABEL: template.cluster, names.INSTANCE_LABEL: template.member}
         # The member's volume is ReadWriteOnce, so other Pods can mount it only on the same node. Pod affinity is used
         # instead of a node name, so that a retry follows a member that has moved.
-        beside["requiredDuringSchedulingIgnoredDuringExecution"] = [_on_the_node_of(member)]
+        beside["requiredDuringSchedulingIgnoredDuringExecution"] = [_same_node_term(member)]
     if volume := claim_label(template.claim):
         # The store's volume is usually ReadWriteOnce too, and a drill or Restore may have it mounted for hours.
-        preferred = {"weight": 100, "podAffinityTerm": _on_the_node_of(volume)}
+        preferred = {"weight": 100, "podAffinityTerm": _same_node_term(volume)}
         # The first Job may bind the volume to its node, where physical backups then need an instance.
-        near_instance = {"weight": 10, "podAffinityTerm": _on_the_node_of(names.selector(template.cluster))}
+        near_instance = {"weight": 10, "podAffinityTerm": _same_node_term(names.selector(template.cluster))}
         beside["preferredDuringSchedulingIgnoredDuringExecution"] = [preferred, near_instance]
     affinity = {**template.node_affinity, **({"podAffinity": beside} if beside else {})}
     if template.fills is not None and template.database_cluster is not None:
@@ -280,21 +281,21 @@ def _pod(template: JobTemplate) -> Object:
         pod["priorityClassName"] = template.priority_class
     pod["tolerations"] = [
         *(dict(toleration) for toleration in template.tolerations),
-        *_gone_nodes(template.tolerations),
+        *_node_failure_tolerations(template.tolerations),
     ]
     return pod
 
 
-def _on_the_node_of(selected: Mapping[str, str]) -> Object:
+def _same_node_term(selected: Mapping[str, str]) -> Object:
     return {"labelSelector": {"matchLabels": dict(selected)}, "topologyKey": "kubernetes.io/hostname"}
 
 
-def _gone_nodes(given: Iterable[Mapping[str, Any]]) -> list[Object]:
+def _node_failure_tolerations(given: Iterable[Mapping[str, Any]]) -> list[Object]:
     """Return tolerations that evict the Pod soon from a failed node, unless the cluster's spec has its own."""
     tolerated = {toleration.get("key") for toleration in given}
     keys = ("node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable")
     return [
-        {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": NODE_GONE}
+        {"key": key, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": NODE_FAILURE_TOLERATION}
         for key in keys
         if key not in tolerated
     ]
@@ -386,4 +387,4 @@ def store_mounts(secrets: tuple[SecretFiles, ...], claim: str | None) -> list[Ob
 
 def claim_label(claim: str | None) -> dict[str, str]:
     """Return the label that identifies a local store's PVC. It is a hash, because a PVC name can be too long."""
-    return {names.VOLUME_LABEL: hashlib.sha256(claim.encode()).hexdigest()[:16]} if claim is not None else {}
+    return {names.VOLUME_LABEL: short_digest(claim)} if claim is not None else {}

@@ -48,16 +48,16 @@ _ADVICE = {
 
 async def stored_result_warnings(server: Server, databases: Iterable[str]) -> list[str]:
     """Return one warning for each kind of object in these databases. The log has the complete lists."""
-    found: dict[str, list[str]] = {kind: [] for kind in _ADVICE}
+    by_kind: dict[str, list[str]] = {kind: [] for kind in _ADVICE}
     for database in databases:
         async with server.session(database, name=CLIENT_NAME) as session:
             stable = await read_stable_objects(session)
             for kind, name, tree, *parts in await session.fetch(_OBJECTS):
                 if tree is None or not stable.covers(tree, *parts):
                     log.warning("%s: %s in %s", _ADVICE[kind], name, database)
-                    found[kind].append(f"{name} in {database}")
-    found = {kind: names for kind, names in found.items() if names}
-    return [f"{_ADVICE[kind]}: {_shortened(names, _NAME_BYTES // len(found))}." for kind, names in found.items()]
+                    by_kind[kind].append(f"{name} in {database}")
+    by_kind = {kind: names for kind, names in by_kind.items() if names}
+    return [f"{_ADVICE[kind]}: {_shortened(names, _NAME_BYTES // len(by_kind))}." for kind, names in by_kind.items()]
 
 
 def _shortened(names: list[str], limit: int) -> str:

@@ -13,6 +13,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.postgres.sql import quote
 
 BUSY_TIMEOUT = 30.0  # seconds to wait for another connection's lock
@@ -109,4 +110,6 @@ def row_counts(connection: apsw.Connection) -> dict[str, int]:
 
 
 def damaged(what: Path | str, fault: str) -> Corrupt:
-    return Corrupt(f"{what} is damaged ({fault[:300]}). Restore an earlier backup.", reason=Reason.DATABASE_CORRUPT)
+    return Corrupt(
+        f"{what} is damaged ({fault[:MAX_ERROR_EXCERPT]}). Restore an earlier backup.", reason=Reason.DATABASE_CORRUPT
+    )

@@ -18,11 +18,11 @@ _LOCK_PAGE_OFFSET = 1 << 30  # SQLite never writes this page.
 
 def holds_pages(database: Path, pages: range, page_size: int) -> bool:
     """Return whether each page has a committed frame. Checksums are not verified."""
-    found = bytearray(len(pages))
+    is_held = bytearray(len(pages))
     for page in itertools.chain([_LOCK_PAGE_OFFSET // page_size + 1], _committed_pages(database, page_size)):
         if page in pages:
-            found[page - pages.start] = 1
-    return all(found)
+            is_held[page - pages.start] = 1
+    return all(is_held)
 
 
 def _committed_pages(database: Path, page_size: int) -> Iterator[int]:

@@ -55,7 +55,7 @@ def sequence_states(sources: Sequence[Catalog], target: Catalog) -> dict[Sequenc
         old = source.column_sequences
         origins = {new: old[column] for column, new in target.column_sequences.items() if column in old}
         for each in target.sequences:
-            found = positions.get(origins.get(each, each).identifier)
-            if found and found.progress(each.increment) >= furthest.get(each, found).progress(each.increment):
-                furthest[each] = found
+            position = positions.get(origins.get(each, each).identifier)
+            if position and position.progress(each.increment) >= furthest.get(each, position).progress(each.increment):
+                furthest[each] = position
     return furthest

@@ -55,7 +55,7 @@ async def skipped_triggers(session: Connection, tables: Mapping[int, Table]) -> 
 
 def not_accepted(obstacles: list[Obstacle], topology: Topology) -> list[Obstacle]:
     accepted = {(table.schema, table.name) for table in topology.tables if table.unenforced}
-    return [each for each in obstacles if each.unenforced not in accepted]
+    return [obstacle for obstacle in obstacles if obstacle.unenforced not in accepted]
 
 
 async def unfiltered_roles(session: Connection, tables: Mapping[int, Table]) -> list[Obstacle]:
@@ -72,8 +72,8 @@ async def read_warnings(session: Connection) -> list[Problem]:
     """A skipped trigger is reported even with `unenforced`, which may have been set for another reason."""
     tables = await read_sharded(session)
     warnings = [Problem("PoliciesBypassed", f"{each.message}.") for each in await unfiltered_roles(session, tables)]
-    if found := {f"{label} on {name}" for _, name, label, _ in await _fetch(session, _SKIPPED_TRIGGERS, tables)}:
-        message = f"Foreign keys' actions skip {', '.join(sorted(found))}. Change these rows before their parents."
+    if labels := {f"{label} on {name}" for _, name, label, _ in await _fetch(session, _SKIPPED_TRIGGERS, tables)}:
+        message = f"Foreign keys' actions skip {', '.join(sorted(labels))}. Change these rows before their parents."
         warnings.append(Problem("TriggersBypassed", message))
     return warnings
 

@@ -5,9 +5,9 @@ A new bucket is the change from no templates to the current ones.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterator, Mapping
 
+from matriarch.common.digests import short_digest
 from matriarch.jobs.topology_spec import Table
 from matriarch.postgres.sql import literal, quote
 from matriarch.topology.fdw.installation import TEMPLATES, bucket_schema
@@ -73,7 +73,7 @@ def _create_table(table: Template, bucket: int, buckets: int) -> list[str]:
     # postgres_fdw does not check partition bounds. Without this constraint, a row whose key changes would stay in a
     # bucket where queries do not search for it. The function takes the hash method from a partitioned table.
     key_type = next(column.type for column in table.columns if column.name == table.key)
-    hashing = quote(TEMPLATES, "hash_" + hashlib.sha256(key_type.encode()).hexdigest()[:16])
+    hashing = quote(TEMPLATES, "hash_" + short_digest(key_type))
     check = f"satisfies_hash_partition({literal(hashing)}::regclass, {buckets}, {bucket}, {quote(table.key)})"
     columns = ", ".join(_column_definition(column, with_default=False) for column in table.columns)
     return [

@@ -45,14 +45,14 @@ async def read_dependencies(session: Connection) -> Dependencies:
     def whole_of(each: ObjectId) -> ObjectId:
         return whole_of(wholes[each]) if each in wholes else each
 
-    found = Dependencies()
+    dependencies = Dependencies()
     for user, used, kind in ((whole_of(user), whole_of(used), kind) for user, used, kind in rows):
         if user != used:
-            found.uses[user].add(used)
-            found.users[used].add(user)
+            dependencies.uses[user].add(used)
+            dependencies.users[used].add(user)
             if kind == "a" and user.catalog in ("pg_constraint", "pg_class", "pg_attrdef"):
-                found.parts[used].add(user)
-    return found
+                dependencies.parts[used].add(user)
+    return dependencies
 
 
 def reachable(start: Iterable[ObjectId], neighbors: Callable[[ObjectId], Iterable[ObjectId]]) -> list[ObjectId]:

@@ -87,8 +87,8 @@ async def find_dependents(
     """Return all that depends on the tables, in the order for dropping. None stands for what cannot be carried over."""
     parts = {part for table in tables for part in dependencies.parts[table]}
     stays = {ObjectId(*row) for row in await session.fetch(_STAYS)} | parts | set(tables)
-    found = reachable(tables, lambda each: dependencies.users[each] - stays)
-    return {each: await _read_dependent(session, each) for each in found if each not in stays}
+    dependent_ids = reachable(tables, lambda each: dependencies.users[each] - stays)
+    return {each: await _read_dependent(session, each) for each in dependent_ids if each not in stays}
 
 
 async def _read_dependent(session: Connection, each: ObjectId) -> Dependent | None:

@@ -72,22 +72,22 @@ def _outside_parentheses(statement: Statement) -> str:
 
 def conversions(statement: Statement, tables: Collection[str]) -> Conversions:
     """Return the USING expression of a type change, which the catalog does not record."""
-    found = statement.match(rf"{_ALTER_TABLE}.*?{_ALTER_COLUMN}(?:SET DATA )?TYPE\b.*\bUSING\b")
-    if found is None or (table := parse_name(found[1], "postgresql")[-1]) not in tables:
+    match = statement.match(rf"{_ALTER_TABLE}.*?{_ALTER_COLUMN}(?:SET DATA )?TYPE\b.*\bUSING\b")
+    if match is None or (table := parse_name(match[1], "postgresql")[-1]) not in tables:
         return {}
     if "," in _outside_parentheses(statement):
         raise UnsupportedError("On a sharded table, a type change with USING needs an ALTER TABLE of its own")
     texts = [token.text for token in tokenize(statement.text)]
     start = [text.upper() for text in texts].index("USING") + 1
-    return {(table, parse_name(found[2], "postgresql")[0]): "".join(texts[start:])}
+    return {(table, parse_name(match[2], "postgresql")[0]): "".join(texts[start:])}
 
 
 def added_foreign_key(statement: Statement) -> tuple[str, str] | None:
     """Return the altered and the referenced table, if the statement only adds a foreign key and validates it."""
-    found = statement.match(
+    match = statement.match(
         rf"{_ALTER_TABLE}ADD (?:CONSTRAINT {IDENTIFIER} )?FOREIGN KEY.*?\bREFERENCES ({QUALIFIED})(?!.* NOT VALID\b)"
     )
-    return (found[1], found[2]) if found and "," not in _outside_parentheses(statement) else None
+    return (match[1], match[2]) if match and "," not in _outside_parentheses(statement) else None
 
 
 def table_refusals(table: Template) -> Iterator[str]:
@@ -108,11 +108,11 @@ def new_unenforced(
     before: Templates, after: Templates, declared: Sequence[Table], unsharded: Collection[int]
 ) -> Iterator[str]:
     """Yield a message for each new constraint that the spec must accept. Keys to `unsharded` are judged later."""
-    known = {each.id for table in before.values() for each in table.constraints}
+    known = {constraint.id for table in before.values() for constraint in table.constraints}
     for name in sorted(after.keys() - {table.name for table in declared if table.unenforced}):
-        for each in after[name].constraints:
-            if not each.enforced and each.id not in known and each.references not in unsharded:
-                yield unenforced_message(each.name, name)
+        for constraint in after[name].constraints:
+            if not constraint.enforced and constraint.id not in known and constraint.references not in unsharded:
+                yield unenforced_message(constraint.name, name)
 
 
 def refusals(statement: Statement, before: Templates, after: Templates) -> Iterator[str]:

@@ -118,7 +118,8 @@ class StepTransaction:
     async def lock_routers(self) -> None:
         """A shard's snapshot begins with its first statement. A backfill would miss the rows written after that."""
         if self.templates and not self._is_locked:
-            await self.session.execute(f"LOCK {', '.join(t.router for t in self.templates.values())} IN EXCLUSIVE MODE")
+            routers = ", ".join(t.router for t in self.templates.values())
+            await self.session.execute(f"LOCK {routers} IN EXCLUSIVE MODE")
             self._is_locked = True
 
     async def _run_and_share(self, statement: Statement) -> None:
@@ -212,8 +213,8 @@ class StepTransaction:
             ) from error
 
     async def _skipped_triggers(self) -> list[Obstacle]:
-        found = await bypasses.skipped_triggers(self.session, await read_sharded(self.session))
-        return bypasses.not_accepted(found, self.topology)
+        triggers = await bypasses.skipped_triggers(self.session, await read_sharded(self.session))
+        return bypasses.not_accepted(triggers, self.topology)
 
     async def finish(self, digest: str) -> None:
         """Check for changes that bypassed the templates, guard new tables, and record the step on every member."""

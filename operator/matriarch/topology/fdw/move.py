@@ -176,9 +176,9 @@ async def _likely_causes(members: Members, target: Connection) -> list[str]:
             if not fails_to_apply and name not in copying:
                 continue
             causes += [
-                f"Rows of {name} may violate the NOT VALID check {each.name}: correct them, or drop it."
-                for each in table.constraints
-                if each.kind == "c" and not each.validated
+                f"Rows of {name} may violate the NOT VALID check {constraint.name}: correct them, or drop it."
+                for constraint in table.constraints
+                if constraint.kind == "c" and not constraint.validated
             ]
             if not table.has_primary_key:
                 try:

@@ -39,17 +39,17 @@ async def read_obstacles(
     tables = await describe_tables(session, {**sharded, **unsharded})
     async with search_path(session):
         incoming = await session.fetch(_INCOMING_KEYS, list(unsharded), [table.id for table in tables])
-        found = list(_table_obstacles(tables, unsharded, topology, {row[0]: row[1] for row in incoming}))
-        found += [
+        obstacles = list(_table_obstacles(tables, unsharded, topology, {row[0]: row[1] for row in incoming}))
+        obstacles += [
             Obstacle(f"The type of the shard key {table.key} of table {table.name} has no hash. Choose another key")
             for table in tables
             if table.id in unsharded and not await _can_hash_key(session, table)
         ]
-        found += [Obstacle(message) async for message in _dependency_obstacles(session, topology.owner, unsharded)]
+        obstacles += [Obstacle(message) async for message in _dependency_obstacles(session, topology.owner, unsharded)]
         known, skipped = [await skipped_triggers(session, each) for each in (sharded, {**sharded, **unsharded})]
-        found += not_accepted([each for each in skipped if each not in known], topology)
-        found += await unfiltered_roles(session, unsharded)
-    return [Obstacle(f"{each.message}.", each.unenforced) for each in found]
+        obstacles += not_accepted([each for each in skipped if each not in known], topology)
+        obstacles += await unfiltered_roles(session, unsharded)
+    return [Obstacle(f"{each.message}.", each.unenforced) for each in obstacles]
 
 
 def _table_obstacles(

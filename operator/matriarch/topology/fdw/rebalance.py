@@ -27,7 +27,7 @@ from matriarch.topology.fdw.placement import first_placement, next_move
 
 REBALANCE = Operation("rebalance")
 # A rebalance is given up after this many failures, if they span this long.
-MOST_FAILURES = 5
+MAX_FAILURES = 5
 PATIENCE_SECONDS = 60.0
 BLOCKED_SECONDS = 600.0
 
@@ -58,8 +58,8 @@ async def advance(
 
 
 def is_failing(journal: Journal) -> bool:
-    found = journal.data.get("failures")
-    return found is not None and found["count"] >= MOST_FAILURES and found["seconds"] >= PATIENCE_SECONDS
+    failures = journal.data.get("failures")
+    return failures is not None and failures["count"] >= MAX_FAILURES and failures["seconds"] >= PATIENCE_SECONDS
 
 
 async def _count_failure(journal: Journal, cause: str, reason: str = "MoveFailed", errors: int | None = None) -> None:
@@ -90,7 +90,8 @@ async def _check_blocked(journal: Journal) -> tuple[Problem, ...]:
 
 def _inputs(members: Members, catalog: Catalog) -> str:
     """A migration or another number of shards may remove the cause of a failure."""
-    return f"{catalog.version} steps, {sum(not member.leaving for member in members.topology.members)} members"
+    member_count = sum(not member.leaving for member in members.topology.members)
+    return f"{catalog.version} steps, {member_count} members"
 
 
 async def _next_step(

@@ -68,7 +68,8 @@ class SharedObject:
         return quote(*filter(None, (self.schema, self.name)))
 
     def create(self) -> str:
-        labels = f" ({', '.join(literal(label) for _, label in self.labels)})" * (self.definition == "AS ENUM")
+        label_list = ", ".join(literal(label) for _, label in self.labels)
+        labels = f" ({label_list})" if self.definition == "AS ENUM" else ""
         statement = f"CREATE {self.kind} {self.qualified} {self.definition}{labels}"
         return _ignoring("duplicate_object OR duplicate_schema", statement)
 

@@ -9,6 +9,7 @@ from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Problem
 from matriarch.topology.missing_tables import read_missing_tables
 
+_MAX_LISTED = 10  # items that are reported individually
 _CASCADES = """
 SELECT format('%s to %s', child.id, parent.id) FROM pg_constraint
   JOIN matriarch.homes child ON child.id = conrelid JOIN matriarch.homes parent ON parent.id = confrelid
@@ -40,7 +41,7 @@ async def read_warnings(sessions: Sequence[Connection], topology: Topology) -> t
     if not sessions or not await sessions[0].fetchval("SELECT to_regclass('matriarch.homes')"):
         return ()
     empty = [await _names(session, _EMPTY_VIEWS) for session in sessions]
-    found = {
+    by_kind = {
         "LargeObjects": {name for session in sessions for name in await _names(session, _LARGE_OBJECTS)},
         "HomesDiffer": await _names(sessions[0], _CASCADES),
         "SequenceBlocks": await _names(sessions[0], _BLOCKS),
@@ -50,8 +51,8 @@ async def read_warnings(sessions: Sequence[Connection], topology: Topology) -> t
         *await read_replica_triggers(sessions[0]),
         *await read_missing_tables(sessions[0], topology.tables),
         *(
-            Problem(reason, _MESSAGES[reason].format(", ".join(sorted(names)[:10])))
-            for reason, names in found.items()
+            Problem(reason, _MESSAGES[reason].format(", ".join(sorted(names)[:_MAX_LISTED])))
+            for reason, names in by_kind.items()
             if names
         ),
     )

@@ -11,5 +11,5 @@ from matriarch.topology.pglogical.table_rules import check_tables
 
 async def find_obstacles(session: Connection, topology: Topology) -> list[Obstacle]:
     tables = await check_tables(session, topology)
-    found = [Obstacle(f"Table {table.schema}.{table.name}: {table.problem}") for table in tables if table.problem]
-    return found + [Obstacle(each.message) for each in await read_replica_triggers(session)]
+    obstacles = [Obstacle(f"Table {table.schema}.{table.name}: {table.problem}") for table in tables if table.problem]
+    return obstacles + [Obstacle(each.message) for each in await read_replica_triggers(session)]

@@ -27,12 +27,12 @@ from matriarch.topology.pglogical.decide import is_link_up, settings_in_effect, 
 from matriarch.topology.pglogical.pause import await_link, drain, stop_writes
 from matriarch.topology.pglogical.roles import copy_roles, copy_settings
 
-_CATCH_UP = 2.0  # seconds; writes are paused only for links that drain this fast
-_RETRY = 15.0  # seconds between the starts of two copies
-_MOST_COPIES = 3
-_LONG_QUERIES = 10.0  # seconds in one step for queries that read whole tables
+_CATCH_UP_TIMEOUT = 2.0  # seconds; writes are paused only for links that drain this fast
+_RETRY_INTERVAL = 15.0  # seconds between the starts of two copies
+_MAX_COPIES = 3
+_LONG_QUERY_TIMEOUT = 10.0  # seconds in one step for queries that read whole tables
 _PHASES = {"s": "the schema", "d": "the rows", "c": "the indexes and constraints"}  # by pglogical's sync status
-_LONGEST_IDLE = 300.0  # seconds in which a running copy must make progress
+_STALL_TIMEOUT = 300.0  # seconds in which a running copy must make progress
 
 _COPY_SESSIONS = """
   FROM pg_stat_activity LEFT JOIN pg_stat_progress_copy USING (pid)
@@ -100,15 +100,15 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
             await links.end_sender(context.sessions[source], link)
             await links.restart(session, link, dsn)
         raise Unavailable(f"Link {link} is down; see the PostgreSQL log of {name}.", reason="LinkDown")
-    if abs(time.time() - state.get("started", 0)) < _RETRY:
+    if abs(time.time() - state.get("started", 0)) < _RETRY_INTERVAL:
         if subscription and subscription.sync_status != "i":
             message = f"Writer {name} failed to copy {source}, and will start again. Its PostgreSQL log has the cause."
             raise Unavailable(message, reason="CopyFailed")
         return
-    if state.get("copies", 0) >= _MOST_COPIES:
+    if state.get("copies", 0) >= _MAX_COPIES:
         phase = _PHASES.get(subscription.sync_status if subscription else "", "the database")
         cause = await _find_orphans(context.sessions[source]) or f"The PostgreSQL log of {name} has the error."
-        raise Refused(f"Copying {phase} of {source} failed {_MOST_COPIES} times. {cause}", reason="CopyFailed")
+        raise Refused(f"Copying {phase} of {source} failed {_MAX_COPIES} times. {cause}", reason="CopyFailed")
     await writer.disconnect_clients(session)  # including the sessions of an earlier copy
     await drop_slot(context.sessions[source], link)
     await writer.create_node(session, name, context.topology, context.writers[name])
@@ -122,7 +122,7 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
 async def _watch_copy(context: Context, name: str, state: dict[str, Any]) -> None:
     """Record the progress of a running copy. If it hangs, stop it and raise Refused."""
     idle = time.time() - max(state["started"], state.get("progressAt", 0))
-    if idle < _LONGEST_IDLE / 10:  # This limits the writes to the journal.
+    if idle < _STALL_TIMEOUT / 10:  # This limits the writes to the journal.
         return
     link = links.copy_name(state["source"], name)
     patterns = {state["source"]: f"^{link}(_|$)", name: f"^({link}|pg_restore)(_|$)"}
@@ -131,7 +131,7 @@ async def _watch_copy(context: Context, name: str, state: dict[str, Any]) -> Non
     if progress != state.get("progress") or any(row["is_working"] for row in activity.values()):
         state.update(progress=progress, progressAt=time.time())
         await context.journal.save()
-    elif idle > _LONGEST_IDLE:
+    elif idle > _STALL_TIMEOUT:
         # Left alone, the copy would keep its locks and its snapshot, and create its slot again.
         await context.sessions[name].execute("SELECT pglogical.alter_subscription_disable($1, true)", link)
         for each, pattern in patterns.items():
@@ -151,7 +151,7 @@ def _describe_wait(activity: dict[str, asyncpg.Record]) -> str:
 async def _find_orphans(source: Connection) -> str | None:
     """Look for the usual cause of a failed copy. pglogical writes the error only to the server's log."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(_LONG_QUERIES):
+        async with asyncio.timeout(_LONG_QUERY_TIMEOUT):
             for key in await read_orphan_checks(source):
                 if await source.fetchrow(key.orphans):
                     return (
@@ -164,7 +164,7 @@ async def _fill_views(source: Connection, target: Connection) -> None:
     """Refresh the materialized views, which the copy leaves empty. A warning reports those that take too long."""
     query = "SELECT oid::regclass::text FROM pg_class c WHERE relkind = 'm' AND relispopulated ORDER BY c.oid"
     with suppress(TimeoutError):
-        async with asyncio.timeout(_LONG_QUERIES):
+        async with asyncio.timeout(_LONG_QUERY_TIMEOUT):
             for (view,) in await source.fetch(query):
                 with suppress(asyncpg.PostgresError):
                     await target.execute(f"REFRESH MATERIALIZED VIEW {view}")
@@ -177,14 +177,14 @@ async def _record_positions(context: Context, name: str, state: dict[str, Any]) 
     link = links.copy_name(state["source"], name)
 
     async def catch_up() -> dict[str, int]:
-        positions = await drain(others, timeout=_CATCH_UP)
-        await await_link(source, link, await links.commit_marker(source), time.monotonic() + _CATCH_UP)
+        positions = await drain(others, timeout=_CATCH_UP_TIMEOUT)
+        await await_link(source, link, await links.commit_marker(source), time.monotonic() + _CATCH_UP_TIMEOUT)
         return positions
 
     await catch_up()
     for other, other_session in others.items():
         await links.create_slot(other_session, links.link_name(other, name))
-    async with stop_writes(others, timeout=_CATCH_UP):
+    async with stop_writes(others, timeout=_CATCH_UP_TIMEOUT):
         positions = await catch_up()
         await links.disable(session, link)
     await links.commit_marker(session)

@@ -13,7 +13,7 @@ from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import stale_writers
 from matriarch.topology.pglogical.pause import await_link, stop_writes
 
-_DRAIN = 5.0  # seconds in each step
+_DRAIN_TIMEOUT = 5.0  # seconds in each step
 
 
 async def advance(context: Context, name: str) -> None:
@@ -50,7 +50,7 @@ async def _hand_over(context: Context, name: str, remaining: list[str]) -> None:
         await session.execute("UPDATE matriarch.writer SET state = 'leaving' WHERE state <> 'leaving'")
         await writer.disconnect_clients(session)
     position = await links.commit_marker(session)
-    deadline = time.monotonic() + _DRAIN
+    deadline = time.monotonic() + _DRAIN_TIMEOUT
     used = await writer.read_sequences(session)
     for other in remaining:
         await await_link(session, links.link_name(name, other), position, deadline)

@@ -162,19 +162,19 @@ async def unsubscribe(target: Connection, name: str) -> None:
 
     `pglogical.drop_subscription` would drop the remote slot, which for a restored copy belongs to the live cluster.
     """
-    found = await target.fetchrow(
+    subscription = await target.fetchrow(
         "SELECT sub_id, sub_slot_name, node_name FROM pglogical.subscription"
         " JOIN pglogical.node ON node_id = sub_origin WHERE sub_name = $1",
         name,
     )
-    if found is None:
+    if subscription is None:
         return
     await disable(target, name)
     async with target.transaction():
-        await target.execute("DELETE FROM pglogical.local_sync_status WHERE sync_subid = $1", found["sub_id"])
-        await target.execute("DELETE FROM pglogical.subscription WHERE sub_id = $1", found["sub_id"])
-        await target.execute("SELECT pglogical.drop_node($1)", found["node_name"])
+        await target.execute("DELETE FROM pglogical.local_sync_status WHERE sync_subid = $1", subscription["sub_id"])
+        await target.execute("DELETE FROM pglogical.subscription WHERE sub_id = $1", subscription["sub_id"])
+        await target.execute("SELECT pglogical.drop_node($1)", subscription["node_name"])
         await target.execute(
             "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname = $1",
-            found["sub_slot_name"],
+            subscription["sub_slot_name"],
         )

@@ -12,7 +12,7 @@ from matriarch.topology.engine import Operation
 from matriarch.topology.pglogical import decide, join, leave
 from matriarch.topology.pglogical.context import Context
 
-PATIENCE = 300.0  # seconds without progress
+STALL_TIMEOUT = 300.0  # seconds without progress
 
 
 async def change_members(context: Context) -> None:
@@ -25,7 +25,7 @@ async def change_members(context: Context) -> None:
         try:
             await _advance(context, operation)
         except (Refused, Unavailable, *DRIVER_ERRORS) as error:
-            if not isinstance(error, Refused) and await _seconds_waited(context, operation.subject) < PATIENCE:
+            if not isinstance(error, Refused) and await _seconds_waited(context, operation.subject) < STALL_TIMEOUT:
                 raise
             await _give_up(context, operation, error)
             return

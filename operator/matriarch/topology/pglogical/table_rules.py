@@ -13,7 +13,7 @@ from typing import Any
 from matriarch.jobs.topology_spec import Topology
 from matriarch.sql.sessions import Connection
 
-_LONGEST_LIST = 2400  # characters of table names for one problem; a Job's result has 4 KiB
+_MAX_LIST_LENGTH = 2400  # characters of table names for one problem; a Job's result has 4 KiB
 
 RELATIONS = """
 SELECT c.oid::regclass AS id, n.nspname::text AS schema, c.relname::text AS name, c.relkind AS kind,
@@ -114,7 +114,7 @@ def describe_problems(problems: Iterable[tuple[str, str]]) -> str:
     parts = []
     for problem, names in tables.items():
         shown = ", ".join(names)
-        if len(shown) > _LONGEST_LIST:
-            shown = f"{shown[:_LONGEST_LIST].rpartition(', ')[0]} and others ({len(names)} in all)"
+        if len(shown) > _MAX_LIST_LENGTH:
+            shown = f"{shown[:_MAX_LIST_LENGTH].rpartition(', ')[0]} and others ({len(names)} in all)"
         parts.append(f"Table{'s' if names[1:] else ''} {shown}: {problem}")
     return " ".join(parts)

@@ -8,7 +8,7 @@ from matriarch.topology.pglogical.context import Context
 from matriarch.topology.pglogical.decide import is_link_up
 from matriarch.topology.pglogical.facts import IS_MIGRATING
 
-_CONNECTING = 3.0  # seconds in which a new worker or sender is left alone
+_CONNECT_GRACE = 3.0  # seconds in which a new worker or sender is left alone
 
 # A standby's copy of a slot becomes usable only after the slot has passed such a record. PostgreSQL writes one in 15 s.
 _HASTEN_SLOT_COPIES = """
@@ -24,7 +24,7 @@ async def maintain_slots(context: Context, name: str) -> None:
         link = links.link_name(name, target)
         slot = context.writers[name].slots.get(link)
         subscription = context.writers[target].subscriptions.get(link)
-        if slot and subscription and subscription.worker_age is None and (slot.sender_age or 0) > _CONNECTING:
+        if slot and subscription and subscription.worker_age is None and (slot.sender_age or 0) > _CONNECT_GRACE:
             await links.end_sender(context.sessions[name], link)
 
 
@@ -39,7 +39,7 @@ async def restart_links(context: Context, name: str) -> None:
         if subscription is None or not context.writers[source].has_slot(link):
             continue
         dsn = links.conninfo(context.topology, context.topology.member(source))
-        is_connecting = subscription.worker_age is not None and subscription.worker_age < _CONNECTING
+        is_connecting = subscription.worker_age is not None and subscription.worker_age < _CONNECT_GRACE
         if subscription.dsn != dsn or not (is_link_up(link, context.writers[source], facts) or is_connecting):
             await links.restart(session, link, dsn)
 

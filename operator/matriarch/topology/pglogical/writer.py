@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable
 from importlib.resources import files
 
+from matriarch.common.digests import short_digest
 from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.replication import drop_slot
@@ -19,7 +19,7 @@ from matriarch.topology.pglogical.table_rules import RELATIONS, RULES, TableSett
 _FOLDER = files("matriarch.topology.pglogical") / "sql"
 _SCRIPTS = "".join((_FOLDER / f"{name}.sql").read_text() for name in ("writer", "tables", "sequences", "migration"))
 SCHEMA = _SCRIPTS.replace("{RELATIONS}", RELATIONS).replace("{RULES}", RULES)
-SCHEMA_DIGEST = hashlib.sha256(SCHEMA.encode()).hexdigest()[:16]
+SCHEMA_DIGEST = short_digest(SCHEMA)
 
 # Every DROP looks into the schema, also that of a temporary table. Most of its functions check no privileges.
 _CREATE_EXTENSION = f"""

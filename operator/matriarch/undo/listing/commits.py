@@ -95,7 +95,7 @@ class CommitReader:
             lacking = wal.name(start // SEGMENT_SIZE - 1)
             warnings.append(f"The archive lacks {lacking}: transactions up to that segment are not listed.")
         parents = {name: self.names[oid].parents for oid, name in wal.live.databases.items() if oid in self.names}
-        found = rank(self._read(start), request.limit, parents)
+        ranked = rank(self._read(start), request.limit, parents)
         if missing < wal.last and not self._is_past_end:
             after = next(time for number, time in wal.stored.items() if number > missing)
             raise Refused(
@@ -110,10 +110,10 @@ class CommitReader:
             begin = horizon.lsn if horizon else 0
             oldest = wal.oldest_connected(start // SEGMENT_SIZE, begin // SEGMENT_SIZE)
             if (earlier := max(begin, oldest * SEGMENT_SIZE)) < start:
-                found = rank(self._read(earlier), request.limit, parents)
+                ranked = rank(self._read(earlier), request.limit, parents)
         known = {text for names in self.names.values() for spellings in names.spellings.values() for text in spellings}
         warnings += [f"No table is named {name}." for name in request.tables if name.lower() not in known]
-        return replace(found, warnings=tuple(warnings))
+        return replace(ranked, warnings=tuple(warnings))
 
     def _read(self, start: int) -> Iterator[ListedTransaction]:
         wal = self.wal

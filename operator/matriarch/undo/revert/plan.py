@@ -55,7 +55,8 @@ class LiveTable:
         return [column.name for column in self.columns]
 
     def positions(self, names: Iterable[str]) -> str:
-        return f"ARRAY{[self.names.index(name) + 1 for name in names]}::int[]"
+        numbers = [self.names.index(name) + 1 for name in names]
+        return f"ARRAY{numbers}::int[]"
 
 
 def fields(row: str, names: Iterable[str]) -> list[str]:
@@ -98,7 +99,7 @@ async def open_table(session: Session, table: TableDifference, lock_mode: str) -
     for leaf, relation in zip(table.leaves, relations, strict=True):
         indexes = await catalog.read_unique_indexes(session, relation.oid)
         key_names = {live_names.get(column.number, "") for column in table.columns if column.name in leaf.key}
-        key = next((each for each in indexes if each.identifies_rows and set(each.expressions) == key_names), None)
+        key = next((index for index in indexes if index.identifies_rows and set(index.expressions) == key_names), None)
         if key is None and leaf.key:
             raise cannot_undo(f"The key of {relation.name} has changed since the transaction.")
         file_number = await session.fetchval("SELECT pg_relation_filenode($1::oid)", relation.oid)

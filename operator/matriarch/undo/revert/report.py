@@ -11,7 +11,7 @@ from matriarch.sql.server import Session
 from matriarch.undo.revert.access import run_as_owner
 from matriarch.undo.revert.plan import LiveTable, fields
 
-_SHOWN = 200  # characters of a value
+_MAX_VALUE_LENGTH = 200  # characters of a value
 _UPDATE_TRIGGERS = """
     SELECT string_agg(DISTINCT quote_ident(tgname), ', ') FROM pg_trigger
     WHERE tgrelid = ANY ($1) AND tgenabled IN ('O', 'A') AND tgtype & 19 = 19  -- BEFORE UPDATE FOR EACH ROW
@@ -83,7 +83,7 @@ async def read_samples(session: Session, tables: Sequence[LiveTable], limit: int
 async def _samples(session: Session, table: LiveTable, condition: str, limit: int) -> list[RowSample]:
     def texts(row: str) -> str:
         values = ", ".join(
-            f"CASE WHEN num_nulls({value}) = 0 THEN left(format('%s', {value}), {_SHOWN}) END"
+            f"CASE WHEN num_nulls({value}) = 0 THEN left(format('%s', {value}), {_MAX_VALUE_LENGTH}) END"
             for value in fields(f"({row})", table.names)
         )
         return f"CASE WHEN num_nulls({row}) = 0 THEN ARRAY[{values}] END"

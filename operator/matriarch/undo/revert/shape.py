@@ -25,10 +25,11 @@ class RowShape:
     def create_types(self) -> str:
         """Parsing a row rejects a value that is too long for its column, whereas a cast would cut it."""
         definitions = {column.name: f"{column.name} {column.type}" for column in self.columns}
-        return ";".join(
-            f"CREATE TABLE {self.type_of(version)} ({', '.join(definitions[name] for name in names)}) ON COMMIT DROP"
-            for version, names in self.fields.items()
-        )
+        statements = []
+        for version, names in self.fields.items():
+            columns = ", ".join(definitions[name] for name in names)
+            statements.append(f"CREATE TABLE {self.type_of(version)} ({columns}) ON COMMIT DROP")
+        return ";".join(statements)
 
     def deleted(self, initial: Mapping[str, InitialValue]) -> str:
         known = self.fields["old"]

@@ -172,8 +172,8 @@ class _Comparison:
 
     def live_oid(self, leaf: Table) -> int:
         """Return the OID of the live table or partition, or 0 if it no longer exists."""
-        found = self.table.live.find_leaf(leaf)
-        return found.oid if found else 0
+        live_leaf = self.table.live.find_leaf(leaf)
+        return live_leaf.oid if live_leaf else 0
 
     def changes_sql(self) -> str:
         def row(columns: Iterable[Column]) -> str:

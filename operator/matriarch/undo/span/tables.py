@@ -54,8 +54,8 @@ class NamedTable:
     async def find_oid(self, session: Session) -> int | None:
         """Return the table's OID in another state of the database. This takes no lock."""
         condition = "c.relkind IN ('r', 'p') AND (c.oid = $1 OR (n.nspname, c.relname) = ($2, $3))"
-        found = [table.oid for table in await read_tables(session, condition, self.live.root.oid, *self.name)]
-        return self.live.root.oid if self.live.root.oid in found else next(iter(found), None)
+        oids = [table.oid for table in await read_tables(session, condition, self.live.root.oid, *self.name)]
+        return self.live.root.oid if self.live.root.oid in oids else next(iter(oids), None)
 
 
 _PARTITION_KEY = """
@@ -76,8 +76,8 @@ async def read_state(session: Session, oid: int) -> TableState:
 
 async def select_tables(session: Session, typed: Sequence[str], columns: Sequence[str]) -> list[NamedTable]:
     """Raises Refused, before anything is restored, for a name that does not exist or a table that cannot be undone."""
-    found = await read_tables(session, f"c.relkind IN ('r', 'p') AND {USER_SCHEMA}")
-    known = {TableName(table.schema, table.name): table for table in found}
+    all_tables = await read_tables(session, f"c.relkind IN ('r', 'p') AND {USER_SCHEMA}")
+    known = {TableName(table.schema, table.name): table for table in all_tables}
     selected = []
     unmatched = set(columns)
     place = f"The database {await session.fetchval('SELECT current_database()')}"

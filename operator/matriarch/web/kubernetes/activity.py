@@ -36,8 +36,8 @@ async def list_activity(kube: Kube, monitors: MonitorReader, cluster: Object, *,
         except MatriarchError as error:
             return {name: error}
         instances = [each["name"] for each in status_of(member).get("instanceStatuses") or ()]
-        found = await asyncio.gather(*(_read_instance(monitors, member, each, access) for each in instances))
-        return dict(zip(instances, found, strict=True)) or {name: Unavailable(f"{name} has no running instance.")}
+        activities = await asyncio.gather(*(_read_instance(monitors, member, each, access) for each in instances))
+        return dict(zip(instances, activities, strict=True)) or {name: Unavailable(f"{name} has no running instance.")}
 
     parts = await asyncio.gather(*map(read_member, [each["cluster"] for each in members(cluster)] or [own_name]))
     return _combine({name: result for part in parts for name, result in part.items()})
@@ -69,14 +69,14 @@ async def _read_instance(
 
 
 def _combine(results: _Results) -> Activity:
-    found = [result for result in results.values() if isinstance(result, Activity)]
+    activities = [result for result in results.values() if isinstance(result, Activity)]
     errors = {name: result for name, result in results.items() if isinstance(result, MatriarchError)}
-    if not found:
+    if not activities:
         raise next(iter(errors.values()))
     unread = (SkippedCheck("queries", f"the sessions on {name}", str(error)) for name, error in errors.items())
     return Activity(
         time.time(),
-        oldest_first(statement for each in found for statement in each.statements),
-        (*unread, *(gap for each in found for gap in each.skipped)),
-        all(each.has_query_text for each in found),
+        oldest_first(statement for each in activities for statement in each.statements),
+        (*unread, *(gap for each in activities for gap in each.skipped)),
+        all(each.has_query_text for each in activities),
     )

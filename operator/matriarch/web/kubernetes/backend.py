@@ -61,7 +61,7 @@ class Kubernetes:
         @asynccontextmanager
         async def client() -> AsyncIterator[Kube]:
             """Its connections serve only this request."""
-            kube = Kube(self.connection.bearing(token), manager=MANAGER)
+            kube = Kube(self.connection.with_token(token), manager=MANAGER)
             try:
                 yield kube
             finally:
@@ -138,8 +138,8 @@ class KubernetesBackend:
         # The cluster need not exist, because its Backups outlive it.
         async with self._listing(selection) as (kube, namespace, name):
             schedules = await lookup.list_of_cluster(kube, "BackupSchedule", namespace, name)
-            found = await backups_of(kube, namespace, name)
-            return responses.backups(found, await kube.list("Restore", namespace), schedules, limit)
+            resources = await backups_of(kube, namespace, name)
+            return responses.backups(resources, await kube.list("Restore", namespace), schedules, limit)
 
     async def backup_health(self, selection: Selection) -> models.Health:
         async with self._listing(selection) as (kube, namespace, name):
@@ -151,8 +151,8 @@ class KubernetesBackend:
         async with self._listing(selection) as (kube, namespace, name):
             cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
             schedules = await lookup.list_of_cluster(kube, "BackupSchedule", namespace, name)
-            found = await backups_of(kube, namespace, name)
-            return recovery.recovery(cluster, found, schedules, await kube.list("Restore", namespace))
+            resources = await backups_of(kube, namespace, name)
+            return recovery.recovery(cluster, resources, schedules, await kube.list("Restore", namespace))
 
     async def backup(self, namespace: str | None, name: str) -> models.Backup:
         async with self._client() as kube:

@@ -19,8 +19,8 @@ async def find_earlier_request(kube: Kube, request: ResourceRequest, namespace: 
     """Return the resource that an earlier request with the same Idempotency-Key created, if there is one."""
     if request.kept_name is None:
         return None
-    found = await kube.get(request.kind, namespace, request.kept_name)
-    return requests.check_same_request(found, request) if found is not None else None
+    existing = await kube.get(request.kind, namespace, request.kept_name)
+    return requests.check_same_request(existing, request) if existing is not None else None
 
 
 async def create(kube: Kube, request: ResourceRequest, namespace: str, cluster: str) -> Object:
@@ -33,10 +33,10 @@ async def create(kube: Kube, request: ResourceRequest, namespace: str, cluster: 
     try:
         return await kube.create(requests.resource(request, namespace, name, spec), strict=True)
     except Conflict as error:
-        found = await find_earlier_request(kube, request, namespace) if error.exists else None
-        if found is None:
+        earlier = await find_earlier_request(kube, request, namespace) if error.exists else None
+        if earlier is None:
             raise
-        return found  # an identical concurrent request created it
+        return earlier  # an identical concurrent request created it
 
 
 async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cluster: str) -> Object:

@@ -27,8 +27,8 @@ def monitored_instances(cluster: Object) -> list[str]:
     """
     primary = leader(cluster)
     delayed = instances_in(cluster, "delayed")
-    found = [node for node in nodes(cluster) if node["state"] != "hibernated"]
-    if primary and not any(node["name"] == primary and node["state"] == "unreachable" for node in found):
+    awake = [node for node in nodes(cluster) if node["state"] != "hibernated"]
+    if primary and not any(node["name"] == primary and node["state"] == "unreachable" for node in awake):
         return [primary]
 
     def rank(node: models.Node) -> tuple[bool, ...]:
@@ -41,7 +41,7 @@ def monitored_instances(cluster: Object) -> list[str]:
             node["name"] in delayed,
         )
 
-    return [node["name"] for node in sorted(found, key=rank)]
+    return [node["name"] for node in sorted(awake, key=rank)]
 
 
 def instances_in(cluster: Object, part: str) -> set[str]:
@@ -73,9 +73,9 @@ def summary(cluster: Object) -> models.ClusterSummary:
     metadata = cluster["metadata"]
     spec = cluster["spec"]
     status = status_of(cluster)
-    found = conditions(cluster)
-    state, message = health.assess(found)
-    backups = next((each["status"] for each in found if each["type"] == "BackupHealthy"), "Unknown")
+    by_type = conditions(cluster)
+    state, message = health.assess(by_type)
+    backups = next((each["status"] for each in by_type if each["type"] == "BackupHealthy"), "Unknown")
     lags = [node["lagSeconds"] for node in nodes(cluster) if node["role"] == "replica"]
     return {
         "name": metadata["name"],

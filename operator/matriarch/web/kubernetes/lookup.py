@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from matriarch.common.errors import Refused
+from matriarch.common.text_limits import MAX_ECHOED_INPUT
 from matriarch.decide.cluster.stale_status import corrected
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import list_leases, with_current_status
@@ -22,11 +23,11 @@ MAX_NAMESPACES = 100
 async def get_resource(kube: Kube, kind: str, namespace: str, name: str) -> Object:
     """Return a resource. Raises Refused (NotFound)."""
     if not names.NAME.fullmatch(name):
-        raise Refused(f"{name[:80]} is not a valid {kind} name.", reason="NotFound")
-    found = await kube.get(kind, namespace, name)
-    if found is None:
+        raise Refused(f"{name[:MAX_ECHOED_INPUT]} is not a valid {kind} name.", reason="NotFound")
+    resource = await kube.get(kind, namespace, name)
+    if resource is None:
         raise Refused(f"There is no {kind} {name} in namespace {namespace}.", reason="NotFound")
-    return found
+    return resource
 
 
 async def get_current_cluster(kube: Kube, namespace: str, name: str) -> Object:
@@ -53,8 +54,8 @@ async def list_names(kube: Kube, kind: str, namespace: str | None) -> list[str]:
     def keep(each: Object) -> Object | None:
         return None if PARENT_LABEL in (each["metadata"].get("labels") or {}) else {"name": each["metadata"]["name"]}
 
-    found = await kube.list(kind, namespace, keep=keep)
-    return sorted(each["name"] for each in found)
+    resources = await kube.list(kind, namespace, keep=keep)
+    return sorted(each["name"] for each in resources)
 
 
 def only_cluster(candidates: list[str], namespace: str) -> str:
@@ -74,10 +75,10 @@ def only_cluster(candidates: list[str], namespace: str) -> str:
 async def list_summaries(kube: Kube, namespace: str | None) -> list[models.ClusterSummary]:
     """Return the clusters of one namespace, or of all if it is None."""
     leases = await list_leases(kube, namespace)
-    found = await kube.list(
+    listed = await kube.list(
         "DatabaseCluster", namespace, keep=lambda each: {"summary": clusters.summary(corrected(each, leases))}
     )
-    return sorted((each["summary"] for each in found), key=lambda each: (each["namespace"], each["name"]))
+    return sorted((each["summary"] for each in listed), key=lambda each: (each["namespace"], each["name"]))
 
 
 async def discover_fleet(kube: Kube, default_namespace: str) -> models.Fleet:

@@ -20,6 +20,7 @@ import aiohttp
 from matriarch.common import pki
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Unavailable
+from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden
 from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER, TOKEN_KEY
@@ -116,7 +117,7 @@ class Monitors:
             document = json.loads(body, parse_constant=lambda _: None)
             if status == 200:
                 return from_document(kind, document)
-            message = str(document["message"])[:1024]
+            message = str(document["message"])[:MAX_STATUS_TEXT]
         except TimeoutError:
             raise _unavailable(instance, "did not respond in time. Check that no NetworkPolicy blocks it") from None
         except (aiohttp.ClientSSLError, ssl.SSLError):

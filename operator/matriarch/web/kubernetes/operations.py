@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from urllib.parse import urlencode
 
 from matriarch.common.errors import Refused
+from matriarch.common.text_limits import MAX_ECHOED_INPUT
 from matriarch.kube.client import Object
 from matriarch.repository.records import status as status_of
 from matriarch.resources import names
@@ -44,7 +45,7 @@ class NodeRequest:
 def parse_id(text: str) -> NodeRequest:
     match = re.fullmatch(r"(promote|sync)-([-a-z0-9]{1,63})-([0-9]{1,15})", text)
     if match is None:
-        raise Refused(f"{text[:80]} is not the ID of an operation.", reason="NotFound")
+        raise Refused(f"{text[:MAX_ECHOED_INPUT]} is not the ID of an operation.", reason="NotFound")
     return NodeRequest("promote" if match[1] == "promote" else "sync", match[2], int(match[3]))
 
 
@@ -57,7 +58,8 @@ def find_node(cluster: Object, node_id: str) -> models.Node:
         return node
     known = ", ".join(node["name"] + (f" ({node['nodeId']})" if node["nodeId"] else "") for node in nodes)
     raise Refused(
-        f"{cluster['metadata']['name']} has no instance {node_id[:80]}. Its instances are: {known or 'none yet'}.",
+        f"{cluster['metadata']['name']} has no instance {node_id[:MAX_ECHOED_INPUT]}. Its instances are: "
+        f"{known or 'none yet'}.",
         reason="NotFound",
     )
 

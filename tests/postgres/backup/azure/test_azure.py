@@ -132,7 +132,7 @@ def test_a_sas_token_is_in_no_error_or_log(
 def test_listing_in_pages_and_after_a_key(
     azure_server: AzuriteServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(azure_blob, "_PAGE", 2)
+    monkeypatch.setattr(azure_blob, "_PAGE_SIZE", 2)
     store = azure(azure_server, tmp_path / "c", tmp_path.name)
     keys = ["a/1", "a/2 %41+é", "a/3", "a/4/x", "a/5"]
     for key in (*keys, "b/1"):

@@ -41,15 +41,15 @@ def google(gcsserver: GcsServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Go
 @pytest.fixture
 def fresh(google: Google, gcsserver: GcsServer, tmp_path: Path) -> Callable[[], tuple[Gcs, Gcs]]:
     """Each call fills a new prefix with two objects, and returns a direct store and a proxied one."""
-    made: list[Gcs] = []
+    created: list[Gcs] = []
 
     def make() -> tuple[Gcs, Gcs]:
-        prefix = f"{tmp_path.name}-{len(made)}"
+        prefix = f"{tmp_path.name}-{len(created)}"
         google.clear_faults()
         direct = gcs(gcsserver, "backups", prefix)
         direct.put("there", SMALL)
         direct.put("big", BIG[: 3 << 20])
-        made.append(direct)
+        created.append(direct)
         return direct, Gcs(gcs_spec(google.server, "backups", prefix), FastRetries(), outage=OUTAGE)
 
     return make
@@ -156,11 +156,11 @@ def test_retry_recognizes_its_own_object_after_a_failed_check(
 ) -> None:
     """The response is lost, and the check for the object fails too. The retry finds the first attempt's object."""
     direct, store = fresh()
-    made: list[Request] = []
+    requests: list[Request] = []
 
     def first_write_and_its_checks(request: Request) -> bool:
-        made.extend([request] if request.method == "POST" else [])
-        return len(made) == 1
+        requests.extend([request] if request.method == "POST" else [])
+        return len(requests) == 1
 
     google.inject(1, Fault.LOST, persistent=True, matching=first_write_and_its_checks)
     store.put("new", SMALL, if_absent=True)

@@ -120,7 +120,7 @@ def slow(target: Postgres, store: LocalDirectory) -> Postgres:
 def test_slow_statement_is_not_treated_as_a_stall(
     store: LocalDirectory, slow: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(subprocesses, "STALL", 0.2)
+    monkeypatch.setattr(subprocesses, "STALL_TIMEOUT", 0.2)
     assert do_restore(store, slow, mode="in-place", amcheck=False).rows == 1
 
 
@@ -183,7 +183,7 @@ def test_full_volume_aborts_the_restore_and_changes_nothing(
                 do_restore(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before
         assert error.value.reason == "NoRoom"
-        monkeypatch.setattr(disk_space, "_AGAIN", 1.0)
+        monkeypatch.setattr(disk_space, "_WRITABLE_TIMEOUT", 1.0)
         with pytest.raises(Refused, match="Writes are stopped"):
             do_restore(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before

@@ -108,7 +108,7 @@ def test_in_place_leaves_postgres_and_the_operators_roles(cluster: Postgres, sto
     for restored, rows in (("postgres_restored", 3), ("postgres_restored_2", 2)):  # The second backup has the first.
         make_backup(store, cluster)
         cluster.sql("DELETE FROM customer WHERE id = (SELECT max(id) FROM customer)")
-        do_restore(store, cluster, restore_id=restored, mode="in-place", behind_door=True, amcheck=False)
+        do_restore(store, cluster, restore_id=restored, mode="in-place", gate_closed=True, amcheck=False)
         assert (cluster.sql(COUNT, database=restored), cluster.sql(COUNT)) == ([(rows,)], [(rows - 1,)])
     assert (cluster.sql(OPERATOR_SCHEMAS), cluster.sql(OPERATOR_ROLES)) == before
 

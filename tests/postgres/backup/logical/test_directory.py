@@ -112,7 +112,7 @@ def test_restored_server_matches_the_source(source: Postgres, target: Postgres, 
 def test_large_database_read_by_one_session_gets_a_warning(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
-    monkeypatch.setattr(directory_objects, "LARGE", 0)
+    monkeypatch.setattr(directory_objects, "LARGE_DATABASE_BYTES", 0)
     warnings = directory_backup(local(tmp_path / "store"), source, ODD, big).body.warnings
     assert [w for w in warnings if "one session" in w] == [
         (
@@ -243,13 +243,13 @@ def test_post_data_failure_leaves_the_target_unchanged(
     store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The error includes the message of pg_restore."""
-    original = loader.ParallelLoad._after
+    original = loader.ParallelLoad._restore_post_data
 
     def break_foreign_key(load: Any, part: Part, place: str) -> None:
         target.sql("INSERT INTO b VALUES (-1, 'of no a')", database=place)
         original(load, part, place)
 
-    monkeypatch.setattr(loader.ParallelLoad, "_after", break_foreign_key)
+    monkeypatch.setattr(loader.ParallelLoad, "_restore_post_data", break_foreign_key)
     before = target.state()
     with pytest.raises(Corrupt, match="violates foreign key") as error:
         do_restore(store, target)

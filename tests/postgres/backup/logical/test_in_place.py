@@ -103,7 +103,7 @@ def test_nothing_is_replaced_after_the_connection_gate_reopens(store: LocalDirec
         while not (sessions := shop.sql(connected)):
             time.sleep(0.1)
         with pytest.raises(Refused, match="accepts client connections again"):
-            do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
+            do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
         assert shop.sql(connected) == sessions, "a client was disconnected"
         client.communicate()
     assert rows(shop) == 500
@@ -112,9 +112,9 @@ def test_nothing_is_replaced_after_the_connection_gate_reopens(store: LocalDirec
     for gate_state in ("", "refuses"):
         gate_file.write_text(gate_state)
         with pytest.raises(Unavailable, match="just become the primary"):
-            do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
+            do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
     gate_file.write_text("closed")
-    do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
+    do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
     assert rows(shop) == 1000
 
 
@@ -149,11 +149,11 @@ def test_database_that_a_safety_backup_would_skip_is_not_replaced(
     else:
         shop.sql(f"ALTER DATABASE shop {why}")
     with pytest.raises(Refused, match='ALTER DATABASE "shop" ALLOW_CONNECTIONS true CONNECTION LIMIT -1') as error:
-        do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, behind_door=True)
+        do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
     assert error.value.reason == "DatabaseClosed"
     shop.sql("ALTER DATABASE shop ALLOW_CONNECTIONS true CONNECTION LIMIT -1")
     assert rows(shop) == 500
-    do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, behind_door=True)
+    do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
     assert rows(shop) == 1000
 
 
@@ -183,13 +183,13 @@ def test_replaced_database_is_kept_if_a_logical_backup_would_be_incomplete(
 ) -> None:
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql(*LACKING[what], database="shop")
-    done = do_restore(store, shop, mode="in-place", amcheck=False, behind_door=True)
+    done = do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
     assert rows(shop) == 1000
     (kept,) = done.kept
     assert done.unsaved == f"{kept} ({description})"
     assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
     # The next restore drops a database that a backup covers, and leaves the kept one alone.
-    again = do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, behind_door=True)
+    again = do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
     assert (again.kept, again.unsaved) == ((), "")
     assert shop.databases() == ["postgres", "shop", kept]
 

@@ -20,8 +20,8 @@ CONTENT_DIFFERS = [Difference("large objects", "their content differs from the b
 @pytest.fixture
 def films(source: Postgres, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """A database with large objects that end inside a piece, end at a piece boundary, are empty, or have a hole."""
-    monkeypatch.setattr(fingerprint, "LARGEST_WHOLE", 10_000)
-    monkeypatch.setattr(fingerprint, "PIECE", PIECE)
+    monkeypatch.setattr(fingerprint, "MAX_SINGLE_HASH_BYTES", 10_000)
+    monkeypatch.setattr(fingerprint, "PIECE_BYTES", PIECE)
     source.sql("CREATE DATABASE films")
     source.sql(
         "SELECT lo_from_bytea(1, decode(repeat('00ff1e', 5000), 'hex')), lo_from_bytea(2, repeat('x', 8192)::bytea)",
@@ -81,10 +81,10 @@ def test_large_objects_are_hashed_in_pieces_and_verified_by_a_restore(
 def test_backup_with_whole_object_hashes_is_compared_the_same_way(
     source: Postgres, films: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fingerprint, "LARGEST_WHOLE", 1 << 20)
+    monkeypatch.setattr(fingerprint, "MAX_SINGLE_HASH_BYTES", 1 << 20)
     recorded = read(source, films)
     assert (recorded.count, recorded.piece) == (4, None)
-    monkeypatch.setattr(fingerprint, "LARGEST_WHOLE", 10_000)
+    monkeypatch.setattr(fingerprint, "MAX_SINGLE_HASH_BYTES", 10_000)
     assert differences(source, films, recorded) == []
     source.sql("SELECT lo_put(4, 0, 'B')", database=films)
     assert differences(source, films, recorded) == CONTENT_DIFFERS

@@ -104,7 +104,7 @@ def test_interleaved_tables_are_restored_completely(
     source: Postgres, target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     """One table has a row that is larger than an interleaved piece."""
-    monkeypatch.setattr(copy_interleave, "PIECE", 0)  # switch to any reader that has rows
+    monkeypatch.setattr(copy_interleave, "BUFFER_BYTES", 0)  # switch to any reader that has rows
     heads = [head for head, _ in _ROWS.findall(text_of(tmp_path / "text", source, big))]
     assert heads.count('"public"."a" ("i", "w")') > 1
     assert len(set(heads)) == 2
@@ -215,7 +215,7 @@ def test_tables_are_left_to_pg_dump_if_they_would_take_too_many_locks(
     capacity_query = """SELECT current_setting('max_locks_per_transaction')::int
               * (current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)"""
     ((lock_capacity,),) = source.sql(capacity_query)
-    monkeypatch.setattr(large_tables, "_LOCKS", lock_capacity // 2 + 1)  # two tables
+    monkeypatch.setattr(large_tables, "_LOCKS_PER_TABLE", lock_capacity // 2 + 1)  # two tables
     make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
     assert written_dumps[0].sums == {}
 
@@ -283,7 +283,7 @@ def test_failed_pg_dump_is_detected_early(
 ) -> None:
     original = sql_dump._dump_options
     monkeypatch.setattr(sql_dump, "_dump_options", lambda tables: [original(tables)[0], ["--section=nonsense"]])
-    monkeypatch.setattr(copy_reader, "_LOOK", 0.0)
+    monkeypatch.setattr(copy_reader, "_CANCEL_CHECK_INTERVAL", 0.0)
     taken: list[int] = []
     at_first_rows(monkeypatch, lambda: taken.append(1))
     error = failed_backup(source, tmp_path / "store", big)

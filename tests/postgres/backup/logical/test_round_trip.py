@@ -85,8 +85,8 @@ def test_every_statement_of_a_dump_is_understood(source: Postgres, target: Postg
     )
     target.sql("CREATE DATABASE views")
     target.sql(*(f"CREATE VIEW v{n} AS {text}" for n, (text,) in enumerate(views)), database="views")
-    made = "CREATE OPERATOR {} (FUNCTION = int4div, LEFTARG = int, RIGHTARG = int)"
-    target.sql(*(made.format(sign) for sign in ("/", "<->", "@@/", "~|#&%^?!`")), database="views")
+    create = "CREATE OPERATOR {} (FUNCTION = int4div, LEFTARG = int, RIGHTARG = int)"
+    target.sql(*(create.format(sign) for sign in ("/", "<->", "@@/", "~|#&%^?!`")), database="views")
     for server, name in ((source, "app"), (source, ODD), (target, "views")):
         found = Statements([server.dump(name).encode("latin-1")])
         outlines = []

@@ -227,7 +227,7 @@ def test_permission_error_names_the_missing_privilege(source: Postgres, tmp_path
 def test_omitted_extension_tables_get_a_warning(target: Postgres, tmp_path: Path) -> None:
     """Examples are the queues of pgmq and the jobs of pg_cron."""
     target.sql("CREATE DATABASE app")
-    made = (
+    statements = (
         "CREATE EXTENSION pg_stat_statements",
         "CREATE TABLE queue AS SELECT 1 AS i",
         "CREATE TABLE jobs AS SELECT 1 AS i",
@@ -236,10 +236,10 @@ def test_omitted_extension_tables_get_a_warning(target: Postgres, tmp_path: Path
         """UPDATE pg_extension SET extconfig = ARRAY['jobs'::regclass, 'nothing'], extcondition = ARRAY['', '']
            WHERE extname = 'pg_stat_statements'""",
     )
-    target.sql(*made, database="app")
+    target.sql(*statements, database="app")
     store = local(tmp_path / "store")
     try:
-        target.sql(*made)
+        target.sql(*statements)
         opened = make_backup(store, target, servers=[target.server()])
     finally:
         target.sql("DROP EXTENSION pg_stat_statements")
@@ -292,8 +292,8 @@ def test_relation_swapped_in_for_a_sequence_runs_no_code(
     target.sql(*fill_roles, "CREATE DATABASE swapped OWNER app")
     wrapper = "CREATE FOREIGN DATA WRAPPER w", "GRANT USAGE ON FOREIGN DATA WRAPPER w TO app"
     target.sql(*wrapper, database="swapped")
-    made = "CREATE SCHEMA a", "CREATE SEQUENCE a.s", "CREATE SERVER far FOREIGN DATA WRAPPER w"
-    target.sql(*made, database="swapped", user="app")
+    statements = "CREATE SCHEMA a", "CREATE SEQUENCE a.s", "CREATE SERVER far FOREIGN DATA WRAPPER w"
+    target.sql(*statements, database="swapped", user="app")
     lock_tables = fingerprint.lock_tables
 
     async def swap(*args: Any) -> None:

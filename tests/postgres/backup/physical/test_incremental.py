@@ -37,21 +37,21 @@ from tests.postgres.backup.physbed import amcheck, load, physical_restore, start
 @pytest.fixture(scope="module")
 def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     """A server with WAL summaries enabled."""
-    made = Postgres(short_folder / "incr")
+    server = Postgres(short_folder / "incr")
     try:
-        made.create()
-        summarizing(made)
-        made.sql("CHECKPOINT")
-        yield made
+        server.create()
+        summarizing(server)
+        server.sql("CHECKPOINT")
+        yield server
     finally:
-        made.stop()
+        server.stop()
 
 
 @pytest.fixture
 def folder(short_folder: Path) -> Iterator[Path]:
-    made = short_folder / f"i{time.monotonic_ns() % 10**10}"
-    yield made
-    shutil.rmtree(made, ignore_errors=True)
+    path = short_folder / f"i{time.monotonic_ns() % 10**10}"
+    yield path
+    shutil.rmtree(path, ignore_errors=True)
 
 
 def pack_bytes(opened: OpenedManifest) -> int:
@@ -174,11 +174,11 @@ def chain(server: Postgres, tmp_path: Path) -> Iterator[tuple[Store, list[Opened
     """A full backup and two increments."""
     store = local(tmp_path / "store")
     server.sql("CREATE TABLE c AS SELECT g AS id, md5(g::text) AS t FROM generate_series(1, 5000) g")
-    made = []
+    backups = []
     for n in range(3):
         server.sql(f"UPDATE c SET t = 'n{n}' WHERE id % 50 = {n}")
-        made.append(incremental(store, server)[0])
-    yield store, made
+        backups.append(incremental(store, server)[0])
+    yield store, backups
     server.sql("DROP TABLE c")
 
 

@@ -29,14 +29,14 @@ from tests.postgres.backup.timing import wait_for
 
 @pytest.fixture
 def primary(tools: Path, short_folder: Path) -> Iterator[Postgres]:
-    made = Postgres(short_folder / f"p{time.monotonic_ns() % 10**9}")
+    server = Postgres(short_folder / f"p{time.monotonic_ns() % 10**9}")
     try:
-        made.create()
-        summarizing(made)
-        made.sql("CHECKPOINT", "CREATE TABLE t AS SELECT g AS id, md5(g::text) FROM generate_series(1, 20000) g")
-        yield made
+        server.create()
+        summarizing(server)
+        server.sql("CHECKPOINT", "CREATE TABLE t AS SELECT g AS id, md5(g::text) FROM generate_series(1, 20000) g")
+        yield server
     finally:
-        made.stop()
+        server.stop()
 
 
 def assert_restore_matches(server: Postgres, store: object, folder: Path) -> None:

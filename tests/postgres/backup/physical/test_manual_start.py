@@ -16,7 +16,7 @@ from dev.containers.rootfs import Rootfs
 from matriarch.agent.postgres import processes
 from matriarch.backup.postgresql.basebackup import backup
 from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
-from matriarch.postgres.config.preload import DOOR, SYNC_WAIT
+from matriarch.postgres.config.preload import GATE_LIBRARY, SYNC_WAIT
 from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import CLUSTER, KEY, local
@@ -50,7 +50,7 @@ def postgres_as_other_user(pg_rootfs: Rootfs, tools: Path, tmp_path: Path, monke
 
 async def back_up_member(box: Box, folder: Path) -> None:
     """Back up a primary with all of the agent's settings, then delete the outside files that they refer to."""
-    member = await box.primary(preload=(SYNC_WAIT, DOOR, "pg_stat_statements"), archive="on")
+    member = await box.primary(preload=(SYNC_WAIT, GATE_LIBRARY, "pg_stat_statements"), archive="on")
     await member.sql("CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
     await member.server.quorum.set_standby_names(UNSATISFIABLE)
     await member.server.lifecycle.configure(

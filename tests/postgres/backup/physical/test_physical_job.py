@@ -77,21 +77,21 @@ async def test_job_backs_up_a_replica_by_name_and_fails_on_promotion(
     wrong_role = await job(box, two, tmp_path, system, user="matriarch_pooler").run()
     assert (wrong_role.reason, exit_code(wrong_role)) == (Reason.PERMISSION_DENIED, Exit.REFUSED)
 
-    made = await job(box, two, tmp_path, system).run()
-    assert made.ok, made.message
-    assert made.backup is not None
-    assert made.backup.physical is not None
-    assert (made.backup.source, made.backup.instance, made.backup.timeline) == ("standby", "orders-2", 1)
-    assert made.backup.physical.pages == "passed"
-    assert made.backup.id.startswith("abcdefghij")
-    assert made.backup.size > 20_000_000
+    result = await job(box, two, tmp_path, system).run()
+    assert result.ok, result.message
+    assert result.backup is not None
+    assert result.backup.physical is not None
+    assert (result.backup.source, result.backup.instance, result.backup.timeline) == ("standby", "orders-2", 1)
+    assert result.backup.physical.pages == "passed"
+    assert result.backup.id.startswith("abcdefghij")
+    assert result.backup.size > 20_000_000
     (manifest,) = catalog.read_catalog(store).manifests
     assert (manifest.body.resource, manifest.body.schedule) == ("nightly-1", "nightly")
     again = await job(box, two, tmp_path, system).run()
-    assert again.backup == made.backup, "a second run of a finished Job made another backup"
+    assert again.backup == result.backup, "a second run of a finished Job made another backup"
     checked = await job(box, two, tmp_path, system, task="verify", verify=VerifyTask()).run()
     assert checked.ok, checked.message
-    other = VerifyTask(backup=made.backup.id, method="logical")
+    other = VerifyTask(backup=result.backup.id, method="logical")
     refused = await job(box, two, tmp_path, system, task="verify", verify=other).run()
     assert (refused.reason, exit_code(refused)) == (Reason.BAD_SPEC, Exit.REFUSED)
     physical_restore(store, tmp_path / "restored")
@@ -113,7 +113,7 @@ async def test_job_backs_up_a_replica_by_name_and_fails_on_promotion(
     # The message depends on how far the promotion has progressed.
     assert any(text in failed.message for text in ("promoted", "standby on timeline 1", "from timeline 1 to 2"))
     assert len(keys_in(store, "manifests")) == 1
-    assert all(made.backup.id in key for key in keys_in(store, "physical"))
+    assert all(result.backup.id in key for key in keys_in(store, "physical"))
     monkeypatch.undo()
 
 
@@ -171,7 +171,7 @@ async def test_incremental_only_job_never_takes_a_full_backup_and_survives_a_fai
     await eventually(lambda: two.value(replayed), "the replay of the backup")
     await two.sql("SELECT pg_promote()")
     await two.sql("CREATE TABLE notes ()", database="postgres", synchronous_commit="local")
-    made = await back_up(two, incremental_only=True)
-    assert made.ok, made.message
-    assert (made.backup.timeline, made.backup.physical.parent) == (2, full.backup.id)
-    assert made.backup.database_count == 2, "the table in postgres counts"
+    result = await back_up(two, incremental_only=True)
+    assert result.ok, result.message
+    assert (result.backup.timeline, result.backup.physical.parent) == (2, full.backup.id)
+    assert result.backup.database_count == 2, "the table in postgres counts"

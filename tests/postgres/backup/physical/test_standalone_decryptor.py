@@ -99,11 +99,11 @@ def test_decryptor_restores_backups_and_archived_wal(
 @pytest.mark.timeout(300)
 def test_decryptor_rejects_damage_and_leaves_no_files(source: Postgres, tmp_path: Path) -> None:
     folder = tmp_path / "store"
-    made = physical_backup(local(folder), source)
+    backup = physical_backup(local(folder), source)
     (tmp_path / "key").write_bytes(KEY.secret)
     out = tmp_path / "out"
-    packs = sorted((folder / "physical" / made.body.id).glob("*"))
-    manifest = folder / made.manifest.key
+    packs = sorted((folder / "physical" / backup.body.id).glob("*"))
+    manifest = folder / backup.manifest.key
     for path in (*packs, manifest):
         whole = path.read_bytes()
         for at in (0, 40, len(whole) // 2, len(whole) - 1):
@@ -135,22 +135,22 @@ def test_increments_are_restored_exactly_as_by_the_cli(tools: Path, short_folder
         server.sql("CHECKPOINT")
         work = Workload(server, 5)
         work.steps(25)
-        made = [incremental(store, server)[0]]
+        backups = [incremental(store, server)[0]]
         for number in (1, 2):
             work.steps(12)
             opened, lineage = incremental(store, server)
             assert (lineage.type, lineage.increments) == ("incremental", number)
-            made.append(opened)
+            backups.append(opened)
         expected = content(server)
     finally:
         server.stop()
     assert decrypt("verify", tmp_path / "key", store_folder).count(", well") == 4  # three backups and the archive
-    for number, which in ((1, ("--id", made[1].body.id)), (2, ())):
+    for number, which in ((1, ("--id", backups[1].body.id)), (2, ())):
         ours = short_folder / f"chain-{number}"
         theirs = tmp_path / f"command-{number}"
         decrypt("backup", tmp_path / "key", store_folder, ours / "data", *which)
         matriarch(
-            "restore", "--store", str(store_folder), "--backup", made[number].body.id, "--to-directory", str(theirs)
+            "restore", "--store", str(store_folder), "--backup", backups[number].body.id, "--to-directory", str(theirs)
         )
         assert files(ours / "data") == files(theirs)
     copy = started(ours)
@@ -160,9 +160,9 @@ def test_increments_are_restored_exactly_as_by_the_cli(tools: Path, short_folder
         copy.stop()
     assert_checksums_valid(ours / "data")
 
-    manifest = store_folder / made[1].manifest.key
+    manifest = store_folder / backups[1].manifest.key
     manifest.rename(tmp_path / "taken")
-    assert f"depends on backup {made[1].body.id}, whose manifest is missing" in decrypt(
+    assert f"depends on backup {backups[1].body.id}, whose manifest is missing" in decrypt(
         "backup", tmp_path / "key", store_folder, tmp_path / "no", fails=True
     )
     assert "whose manifest is missing" in decrypt("verify", tmp_path / "key", store_folder, fails=True)

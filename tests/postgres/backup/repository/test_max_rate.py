@@ -88,21 +88,21 @@ def test_backup_and_restore_obey_the_rate_limit(
     limited, took = run(backup_spec(form, source, store_spec, rate), tmp_path)
     assert limited.backup is not None
     size = limited.backup.size
-    made = limited.backup.id
+    backup_id = limited.backup.id
     assert size > 45 * MIB
     wal = 16 * MIB if form == "physical" else 0  # not limited
     assert (size - wal) / rate - 1.5 < took < size / rate + unlimited + 3.0, f"{unlimited:.1f} s without a limit"
 
     if form == "physical":
         began = time.monotonic()
-        server = restore_and_start(store_spec, short_folder / "paced", made, rate)
+        server = restore_and_start(store_spec, short_folder / "paced", backup_id, rate)
         assert time.monotonic() - began > size / rate - 1.5
         try:
             assert server.dump(paced) == source.dump(paced)
         finally:
             server.stop()
         return
-    _, took = run(restore_spec(target, store_spec, made, rate), tmp_path)
+    _, took = run(restore_spec(target, store_spec, backup_id, rate), tmp_path)
     assert took > 2 * (size / rate - 1.5), "it is read twice: to check it, and to load it"
     assert sorted(target.dump(paced).splitlines()) == sorted(source.dump(paced).splitlines())
 
@@ -183,8 +183,8 @@ def test_throttling_is_not_mistaken_for_a_stalled_server(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, all_tables_large: None, form: str
 ) -> None:
     """The pause for each piece is longer than the stall timeout."""
-    monkeypatch.setattr(copy_reader, "STALL", 1.5)
-    monkeypatch.setattr(copy_reader, "_ENOUGH", 1)  # so that every stall check follows such a pause
+    monkeypatch.setattr(copy_reader, "STALL_TIMEOUT", 1.5)
+    monkeypatch.setattr(copy_reader, "_FLUSH_BYTES", 1)  # so that every stall check follows such a pause
     source.sql("CREATE DATABASE slow")
     try:
         for table in ("a", "b"):

@@ -122,10 +122,10 @@ def test_whole_backups_are_made_and_verified_by_an_identity_that_cannot_delete(
     source: Postgres, s3server: S3Server, locked: S3Store, tmp_path: Path
 ) -> None:
     writer = _store_allowed_to(s3server, locked, tmp_path / "writer", *WRITES[:6])
-    made = [make_backup(writer, source), physical_backup(writer, source)]
-    assert [m.body.sequence for m in made] == [1, 2]
-    loader.check_object(writer, made[0], ProgressTracker(), StopFlag())
-    verify_physical(writer, made[1], ProgressTracker(), StopFlag())
+    backups = [make_backup(writer, source), physical_backup(writer, source)]
+    assert [m.body.sequence for m in backups] == [1, 2]
+    loader.check_object(writer, backups[0], ProgressTracker(), StopFlag())
+    verify_physical(writer, backups[1], ProgressTracker(), StopFlag())
     data = [e.key for f in ("logical", "physical", "manifests", "keys") for e in writer.list(f)]
     assert len(data) >= 5
     for key in ("owner.json", *data):
@@ -137,10 +137,10 @@ def test_whole_backups_are_made_and_verified_by_an_identity_that_cannot_delete(
     deleter = _store_allowed_to(s3server, locked, tmp_path / "deleter", *WRITES, "s3:DeleteObject")
     catalog.sweep(deleter)
     assert [e.key for e in writer.list("running")] == claim_markers
-    system = made[0].body.origin.system_identifier
+    system = backups[0].body.origin.system_identifier
     done = expire.retain(deleter, (KEY,), Retention(count=1), system)
-    assert done.deleted == (made[0].body.id,)
-    assert [m.body.id for m in catalog.read_catalog(writer).manifests] == [made[1].body.id]
+    assert done.deleted == (backups[0].body.id,)
+    assert [m.body.id for m in catalog.read_catalog(writer).manifests] == [backups[1].body.id]
 
 
 def test_a_backup_into_a_bucket_without_lock_writes_nothing(

@@ -110,8 +110,8 @@ def back_up(r: Round, store: S3) -> None:
 
 
 def back_up_physically(r: Round, store: S3) -> None:
-    made = physical_backup(store, r.bed.tiny, chosen=r.name)
-    assert names.is_attempt_of(made.manifest.name, r.name)
+    backup = physical_backup(store, r.bed.tiny, chosen=r.name)
+    assert names.is_attempt_of(backup.manifest.name, r.name)
 
 
 def check_backup_added(r: Round, ids: list[str], completed: bool) -> None:
@@ -207,18 +207,18 @@ OPERATIONS: dict[str, tuple[Work, Check, int]] = {  # the last value is the numb
 def new_round(
     origins: Bed, proxy: FaultProxy, tmp_path: Path, target: Postgres, request: pytest.FixtureRequest
 ) -> Callable[[str], Round]:
-    made: list[Place] = []
+    created: list[Place] = []
 
     def make(operation: str) -> Round:
         origin = origins.physical if operation in PHYSICAL else origins.logical
-        place = origin.copied(f"{tmp_path.name}-{len(made)}")
+        place = origin.copied(f"{tmp_path.name}-{len(created)}")
         place.proxy = proxy
-        made.append(place)
+        created.append(place)
         before = [m.body.id for m in catalog.read_catalog(place.direct).manifests]
         # Truncated to milliseconds, as in a task.
         name = names.parse(str(BackupName(datetime.now(UTC), names.new_id())))
         assert name is not None
-        folder = tmp_path / str(len(made))
+        folder = tmp_path / str(len(created))
         folder.mkdir()
         return Round(origins, place, before, folder, name, target)
 

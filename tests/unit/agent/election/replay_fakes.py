@@ -16,17 +16,17 @@ from matriarch.agent.state import PrimaryState
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.postgres.conninfo import STREAM_ROLE
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
-from tests.unit.support.herd import QUORUM, A, B, C, Herd
+from tests.unit.support.herd import QUORUM, A, B, C, VoterGroup
 
 END = 8 << 30
 
 
-def herd_of(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: int = 0) -> Herd:
+def voter_group(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: int = 0) -> VoterGroup:
     """Return a cluster that has lost its primary.
 
     `b` and `c` are the bytes that B and C have yet to replay. `more` is the number of bytes that only B received.
     """
-    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=END + more, c=END)
+    herd = VoterGroup(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=END + more, c=END)
     herd.b.server.replayed, herd.c.server.replayed = END + more - b, END - c  # type: ignore[attr-defined]
     herd.now += 10 * SECOND
     return herd

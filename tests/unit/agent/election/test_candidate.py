@@ -22,11 +22,11 @@ from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.election import ASYNC_LEASE, LEASE, MAX_ASYNC_LAG, T_FENCE
 from matriarch.decide.ha.lease import Loss
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, Api, B, C, Herd
+from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, Api, B, C, VoterGroup
 
 
 async def test_async_mode_starts_no_election_before_lease_expires(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC)
+    herd = VoterGroup(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE - 1
     assert not should_start_election(herd.b).yes
     herd.now += 1
@@ -41,7 +41,7 @@ async def test_async_mode_starts_no_election_before_lease_expires(monkeypatch: p
 
 async def test_primary_gets_time_to_renew_after_api_server_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     """The primary fenced itself and has all its writes, whereas an elected replica may lack some."""
-    herd = Herd(monkeypatch, ASYNC)
+    herd = VoterGroup(monkeypatch, ASYNC)
     herd.api.down = True
     for _ in range(6):
         herd.now += 5 * SECOND
@@ -55,7 +55,7 @@ async def test_primary_gets_time_to_renew_after_api_server_outage(monkeypatch: p
 
 
 async def test_single_failed_read_is_not_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC)
+    herd = VoterGroup(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.down = True
     with pytest.raises(Unavailable):
@@ -65,7 +65,7 @@ async def test_single_failed_read_is_not_an_outage(monkeypatch: pytest.MonkeyPat
 
 
 async def test_reading_the_lease_finds_a_missed_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC)
+    herd = VoterGroup(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.write(replace(ASYNC, wal=WalPosition(1, WAL + 8)), "t1")  # its watch hangs
     with pytest.raises(ElectionDeferred):
@@ -74,7 +74,7 @@ async def test_reading_the_lease_finds_a_missed_renewal(monkeypatch: pytest.Monk
 
 
 async def test_renewal_just_before_swap_cancels_async_election(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC)
+    herd = VoterGroup(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.api.before = lambda: herd.api.write(ASYNC, "t1")
     with pytest.raises(ElectionDeferred):
@@ -83,7 +83,7 @@ async def test_renewal_just_before_swap_cancels_async_election(monkeypatch: pyte
 
 
 async def test_replica_with_more_wal_wins_when_another_starts_the_election(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
+    herd = VoterGroup(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
     with pytest.raises(ElectionDeferred, match="orders-3 was asked to run for election"):
         await run_election(herd.b)
@@ -92,7 +92,7 @@ async def test_replica_with_more_wal_wins_when_another_starts_the_election(monke
 
 
 async def test_candidate_waits_for_replica_that_saw_last_renewal_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
+    herd = VoterGroup(monkeypatch, ASYNC, b=WAL - 4096, c=WAL)
     herd.now += ASYNC_LEASE
     herd.c.leases.renewal_seen += SECOND // 100
     with pytest.raises(ElectionDeferred, match="orders-3 has more WAL") as deferred:
@@ -101,7 +101,7 @@ async def test_candidate_waits_for_replica_that_saw_last_renewal_later(monkeypat
 
 
 async def test_replica_that_lags_too_far_is_not_elected_and_reports_why(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC, b=WAL - MAX_ASYNC_LAG - 1)
+    herd = VoterGroup(monkeypatch, ASYNC, b=WAL - MAX_ASYNC_LAG - 1)
     herd.silent = {"orders-3"}
     herd.b.heartbeat.hear(c=PeerView("orders-3", heard=herd.now))  # type: ignore[attr-defined]
     herd.now += ASYNC_LEASE
@@ -114,7 +114,7 @@ async def test_replica_that_lags_too_far_is_not_elected_and_reports_why(monkeypa
 
 
 async def test_recipient_validates_handed_over_election(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, ASYNC)
+    herd = VoterGroup(monkeypatch, ASYNC)
     herd.now += ASYNC_LEASE
     herd.c.leases.renewal_seen = herd.now
     await voting.persist_promise(herd.c, 6)
@@ -125,7 +125,7 @@ async def test_recipient_validates_handed_over_election(monkeypatch: pytest.Monk
 
 
 async def test_quorum_failure_names_the_silent_voter(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
+    herd = VoterGroup(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
     herd.silent = {"orders-3"}
     herd.b.heartbeat.hear(c=PeerView("orders-3", heard=herd.now - 10 * SECOND))  # type: ignore[attr-defined]
     herd.now += 2 * SECOND
@@ -135,7 +135,7 @@ async def test_quorum_failure_names_the_silent_voter(monkeypatch: pytest.MonkeyP
 
 
 async def test_election_is_deferred_if_voter_knows_newer_lease(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.c.leases.state = replace(QUORUM, epoch=9, holder=C, voters=(A, B), claimed=4)
     herd.now += 10 * SECOND
     with pytest.raises(ElectionDeferred, match="a peer reports epoch 9"):
@@ -145,7 +145,7 @@ async def test_election_is_deferred_if_voter_knows_newer_lease(monkeypatch: pyte
 
 
 async def test_two_voters_elect_a_primary_in_quorum_mode(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     assert await run_election(herd.b) is not None
     assert herd.api.state.holder == B
@@ -159,7 +159,7 @@ async def test_with_durability_preferred_a_replica_that_answers_is_kept_as_a_vot
     monkeypatch: pytest.MonkeyPatch, silent: tuple[str, ...], mode: str
 ) -> None:
     """Commits needed both replicas. The winner does not wait for the lost primary, which is now the second voter."""
-    herd = Herd(monkeypatch, replace(QUORUM, k=2))
+    herd = VoterGroup(monkeypatch, replace(QUORUM, k=2))
     herd.silent |= set(silent)
     herd.b.config = replace(herd.b.config, number=2, asynchronous=False)  # type: ignore[type-var]
     herd.now += 10 * SECOND
@@ -170,7 +170,7 @@ async def test_with_durability_preferred_a_replica_that_answers_is_kept_as_a_vot
 
 async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypatch: pytest.MonkeyPatch) -> None:
     """The swap succeeds despite the renewal, so the old primary may serve until that renewal expires."""
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     herd.api.before = lambda: herd.api.write(QUORUM, "t1")
     won = await run_election(herd.b)
@@ -179,7 +179,7 @@ async def test_reads_wait_for_a_renewal_that_came_right_before_the_swap(monkeypa
 
 
 async def test_swap_does_not_count_as_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     won = await run_election(herd.b)
     assert won is not None
@@ -188,7 +188,7 @@ async def test_swap_does_not_count_as_renewal(monkeypatch: pytest.MonkeyPatch) -
 
 async def test_candidate_without_api_server_access_is_eventually_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
     """orders-2 answers its peers and would win by name. orders-3 has the same WAL."""
-    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
+    herd = VoterGroup(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
     unreachable_api = Api(QUORUM)
     unreachable_api.down = True
     herd.b.leases.kube = unreachable_api  # type: ignore[assignment]
@@ -201,7 +201,7 @@ async def test_candidate_without_api_server_access_is_eventually_skipped(monkeyp
 
 
 async def test_replica_with_more_wal_is_never_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=WAL, c=WAL - 8)
+    herd = VoterGroup(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=WAL, c=WAL - 8)
     unreachable_api = Api(QUORUM)
     unreachable_api.down = True
     herd.b.leases.kube = unreachable_api  # type: ignore[assignment]
@@ -215,7 +215,7 @@ async def test_replica_with_more_wal_is_never_skipped(monkeypatch: pytest.Monkey
 
 async def test_election_fails_if_voter_grants_pre_vote_but_no_promise(monkeypatch: pytest.MonkeyPatch) -> None:
     """That voter still acknowledges the old primary's writes."""
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     post = herd.post
 
@@ -232,7 +232,7 @@ async def test_election_fails_if_voter_grants_pre_vote_but_no_promise(monkeypatc
 
 async def test_promise_takes_effect_before_the_reply(monkeypatch: pytest.MonkeyPatch) -> None:
     """WAL that arrives before the stream is cut may have been acknowledged, so the vote includes it."""
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     server: Any = herd.c.server
     written: list[int] = []
@@ -250,7 +250,7 @@ async def test_promise_takes_effect_before_the_reply(monkeypatch: pytest.MonkeyP
 
 async def test_reads_wait_for_a_beat_answered_right_before_the_promise(monkeypatch: pytest.MonkeyPatch) -> None:
     """That answer extends the old primary's fencing deadline."""
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.now += 10 * SECOND
     b, c = (cast("Any", m.heartbeat) for m in (herd.b, herd.c))
     b.view = replace(b.view, granted_until=herd.now - SECOND, granted_epoch=5)
@@ -266,7 +266,7 @@ async def test_reads_wait_for_a_beat_answered_right_before_the_promise(monkeypat
 
 
 async def test_with_durability_required_a_lone_winner_waits_for_its_voter(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, replace(QUORUM, voters=(B,)))
+    herd = VoterGroup(monkeypatch, replace(QUORUM, voters=(B,)))
     herd.b.config = replace(herd.b.config, number=1, required=True, asynchronous=False)  # type: ignore[type-var]
     herd.now += 10 * SECOND
     won = await run_election(herd.b)

@@ -18,7 +18,7 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.herd import QUORUM, WAL, Api, Beats, Herd
+from tests.unit.support.herd import QUORUM, WAL, Api, Beats, VoterGroup
 
 MEMBERS = tuple(Member(f"orders-{i}", f"{i}" * 12) for i in range(1, 6))
 
@@ -38,7 +38,7 @@ class IdleHeartbeat(Beats):
         await asyncio.sleep(timeout)
 
 
-class Candidates(Herd):
+class Candidates(VoterGroup):
     """All members except the lost primary `orders-1`.
 
     `without_api` names a member that cannot reach the API server. `slow` maps members to the seconds that their promise

@@ -20,9 +20,9 @@ from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.election import LONG_REPLAY, REPLAYED_ALIKE, choose_winner
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.agent.election.replay_fakes import END, herd_of, primary, sender
+from tests.unit.agent.election.replay_fakes import END, primary, sender, voter_group
 from tests.unit.decide.cluster.samples import ready
-from tests.unit.support.herd import A, B, C, Herd
+from tests.unit.support.herd import A, B, C, VoterGroup
 
 MIB = 1 << 20
 EQUAL_POSITIONS = {m: WalPosition(1, END) for m in (A, B, C)}
@@ -60,7 +60,7 @@ def test_most_wal_wins_regardless_of_replay_lag(found: dict[Member, WalPosition]
 async def test_up_to_date_replica_wins_over_lower_name(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    herd = herd_of(monkeypatch, b=5 << 30)
+    herd = voter_group(monkeypatch, b=5 << 30)
     with pytest.raises(ElectionDeferred, match="orders-3 was asked to run for election"):
         await run_election(herd.b)
     assert await run_election(herd.c) is not None
@@ -69,7 +69,7 @@ async def test_up_to_date_replica_wins_over_lower_name(
 
 async def test_lagging_candidate_hands_election_over_to_up_to_date_replica(monkeypatch: pytest.MonkeyPatch) -> None:
     """The request to run for election failed, and the lagging candidate has collected the promises."""
-    herd = herd_of(monkeypatch, b=100 * MIB)
+    herd = voter_group(monkeypatch, b=100 * MIB)
     post = herd.post
 
     async def failing_post(to: str, path: str, body: Any, **limits: float) -> dict[str, Any]:
@@ -83,7 +83,7 @@ async def test_lagging_candidate_hands_election_over_to_up_to_date_replica(monke
 
 
 async def test_older_agent_without_replay_position_is_still_electable(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = herd_of(monkeypatch, b=100 * MIB)
+    herd = voter_group(monkeypatch, b=100 * MIB)
     ballot = await voting.prevote(herd.b, 6)
     assert ballot["replayed"] == END - 100 * MIB
     del ballot["replayed"]
@@ -97,7 +97,7 @@ async def test_older_agent_without_replay_position_is_still_electable(monkeypatc
         await run_election(herd.c)
 
 
-def _answered_by(herd: Herd, prevote: Any) -> Any:
+def _answered_by(herd: VoterGroup, prevote: Any) -> Any:
     post = herd.post
 
     async def answer(to: str, path: str, body: Any, **limits: float) -> dict[str, Any]:
@@ -110,7 +110,7 @@ async def test_only_replica_with_newest_wal_wins_after_replaying_most_of_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Until then the old primary can return and resume: nothing is promised, and the Lease still names it."""
-    herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
+    herd = voter_group(monkeypatch, b=LONG_REPLAY + MIB, more=8)
     with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
         await run_election(herd.c)
     with pytest.raises(ElectionDeferred, match="orders-2 has 1025 MiB of WAL to replay before it can be promoted"):
@@ -123,7 +123,7 @@ async def test_only_replica_with_newest_wal_wins_after_replaying_most_of_it(
 
 
 async def test_replica_with_long_replay_refuses_handed_over_election(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = herd_of(monkeypatch, b=LONG_REPLAY + MIB, more=8)
+    herd = voter_group(monkeypatch, b=LONG_REPLAY + MIB, more=8)
     await herd.b.poll_postgres()
     await voting.persist_promise(herd.b, 6)
     body = {"epoch": 6, "state": lease_codec.encode(herd.api.state), "others": 1, "sign_ages": []}
@@ -142,7 +142,7 @@ async def test_switchover_target_with_long_replay_is_refused_immediately() -> No
 
 
 async def test_switchover_waits_for_short_replay_lag(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(demotion, "REPLAYED_WITHIN", 0.05)
+    monkeypatch.setattr(demotion, "MAX_REPLAY_SECONDS", 0.05)
     late = [sender(END - 8)] * 5
     await demotion.await_replay(primary([*late, sender(END)]), B)
     # If the primary writes continuously, the target only needs to be close behind.
@@ -165,9 +165,9 @@ async def test_stalled_replay_on_target_aborts_switchover_before_disconnecting_c
 
 
 def test_controller_skips_target_with_replay_lag() -> None:
-    w = ready(3, priorities={"orders-2": 200})
+    world = ready(3, priorities={"orders-2": 200})
     among = frozenset({"orders-2", "orders-3"})
-    facts = w.facts()
+    facts = world.facts()
     assert best_target(facts, among=among) == "orders-2"
     late = tuple(
         replace(i, agent=replace(i.agent, to_replay=REPLAYED_ALIKE + 1)) if i.name == "orders-2" and i.agent else i

@@ -15,10 +15,10 @@ from matriarch.agent.election.candidate import ElectionDeferred, run_election
 from matriarch.agent.heartbeat.messages import PeerView
 from matriarch.decide.ha.election import ASYNC_LEASE
 from matriarch.decide.ha.lease import CleanStop, LeaseState
-from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, B, C, Herd
+from tests.unit.support.herd import ASYNC, QUORUM, WAL, A, B, C, VoterGroup
 
 
-def record_reads(herd: Herd, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def record_reads(herd: VoterGroup, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Return a list that records subsequent reads from the API server."""
     calls: list[str] = []
     real = herd.api.get
@@ -31,7 +31,7 @@ def record_reads(herd: Herd, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return calls
 
 
-def record_posts(herd: Herd, monkeypatch: pytest.MonkeyPatch, order: list[str]) -> None:
+def record_posts(herd: VoterGroup, monkeypatch: pytest.MonkeyPatch, order: list[str]) -> None:
     """Record subsequent requests to peers in `order`."""
     post = herd.post
 
@@ -45,7 +45,7 @@ def record_posts(herd: Herd, monkeypatch: pytest.MonkeyPatch, order: list[str]) 
 async def test_pre_vote_overlaps_lease_read_after_primary_reports_fencing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     order = record_reads(herd, monkeypatch)
@@ -63,7 +63,7 @@ async def test_pre_vote_overlaps_lease_read_after_primary_reports_fencing(
 
 async def test_candidate_yields_to_switchover_target_not_yet_seen_by_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     """In a switchover, the "fenced" heartbeat can arrive before the Lease that names the target."""
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     named = replace(QUORUM, switchover_target=C, clean_stop=CleanStop(1, WAL - 100))
@@ -78,7 +78,7 @@ async def test_candidate_yields_to_switchover_target_not_yet_seen_by_watch(monke
 
 
 async def test_lease_changed_during_pre_vote_is_not_swapped(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     for member in herd.members.values():
         member.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     herd.api.write(replace(QUORUM, leaving=("orders-3",)), "t1")  # the watch has not delivered this yet
@@ -91,7 +91,7 @@ async def test_lease_changed_during_pre_vote_is_not_swapped(monkeypatch: pytest.
 async def test_voter_that_learns_of_fencing_late_is_asked_again_after_lease_read(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    herd = Herd(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
+    herd = VoterGroup(monkeypatch, replace(QUORUM, voters=(B, C), k=1))
     fenced = PeerView("orders-1", heard=herd.now, fenced=5)
     herd.b.heartbeat.hear(a=fenced)  # type: ignore[attr-defined]
     herd.c.heartbeat.view = replace(  # type: ignore[misc]
@@ -109,21 +109,21 @@ async def test_voter_that_learns_of_fencing_late_is_asked_again_after_lease_read
 
 
 async def test_voter_unaware_of_fencing_is_asked_again_soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     herd.b.heartbeat.hear(a=PeerView("orders-1", heard=herd.now, fenced=5))  # type: ignore[attr-defined]
     herd.c.heartbeat.view = replace(  # type: ignore[misc]
         herd.c.heartbeat.view, granted_until=herd.now + SECOND, granted_epoch=5
     )
     with pytest.raises(ElectionDeferred, match="orders-3: the primary sent a heartbeat recently") as deferred:
         await run_election(herd.b)
-    assert deferred.value.wait <= candidate.SOON
+    assert deferred.value.wait <= candidate.PROPAGATION_DELAY
 
 
 @pytest.mark.parametrize("state", [QUORUM, ASYNC])
 async def test_lease_is_read_before_pre_vote_if_primary_is_only_silent(
     monkeypatch: pytest.MonkeyPatch, state: LeaseState
 ) -> None:
-    herd = Herd(monkeypatch, state)
+    herd = VoterGroup(monkeypatch, state)
     herd.now += 10 * SECOND + ASYNC_LEASE
     order = record_reads(herd, monkeypatch)
     record_posts(herd, monkeypatch, order)

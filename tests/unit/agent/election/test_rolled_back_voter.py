@@ -13,7 +13,7 @@ from matriarch.decide.ha.lease import Promotion
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.stale_volume import stale_vote_reason
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.herd import QUORUM, WAL, A, B, C, Herd
+from tests.unit.support.herd import QUORUM, WAL, A, B, C, VoterGroup
 
 BEHIND = WalPosition(1, WAL - 800)
 END = WalPosition(1, WAL)
@@ -21,7 +21,7 @@ RECORDED = replace(QUORUM, wal=WalPosition(1, WAL + 800), voter_wal=((B, BEHIND)
 
 
 async def test_a_rolled_back_voter_completes_no_quorum(monkeypatch):
-    herd = Herd(monkeypatch, QUORUM, b=BEHIND.lsn, c=BEHIND.lsn)
+    herd = VoterGroup(monkeypatch, QUORUM, b=BEHIND.lsn, c=BEHIND.lsn)
     herd.api.write(RECORDED, "t1")  # Neither member has seen this renewal.
     herd.now += 10 * SECOND
     for member in (herd.b, herd.c):
@@ -31,7 +31,7 @@ async def test_a_rolled_back_voter_completes_no_quorum(monkeypatch):
 
 
 async def test_the_promise_is_checked_if_the_pre_vote_had_no_position(monkeypatch):
-    herd = Herd(monkeypatch, RECORDED, b=BEHIND.lsn, c=BEHIND.lsn)
+    herd = VoterGroup(monkeypatch, RECORDED, b=BEHIND.lsn, c=BEHIND.lsn)
     herd.now += 10 * SECOND
 
     async def no_status(**_):
@@ -44,14 +44,14 @@ async def test_the_promise_is_checked_if_the_pre_vote_had_no_position(monkeypatc
 
 
 async def test_lagging_voters_count_and_positions_survive_the_failover(monkeypatch):
-    herd = Herd(monkeypatch, RECORDED, b=BEHIND.lsn, c=END.lsn)
+    herd = VoterGroup(monkeypatch, RECORDED, b=BEHIND.lsn, c=END.lsn)
     herd.now += 10 * SECOND
     assert await run_election(herd.c) is not None
     assert herd.api.state.voter_wal == ((A, END), (B, BEHIND))
 
 
 async def test_the_other_voters_elect_if_they_are_a_quorum(monkeypatch):
-    herd = Herd(monkeypatch, replace(RECORDED, k=2), b=END.lsn, c=BEHIND.lsn)
+    herd = VoterGroup(monkeypatch, replace(RECORDED, k=2), b=END.lsn, c=BEHIND.lsn)
     herd.now += 10 * SECOND
     assert await run_election(herd.b) is not None
 

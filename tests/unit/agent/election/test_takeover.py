@@ -12,15 +12,15 @@ from matriarch.agent.election import takeover
 from matriarch.agent.election.takeover import take_over
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.lease import Loss
-from matriarch.decide.ha.takeover import SILENCE
+from matriarch.decide.ha.takeover import SILENCE_TIMEOUT
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.herd import QUORUM, WAL, A, B, Herd
+from tests.unit.support.herd import QUORUM, WAL, A, B, VoterGroup
 
 ALONE = replace(QUORUM, mode="alone", voters=(), k=0, system_identifier="7", wal=WalPosition(1, WAL + 4096))
 
 
-class TakeoverCluster(Herd):
+class TakeoverCluster(VoterGroup):
     """A cluster in which B takes over. `replies` holds each peer's status; a peer without an entry is unreachable."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -28,7 +28,7 @@ class TakeoverCluster(Herd):
         monkeypatch.setattr(takeover, "boottime", lambda: self.now)
         self.replies: dict[str, Mapping[str, Any]] = {}
         self.b.postgres.system_identifier = "7"
-        self.now += SILENCE
+        self.now += SILENCE_TIMEOUT
 
     async def get(self, name: str, _: str, **__: object) -> dict[str, Any]:
         if name not in self.replies:
@@ -83,7 +83,7 @@ async def test_a_volume_takes_over_from_another_of_the_same_instance(monkeypatch
     cluster = TakeoverCluster(monkeypatch)
     cluster.api.write(replace(ALONE, revision=1, holder=replace(B, incarnation="0" * 12)), "t1")
     cluster.b.leases.observe(cluster.api.object)
-    cluster.now += SILENCE
+    cluster.now += SILENCE_TIMEOUT
     cluster.replies = {"orders-3": replica(WAL, streaming=True)}
     assert await take_over(cluster.b, 5) == 6
     assert (cluster.api.state.holder, cluster.b.is_holder) == (B, True)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from matriarch.agent.clock import MILLISECOND, SECOND
 from matriarch.agent.heartbeat.datagrams import Kind, Packet
-from matriarch.agent.heartbeat.failure_detector import BEAT, PROBE, FailureDetector, OutgoingPacket
+from matriarch.agent.heartbeat.failure_detector import BEAT_INTERVAL, PROBE_INTERVAL, FailureDetector, OutgoingPacket
 from matriarch.agent.heartbeat.messages import HeartbeatState, PeerView
 from matriarch.decide.ha.election import T_FENCE
 from matriarch.decide.ha.member import Member
@@ -92,7 +92,7 @@ def test_primary_deadline_is_no_later_than_expiry_of_its_grants() -> None:
     deadline = net.deadline()
     granted = [net.granted(B.instance), net.granted(C.instance)]
     assert deadline is not None
-    assert deadline > net.now + T_FENCE - 2 * BEAT
+    assert deadline > net.now + T_FENCE - 2 * BEAT_INTERVAL
     assert all(g is not None and g >= deadline for g in granted)
     assert net.machines[B.instance].view(1).granted_epoch == 3
     assert net.seen(B.instance, C.instance).heard is not None  # standbys hear each other
@@ -289,7 +289,7 @@ def test_voters_are_woken_by_beats_and_seldom_by_each_other() -> None:
                 packets = machine.receive(out.packet, origin, KEY, now)
                 woken.setdefault(out.address, []).extend([*packets, *machine.tick(now)])
         heard = net.seen(B.instance, C.instance).heard
-        heard_late += heard is not None and net.clock(B.instance) - heard > PROBE + 10 * MILLISECOND
+        heard_late += heard is not None and net.clock(B.instance) - heard > PROBE_INTERVAL + 10 * MILLISECOND
     assert wakeups[B.instance] < 20 * 9
     assert wakeups[C.instance] < 20 * 9
     assert not heard_late

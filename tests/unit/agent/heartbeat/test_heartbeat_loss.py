@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.agent.heartbeat import heartbeat_loss
 from matriarch.agent.instance import Instance
-from tests.unit.support.herd import ASYNC, QUORUM, Herd
+from tests.unit.support.herd import ASYNC, QUORUM, VoterGroup
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ from tests.unit.support.herd import ASYNC, QUORUM, Herd
 async def test_arriving_wal_shows_that_only_heartbeats_are_lost(
     monkeypatch: pytest.MonkeyPatch, received: tuple[int, int | None], *, lost: bool
 ) -> None:
-    herd = Herd(monkeypatch, QUORUM)
+    herd = VoterGroup(monkeypatch, QUORUM)
     answers = iter(received)
 
     async def poll(_: Instance) -> object:
@@ -43,9 +43,9 @@ async def test_postgres_is_not_polled_after_a_heartbeat_or_in_async_mode(monkeyp
     async def poll(_: Instance) -> object:
         raise AssertionError("polling would delay the failover")
 
-    heard = Herd(monkeypatch, QUORUM)
+    heard = VoterGroup(monkeypatch, QUORUM)
     beats = heard.b.heartbeat
     beats.view = type(beats.view)(1, started=1, granted_until=heard.now - 1, granted_epoch=QUORUM.epoch)
     monkeypatch.setattr(Instance, "poll_postgres", poll)
-    for instance in (heard.b, Herd(monkeypatch, ASYNC).b):
+    for instance in (heard.b, VoterGroup(monkeypatch, ASYNC).b):
         assert not await heartbeat_loss.only_beats_are_lost(instance)

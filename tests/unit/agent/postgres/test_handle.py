@@ -17,9 +17,9 @@ def handle(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ServerHandle:
     monkeypatch.setattr(MajorVersion, "bin_dir", property(lambda major: tmp_path / str(major)))
     for folder in ("17", "18", "pgdata"):
         (tmp_path / folder).mkdir()
-    made = ServerHandle(Paths(volume=tmp_path), Identity("", "", "", "", ""), None)
-    made.spec_version = major_version("18")
-    return made
+    handle = ServerHandle(Paths(volume=tmp_path), Identity("", "", "", "", ""), None)
+    handle.spec_version = major_version("18")
+    return handle
 
 
 @pytest.mark.parametrize(("on_disk", "expected"), [(None, "18"), ("17\n", "17"), ("18\n", "18"), ("\0\0", "18")])

@@ -38,11 +38,11 @@ async def test_revert_after_hung_write_determines_file_content(tmp_path: Path, m
         finally:
             landed.set()
 
-    monkeypatch.setattr(handle, "DISK", 0.2)
+    monkeypatch.setattr(handle, "DISK_TIMEOUT", 0.2)
     monkeypatch.setattr(files, "write_durably", hanging_write)
     with pytest.raises(Unavailable):
         await server.change_stream(lambda _: NEW)
-    monkeypatch.setattr(handle, "DISK", 5.0)
+    monkeypatch.setattr(handle, "DISK_TIMEOUT", 5.0)
     revert = asyncio.create_task(server.change_stream(lambda _: OLD))
     await asyncio.sleep(0.1)
     resume.set()

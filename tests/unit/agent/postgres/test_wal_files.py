@@ -45,9 +45,9 @@ def test_listing_thousands_of_histories_parses_none(tmp_path: Path, monkeypatch:
     (tmp_path / history_file(newest + 2)).write_text("not understood\n")
     parsed = []
     monkeypatch.setattr(wal_files, "parse_history", lambda n, text: parsed.append(n) or parse_history(n, text))
-    found = wal_files.histories(tmp_path)
-    assert {n for n, real in found.items() if real} == {*range(2, newest + 1, 2), newest + 2}
-    assert len(found) == newest + 1
+    histories = wal_files.histories(tmp_path)
+    assert {n for n, real in histories.items() if real} == {*range(2, newest + 1, 2), newest + 2}
+    assert len(histories) == newest + 1
     assert parsed == []
     (tmp_path / history_file(newest + 2)).unlink()
     assert len(wal_files.newest_history(tmp_path)) == newest - 1

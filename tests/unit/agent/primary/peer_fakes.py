@@ -14,14 +14,14 @@ ADDRESSES = {"orders-1": "192.0.2.1", "orders-2": "192.0.2.2", "orders-3": "192.
 
 class _Peers:
     def __init__(self) -> None:
-        self.says: dict[str, Any] | Exception = {"lets_in": False}
+        self.response: dict[str, Any] | Exception = {"lets_in": False}
         self.asked: list[str] = []
 
     async def get(self, name: str, path: str, *, timeout: float) -> dict[str, Any]:
         self.asked.append(name)
-        if isinstance(self.says, Exception):
-            raise self.says
-        return self.says
+        if isinstance(self.response, Exception):
+            raise self.response
+        return self.response
 
 
 def _sender(name: str, state: str = "streaming") -> Any:

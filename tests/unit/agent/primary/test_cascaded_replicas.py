@@ -34,7 +34,7 @@ class _Peers:
 
 @pytest.fixture
 def primary(monkeypatch: pytest.MonkeyPatch) -> Any:
-    monkeypatch.setattr(cascaded_replicas, "ASK_EVERY", 0)
+    monkeypatch.setattr(cascaded_replicas, "POLL_INTERVAL", 0)
     return FakeInstance(
         config=SimpleNamespace(cascading={"orders-4": ""}),
         env=SimpleNamespace(instance="orders-1"),

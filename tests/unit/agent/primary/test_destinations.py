@@ -14,7 +14,7 @@ from matriarch.agent.primary import destinations
 from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.primary.routing import EPOCH, LED_BEFORE, Routing, Superseded, endpoints
 from matriarch.common.errors import Unavailable
-from matriarch.decide.instance.routing import REST
+from matriarch.decide.instance.routing import PROXY_IDLE_AFTER
 from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _readable_after, _sender
 from tests.unit.support.agent_fakes import FakeInstance
 
@@ -40,14 +40,14 @@ def _readers(peers: _Peers) -> ReadableReplicas:
 
 
 async def test_only_streaming_replicas_that_accept_clients_are_readable(peers: _Peers) -> None:
-    peers.says = {"lets_in": True}
+    peers.response = {"lets_in": True}
     replicas = _readers(peers)
     delayed, no_address = _sender("orders-3"), _sender("orders-4")
     assert await _readable_after(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
     assert await _readable_after(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
     assert peers.asked == ["orders-2"], "once for each stream"
     assert replicas.readable([_sender("orders-2", "catchup")]) == frozenset()
-    peers.says = {"lets_in": False}
+    peers.response = {"lets_in": False}
     assert await _readable_after(replicas, _sender("orders-2")) == frozenset(), "its server was started again"
 
 
@@ -55,20 +55,20 @@ async def test_only_streaming_replicas_that_accept_clients_are_readable(peers: _
 async def test_replica_with_closed_gate_is_asked_again(
     peers: _Peers, later: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(destinations, "ASK_EVERY", 0)
+    monkeypatch.setattr(destinations, "ASK_INTERVAL", 0)
     replicas = _readers(peers)
     for reply in ({"lets_in": False}, Unavailable("no answer")):
-        peers.says = reply
+        peers.response = reply
         assert await _readable_after(replicas, _sender("orders-2")) == frozenset()
     await asyncio.sleep(0.01)
-    peers.says = later
+    peers.response = later
     assert await _readable_after(replicas, _sender("orders-2")) == {"orders-2"}
 
 
 async def test_a_new_stream_does_not_wait_for_the_next_round(peers: _Peers) -> None:
     replicas = _readers(peers)
     assert await _readable_after(replicas, _sender("orders-2")) == frozenset()
-    peers.says = {"lets_in": True}
+    peers.response = {"lets_in": True}
     assert await _readable_after(replicas, _sender("orders-2"), _sender("orders-1")) == {"orders-1", "orders-2"}
 
 
@@ -135,12 +135,12 @@ async def test_routing_becomes_idle_some_time_after_last_change() -> None:
     routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
     now = boottime()
     assert not routing.is_idle(now)
-    assert not routing.is_idle(now + REST - SECOND)
+    assert not routing.is_idle(now + PROXY_IDLE_AFTER - SECOND)
     assert routing.busy(now)
     assert not routing.busy(now + SECOND), "a recreated Pod is announced two seconds before it accepts clients"
-    assert routing.is_idle(now + REST)
+    assert routing.is_idle(now + PROXY_IDLE_AFTER)
     routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
-    assert routing.is_idle(now + REST), "an identical slice is not a change"
+    assert routing.is_idle(now + PROXY_IDLE_AFTER), "an identical slice is not a change"
 
 
 async def test_wait_for_kube_proxy_times_out() -> None:
@@ -155,7 +155,7 @@ async def test_wait_for_kube_proxy_times_out() -> None:
     assert boottime() - before >= SECOND // 5
     async with asyncio.timeout(9):
         await routing.wait_until_idle(timeout=9)
-    assert boottime() - before >= REST - SECOND // 10
+    assert boottime() - before >= PROXY_IDLE_AFTER - SECOND // 10
 
 
 @pytest.mark.parametrize(
@@ -164,7 +164,7 @@ async def test_wait_for_kube_proxy_times_out() -> None:
 async def test_after_a_rebuild_only_replicas_with_the_same_icu_serve_reads(
     peers: _Peers, status: dict[str, str], readers: set[str]
 ) -> None:
-    peers.says = {"lets_in": True, **status}
+    peers.response = {"lets_in": True, **status}
     replicas = _readers(peers)
     replicas._instance.collations.rebuilt = True
     assert await _readable_after(replicas, _sender("orders-2")) == readers

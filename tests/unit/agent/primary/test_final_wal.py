@@ -10,12 +10,12 @@ import pytest
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.primary import demotion, final_wal, shutdown
 from matriarch.common.errors import Unavailable
-from matriarch.kube.errors import from_answer
+from matriarch.kube.errors import from_response
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import QUORUM
 
 SEGMENT = "000000010000000000000007"
-FORBIDDEN = from_answer(403, b"", doing="GET")
+FORBIDDEN = from_response(403, b"", doing="GET")
 
 
 @pytest.fixture

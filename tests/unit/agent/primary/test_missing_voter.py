@@ -35,55 +35,55 @@ async def promoted_stage(monkeypatch: pytest.MonkeyPatch, **config: Any) -> Stag
     """Two instances; orders-1 has just been promoted, and orders-2 is its only voter."""
     monkeypatch.setattr(voters, "DEGRADE_AFTER", WAIT)
     monkeypatch.setattr("matriarch.agent.election.voters.DEGRADE_AFTER", WAIT, raising=False)
-    made = Stage(replace(QUORUM, voters=(B,)), asynchronous=False, instances=2)
-    assert made.instance.config is not None
-    made.instance.config = replace(made.instance.config, **config)
-    made.postgres.flushed_by = no_voters  # type: ignore[attr-defined]
-    await made.begin()
-    return made
+    stage = Stage(replace(QUORUM, voters=(B,)), asynchronous=False, instances=2)
+    assert stage.instance.config is not None
+    stage.instance.config = replace(stage.instance.config, **config)
+    stage.postgres.flushed_by = no_voters  # type: ignore[attr-defined]
+    await stage.begin()
+    return stage
 
 
 async def mode_after(
-    made: Stage, leadership: Leadership, departed: Member | None = None, seconds: float = 2 * WAIT / 1e9
+    stage: Stage, leadership: Leadership, departed: Member | None = None, seconds: float = 2 * WAIT / 1e9
 ) -> str:
     """Return the Lease's mode after `open_gate_promptly` and one reconcile."""
     leadership.voters.consumers = None
     await leadership.open_gate_promptly(departed_primary=departed, seconds=seconds)
     await leadership.voters.reconcile([])
-    return made.api.state.mode
+    return stage.api.state.mode
 
 
 async def test_primary_continues_alone_after_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await promoted_stage(monkeypatch, required=False)
+    stage = await promoted_stage(monkeypatch, required=False)
     begun = boottime()
-    assert await mode_after(made, Leadership(made.instance, 1), seconds=60) == "alone"
+    assert await mode_after(stage, Leadership(stage.instance, 1), seconds=60) == "alone"
     assert WAIT <= boottime() - begun < 100 * WAIT
 
 
 async def test_primary_does_not_wait_for_terminating_predecessor(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await promoted_stage(monkeypatch, required=False)
+    stage = await promoted_stage(monkeypatch, required=False)
     for module in ("agent.election", "decide.ha"):  # longer than `open_gate_promptly` waits
         monkeypatch.setattr(f"matriarch.{module}.voters.DEGRADE_AFTER", 100 * WAIT)
-    assert await mode_after(made, Leadership(made.instance, 1), B) == "alone"
+    assert await mode_after(stage, Leadership(stage.instance, 1), B) == "alone"
 
 
 async def test_primary_continues_with_the_available_replica(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commits needed both replicas, and B's Pod is terminating."""
-    made = await promoted_stage(monkeypatch, required=False, number=2, instances=NAMES)
-    await made.instance.leases.change(lambda s: replace(s, voters=(B, C), k=2))
-    leadership = Leadership(made.instance, 1)
+    stage = await promoted_stage(monkeypatch, required=False, number=2, instances=NAMES)
+    await stage.instance.leases.change(lambda s: replace(s, voters=(B, C), k=2))
+    leadership = Leadership(stage.instance, 1)
     leadership.voters.consumers = None
     await leadership.open_gate_promptly(departed_primary=B, seconds=2 * WAIT / 1e9)
     await leadership.voters.reconcile([])
-    assert made.api.state.k == 2, "C may still connect"
-    await leadership.voters.reconcile([s for s in made.senders() if s.application_name == str(C)])
-    assert (made.api.state.mode, made.api.state.voters, made.api.state.k) == ("quorum", (B, C), 1)
-    assert made.postgres.names[-1] == f'ANY 1 ("{C}")'
+    assert stage.api.state.k == 2, "C may still connect"
+    await leadership.voters.reconcile([s for s in stage.senders() if s.application_name == str(C)])
+    assert (stage.api.state.mode, stage.api.state.voters, stage.api.state.k) == ("quorum", (B, C), 1)
+    assert stage.postgres.names[-1] == f'ANY 1 ("{C}")'
 
 
 async def test_required_durability_waits_for_terminating_predecessor(monkeypatch: pytest.MonkeyPatch) -> None:
-    made = await promoted_stage(monkeypatch, required=True)
-    assert await mode_after(made, Leadership(made.instance, 1), B) == "quorum"
+    stage = await promoted_stage(monkeypatch, required=True)
+    assert await mode_after(stage, Leadership(stage.instance, 1), B) == "quorum"
 
 
 @pytest.mark.parametrize(("terminating_epoch", "departed"), [(5, A), (4, None), (0, None)])
@@ -124,8 +124,8 @@ async def position() -> WalPosition:
 async def test_primary_keeps_waiting_for_required_or_leaving_voter(
     monkeypatch: pytest.MonkeyPatch, config: dict[str, Any]
 ) -> None:
-    made = await promoted_stage(monkeypatch, **config)
-    assert await mode_after(made, Leadership(made.instance, 1)) == "quorum"
+    stage = await promoted_stage(monkeypatch, **config)
+    assert await mode_after(stage, Leadership(stage.instance, 1)) == "quorum"
 
 
 @pytest.mark.parametrize(("lsn", "takes_over"), [(100, False), (101, True)])

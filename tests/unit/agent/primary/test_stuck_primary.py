@@ -19,7 +19,7 @@ from matriarch.agent.loop import Loop
 from matriarch.agent.primary import demotion, promotion
 from matriarch.agent.primary.promotion import Holder
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.ha.guard import RESTART
+from matriarch.decide.ha.guard import RESTART_TIMEOUT
 from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.lease_changes import suspended
 from matriarch.decide.ha.member import Member
@@ -35,7 +35,7 @@ async def test_primary_that_does_not_start_allows_an_election(
 ) -> None:
     """Covers an unreadable pg_control, a hung or slow start, and a winner that hangs before its promotion."""
     cluster = Cluster(monkeypatch, lease, role)
-    await cluster.live(RESTART / SECOND - 1)
+    await cluster.live(RESTART_TIMEOUT / SECOND - 1)
     assert not should_start_election(cluster.members["2"]).yes, "a start may take a while"
     await cluster.live(4)
     assert should_start_election(cluster.members["2"]).yes
@@ -43,7 +43,7 @@ async def test_primary_that_does_not_start_allows_an_election(
 
 async def test_primary_resumes_if_no_other_instance_was_elected(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(monkeypatch, QUORUM, "starting")
-    await cluster.live(RESTART / SECOND + 3)
+    await cluster.live(RESTART_TIMEOUT / SECOND + 3)
     cluster.a.server_role = "primary"  # the recovery ended
     await cluster.live(2)
     assert not should_start_election(cluster.members["2"]).yes
@@ -59,13 +59,13 @@ async def test_winner_keeps_leadership_while_replay_advances(monkeypatch: pytest
         return SimpleNamespace(replayed_lsn=next(replayed))
 
     monkeypatch.setattr(cluster.a.server, "status", status)
-    await cluster.live(3 * RESTART / SECOND)
+    await cluster.live(3 * RESTART_TIMEOUT / SECOND)
     assert not should_start_election(cluster.members["2"]).yes
 
 
 async def test_primary_suspended_for_restore_resumes_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(monkeypatch, suspended(QUORUM, "r1"), "stopped")
-    await cluster.live(1.5 * RESTART / SECOND)
+    await cluster.live(1.5 * RESTART_TIMEOUT / SECOND)
     cluster.a.leases.state = QUORUM
     assert not cluster.a.yields_leadership
 
@@ -79,7 +79,7 @@ async def test_restarted_agent_stops_heartbeats_if_server_hangs(
     cluster.a.server_role = "starting"
     cluster.a.postgres.status = None
     cluster.a._sent = None
-    await cluster.live(RESTART / SECOND - 1)
+    await cluster.live(RESTART_TIMEOUT / SECOND - 1)
     assert not should_start_election(cluster.members["2"]).yes
     await cluster.live(4)
     assert should_start_election(cluster.members["2"]).yes

@@ -15,7 +15,7 @@ from matriarch.agent.primary import demotion, last_segment, poolers, switchover_
 from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.state import ElectionState, PrimaryState
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.decide.cluster.switchover import BUSY
+from matriarch.decide.cluster.switchover import RUNNING_TIMEOUT
 from matriarch.decide.ha.lease import CleanStop
 from matriarch.resources.pod import GRACE
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
@@ -107,7 +107,7 @@ async def test_switchover_aborts_before_a_shutdown_that_would_time_out(monkeypat
 
 
 def test_controller_waits_for_the_checkpoints_of_a_switchover() -> None:
-    assert BUSY.total_seconds() > demotion.FLUSH_WAIT + 120
+    assert RUNNING_TIMEOUT.total_seconds() > demotion.FLUSH_WAIT + 120
 
 
 async def test_postgresql_is_not_stopped_if_api_server_becomes_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -81,10 +81,10 @@ async def test_target_holds_clients_then_reopens_gate_after_timeout(
     assert await switchover_routing.expect_clients(target, 5) == {"waits": True}  # type: ignore[arg-type]
     assert applied == ["waits"]
     assert switchover_routing.standby_gate_state(target) == "waits"  # type: ignore[arg-type]
-    monkeypatch.setattr(switchover_routing, "boottime", lambda: boottime() + switchover_routing.EXPECTED)
+    monkeypatch.setattr(switchover_routing, "boottime", lambda: boottime() + switchover_routing.CLIENT_HOLD_TIMEOUT)
     assert switchover_routing.standby_gate_state(target) == "refuses"  # type: ignore[arg-type]  # held clients want the primary
     monkeypatch.setattr(
-        switchover_routing, "boottime", lambda: boottime() + switchover_routing.EXPECTED + CLOSE_AFTER_MOVE
+        switchover_routing, "boottime", lambda: boottime() + switchover_routing.CLIENT_HOLD_TIMEOUT + CLOSE_AFTER_MOVE
     )
     assert switchover_routing.standby_gate_state(target) == "open"  # type: ignore[arg-type]
 

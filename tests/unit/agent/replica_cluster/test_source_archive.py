@@ -18,7 +18,7 @@ from matriarch.agent.clock import boottime
 from matriarch.agent.config import ClusterConfig, Environment
 from matriarch.agent.postgres.facts import CloneProgress, ServerStatus
 from matriarch.agent.replica_cluster.source_archive import SourceArchive
-from matriarch.agent.replica_cluster.source_follower import GONE_AFTER, SourceFollower
+from matriarch.agent.replica_cluster.source_follower import WAL_REMOVED_AFTER, SourceFollower
 from matriarch.agent.state import PostgresState, StandbyState, StatusReport
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
@@ -51,9 +51,9 @@ BOTH = {"enabled": True, "source": {**REPLICA["source"], "archive": SOURCE_ARCHI
 
 
 def blueprint(name: str = "dr", namespace: str = "away", **change: Any) -> Blueprint:
-    made = manifest("DatabaseCluster", change, name=name)
-    made["metadata"] |= {"namespace": namespace, "uid": "u", "generation": 1}
-    read = DatabaseCluster.model_validate(made)
+    resource = manifest("DatabaseCluster", change, name=name)
+    resource["metadata"] |= {"namespace": namespace, "uid": "u", "generation": 1}
+    read = DatabaseCluster.model_validate(resource)
     return Blueprint(read, fill(name, read.spec), "image")
 
 
@@ -174,8 +174,8 @@ def test_forced_promotion_replays_whole_archive_first() -> None:
     f = promotion.PromotionFacts(
         FOLLOWS, PromotionRequest(enabled=False, forced=True), HERE, 620, archive_blocker="the rest comes first"
     )
-    found = promotion.verdict(f)
-    assert (found.kind, found.why) == ("wait", f"the rest comes first; this cluster is at {HERE}")
+    verdict = promotion.verdict(f)
+    assert (verdict.kind, verdict.why) == ("wait", f"the rest comes first; this cluster is at {HERE}")
     assert promotion.verdict(replace(f, archive_blocker="")).kind == "promote"
 
 
@@ -252,7 +252,7 @@ async def test_wrong_key_is_reported_before_suggesting_reclone(monkeypatch: pyte
     follower._instance.standby.following = follower.key
     follower._source_status, follower._streamed_at = (
         source.SourceStatus("7", 2, (Switch(2, 1, 100),)),
-        boottime() - 2 * GONE_AFTER,
+        boottime() - 2 * WAL_REMOVED_AFTER,
     )
     follower.archive._report = FollowerReport(error="The key is wrong.")
     follower.archive._reported_at = time.monotonic()

@@ -16,13 +16,13 @@ from hypothesis import strategies as st
 from matriarch.agent.member_files import DOCTOR, MemberFiles
 from matriarch.agent.postgres import processes, wal_files
 from matriarch.agent.standby.replica_repair import ReplicaRepair, _parse
-from matriarch.decide.instance.replica_repair import LADDERS, RepairHistory
+from matriarch.decide.instance.replica_repair import ESCALATIONS, RepairHistory
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name, segment_start
 from tests.unit.support.agent_fakes import FakeInstance
 
 HISTORIES = st.builds(
     RepairHistory,
-    ailment=st.one_of(st.none(), st.sampled_from(sorted(LADDERS))),
+    ailment=st.one_of(st.none(), st.sampled_from(sorted(ESCALATIONS))),
     tried=st.lists(st.sampled_from(["attach", "restart", "clone"]), max_size=4).map(tuple),
     tried_at=st.floats(0, 4e9),
     well_since=st.floats(0, 4e9),

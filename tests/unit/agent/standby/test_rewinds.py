@@ -16,7 +16,7 @@ from matriarch.agent.postgres.facts import RewindResult
 from matriarch.agent.replica_cluster.source_follower import SourceFollower
 from matriarch.agent.standby import follow, rewinds
 from matriarch.agent.standby.follow import Follower
-from matriarch.agent.standby.rewinds import PAUSE, REFUSALS, SOON, Rewinds
+from matriarch.agent.standby.rewinds import MAX_REFUSALS, RETRY_DELAY, SOON, Rewinds
 from matriarch.agent.state import ElectionState
 from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.member import Member
@@ -51,11 +51,11 @@ def follower(monkeypatch: pytest.MonkeyPatch) -> Follower:
 
 async def test_refused_connections_fail_rewind_only_after_limit(follower: Follower) -> None:
     rewinds = follower.repair.rewinds
-    for _ in range(REFUSALS):
+    for _ in range(MAX_REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1"), "the standby starts again at once, and can vote"
         assert not rewinds.failed
-        assert rewinds.pause(1000 * SECOND) == PAUSE / SECOND
-    assert rewinds.pause(1000 * SECOND + PAUSE) == 0
+        assert rewinds.pause(1000 * SECOND) == RETRY_DELAY / SECOND
+    assert rewinds.pause(1000 * SECOND + RETRY_DELAY) == 0
     for _ in range(2):  # the refusals persist
         assert not rewinds.failed
         await follower._rewind(HOLDER, "10.0.0.1")
@@ -132,7 +132,7 @@ async def test_concurrent_promise_prevents_attaching_to_old_primary(
 async def test_the_server_runs_until_its_source_has_made_its_first_checkpoint(follower: Follower) -> None:
     server: Any = follower._instance.server
     server.rewind_blocker.return_value = "too early"
-    for _ in range(2 * REFUSALS):
+    for _ in range(2 * MAX_REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1")
     assert not follower.repair.rewinds.failed
     assert server.stop.await_count == server.rewind.await_count == 0
@@ -142,7 +142,7 @@ async def test_the_server_runs_until_its_source_has_made_its_first_checkpoint(fo
 async def test_server_is_not_stopped_for_unreachable_source(follower: Follower) -> None:
     server: Any = follower._instance.server
     server.rewind_blocker.side_effect = Unavailable("orders-1 takes no connection")
-    for _ in range(REFUSALS):
+    for _ in range(MAX_REFUSALS):
         assert await follower._rewind(HOLDER, "10.0.0.1")
     assert server.stop.await_count == server.rewind.await_count == 0
     assert not follower.repair.rewinds.failed
@@ -174,7 +174,7 @@ async def test_designated_primary_reclones_if_source_keeps_refusing_rewind() -> 
     server = FakeServer(rewind_blocker=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
     follower = SourceFollower.__new__(SourceFollower)
     parts: Any = {
-        "_instance": FakeInstance(server=server), "_rewinds": Rewinds(refusals=REFUSALS),
+        "_instance": FakeInstance(server=server), "_rewinds": Rewinds(refusals=MAX_REFUSALS),
         "upstream": lambda: None, "clone": AsyncMock(),
     }  # fmt: skip
     follower.__dict__.update(parts)

@@ -10,7 +10,7 @@ import pytest
 from matriarch.agent.clock import SECOND
 from matriarch.agent.state import GateState, SettingsState, StatusReport
 from matriarch.agent.volume import summarizer
-from matriarch.agent.volume.summarizer import CALM, FIRST_REST, LONGEST_REST, Summarizer
+from matriarch.agent.volume.summarizer import BACKOFF_RESET_AFTER, FIRST_OFF_PERIOD, MAX_OFF_PERIOD, Summarizer
 from matriarch.common.errors import Unavailable
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
@@ -65,22 +65,22 @@ async def test_single_failure_does_not_disable_summarizer(world: World) -> None:
 async def test_two_consecutive_failures_disable_summarizer_temporarily(world: World) -> None:
     await world.until_off()
     world.instance.report.warnings.clear()  # as when PostgreSQL ends
-    assert not await world.poll(FIRST_REST - 60 * SECOND)
+    assert not await world.poll(FIRST_OFF_PERIOD - 60 * SECOND)
     assert "is temporarily disabled" in world.instance.report.warnings["summaries"]
     assert await world.poll(60 * SECOND)
     assert world.instance.report.warnings == {}
 
 
 async def test_backoff_doubles_and_resets_after_healthy_period(world: World) -> None:
-    backoff = FIRST_REST
+    backoff = FIRST_OFF_PERIOD
     for _ in range(8):
         await world.until_off()
         assert not await world.poll(backoff - 1)
         assert await world.poll(1)
-        backoff = min(2 * backoff, LONGEST_REST)
-    await world.poll(CALM)
+        backoff = min(2 * backoff, MAX_OFF_PERIOD)
+    await world.poll(BACKOFF_RESET_AFTER)
     await world.until_off()
-    assert await world.poll(FIRST_REST)
+    assert await world.poll(FIRST_OFF_PERIOD)
 
 
 @pytest.mark.parametrize("change", [{"server_role": "stopped"}, {"busy": "cloning"}])

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from matriarch.agent.volume.summarizer_lag import EVERY, PAUSE, SummarizerLag
+from matriarch.agent.volume.summarizer_lag import POLL_INTERVAL, RETRY_DELAY, SummarizerLag
 from matriarch.common.errors import Unavailable
 
 
@@ -30,7 +30,7 @@ class Server:
             raise Unavailable("no answer within 5 s")
         return self.answer
 
-    async def behind(self, *, after: float = EVERY) -> int | None:
+    async def behind(self, *, after: float = POLL_INTERVAL) -> int | None:
         """Return the reported lag after any query that this call starts has finished."""
         self.now += after
         self.lag.behind()
@@ -50,7 +50,7 @@ async def test_lag_is_cached_between_queries(server: Server) -> None:
     assert server.lag.behind() is None, "the first call does not wait for a result"
     assert await server.behind(after=0) == 7
     server.answer = 9
-    assert await server.behind(after=EVERY - 1) == 7
+    assert await server.behind(after=POLL_INTERVAL - 1) == 7
     assert await server.behind(after=1) == 9
     server.answer = None  # switched off
     assert await server.behind() is None
@@ -61,7 +61,7 @@ async def test_one_failed_query_keeps_last_value_and_backs_off(server: Server) -
     assert await server.behind() == 7
     server.unavailable = True
     assert await server.behind() == 7
-    assert await server.behind(after=PAUSE - 1) == 7
+    assert await server.behind(after=RETRY_DELAY - 1) == 7
     assert server.queries == 2
     server.unavailable = False
     server.answer = 8
@@ -73,8 +73,8 @@ async def test_one_failed_query_keeps_last_value_and_backs_off(server: Server) -
 async def test_repeated_failures_clear_the_value(server: Server) -> None:
     assert await server.behind() == 7
     server.unavailable = True
-    assert [await server.behind(), await server.behind(after=PAUSE)] == [7, None]
-    assert await server.behind(after=PAUSE - 1) is None
+    assert [await server.behind(), await server.behind(after=RETRY_DELAY)] == [7, None]
+    assert await server.behind(after=RETRY_DELAY - 1) is None
     assert server.queries == 3
 
 

@@ -18,7 +18,7 @@ async def test_silent_check_is_not_treated_as_stalled(tmp_path: Path, monkeypatc
     tool.write_text("#!/bin/sh\nsleep 1\n")
     tool.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    monkeypatch.setattr(subprocesses, "STALL", 0.1)
+    monkeypatch.setattr(subprocesses, "STALL_TIMEOUT", 0.1)
     await amcheck([], os.environ, "app", StopFlag())
 
 

@@ -32,7 +32,10 @@ def test_reader_waits_until_enough_data_is_buffered(pipe: tuple[int, int], sleep
     read_end, write_end = pipe
     fcntl.fcntl(write_end, fcntl.F_SETPIPE_SZ, 1 << 20)
     os.write(write_end, b"x" * 1000)
-    sleeps += [lambda: os.write(write_end, b"x" * 1000), lambda: os.write(write_end, b"x" * subprocesses._GATHER)]
+    sleeps += [
+        lambda: os.write(write_end, b"x" * 1000),
+        lambda: os.write(write_end, b"x" * subprocesses._MIN_READ_BYTES),
+    ]
     subprocesses._gather(read_end)
 
 
@@ -53,5 +56,5 @@ def test_reader_does_not_wait_on_empty_pipe(pipe: tuple[int, int], sleeps: list[
 def test_wait_for_slow_writer_is_bounded(pipe: tuple[int, int], sleeps: list[Callable[[], object]]) -> None:
     read_end, write_end = pipe
     os.write(write_end, b"x")
-    sleeps += subprocesses._NAPS * [lambda: os.write(write_end, b"x")]
+    sleeps += subprocesses._MAX_READ_DELAYS * [lambda: os.write(write_end, b"x")]
     subprocesses._gather(read_end)

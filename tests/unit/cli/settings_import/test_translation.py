@@ -30,14 +30,14 @@ def translated(
     result = translate("orders", {"HOME": "/", **variables}, from_files=from_files, volume="5Gi", gcs_key=key)
     if notes is not None:
         notes += result.notes.untranslated + result.notes.warnings
-    found = result.manifests(result.replication)
-    for obj in found:
+    manifests = result.manifests(result.replication)
+    for obj in manifests:
         if obj["kind"] == "BackupSchedule":
             assert refusals(BackupSchedule.model_validate(obj)) == []
         if obj["kind"] == "DatabaseCluster":
             assert "backup" not in obj["spec"] or refusals(BackupSettings.model_validate(obj["spec"]["backup"])) == []
             assert refusals(Replication.model_validate(obj["spec"].get("replication", {}))) == []
-    return {(o["kind"], o["metadata"]["name"]): o for o in found}
+    return {(o["kind"], o["metadata"]["name"]): o for o in manifests}
 
 
 def test_unset_variables_keep_their_defaults() -> None:

@@ -37,7 +37,7 @@ async def test_manual_backup_replaces_scheduled_one_only_in_same_store(
         cluster("near", "offsite"), schedule(store="offsite"), backup(1, where="offsite"), failed, manual
     )
     snapshot = replace(await gather("prod", "orders", namespace.env()), now=later)
-    found = backup_health._healthy(snapshot)
+    found = backup_health._healthy_condition(snapshot)
     assert (found.status, found.reason) == healthy
 
 
@@ -139,7 +139,7 @@ async def test_backup_with_missing_secret_fails_even_while_others_succeed() -> N
     assert phases == ["Pending", "Pending", "Pending", "Failed"]
     assert namespace.found["Backup", "far"]["status"]["error"]["reason"] == "MissingSecret"
     snapshot = replace(await gather("prod", "orders", env), now=clock[0])
-    assert backup_health._healthy(snapshot).reason == "LastBackupFailed"
+    assert backup_health._healthy_condition(snapshot).reason == "LastBackupFailed"
 
 
 @pytest.mark.parametrize(
@@ -245,5 +245,5 @@ async def test_runs_due_during_suspension_are_not_overdue() -> None:
 
 
 async def health(env: Any) -> tuple[str, str]:
-    found = backup_health._healthy(await gather("prod", "orders", env))
+    found = backup_health._healthy_condition(await gather("prod", "orders", env))
     return found.status, found.reason

@@ -111,7 +111,7 @@ async def test_backups_of_replaced_system_do_not_retain_wal() -> None:
     snapshot = await gather("prod", "orders", namespace.env())
     location = cluster_store_location(snapshot, "near")
     assert location is not None
-    assert store_maintenance._elsewhere(snapshot, location) == ("0/9000028",)
+    assert store_maintenance._start_lsns_in_other_stores(snapshot, location) == ("0/9000028",)
 
 
 @pytest.mark.parametrize("volume", [True, False])

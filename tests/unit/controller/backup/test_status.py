@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from matriarch.api.backup.spec import WARNINGS, BackupStatus
+from matriarch.api.backup.spec import MAX_WARNINGS, BackupStatus
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup.status import backup_status
 from matriarch.decide.backup.plan import BackupPlan
@@ -29,4 +29,4 @@ def test_warnings_reach_status_up_to_a_limit() -> None:
     assert status(replace(REPORT, warnings=("Tables are not in it.",))).warnings == ["Tables are not in it."]
     many = status(replace(REPORT, warnings=("x" * 5000,) * 50)).warnings
     assert many is not None
-    assert len(many) == WARNINGS
+    assert len(many) == MAX_WARNINGS

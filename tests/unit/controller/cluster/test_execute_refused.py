@@ -16,10 +16,10 @@ from matriarch.controller.cluster.credentials import certificates
 from matriarch.decide.cluster.actions import (
     Action,
     Apply,
-    Certify,
     CreatePod,
     DeletePod,
     GrowClaim,
+    IssueCertificates,
     Label,
     MakePassword,
     Plan,
@@ -31,7 +31,7 @@ from matriarch.decide.cluster.plan import decide
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Kube
 from matriarch.kube.config import Connection, Credentials
-from matriarch.kube.errors import ApiError, Forbidden, WebhookUnavailable, from_answer
+from matriarch.kube.errors import ApiError, Forbidden, WebhookUnavailable, from_response
 from tests.unit.support.cluster_world import world
 
 ROLE = Ref("Role", "orders")
@@ -51,7 +51,7 @@ QUOTA = Forbidden("exceeded quota", status=403, reason="Forbidden")
 WEBHOOK_MESSAGE = (
     'Internal error occurred: failed calling webhook "x.example": failed to call webhook: Post "https://x"'
 )
-WEBHOOK_DOWN = from_answer(500, {"reason": "InternalError", "message": WEBHOOK_MESSAGE}, doing="POST")
+WEBHOOK_DOWN = from_response(500, {"reason": "InternalError", "message": WEBHOOK_MESSAGE}, doing="POST")
 
 
 async def execute_plan(
@@ -94,7 +94,7 @@ async def test_unavailable_pod_webhook_blocks_no_other_action(monkeypatch: pytes
 
 
 async def test_unavailable_webhook_is_not_reported_as_refused_expansion(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert isinstance((await execute_plan(monkeypatch, ALL[4]))[1], execute.NotGrown)
+    assert isinstance((await execute_plan(monkeypatch, ALL[4]))[1], execute.ExpansionRejected)
     assert (await execute_plan(monkeypatch, ALL[4], error=WEBHOOK_DOWN))[1] is WEBHOOK_DOWN
 
 
@@ -111,7 +111,7 @@ async def test_pod_is_not_created_without_its_role(monkeypatch: pytest.MonkeyPat
     "action",
     [
         Label(Ref("Secret", "orders-app")),
-        Certify(CertificatePlan(issue=("orders-4-tls",))),
+        IssueCertificates(CertificatePlan(issue=("orders-4-tls",))),
         MakePassword("orders-app"),
         Remove(Ref("PodDisruptionBudget", "orders")),
     ],
@@ -119,13 +119,13 @@ async def test_pod_is_not_created_without_its_role(monkeypatch: pytest.MonkeyPat
 async def test_refusal_does_not_block_replacing_lost_pod(action: Action) -> None:
     """At most one instance depends on each of these actions, except in a new cluster."""
     view: Any = SimpleNamespace(authority={}, lease=object())
-    assert execute._is_for_some(action, view)
-    assert not execute._is_for_some(action, SimpleNamespace(authority=None, lease=None))  # type: ignore[arg-type]
+    assert execute._is_non_blocking(action, view)
+    assert not execute._is_non_blocking(action, SimpleNamespace(authority=None, lease=None))  # type: ignore[arg-type]
 
 
 async def test_secrets_wait_for_hung_webhook_concurrently(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each object can take 30 s, and a reconcile has one minute to reach the lost Pod."""
-    secrets = (Certify(CertificatePlan(refresh=("orders-1-tls",))), MakePassword("orders-app"), Apply(APP))
+    secrets = (IssueCertificates(CertificatePlan(refresh=("orders-1-tls",))), MakePassword("orders-app"), Apply(APP))
     barrier = asyncio.Barrier(len(secrets))
     executed = list[Action]()
 
@@ -255,7 +255,7 @@ async def _deletes_pod(monkeypatch: pytest.MonkeyPatch, present: tuple[Ref, ...]
         return True
 
     monkeypatch.setattr(actions, "_new_pod", lambda *_: {})
-    monkeypatch.setattr(actions, "_begins", succeed)
+    monkeypatch.setattr(actions, "_try_start_replacement", succeed)
     blueprint = SimpleNamespace(
         name="orders", namespace="prod", app_secret=APP.name, superuser_secret="orders-superuser"
     )

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from matriarch.controller.cluster import actions
-from matriarch.controller.cluster.upgrades import LONGEST, ImageCanary
+from matriarch.controller.cluster.upgrades import MAX_SLOT_TIME, ImageCanary
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import Settings
 from matriarch.kube.client import Object
@@ -54,9 +54,9 @@ def test_a_replica_that_serves_while_it_catches_up_proves_its_image() -> None:
 def test_stuck_canary_times_out() -> None:
     trials = ImageCanary()
     assert trials.begin(ONE, "new", NOW)
-    assert not trials.begin(TWO, "new", NOW + LONGEST - timedelta(seconds=1))
-    assert trials.begin(TWO, "new", NOW + LONGEST)
-    assert trials.tried_by(ONE, "new", NOW + LONGEST) == "test/orders", "there is still only one canary"
+    assert not trials.begin(TWO, "new", NOW + MAX_SLOT_TIME - timedelta(seconds=1))
+    assert trials.begin(TWO, "new", NOW + MAX_SLOT_TIME)
+    assert trials.tried_by(ONE, "new", NOW + MAX_SLOT_TIME) == "test/orders", "there is still only one canary"
 
 
 class Kube:
@@ -81,7 +81,7 @@ async def begins(
     blueprint = SimpleNamespace(name=key.name, namespace=key.namespace, image="new", instances=names)
     env: Any = SimpleNamespace(trials=trials, kube=Kube(*others), settings=Settings(postgres_images={"17": "new"}))
     view: Any = SimpleNamespace(blueprint=blueprint, now=now, facts=SimpleNamespace(serving=serving))
-    return await actions._begins(view, env, upgrade=False)
+    return await actions._try_start_replacement(view, env, upgrade=False)
 
 
 async def test_single_instance_defers_to_cluster_with_replica() -> None:
@@ -97,7 +97,7 @@ async def test_single_instance_defers_to_cluster_with_replica() -> None:
     assert trials.tried_by(TWO, "new", NOW) == "prod/shop"
     assert await begins(trials, Key("DatabaseCluster", "prod", "shop"), 3, NOW, *others)
     assert not await begins(trials, TWO, 1, NOW, *others)
-    assert await begins(trials, TWO, 1, NOW + LONGEST, *others)
+    assert await begins(trials, TWO, 1, NOW + MAX_SLOT_TIME, *others)
     assert await begins(ImageCanary(), TWO, 1, NOW, *unfit), "no other cluster is eligible"
     assert await begins(ImageCanary(), TWO, 1, NOW, *others, serving=False), "a cluster that is down risks nothing"
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.cluster.quota import fits_instead
+from matriarch.controller.cluster.quota import fits_as_replacement
 
 POD: dict[str, Any] = {
     "spec": {
@@ -33,9 +33,9 @@ def test_replaced_pod_frees_its_quota(requested: str, used: str, limited: str, *
     message = (
         f'pods "orders-1" is forbidden: exceeded quota: q, requested: {requested}, used: {used}, limited: {limited}'
     )
-    assert fits_instead(message, POD) is fits
+    assert fits_as_replacement(message, POD) is fits
 
 
 def test_other_errors_do_not_fit_but_unparsed_quota_errors_do() -> None:
-    assert not fits_instead('pods "orders-1" is forbidden: no PriorityClass with name high was found', POD)
-    assert fits_instead("exceeded quota: it is all different now", POD)
+    assert not fits_as_replacement('pods "orders-1" is forbidden: no PriorityClass with name high was found', POD)
+    assert fits_as_replacement("exceeded quota: it is all different now", POD)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.controller.cluster.upgrades import LONGEST, Upgrades
+from matriarch.controller.cluster.upgrades import MAX_SLOT_TIME, Upgrades
 from matriarch.controller.queue import Key
 from matriarch.controller.settings import from_environment
 from matriarch.decide.cluster.actions import Apply, DeletePod
@@ -22,10 +22,10 @@ DEPLOYMENT = Ref("Deployment", "orders-pooler-rw")
 
 
 def upgraded(count: int = 3) -> World:
-    w = world(count)
-    assert w.settle().verdict.standing is Readiness.READY
-    w.image = "v2"
-    return w
+    cluster = world(count)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    cluster.image = "v2"
+    return cluster
 
 
 def pod_deletions(facts: ClusterSnapshot) -> list[DeletePod]:
@@ -34,14 +34,14 @@ def pod_deletions(facts: ClusterSnapshot) -> list[DeletePod]:
 
 @pytest.mark.parametrize("others", [{"crowded": True}, {"tried_by": "prod/shop"}])
 def test_cluster_stays_ready_while_waiting_for_its_turn(others: dict[str, object]) -> None:
-    w = upgraded()
+    cluster = upgraded()
     pooler = Pooler(DEPLOYMENT.name, 1, 1, 1)
-    facts = replace(w.facts(), missing=(DEPLOYMENT, Ref("Service", "orders-rw")), poolers=(pooler,))
-    plan = decide(replace(facts, **others), w.now)  # type: ignore[arg-type]  # fields by name
+    facts = replace(cluster.facts(), missing=(DEPLOYMENT, Ref("Service", "orders-rw")), poolers=(pooler,))
+    plan = decide(replace(facts, **others), cluster.now)  # type: ignore[arg-type]  # fields by name
     assert plan.actions == (Apply(Ref("Service", "orders-rw")),)
     assert plan.verdict.standing is Readiness.READY
     assert "waiting for their turn" in plan.verdict.message
-    absent = decide(replace(facts, poolers=(), **others), w.now)  # type: ignore[arg-type]
+    absent = decide(replace(facts, poolers=(), **others), cluster.now)  # type: ignore[arg-type]
     assert Apply(DEPLOYMENT) in absent.actions, "a missing Deployment is created immediately"
 
 
@@ -56,20 +56,22 @@ def test_only_operator_upgrades_wait_for_a_turn() -> None:
 
 
 def test_completed_rollout_records_its_generation() -> None:
-    w = upgraded()
-    changed = replace(w.facts(), generation=2)
-    assert decide(changed, w.now).memory.current_generation == 0
-    w.settle()
-    done = decide(replace(w.facts(), generation=2, memory=replace(w.memory, updating_since=NOW)), w.now).memory
+    cluster = upgraded()
+    changed = replace(cluster.facts(), generation=2)
+    assert decide(changed, cluster.now).memory.current_generation == 0
+    cluster.settle()
+    done = decide(
+        replace(cluster.facts(), generation=2, memory=replace(cluster.memory, updating_since=NOW)), cluster.now
+    ).memory
     assert (done.current_generation, done.updating_since) == (2, None)
 
 
 def test_a_turn_lasts_until_the_last_pod_is_ready() -> None:
-    w = upgraded(1)
-    w.reconcile()
-    w.memory = replace(w.memory, updating_since=NOW)  # as the controller notes when it deletes
-    assert w.reconcile().memory.updating_since == NOW
-    assert w.settle().memory.updating_since is None
+    cluster = upgraded(1)
+    cluster.reconcile()
+    cluster.memory = replace(cluster.memory, updating_since=NOW)  # as the controller notes when it deletes
+    assert cluster.reconcile().memory.updating_since == NOW
+    assert cluster.settle().memory.updating_since is None
 
 
 def test_concurrent_upgrades_are_limited_and_stuck_ones_expire() -> None:
@@ -80,9 +82,9 @@ def test_concurrent_upgrades_are_limited_and_stuck_ones_expire() -> None:
     upgrades.begin(two, NOW + timedelta(minutes=1))
     assert upgrades.crowded(three, NOW, 2)
     assert not upgrades.crowded(one, NOW, 2), "a started upgrade continues"
-    assert upgrades.crowded(three, NOW + LONGEST - timedelta(seconds=1), 2)
-    assert not upgrades.crowded(three, NOW + LONGEST, 2)
-    assert not upgrades.crowded(one, NOW + LONGEST, 0), "a slow upgrade also continues"
+    assert upgrades.crowded(three, NOW + MAX_SLOT_TIME - timedelta(seconds=1), 2)
+    assert not upgrades.crowded(three, NOW + MAX_SLOT_TIME, 2)
+    assert not upgrades.crowded(one, NOW + MAX_SLOT_TIME, 0), "a slow upgrade also continues"
     upgrades.seen(two, None)
     assert not upgrades.crowded(three, NOW, 2)
 

@@ -157,14 +157,14 @@ def test_pod_stuck_in_termination_is_detected(deadline: str | None, phase: str, 
 
 
 def test_job_without_pod_is_reported() -> None:
-    made = job()
-    made["status"]["startTime"] = "2026-03-01T02:00:00Z"
-    found = job_status(made, [], NOW).job
+    manifest = job()
+    manifest["status"]["startTime"] = "2026-03-01T02:00:00Z"
+    found = job_status(manifest, [], NOW).job
     assert found is not None
     assert "kubectl describe job job-1" in found.waiting
     assert found.pending == timedelta(0), "a drain may have just evicted its Pod"
     assert found.podless == datetime(2026, 3, 1, 2, tzinfo=UTC)
-    made["status"]["startTime"] = "2026-03-01T02:09:50Z"
-    found = job_status(made, [], NOW).job
+    manifest["status"]["startTime"] = "2026-03-01T02:09:50Z"
+    found = job_status(manifest, [], NOW).job
     assert found is not None
     assert found.waiting == ""

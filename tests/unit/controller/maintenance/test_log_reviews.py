@@ -11,7 +11,7 @@ from matriarch.controller.maintenance import logs
 from matriarch.decide.maintenance.log_entries import MAX_GROUPS, LogTally, Source
 from matriarch.decide.maintenance.log_review import Coverage, review_log, with_log_reviews
 from matriarch.decide.maintenance.report import MAX_ENTRIES, TaskResult
-from matriarch.kube.errors import from_answer
+from matriarch.kube.errors import from_response
 
 NOW = datetime(2026, 3, 10, tzinfo=UTC)
 STALL = object()
@@ -80,7 +80,7 @@ async def test_an_instance_that_was_not_read_needs_attention(other, monkeypatch)
     ],
 )
 async def test_without_any_log_the_review_is_skipped_with_its_cause(spec, cause):
-    results = await review({name: [from_answer(403, b"{}", doing="GET")] for name in "ab"}, **spec)
+    results = await review({name: [from_response(403, b"{}", doing="GET")] for name in "ab"}, **spec)
     assert all(cause in result.lines[0] for result in results)
     assert {part.outcome for part in with_log_reviews([TaskResult("error-log")], results)} == {"skipped"}
 

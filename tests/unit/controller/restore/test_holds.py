@@ -30,9 +30,9 @@ def view(lease: LeaseState | None, *existing: Ref) -> ClusterView:
     facts = SimpleNamespace(desired=desired, memory=SimpleNamespace(system_identifier=""))
     b = blueprint()
     b = replace(b, defaults=replace(b.defaults, deletion_policy="Retain"))
-    made = ClusterView({}, None, b, facts, {}, {ref: {} for ref in existing})  # type: ignore[arg-type]
-    made.lease = SimpleNamespace(state=lease) if lease is not None else None  # type: ignore[assignment]
-    return made
+    view = ClusterView({}, None, b, facts, {}, {ref: {} for ref in existing})  # type: ignore[arg-type]
+    view.lease = SimpleNamespace(state=lease) if lease is not None else None  # type: ignore[assignment]
+    return view
 
 
 def env(*found: dict[str, Any]) -> Any:

@@ -18,7 +18,7 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.restore.source import RestoreSourceState, source_of, wait_for_retention
 from matriarch.controller.restore.status import restore_status
-from matriarch.controller.schedule.drill_job import PHYSICAL_ROOM, WAL, drill_volume
+from matriarch.controller.schedule.drill_job import PHYSICAL_SPACE_FACTOR, WAL_HEADROOM_BYTES, drill_volume
 from matriarch.decide.restore.facts import Mode, RestoreStep
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs.result import Result
@@ -54,7 +54,7 @@ async def test_size_of_incremental_backup_includes_inherited_data(physical: dict
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get))
     assert (await source_of(restore, env)).size == size
     drilled = drill_volume(None, Backup.model_validate(found))
-    assert (drilled.needed, int(drilled.size)) == (size, size * PHYSICAL_ROOM + WAL)
+    assert (drilled.needed, int(drilled.size)) == (size, size * PHYSICAL_SPACE_FACTOR + WAL_HEADROOM_BYTES)
 
 
 @pytest.mark.parametrize(
@@ -120,19 +120,19 @@ async def test_missing_schedule_is_reported() -> None:
 async def test_backup_of_replaced_data_is_refused_for_ambiguous_targets(
     system: str | None, target: dict[str, str] | None, reason: str | None
 ) -> None:
-    made = backup({"pages": "passed"})
-    made["status"] |= {"finishedAt": "2026-03-01T02:00:00Z", "systemIdentifier": "7"}
+    resource = backup({"pages": "passed"})
+    resource["status"] |= {"finishedAt": "2026-03-01T02:00:00Z", "systemIdentifier": "7"}
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
     metadata = {"name": "orders", "namespace": "prod", "uid": "u"}
     metadata["creationTimestamp"] = f"2026-03-{'02' if system == '9' else '01'}T00:00:00Z"
     cluster = {"metadata": metadata, "spec": spec, "status": {"systemIdentifier": system}}
 
     async def get(kind: str, *_: str) -> dict[str, Any] | None:
-        found = {"Backup": made, "BackupSchedule": {"spec": {"cluster": "orders"}}, "DatabaseCluster": cluster}
+        found = {"Backup": resource, "BackupSchedule": {"spec": {"cluster": "orders"}}, "DatabaseCluster": cluster}
         return found[kind] if kind != "DatabaseCluster" or system is not None else None
 
     async def listed(*_: Any) -> list[dict[str, Any]]:
-        return [made]
+        return [resource]
 
     requested = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}, "recoveryTarget": target}
     restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod"}, "spec": requested})
@@ -155,9 +155,9 @@ async def test_restore_waits_while_retention_may_delete_its_backup(
 ) -> None:
     backups = []
     for day, name in enumerate(("old", "new"), 1):
-        made = backup({"pages": "passed"}) | {"metadata": {"name": name, "labels": {SCHEDULE_LABEL: "nightly"}}}
-        made["status"] = {**made["status"], "backupName": name, "finishedAt": f"2026-03-0{day}T02:00:00Z"}
-        backups.append(made)
+        resource = backup({"pages": "passed"}) | {"metadata": {"name": name, "labels": {SCHEDULE_LABEL: "nightly"}}}
+        resource["status"] = {**resource["status"], "backupName": name, "finishedAt": f"2026-03-0{day}T02:00:00Z"}
+        backups.append(resource)
 
     async def get(kind: str, *_: str) -> dict[str, Any]:
         if kind == "Job":
@@ -180,10 +180,10 @@ async def check(store: Path) -> Result:
 
 
 def cluster_in(store: Path, folder: str) -> LocalDirectory:
-    made = LocalDirectory(LocalStore(path=str(store), prefix=folder))
-    ownership.claim(made, None, SYSTEM, "now")
-    add(made, 1, key=None)
-    return made
+    directory = LocalDirectory(LocalStore(path=str(store), prefix=folder))
+    ownership.claim(directory, None, SYSTEM, "now")
+    add(directory, 1, key=None)
+    return directory
 
 
 async def test_only_cluster_in_store_is_found_and_recorded(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def facts(**given: Any) -> BackupFacts:
         "lacks_since": None,
         "phase": None,
         "backup_id": None,
-        "jobs_made": 0,
+        "jobs_created": 0,
         "job_seen": False,
         "cluster": CLUSTER,
         "needs": (SECRET,),
@@ -45,7 +45,7 @@ def facts(**given: Any) -> BackupFacts:
 
 
 def running(**given: Any) -> BackupFacts:
-    return facts(**{"phase": Phase.RUNNING, "backup_id": FILE, "jobs_made": 1, "job_seen": True, **given})
+    return facts(**{"phase": Phase.RUNNING, "backup_id": FILE, "jobs_created": 1, "job_seen": True, **given})
 
 
 def job(state: JobState = JobState.ACTIVE, **given: Any) -> JobFacts:

@@ -13,11 +13,11 @@ from matriarch.api.cluster.defaults import ClusterDefaults, fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.status import WalArchiveStatus
 from matriarch.controller.backup.auto_archive import abandon_reason, for_backups, with_effective_archive
-from matriarch.decide.backup.auto_archive import TRIAL, AutoArchiveFacts, AutoArchiveState, step, step_requested
+from matriarch.decide.backup.auto_archive import TRIAL_PERIOD, AutoArchiveFacts, AutoArchiveState, step, step_requested
 
 NOW = datetime(2026, 3, 1, 12, tzinfo=UTC)
 BEFORE = NOW - timedelta(minutes=1)
-LONG_AGO = NOW - 2 * TRIAL
+LONG_AGO = NOW - 2 * TRIAL_PERIOD
 MAIN = AutoArchiveState(store="main")
 NEW = AutoArchiveState(store="main", since=NOW)
 
@@ -238,7 +238,7 @@ PROVEN = AutoArchiveState(store="main", proven=True)
         pytest.param(None, observe(unsuitable=True), 1, REFUSED, id="unsuitable"),
         pytest.param(PROVEN, observe(unsuitable=True), 1, PROVEN, id="worked before"),
         pytest.param(REFUSED, observe(backup=BEFORE), 1, REFUSED, id="an earlier backup still runs"),
-        pytest.param(REFUSED, observe(backup=NOW + TRIAL), 1, None, id="a new backup"),
+        pytest.param(REFUSED, observe(backup=NOW + TRIAL_PERIOD), 1, None, id="a new backup"),
         pytest.param(REFUSED, observe(), 2, None, id="the spec changed"),
     ],
 )

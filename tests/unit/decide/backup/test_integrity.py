@@ -8,7 +8,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.backup.integrity import ExpectedContents, KnownBackup, Link, StoreContents, head_of, what_is_lost
+from matriarch.decide.backup.integrity import (
+    ExpectedContents,
+    KnownBackup,
+    Link,
+    StoreContents,
+    describe_losses,
+    head_of,
+)
 
 
 def link(number: int, previous: int | None = None) -> Link:
@@ -22,12 +29,12 @@ EXPECTED = ExpectedContents(head=link(3), wal="A2", backups=tuple(KnownBackup(k.
 
 
 def test_complete_store_reports_no_loss() -> None:
-    assert what_is_lost(EXPECTED, CONTENTS) == ()
+    assert describe_losses(EXPECTED, CONTENTS) == ()
 
 
 def test_backup_deleted_by_retention_is_not_a_loss() -> None:
-    assert what_is_lost(EXPECTED, replace(CONTENTS, there=LINKS[2:], buried=LINKS[:2])) == ()
-    assert what_is_lost(EXPECTED, replace(CONTENTS, there=(), buried=LINKS)) == ()
+    assert describe_losses(EXPECTED, replace(CONTENTS, there=LINKS[2:], buried=LINKS[:2])) == ()
+    assert describe_losses(EXPECTED, replace(CONTENTS, there=(), buried=LINKS)) == ()
 
 
 @pytest.mark.parametrize(
@@ -47,29 +54,29 @@ def test_backup_deleted_by_retention_is_not_a_loss() -> None:
     ],
 )  # fmt: skip
 def test_missing_or_replaced_data_is_reported(contents: StoreContents, fragment: str) -> None:
-    assert any(fragment in sentence for sentence in what_is_lost(EXPECTED, contents))
+    assert any(fragment in sentence for sentence in describe_losses(EXPECTED, contents))
 
 
 def test_chain_reveals_a_missing_backup_without_backup_records() -> None:
     only_head = ExpectedContents(head=link(3))
-    assert what_is_lost(only_head, replace(CONTENTS, there=(LINKS[0], LINKS[2]))) == (
+    assert describe_losses(only_head, replace(CONTENTS, there=(LINKS[0], LINKS[2]))) == (
         "Backup id3 (number 3) follows one that is missing, with no record of a deletion.",
     )
 
 
 def test_acknowledged_loss_is_not_reported_again() -> None:
     with_gap = replace(CONTENTS, there=(LINKS[0], LINKS[2]))
-    assert what_is_lost(ExpectedContents(head=None, accepted=3), with_gap) == ()
+    assert describe_losses(ExpectedContents(head=None, accepted=3), with_gap) == ()
     grown = replace(with_gap, there=(*with_gap.there, link(4), link(6)))
-    assert what_is_lost(ExpectedContents(accepted=3), grown) == (
+    assert describe_losses(ExpectedContents(accepted=3), grown) == (
         "Backup id6 (number 6) follows one that is missing, with no record of a deletion.",
     )
 
 
 def test_new_store_and_unlisted_archive_report_no_loss() -> None:
-    assert what_is_lost(ExpectedContents(), StoreContents(owned=False)) == ()
-    assert what_is_lost(ExpectedContents(), CONTENTS) == ()
-    assert what_is_lost(EXPECTED, replace(CONTENTS, wal=None)) == ()
+    assert describe_losses(ExpectedContents(), StoreContents(owned=False)) == ()
+    assert describe_losses(ExpectedContents(), CONTENTS) == ()
+    assert describe_losses(EXPECTED, replace(CONTENTS, wal=None)) == ()
     assert head_of(()) is None
 
 
@@ -83,13 +90,13 @@ def test_loss_is_reported_exactly_when_a_backup_is_removed_without_a_tombstone(c
         buried=tuple(k for k, fate in zip(chain, fates, strict=True) if fate == "buried"),
     )
     records = ExpectedContents(head=chain[-1], backups=tuple(KnownBackup(k.id, k.sha256) for k in chain))
-    assert bool(what_is_lost(records, contents)) == ("taken" in fates)
+    assert bool(describe_losses(records, contents)) == ("taken" in fates)
     # If only the head is known, a missing backup is still detected through its successor.
     after = [k for k, fate in zip(chain, fates, strict=True) if fate != "taken"]
     followed = any(k.previous is not None and k.previous not in {a.sha256 for a in after} for k in after)
-    assert bool(what_is_lost(ExpectedContents(head=chain[-1]), contents)) == (fates[-1] == "taken" or followed)
+    assert bool(describe_losses(ExpectedContents(head=chain[-1]), contents)) == (fates[-1] == "taken" or followed)
 
 
 def test_deletion_interrupted_after_the_tombstone_is_not_a_loss() -> None:
     """The manifest then exists twice, and the tombstone's predecessor is not checked."""
-    assert what_is_lost(EXPECTED, replace(CONTENTS, buried=(replace(link(2), previous=None),))) == ()
+    assert describe_losses(EXPECTED, replace(CONTENTS, buried=(replace(link(2), previous=None),))) == ()

@@ -17,12 +17,12 @@ names = st.sampled_from(["a", "b", "c"])
 def test_condition_is_set_exactly_when_a_needed_secret_is_missing(
     needed: list[KeyDependency], present: frozenset[str]
 ) -> None:
-    found = check_key_secrets(needed, present)
+    secrets = check_key_secrets(needed, present)
     missing = {n.secret for n in needed} - present
-    assert (found is not None) == bool(missing)
-    if found is not None:
-        assert (found.type, found.status, found.reason) == ("BackupKeysPresent", "False", "KeyGone")
-        assert all(f"Secret {name}," in found.message for name in missing)
+    assert (secrets is not None) == bool(missing)
+    if secrets is not None:
+        assert (secrets.type, secrets.status, secrets.reason) == ("BackupKeysPresent", "False", "KeyGone")
+        assert all(f"Secret {name}," in secrets.message for name in missing)
 
 
 def test_the_message_is_bounded() -> None:

@@ -79,8 +79,8 @@ def test_objectives_status_and_reason(given: dict[str, Any], status: str, reason
 def test_exposure_is_at_least_the_archive_backlog_or_the_backup_age(
     age: int, waits: int, archive: bool, works: bool
 ) -> None:
-    made = NOW - timedelta(seconds=age)
-    lost = exposure(facts(covered_until=made, archive=archive, archive_works=works, archive_waits=waits))
+    created_at = NOW - timedelta(seconds=age)
+    lost = exposure(facts(covered_until=created_at, archive=archive, archive_works=works, archive_waits=waits))
     assert lost is not None
     assert lost >= (waits if archive and works else age)
 

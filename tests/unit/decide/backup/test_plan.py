@@ -31,7 +31,7 @@ def test_backup_id_is_recorded_before_the_job_is_created() -> None:
     second = plan_backup(running(job_seen=False))
     assert second.make_job
     assert not second.begin
-    assert second.jobs_made == 1
+    assert second.jobs_created == 1
 
 
 @pytest.mark.parametrize(
@@ -183,9 +183,9 @@ def test_alternating_obstacles_still_time_out(obstacles: list[dict[str, Any]]) -
         ),
         pytest.param({"job": job(JobState.SUCCEEDED)}, Phase.RUNNING, "Retrying", id="succeeded, result lost"),
         pytest.param({}, Phase.RUNNING, "Retrying", id="vanished"),
-        pytest.param({"jobs_made": MAX_JOBS}, Phase.FAILED, "JobVanished", id="vanished once too often"),
+        pytest.param({"jobs_created": MAX_JOBS}, Phase.FAILED, "JobVanished", id="vanished once too often"),
         pytest.param(
-            {"job": job(JobState.SUCCEEDED), "jobs_made": MAX_JOBS},
+            {"job": job(JobState.SUCCEEDED), "jobs_created": MAX_JOBS},
             Phase.FAILED,
             "JobVanished",
             id="result lost on every attempt",
@@ -235,7 +235,7 @@ class World:
 
     phase: Phase | None = None
     backup_id: str | None = None
-    jobs_made: int = 0
+    jobs_created: int = 0
     job_seen: bool = False
     jobs: dict[int, JobState] = field(default_factory=dict)
     ever_made: set[int] = field(default_factory=set)
@@ -245,13 +245,13 @@ class World:
     chosen: int = 0
 
     def facts(self) -> BackupFacts:
-        state = self.jobs.get(self.jobs_made)
+        state = self.jobs.get(self.jobs_created)
         return facts(
             phase=self.phase,
             backup_id=self.backup_id,
-            jobs_made=self.jobs_made,
+            jobs_created=self.jobs_created,
             job_seen=self.job_seen,
-            job=JobFacts(name=f"job-{self.jobs_made}", state=state) if state else None,
+            job=JobFacts(name=f"job-{self.jobs_created}", state=state) if state else None,
             result=self.result,
         )
 
@@ -264,11 +264,11 @@ class World:
             self.chosen += 1
             self.backup_id = f"file-{self.chosen}"
         self.phase = plan.phase
-        self.jobs_made = plan.jobs_made
+        self.jobs_created = plan.jobs_created
         self.job_seen = plan.job_seen
         if plan.make_job and not dies_after_status:
-            self.jobs.setdefault(plan.jobs_made, JobState.ACTIVE)
-            self.ever_made.add(plan.jobs_made)
+            self.jobs.setdefault(plan.jobs_created, JobState.ACTIVE)
+            self.ever_made.add(plan.jobs_created)
 
     def pod(self, event: str) -> None:
         """End the newest active Job as `event` describes."""
@@ -286,7 +286,7 @@ class World:
             self.jobs[number] = JobState.FAILED
 
     def delete_job(self) -> None:
-        self.jobs.pop(self.jobs_made, None)
+        self.jobs.pop(self.jobs_created, None)
 
 
 EVENTS = st.sampled_from(

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.backup.schedule import RetentionRun, Run, RunPhase, ScheduleFacts, plan_schedule, run_name
-from matriarch.decide.cron import Fires
+from matriarch.decide.cron import ScheduledTimes
 from matriarch.decide.verdict import Readiness
 
 CREATED = datetime(2026, 3, 1, 12, tzinfo=UTC)
@@ -22,10 +22,10 @@ TWO = datetime(2026, 3, 10, 2, tzinfo=UTC)
 """A night on which a daily schedule is due."""
 
 
-def daily(now: datetime) -> Fires:
+def daily(now: datetime) -> ScheduledTimes:
     last = now.replace(hour=2, minute=0, second=0, microsecond=0)
     last = last if last <= now else last - DAY
-    return Fires(last=last, next=last + DAY)
+    return ScheduledTimes(last=last, next=last + DAY)
 
 
 def facts(now: datetime, **given: Any) -> ScheduleFacts:
@@ -84,7 +84,7 @@ def test_a_run_is_named_by_its_time() -> None:
         pytest.param(facts(TWO, overlap=True, runs=(run(TWO - DAY, RunPhase.ACTIVE),)), TWO, id="overlap is allowed"),
         pytest.param(facts(TWO, last_run=TWO + 400 * DAY), TWO, id="a clock that was a year ahead"),
         pytest.param(facts(TWO, refusal="The cron line cannot be read."), None, id="unreadable"),
-        pytest.param(facts(TWO, fires=Fires(last=None, next=None)), None, id="never fires"),
+        pytest.param(facts(TWO, fires=ScheduledTimes(last=None, next=None)), None, id="never fires"),
     ],
 )
 def test_backup_is_created_only_when_due(given: ScheduleFacts, expected: datetime | None) -> None:
@@ -93,7 +93,7 @@ def test_backup_is_created_only_when_due(given: ScheduleFacts, expected: datetim
 
 def test_minutely_schedule_runs_only_the_latest_time_after_downtime() -> None:
     now = TWO + 5 * HOUR + timedelta(seconds=59)
-    fires = Fires(last=now.replace(second=0), next=now.replace(second=0) + MINUTE)
+    fires = ScheduledTimes(last=now.replace(second=0), next=now.replace(second=0) + MINUTE)
     plan = plan_schedule(facts(now, fires=fires, last_run=TWO))
     assert plan.create == now.replace(second=0)
 
@@ -104,7 +104,7 @@ def test_minutely_schedule_runs_only_the_latest_time_after_downtime() -> None:
         (facts(TWO), Readiness.READY, "Scheduled"),
         (facts(TWO, suspended=True), Readiness.READY, "Suspended"),
         (facts(TWO, refusal="The cron line cannot be read."), Readiness.STALLED, "InvalidSchedule"),
-        (facts(TWO, fires=Fires(last=None, next=None)), Readiness.STALLED, "NeverFires"),
+        (facts(TWO, fires=ScheduledTimes(last=None, next=None)), Readiness.STALLED, "NeverFires"),
         (facts(TWO, runs=(run(TWO - DAY, RunPhase.FAILED),)), Readiness.READY, "LastBackupFailed"),
         (facts(TWO, runs=(run(TWO - DAY, RunPhase.FAILED), run(TWO))), Readiness.READY, "Scheduled"),
         (facts(TWO, missing=4 * MINUTE), Readiness.WORKING, "MissingCluster"),

@@ -11,7 +11,7 @@ import pytest
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.sharing import GONE_AFTER, check_shared_folder
-from matriarch.decide.backup.store_maintenance import FROZEN_LONG, LONGEST_PAUSE, STARVED
+from matriarch.decide.backup.store_maintenance import MAX_FROZEN_TIME, MAX_PAUSE, OVERDUE_AFTER
 from matriarch.repository import sharing
 
 NOW = datetime(2026, 12, 23, 18, tzinfo=UTC)
@@ -47,7 +47,7 @@ def test_recent_note_of_another_cluster_marks_the_folder_as_shared(
 
 
 def test_note_outlasts_the_refresh_interval_and_expires_before_the_alert() -> None:
-    assert STARVED + LONGEST_PAUSE < GONE_AFTER < FROZEN_LONG
+    assert OVERDUE_AFTER + MAX_PAUSE < GONE_AFTER < MAX_FROZEN_TIME
 
 
 @pytest.mark.parametrize(("reason", "note_size", "continues"), [

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from matriarch.decide.backup.store_maintenance import (
     DAILY,
-    FROZEN_LONG,
-    LONGEST_PAUSE,
-    STARVED,
+    MAX_FROZEN_TIME,
+    MAX_PAUSE,
+    OVERDUE_AFTER,
     Expiry,
     LastRun,
     MaintenanceFacts,
@@ -45,10 +45,12 @@ FACTS = MaintenanceFacts(now=NOW, filled=True, newest_backup=NOW - 2 * HOUR, bus
         pytest.param({"last": replace(RAN, finished=None), "newest_backup": NOW}, False, id="already running"),
         pytest.param({"last": replace(RAN, failures=1), "newest_backup": NOW}, True, id="failed a while ago"),
         pytest.param({"last": replace(RAN, failures=9), "newest_backup": NOW}, False, id="repeated failures back off"),
-        pytest.param({"last": replace(RAN, failures=999, finished=NOW - LONGEST_PAUSE)}, True, id="backoff is bounded"),
+        pytest.param({"last": replace(RAN, failures=999, finished=NOW - MAX_PAUSE)}, True, id="backoff is bounded"),
         pytest.param({"last": replace(RAN, started=NOW + 9 * DAILY)}, True, id="clock was corrected"),
         pytest.param(
-            {"busy": True, "last": replace(RAN, started=NOW - 9 * DAILY, finished=NOW - STARVED)}, True, id="starved"
+            {"busy": True, "last": replace(RAN, started=NOW - 9 * DAILY, finished=NOW - OVERDUE_AFTER)},
+            True,
+            id="starved",
         ),
     ],
 )
@@ -67,7 +69,7 @@ def test_maintenance_runs_only_when_due(change: dict[str, Any], expected: bool) 
     st.booleans(),
 )
 def test_finished_run_is_followed_by_another_within_two_and_a_half_days(last: LastRun, busy: bool) -> None:
-    later = max(last.started, NOW) + STARVED + LONGEST_PAUSE
+    later = max(last.started, NOW) + OVERDUE_AFTER + MAX_PAUSE
     facts = replace(FACTS, now=later, last=replace(last, finished=max(last.started, NOW)), busy=busy)
     assert due(facts)
     assert not due(replace(facts, last=replace(last, finished=None)))
@@ -83,7 +85,7 @@ EXPIRY = Expiry(now=NOW, automatic=True, ran=True, outcome="3 files stay.")
         ({"ran": False}, "Unknown", "NotYetRun"),
         ({"automatic": False}, "True", "ByHand"),
         ({"frozen": "No.", "frozen_since": NOW - HOUR}, "True", "Waiting"),
-        ({"frozen": "No.", "frozen_since": NOW - FROZEN_LONG}, "False", "Frozen"),
+        ({"frozen": "No.", "frozen_since": NOW - MAX_FROZEN_TIME}, "False", "Frozen"),
         ({"frozen": "No."}, "True", "Waiting"),
         ({"failures": 1, "error": "away"}, "True", "Expiring"),
         ({"failures": 3, "error": "away"}, "False", "ExpiryFailed"),

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from matriarch.decide.backup.wal_retention import (
-    WAIT,
+    DELETION_DELAY,
     Archive,
     Mark,
     PhysicalFact,
@@ -148,8 +148,8 @@ def test_wal_is_marked_and_deleted_only_after_a_wait() -> None:
     known = archive(segment(1, 1), segment(1, 2), segment(1, 3), backups=(backup(1, 3),))
     plan = plan_wal(known, None)
     assert next_step(plan, None, known).step is WalRetentionStep.MARK
-    young = NOW - WAIT + timedelta(seconds=1)
-    old = NOW - WAIT
+    young = NOW - DELETION_DELAY + timedelta(seconds=1)
+    old = NOW - DELETION_DELAY
     assert next_step(plan, Mark(plan.before, young), known).step is WalRetentionStep.WAIT
     assert next_step(plan, Mark(plan.before, old), known).gone == names(segment(1, 1), segment(1, 2))
     # A file is deleted only if it was marked and is still deletable.
@@ -218,5 +218,5 @@ def test_the_segment_that_the_controller_remembers_stays() -> None:
     """The marking run's result was lost. If this one is lost too, the next run must not report a rollback."""
     files = [segment(1, n) for n in (1, 2, 3, 4)]
     found = archive(*files, backups=(backup(1, 4),), remembered=segment(1, 2).name)
-    decision = next_step(plan_wal(found, None), Mark(4 * SEGMENT_SIZE, NOW - 2 * WAIT), found)
+    decision = next_step(plan_wal(found, None), Mark(4 * SEGMENT_SIZE, NOW - 2 * DELETION_DELAY), found)
     assert (decision.step, decision.gone) == (WalRetentionStep.DELETE, names(segment(1, 1)))

@@ -7,7 +7,7 @@ from tests.unit.support.cluster_world import World, world
 
 
 def ready(count: int = 3, **desired: object) -> World:
-    w = world(count, **desired)
-    assert w.settle().verdict.standing is Readiness.READY
-    w.log.clear()
-    return w
+    cluster = world(count, **desired)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    cluster.log.clear()
+    return cluster

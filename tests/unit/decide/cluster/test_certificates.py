@@ -11,11 +11,11 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from matriarch.common import pki
-from matriarch.common.certificates import AUTHORITY_LIFE, LEAF_LIFE, Certificate
+from matriarch.common.certificates import CA_LIFETIME, LEAF_LIFETIME, Certificate
 from matriarch.controller.cluster.credentials import certificates
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.decide.cluster.certificates import (
-    PUBLISHED,
+    CA_PUBLICATION_PERIOD,
     CaRotationStep,
     CertificateAuthority,
     Leaf,
@@ -33,12 +33,12 @@ def certificate(name: str, issuer: str, issued: datetime, life: timedelta) -> Ce
 
 
 def make_ca(issued: datetime = NOW) -> CertificateAuthority:
-    return CertificateAuthority(certificate("ca1", "", issued, AUTHORITY_LIFE), usable=True)
+    return CertificateAuthority(certificate("ca1", "", issued, CA_LIFETIME), usable=True)
 
 
 def leaf(issued: datetime = NOW, issuer: str = "ca1", **more: object) -> Leaf:
     bundle = frozenset({"ca1"})
-    return replace(Leaf("orders-1-tls", HOSTS, certificate("l", issuer, issued, LEAF_LIFE), bundle), **more)  # type: ignore[arg-type]  # fields by name
+    return replace(Leaf("orders-1-tls", HOSTS, certificate("l", issuer, issued, LEAF_LIFETIME), bundle), **more)  # type: ignore[arg-type]  # fields by name
 
 
 def test_new_cluster_gets_a_ca_and_all_certificates() -> None:
@@ -54,7 +54,7 @@ def test_valid_certificates_are_left_alone() -> None:
 @pytest.mark.parametrize(
     "bad",
     [
-        leaf(issued=NOW - LEAF_LIFE * 2 / 3),
+        leaf(issued=NOW - LEAF_LIFETIME * 2 / 3),
         leaf(issuer="other"),
         leaf(hosts=frozenset({"orders-1", "new"})),
         leaf(certificate=None),
@@ -74,12 +74,12 @@ def test_replacement_for_a_deleted_ca_is_published_before_it_signs() -> None:
     """Kubelets deliver Secrets at different times, and no Pod may be shown a certificate that it cannot verify yet."""
     lost = plan_certificates(None, [leaf(), Leaf("new", HOSTS)], NOW)
     assert (lost.authority, lost.issue, lost.refresh) == (CaRotationStep.MAKE, ("new",), ("orders-1-tls",))
-    former = make_ca(NOW - LEAF_LIFE).current
-    issued = CertificateAuthority(certificate("ca2", "", NOW, AUTHORITY_LIFE), usable=True, previous=former)
+    former = make_ca(NOW - LEAF_LIFETIME).current
+    issued = CertificateAuthority(certificate("ca2", "", NOW, CA_LIFETIME), usable=True, previous=former)
     known = leaf(bundle=frozenset({"ca1", "ca2"}), issued=NOW - timedelta(days=70))
-    soon = plan_certificates(issued, [known], NOW + PUBLISHED / 2)
+    soon = plan_certificates(issued, [known], NOW + CA_PUBLICATION_PERIOD / 2)
     assert (soon.authority, soon.issue, soon.refresh) == (None, (), ())
-    assert plan_certificates(issued, [known], NOW + PUBLISHED).issue == ("orders-1-tls",)
+    assert plan_certificates(issued, [known], NOW + CA_PUBLICATION_PERIOD).issue == ("orders-1-tls",)
     assert plan_certificates(issued, [leaf(issuer="other")], NOW).issue == ("orders-1-tls",), (
         "no Pod trusts that issuer"
     )
@@ -92,7 +92,7 @@ def test_ca_deleted_twice_in_a_day_keeps_the_issuer_of_current_certificates_trus
     data = {"tls.crt": mine.certificate, "ca.crt": second.certificate + first.certificate, "heartbeat.key": "h"}
     encoded = {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}
     view.existing[Ref("Secret", "orders-1-tls")] = {"data": encoded}
-    after = certificates.authority_after(CaRotationStep.MAKE, view, NOW)
+    after = certificates.next_ca_secret(CaRotationStep.MAKE, view, NOW)
     assert (after["previous.crt"], after["heartbeat.key"]) == (first.certificate, "h")
     assert pki.fingerprints(after["ca.crt"]) >= pki.fingerprints(first.certificate)
 
@@ -121,7 +121,7 @@ class Rotation:
         match plan.authority:
             case CaRotationStep.PREPARE:
                 self.serial += 1
-                issued = certificate(f"ca{self.serial}", "", self.now, AUTHORITY_LIFE)
+                issued = certificate(f"ca{self.serial}", "", self.now, CA_LIFETIME)
                 self.ca = replace(self.ca, next=issued)
             case CaRotationStep.SWITCH:
                 self.ca = replace(self.ca, current=self.ca.next, next=None, previous=self.ca.current)
@@ -130,7 +130,7 @@ class Rotation:
         assert self.ca.current is not None
         for name in (*plan.issue, *plan.refresh):
             old = self.secrets[name]
-            issued = certificate(f"{name}{self.now}", self.ca.current.key_id, self.now, LEAF_LIFE)
+            issued = certificate(f"{name}{self.now}", self.ca.current.key_id, self.now, LEAF_LIFETIME)
             kept = old.certificate if name in plan.refresh else issued
             self.secrets[name] = replace(old, certificate=kept, bundle=self.trusted())
 
@@ -148,9 +148,9 @@ class Rotation:
 def test_rotation_never_breaks_trust_between_pods(days: list[tuple[int, bool]]) -> None:
     """The simulation spans a CA rotation, with Pods that load their Secret within a day."""
     r = Rotation()
-    r.ca = make_ca(NOW - AUTHORITY_LIFE * 2 / 3 + timedelta(days=100))
+    r.ca = make_ca(NOW - CA_LIFETIME * 2 / 3 + timedelta(days=100))
     for name in ("a", "b"):
-        issued = certificate(name, "ca1", NOW, LEAF_LIFE)
+        issued = certificate(name, "ca1", NOW, LEAF_LIFETIME)
         r.secrets[name] = Leaf(name, HOSTS, issued, frozenset({"ca1"}))
     r.seen = dict(r.secrets)
     for count, twice in days:
@@ -166,10 +166,10 @@ def test_rotation_never_breaks_trust_between_pods(days: list[tuple[int, bool]]) 
 
 
 def test_next_ca_does_not_sign_before_every_pod_trusts_it() -> None:
-    following = certificate("ca2", "", NOW, AUTHORITY_LIFE)
+    following = certificate("ca2", "", NOW, CA_LIFETIME)
     waiting = replace(make_ca(), next=following)
     both = frozenset({"ca1", "ca2"})
-    later = NOW + PUBLISHED
-    assert plan_certificates(waiting, [leaf(bundle=both)], NOW + PUBLISHED / 2).authority is None
+    later = NOW + CA_PUBLICATION_PERIOD
+    assert plan_certificates(waiting, [leaf(bundle=both)], NOW + CA_PUBLICATION_PERIOD / 2).authority is None
     assert plan_certificates(waiting, [leaf()], later).authority is None
     assert plan_certificates(waiting, [leaf(bundle=both)], later).authority is CaRotationStep.SWITCH

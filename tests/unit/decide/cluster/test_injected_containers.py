@@ -60,19 +60,21 @@ def test_unready_since_is_unknown_while_a_sidecar_fails_too(sidecar: Any, since:
 
 def test_rollout_keeps_its_order_when_serving_pods_are_never_ready() -> None:
     """Relying on Pod readiness alone would delete all three in a row, the primary without a switchover."""
-    w = world(3)
-    assert w.settle().verdict.standing is Readiness.READY
-    w.log.clear()
-    w.image = "v2"
-    w.now += rollout.GIVEN_UP_AFTER + timedelta(minutes=1)
-    old = {name: pod.uid for name, pod in w.pods.items()}
+    cluster = world(3)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    cluster.log.clear()
+    cluster.image = "v2"
+    cluster.now += rollout.UNREADY_TIMEOUT + timedelta(minutes=1)
+    old = {name: pod.uid for name, pod in cluster.pods.items()}
     for _ in range(60):
-        for name, found in w.pods.items():
+        for name, found in cluster.pods.items():
             if found.uid == old[name]:
-                w.pods[name] = replace(found, ready=False, ready_changed=w.now - 2 * rollout.GIVEN_UP_AFTER)
-        w.reconcile()
-        w.tick()
-    steps = [a for a in w.log if isinstance(a, DeletePod | BeginSwitchover)]
+                cluster.pods[name] = replace(
+                    found, ready=False, ready_changed=cluster.now - 2 * rollout.UNREADY_TIMEOUT
+                )
+        cluster.reconcile()
+        cluster.tick()
+    steps = [a for a in cluster.log if isinstance(a, DeletePod | BeginSwitchover)]
     gone = [a.instance if isinstance(a, DeletePod) else "to" for a in steps]
     assert gone == ["orders-2", "orders-3", "to", "orders-1"]
-    assert decide(w.facts(), w.now).verdict.standing is Readiness.READY
+    assert decide(cluster.facts(), cluster.now).verdict.standing is Readiness.READY

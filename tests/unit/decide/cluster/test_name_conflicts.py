@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.cluster.objects.ownership import belongs
+from matriarch.controller.cluster.objects.ownership import belongs_to_cluster
 from matriarch.controller.env import MANAGER
 from matriarch.decide.cluster.actions import (
     Apply,
     BeginSwitchover,
-    Certify,
     CreateClaim,
     CreatePod,
     DeletePod,
+    IssueCertificates,
     Label,
     MakePassword,
     RestoreLease,
@@ -32,9 +32,9 @@ BUDGET = Ref("PodDisruptionBudget", "orders")
 
 
 def running(count: int = 3) -> World:
-    w = world(count)
-    assert w.settle().verdict.standing is Readiness.READY
-    return w
+    cluster = world(count)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    return cluster
 
 
 def with_foreign_certificate(facts: ClusterSnapshot, instance: str) -> ClusterSnapshot:
@@ -65,27 +65,29 @@ def test_adoption_by_label_is_suggested_only_for_secrets_whose_content_is_kept()
 
 def test_retained_volumes_do_not_count_as_a_running_cluster() -> None:
     """Otherwise the Pods would run under the foreign ServiceAccount from the second reconcile on."""
-    w = running()
-    w.pods.clear()
-    w.memory = SavedState()
+    cluster = running()
+    cluster.pods.clear()
+    cluster.memory = SavedState()
     for _ in range(3):
-        plan = decide(replace(w.facts(), taken=(ACCOUNT,)), w.now)
+        plan = decide(replace(cluster.facts(), taken=(ACCOUNT,)), cluster.now)
         assert (plan.actions, plan.verdict.reason) == ((), "NameTaken")
-        w.memory = plan.memory
+        cluster.memory = plan.memory
 
 
 def test_running_cluster_reconciles_all_objects_without_a_conflict() -> None:
-    w = running()
-    del w.pods["orders-3"], w.claims["orders-3"]
+    cluster = running()
+    del cluster.pods["orders-3"], cluster.claims["orders-3"]
     app = Ref("Secret", "orders-app")
     other = Ref("Secret", "orders-2-tls")
     due = CertificatePlan(issue=("orders-2-tls", "orders-backup-tls"))
     facts = replace(
-        w.facts(), taken=(BUDGET, app, other), missing=(BUDGET, ACCOUNT), passwords=(app.name,), certificates=due
+        cluster.facts(), taken=(BUDGET, app, other), missing=(BUDGET, ACCOUNT), passwords=(app.name,), certificates=due
     )
-    plan = decide(facts, w.now)
-    assert [a for a in plan.actions if isinstance(a, Apply | Certify | MakePassword | CreateClaim | CreatePod)] == [
-        Certify(CertificatePlan(issue=("orders-backup-tls",))),
+    plan = decide(facts, cluster.now)
+    assert [
+        a for a in plan.actions if isinstance(a, Apply | IssueCertificates | MakePassword | CreateClaim | CreatePod)
+    ] == [
+        IssueCertificates(CertificatePlan(issue=("orders-backup-tls",))),
         Apply(ACCOUNT),
         CreateClaim("orders-3"),
         CreatePod("orders-3"),
@@ -93,65 +95,71 @@ def test_running_cluster_reconciles_all_objects_without_a_conflict() -> None:
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert "runs with objects missing" in plan.verdict.message
     assert "another name" not in plan.verdict.message
-    assert any((c.type, c.status) == ("Available", "True") for c in cluster_conditions(facts, plan.verdict, w.now))
+    assert any(
+        (c.type, c.status) == ("Available", "True") for c in cluster_conditions(facts, plan.verdict, cluster.now)
+    )
 
 
 def test_no_certificate_is_issued_by_a_foreign_ca() -> None:
     due = CertificatePlan(CaRotationStep.MAKE, issue=("orders-1-tls",))
     facts = replace(running().facts(), taken=(Ref("Secret", "orders-ca"),), certificates=due)
-    assert not any(isinstance(a, Certify) for a in decide(facts, START).actions)
+    assert not any(isinstance(a, IssueCertificates) for a in decide(facts, START).actions)
 
 
 def test_pod_is_not_deleted_if_it_cannot_be_recreated() -> None:
-    w = running()
-    w.image = "v2"
-    assert any(isinstance(a, DeletePod) for a in decide(w.facts(), w.now).actions)
+    cluster = running()
+    cluster.image = "v2"
+    assert any(isinstance(a, DeletePod) for a in decide(cluster.facts(), cluster.now).actions)
     for name in names(3):
-        actions = decide(with_foreign_certificate(w.facts(), name), w.now).actions
+        actions = decide(with_foreign_certificate(cluster.facts(), name), cluster.now).actions
         assert not any(isinstance(a, DeletePod) and a.instance == name for a in actions)
-    del w.pods["orders-3"]
-    assert CreatePod("orders-3") in decide(w.facts(), w.now).actions
-    assert CreatePod("orders-3") not in decide(with_foreign_certificate(w.facts(), "orders-3"), w.now).actions
+    del cluster.pods["orders-3"]
+    assert CreatePod("orders-3") in decide(cluster.facts(), cluster.now).actions
+    assert (
+        CreatePod("orders-3") not in decide(with_foreign_certificate(cluster.facts(), "orders-3"), cluster.now).actions
+    )
 
 
 def test_scale_down_proceeds_despite_a_name_conflict() -> None:
-    w = running()
-    w.desired = replace(w.desired, instances=names(2))
+    cluster = running()
+    cluster.desired = replace(cluster.desired, instances=names(2))
     for _ in range(10):
-        plan = decide(with_foreign_certificate(w.facts(), "orders-3"), w.now)
+        plan = decide(with_foreign_certificate(cluster.facts(), "orders-3"), cluster.now)
         for action in plan.actions:
-            w.carry_out(action)
-        w.tick()
-    assert "orders-3" not in w.pods
+            cluster.execute(action)
+        cluster.tick()
+    assert "orders-3" not in cluster.pods
 
 
 def test_name_conflict_neither_blocks_a_switchover_nor_masks_a_failover() -> None:
-    w = running()
-    w.desired = replace(w.desired, primary="orders-2")
-    assert any(isinstance(a, BeginSwitchover) for a in decide(replace(w.facts(), taken=(BUDGET,)), w.now).actions)
-    w.unready.add("orders-1")
-    plan = decide(replace(w.facts(), taken=(BUDGET,)), w.now)
+    cluster = running()
+    cluster.desired = replace(cluster.desired, primary="orders-2")
+    assert any(
+        isinstance(a, BeginSwitchover) for a in decide(replace(cluster.facts(), taken=(BUDGET,)), cluster.now).actions
+    )
+    cluster.unready.add("orders-1")
+    plan = decide(replace(cluster.facts(), taken=(BUDGET,)), cluster.now)
     assert plan.verdict.reason == "FailingOver"
     assert "PodDisruptionBudget orders already exists" in plan.verdict.message
 
 
 def test_unrecognized_lease_is_repaired_only_for_an_existing_cluster() -> None:
-    w = running()
+    cluster = running()
     lease = Ref("Lease", "orders")
-    assert w.lease is not None
-    w.copies = dict.fromkeys(names(3), w.lease)
-    facts = replace(w.facts(), lease=None, lease_problem="no annotation", taken=(lease,))
-    assert any(isinstance(a, RestoreLease) for a in decide(facts, w.now).actions)
+    assert cluster.lease is not None
+    cluster.copies = dict.fromkeys(names(3), cluster.lease)
+    facts = replace(cluster.facts(), lease=None, lease_problem="no annotation", taken=(lease,))
+    assert any(isinstance(a, RestoreLease) for a in decide(facts, cluster.now).actions)
     new = replace(world(3).facts(), lease_problem="no annotation", taken=(lease,))
     assert decide(new, START).verdict.reason == "NameTaken"
 
 
 def test_adoption_by_label_is_suggested_for_a_restored_pvc() -> None:
-    w = running()
-    w.pods.clear()
-    w.claims = {"orders-1": Claim("u", SIZE)}
-    restored = replace(w.facts(), taken=(Ref("PersistentVolumeClaim", "orders-2"),))
-    assert "label PersistentVolumeClaim orders-2" in decide(restored, w.now).verdict.message
+    cluster = running()
+    cluster.pods.clear()
+    cluster.claims = {"orders-1": Claim("u", SIZE)}
+    restored = replace(cluster.facts(), taken=(Ref("PersistentVolumeClaim", "orders-2"),))
+    assert "label PersistentVolumeClaim orders-2" in decide(restored, cluster.now).verdict.message
 
 
 def test_removed_label_is_restored() -> None:
@@ -176,4 +184,4 @@ def test_removed_label_is_restored() -> None:
 def test_ownership_follows_labels_owner_references_and_field_manager(
     kind: str, metadata: dict[str, Any], *, ours: bool
 ) -> None:
-    assert belongs({"kind": kind, "metadata": metadata}, "orders", "u1") is ours
+    assert belongs_to_cluster({"kind": kind, "metadata": metadata}, "orders", "u1") is ours

@@ -8,7 +8,6 @@ from datetime import timedelta
 import pytest
 
 from matriarch.decide.cluster.actions import (
-    Announce,
     BeginSwitchover,
     CreateClaim,
     CreateLease,
@@ -19,6 +18,7 @@ from matriarch.decide.cluster.actions import (
     ForgetErasure,
     GrowClaim,
     MakePassword,
+    RecordEvent,
     Resume,
 )
 from matriarch.decide.cluster.facts import Claim, SavedState, Switchover
@@ -29,8 +29,8 @@ from tests.unit.support.cluster_world import SIZE, START, names, ready, world
 
 
 def test_creation_takes_one_reconcile_and_creates_the_lease_before_the_volumes() -> None:
-    w = world(3)
-    actions = list(decide(w.facts(), START).actions)
+    cluster = world(3)
+    actions = list(decide(cluster.facts(), START).actions)
     assert actions[0] == CreateLease("orders-1")
     assert actions[1:4] == [CreateClaim(n) for n in names(3)]
     assert actions[4:] == [CreatePod(n) for n in names(3)]
@@ -46,115 +46,116 @@ def test_only_a_newly_generated_password_raises_a_warning(kept: tuple[str, ...],
 
 
 def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
-    w = world(3, restore="r1", restore_name="back")
-    plan = w.reconcile()
+    cluster = world(3, restore="r1", restore_name="back")
+    plan = cluster.reconcile()
     assert [a for a in plan.actions if isinstance(a, CreateLease | CreateClaim | CreatePod)] == [
         CreateLease("orders-1", restore="r1"),
         CreateClaim("orders-1"),
     ]
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
-    assert w.reconcile().actions == ()
-    gone = decide(replace(w.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
+    assert cluster.reconcile().actions == ()
+    gone = decide(replace(cluster.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
     assert (gone.verdict.standing, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
-    w.desired = replace(w.desired, restore="", restore_name="")  # the annotation matters only at Lease creation
-    assert w.reconcile().actions == ()
-    assert w.lease is not None
-    w.lease = mark_restored(w.lease, "r1")
-    assert [a for a in w.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod("orders-1")]
+    # The annotation matters only at Lease creation.
+    cluster.desired = replace(cluster.desired, restore="", restore_name="")
+    assert cluster.reconcile().actions == ()
+    assert cluster.lease is not None
+    cluster.lease = mark_restored(cluster.lease, "r1")
+    assert [a for a in cluster.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod("orders-1")]
 
 
 def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
-    w = ready(3)
-    assert w.lease is not None
-    before = w.lease
-    w.lease = suspended(w.lease, "r1")
-    w.desired = replace(w.desired, instances=names(4), storage=2 * SIZE)
-    plan = w.reconcile()
+    cluster = ready(3)
+    assert cluster.lease is not None
+    before = cluster.lease
+    cluster.lease = suspended(cluster.lease, "r1")
+    cluster.desired = replace(cluster.desired, instances=names(4), storage=2 * SIZE)
+    plan = cluster.reconcile()
     assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
     assert {type(a) for a in plan.actions} == {DeletePod}, "no other action starts"
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
-    w.tick()
-    assert {a.instance for a in w.reconcile().actions if isinstance(a, DeletePod)} == {"orders-2", "orders-3"}
-    w.tick()
-    assert not w.pods
-    assert w.reconcile().actions == ()
-    given_up = decide(replace(w.facts(), restore_problem="Restore back is over (Failed)."), START)
-    assert [a for a in given_up.actions if not isinstance(a, Announce)] == [Resume("r1")]
+    cluster.tick()
+    assert {a.instance for a in cluster.reconcile().actions if isinstance(a, DeletePod)} == {"orders-2", "orders-3"}
+    cluster.tick()
+    assert not cluster.pods
+    assert cluster.reconcile().actions == ()
+    given_up = decide(replace(cluster.facts(), restore_problem="Restore back is over (Failed)."), START)
+    assert [a for a in given_up.actions if not isinstance(a, RecordEvent)] == [Resume("r1")]
     assert "keeps its existing data" in given_up.verdict.message
-    w.lease = resumed(w.lease, "r1")
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.lease is not None
-    assert (w.lease.epoch, w.lease.system_identifier) == (before.epoch, before.system_identifier)
+    cluster.lease = resumed(cluster.lease, "r1")
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.lease is not None
+    assert (cluster.lease.epoch, cluster.lease.system_identifier) == (before.epoch, before.system_identifier)
 
 
 @pytest.mark.parametrize("stop", range(6))
 def test_in_place_restore_replaces_the_data_of_every_instance(stop: int) -> None:
-    w = ready(3)
-    assert w.lease is not None
-    w.lease = suspended(w.lease, "r1")
+    cluster = ready(3)
+    assert cluster.lease is not None
+    cluster.lease = suspended(cluster.lease, "r1")
     for _ in range(4):
-        w.reconcile(stop)
-        w.tick()
-    while w.pods:
-        w.reconcile()
-        w.tick()
-    w.lease = mark_restored(w.lease, "r1")
-    assert {type(a) for a in decide(w.facts(), w.now).actions} == {CreatePod}
-    w.reconcile(stop)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.lease is not None
-    assert w.lease.replaced == ("sysid",)
-    assert len(w.lease.voters) == 2
-    assert not any(isinstance(a, DeleteClaim) for a in w.log)
+        cluster.reconcile(stop)
+        cluster.tick()
+    while cluster.pods:
+        cluster.reconcile()
+        cluster.tick()
+    cluster.lease = mark_restored(cluster.lease, "r1")
+    assert {type(a) for a in decide(cluster.facts(), cluster.now).actions} == {CreatePod}
+    cluster.reconcile(stop)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.lease is not None
+    assert cluster.lease.replaced == ("sysid",)
+    assert len(cluster.lease.voters) == 2
+    assert not any(isinstance(a, DeleteClaim) for a in cluster.log)
 
 
 def test_restored_volume_lost_before_first_start_is_reported_and_not_recreated() -> None:
-    w = ready(3)
-    assert w.lease is not None
-    w.lease = mark_restored(suspended(w.lease, "r1"), "r1")
-    w.pods.clear()
-    kept = w.claims.pop("orders-1")
-    plan = decide(w.facts(), w.now)
+    cluster = ready(3)
+    assert cluster.lease is not None
+    cluster.lease = mark_restored(suspended(cluster.lease, "r1"), "r1")
+    cluster.pods.clear()
+    kept = cluster.claims.pop("orders-1")
+    plan = decide(cluster.facts(), cluster.now)
     assert not any(isinstance(a, CreateClaim | CreatePod) for a in plan.actions)
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "RestoredDataMissing")
-    w.claims["orders-1"] = kept
-    plan = decide(w.facts(), w.now)
+    cluster.claims["orders-1"] = kept
+    plan = decide(cluster.facts(), cluster.now)
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "StartingRestored")
     assert "elect" not in plan.verdict.message
 
 
 def test_invalid_spec_does_not_block_stopping_pods_or_releasing_a_restore_hold() -> None:
-    w = ready(3)
-    assert w.lease is not None
-    w.lease = suspended(w.lease, "r1")
-    refused = replace(w.facts(), refusals=("spec.version: unknown",))
+    cluster = ready(3)
+    assert cluster.lease is not None
+    cluster.lease = suspended(cluster.lease, "r1")
+    refused = replace(cluster.facts(), refusals=("spec.version: unknown",))
     assert [type(a) for a in decide(refused, START).actions] == [DeletePod]
     over = replace(refused, restore_problem="Restore back is over (Failed).")
     assert Resume("r1") in decide(over, START).actions
 
 
 def test_a_delayed_replica_neither_initialises_nor_stays_primary() -> None:
-    w = world(3, nonvoting=("orders-1",))
-    assert CreateLease("orders-2") in decide(w.facts(), START).actions
-    w = ready(3)
-    assert w.holder == "orders-1"
-    w.desired = replace(w.desired, nonvoting=("orders-1",))
-    assert any(isinstance(a, BeginSwitchover) for a in decide(w.facts(), START).actions)
+    cluster = world(3, nonvoting=("orders-1",))
+    assert CreateLease("orders-2") in decide(cluster.facts(), START).actions
+    cluster = ready(3)
+    assert cluster.holder == "orders-1"
+    cluster.desired = replace(cluster.desired, nonvoting=("orders-1",))
+    assert any(isinstance(a, BeginSwitchover) for a in decide(cluster.facts(), START).actions)
 
 
 def test_desired_primary_bootstraps_the_cluster() -> None:
-    w = world(3, primary="orders-3")
-    assert CreateLease("orders-3") in decide(w.facts(), START).actions
-    w.settle()
-    assert w.holder == "orders-3"
-    assert not any(isinstance(a, BeginSwitchover) for a in w.log)
+    cluster = world(3, primary="orders-3")
+    assert CreateLease("orders-3") in decide(cluster.facts(), START).actions
+    cluster.settle()
+    assert cluster.holder == "orders-3"
+    assert not any(isinstance(a, BeginSwitchover) for a in cluster.log)
 
 
 def test_a_settled_cluster_needs_nothing() -> None:
-    w = ready(3)
-    plan = w.reconcile()
+    cluster = ready(3)
+    plan = cluster.reconcile()
     assert plan.actions == ()
-    assert plan.requeue == w.desired.health_interval
+    assert plan.requeue == cluster.desired.health_interval
 
 
 def test_an_invalid_spec_changes_nothing() -> None:
@@ -166,8 +167,8 @@ def test_an_invalid_spec_changes_nothing() -> None:
 
 
 def test_cluster_is_maintained_with_the_last_accepted_spec() -> None:
-    w = ready(3)
-    rejected = replace(w.facts(), rejected=("spec.parameters: work_men is not known",))
+    cluster = ready(3)
+    rejected = replace(cluster.facts(), rejected=("spec.parameters: work_men is not known",))
     plan = decide(rejected, START)
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
     assert "work_men" in plan.verdict.message
@@ -182,71 +183,75 @@ def test_cluster_is_maintained_with_the_last_accepted_spec() -> None:
 
 @pytest.mark.parametrize("trace", ["claim", "status"])
 def test_nothing_is_initialised_while_anything_shows_that_data_existed(trace: str) -> None:
-    w = world(3)
+    cluster = world(3)
     if trace == "claim":
-        w.claims["orders-2"] = Claim("u", SIZE)
+        cluster.claims["orders-2"] = Claim("u", SIZE)
     else:
-        w.memory = SavedState(system_identifier="7711")
-    plan = decide(w.facts(), START)
+        cluster.memory = SavedState(system_identifier="7711")
+    plan = decide(cluster.facts(), START)
     assert plan.actions == ((CreatePod("orders-2"),) if trace == "claim" else ()), "the volume may hold a Lease copy"
     assert plan.verdict.reason == "LeaseLost"
-    later = decide(replace(w.facts(), memory=replace(w.memory, not_ready_since=START)), START + timedelta(minutes=2))
+    later = decide(
+        replace(cluster.facts(), memory=replace(cluster.memory, not_ready_since=START)), START + timedelta(minutes=2)
+    )
     assert (later.verdict.standing, later.verdict.reason) == (Readiness.STALLED, "LeaseLost")
 
 
 def test_a_lease_that_cannot_be_read_stops_everything() -> None:
-    w = ready(3)
-    w.copies.clear()
-    plan = decide(replace(w.facts(), lease=None, lease_problem="no annotation"), START)
+    cluster = ready(3)
+    cluster.copies.clear()
+    plan = decide(replace(cluster.facts(), lease=None, lease_problem="no annotation"), START)
     assert (plan.actions, plan.verdict.reason) == ((), "LeaseUnreadable")
 
 
 def test_a_lease_whose_members_lost_all_volumes_stops_everything() -> None:
-    w = ready(3)
-    w.pods.clear()
-    w.claims.clear()
-    plan = decide(w.facts(), w.now)
+    cluster = ready(3)
+    cluster.pods.clear()
+    cluster.claims.clear()
+    plan = decide(cluster.facts(), cluster.now)
     assert (plan.actions, plan.verdict.reason) == ((), "DataMissing")
 
 
 def test_single_lost_volume_is_recreated() -> None:
-    w = ready(3)
-    del w.pods["orders-3"], w.claims["orders-3"], w.members["orders-3"]
-    actions = decide(w.facts(), w.now).actions
+    cluster = ready(3)
+    del cluster.pods["orders-3"], cluster.claims["orders-3"], cluster.members["orders-3"]
+    actions = decide(cluster.facts(), cluster.now).actions
     assert CreateClaim("orders-3") in actions
     assert CreatePod("orders-3") in actions
-    assert w.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.standing is Readiness.READY
 
 
 def test_new_volume_matches_manually_expanded_volumes() -> None:
     """The clone has to fit, and the spec may not have the new size yet."""
-    w = ready(3)
-    w.claims = {n: replace(c, requested=2 * SIZE) for n, c in w.claims.items()}
-    del w.pods["orders-3"], w.claims["orders-3"], w.members["orders-3"]
-    assert CreateClaim("orders-3", 2 * SIZE) in decide(w.facts(), w.now).actions
-    w.claims = {n: replace(c, requested=SIZE // 2) for n, c in w.claims.items()}
-    assert CreateClaim("orders-3") in decide(w.facts(), w.now).actions
+    cluster = ready(3)
+    cluster.claims = {n: replace(c, requested=2 * SIZE) for n, c in cluster.claims.items()}
+    del cluster.pods["orders-3"], cluster.claims["orders-3"], cluster.members["orders-3"]
+    assert CreateClaim("orders-3", 2 * SIZE) in decide(cluster.facts(), cluster.now).actions
+    cluster.claims = {n: replace(c, requested=SIZE // 2) for n, c in cluster.claims.items()}
+    assert CreateClaim("orders-3") in decide(cluster.facts(), cluster.now).actions
 
 
 def test_no_pod_is_created_on_a_terminating_pvc() -> None:
-    w = ready(3)
-    w.claims["orders-3"] = replace(w.claims["orders-3"], terminating=True)
-    del w.pods["orders-3"]
-    assert not any(isinstance(a, CreatePod | CreateClaim) for a in decide(w.facts(), w.now).actions)
+    cluster = ready(3)
+    cluster.claims["orders-3"] = replace(cluster.claims["orders-3"], terminating=True)
+    del cluster.pods["orders-3"]
+    assert not any(isinstance(a, CreatePod | CreateClaim) for a in decide(cluster.facts(), cluster.now).actions)
 
 
 def test_a_finished_pod_is_replaced() -> None:
-    w = ready(3)
-    w.pods["orders-2"] = replace(w.pods["orders-2"], finished=True, ready=False, running=False)
-    uid = w.pods["orders-2"].uid
-    assert any(isinstance(a, DeletePod) and a.uid == uid for a in decide(w.facts(), w.now).actions)
-    assert w.settle().verdict.standing is Readiness.READY
+    cluster = ready(3)
+    cluster.pods["orders-2"] = replace(cluster.pods["orders-2"], finished=True, ready=False, running=False)
+    uid = cluster.pods["orders-2"].uid
+    assert any(isinstance(a, DeletePod) and a.uid == uid for a in decide(cluster.facts(), cluster.now).actions)
+    assert cluster.settle().verdict.standing is Readiness.READY
 
 
 def test_volumes_grow() -> None:
-    w = ready(3)
-    w.desired = replace(w.desired, storage=2 * SIZE)
-    assert [a for a in decide(w.facts(), w.now).actions if isinstance(a, GrowClaim)] == [GrowClaim(n) for n in names(3)]
+    cluster = ready(3)
+    cluster.desired = replace(cluster.desired, storage=2 * SIZE)
+    assert [a for a in decide(cluster.facts(), cluster.now).actions if isinstance(a, GrowClaim)] == [
+        GrowClaim(n) for n in names(3)
+    ]
 
 
 class TestErasure:
@@ -257,42 +262,42 @@ class TestErasure:
         assert plan.actions == (ForgetErasure(),)
 
     def test_terminating_volumes_are_awaited(self) -> None:
-        w = ready(3)
-        w.claims = {n: replace(c, terminating=True) for n, c in w.claims.items()}
-        assert decide(replace(w.facts(), erasing=True), START).actions == ()
+        cluster = ready(3)
+        cluster.claims = {n: replace(c, terminating=True) for n, c in cluster.claims.items()}
+        assert decide(replace(cluster.facts(), erasing=True), START).actions == ()
 
     def test_erasure_finishes_once_the_volumes_are_gone(self) -> None:
-        w = ready(3)
-        w.pods = {}
-        w.claims = {}
-        plan = decide(replace(w.facts(), erasing=True), START)
+        cluster = ready(3)
+        cluster.pods = {}
+        cluster.claims = {}
+        plan = decide(replace(cluster.facts(), erasing=True), START)
         assert plan.actions == (FinishErasure(),)
         assert plan.memory.system_identifier == ""
 
 
 def test_failover_is_announced_once() -> None:
-    w = ready(3)
-    del w.pods["orders-1"]
-    w.tick()
+    cluster = ready(3)
+    del cluster.pods["orders-1"]
+    cluster.tick()
     events = []
     for _ in range(10):
-        events += [a for a in w.reconcile().actions if isinstance(a, Announce)]
-        w.tick()
+        events += [a for a in cluster.reconcile().actions if isinstance(a, RecordEvent)]
+        cluster.tick()
     assert [a.reason for a in events] == ["FailedOver"]
-    assert w.memory.failed_over is not None
+    assert cluster.memory.failed_over is not None
 
 
 def test_spec_primary_does_not_switch_back_after_a_failover() -> None:
-    w = ready(3, primary="orders-1")
-    del w.pods["orders-1"]
-    w.tick()
-    w.settle()
-    assert w.holder != "orders-1"
-    w.log.clear()
+    cluster = ready(3, primary="orders-1")
+    del cluster.pods["orders-1"]
+    cluster.tick()
+    cluster.settle()
+    assert cluster.holder != "orders-1"
+    cluster.log.clear()
     for _ in range(200):
-        w.reconcile()
-        w.tick()
-    assert not any(isinstance(a, BeginSwitchover) for a in w.log)
+        cluster.reconcile()
+        cluster.tick()
+    assert not any(isinstance(a, BeginSwitchover) for a in cluster.log)
 
 
 @pytest.mark.parametrize(("reported", "timeout"), [(("orders-2", "running", ""), 1800), (None, 60)])
@@ -300,60 +305,62 @@ def test_switchover_timeout_is_longer_while_the_primary_reports_progress(
     reported: tuple[str, str, str] | None, timeout: int
 ) -> None:
     """The checkpoint, replay and poolers may take minutes. The target's Pod must not be replaced meanwhile."""
-    w = world(3)
-    w.settle()
-    w.image = "v2"
-    begun = Switchover("orders-2", "running", w.now, "annotation")
-    facts = replace(w.facts(), memory=replace(w.memory, switchover=begun))
+    cluster = world(3)
+    cluster.settle()
+    cluster.image = "v2"
+    begun = Switchover("orders-2", "running", cluster.now, "annotation")
+    facts = replace(cluster.facts(), memory=replace(cluster.memory, switchover=begun))
     one, *rest = facts.instances
     assert one.agent is not None
     facts = replace(facts, instances=(replace(one, agent=replace(one.agent, switchover=reported)), *rest))
     for seconds, state in ((timeout - 1, "running"), (timeout, "aborted")):
-        plan = decide(facts, w.now + timedelta(seconds=seconds))
+        plan = decide(facts, cluster.now + timedelta(seconds=seconds))
         assert plan.memory.switchover is not None
         assert plan.memory.switchover.state == state
         assert state != "running" or not [a for a in plan.actions if isinstance(a, DeletePod)]
 
 
 def test_requeue_interval_grows_while_a_problem_persists() -> None:
-    w = world(3)
-    w.settle()
-    w.unready.add("orders-3")
-    for since, requeue in ((10, 1.0), (300, 5.0), (86400, w.desired.health_interval)):
-        facts = replace(w.facts(), memory=replace(w.memory, not_ready_since=w.now - timedelta(seconds=since)))
-        plan = decide(facts, w.now)
+    cluster = world(3)
+    cluster.settle()
+    cluster.unready.add("orders-3")
+    for since, requeue in ((10, 1.0), (300, 5.0), (86400, cluster.desired.health_interval)):
+        facts = replace(
+            cluster.facts(), memory=replace(cluster.memory, not_ready_since=cluster.now - timedelta(seconds=since))
+        )
+        plan = decide(facts, cluster.now)
         assert plan.actions == ()
         assert plan.requeue == requeue
 
 
 def test_a_cluster_without_running_pods_backs_off_within_seconds() -> None:
-    w = world(3)
-    w.settle()
-    facts = w.facts()
+    cluster = world(3)
+    cluster.settle()
+    facts = cluster.facts()
     pending = tuple(replace(i, agent=None, pod=replace(i.pod, running=False, ready=False)) for i in facts.instances)
-    for since, requeue in ((0, 1.0), (4, 4.0), (60, w.desired.health_interval)):
-        memory = replace(w.memory, not_ready_since=w.now - timedelta(seconds=since))
-        plan = decide(replace(facts, instances=pending, memory=memory), w.now)
+    for since, requeue in ((0, 1.0), (4, 4.0), (60, cluster.desired.health_interval)):
+        memory = replace(cluster.memory, not_ready_since=cluster.now - timedelta(seconds=since))
+        plan = decide(replace(facts, instances=pending, memory=memory), cluster.now)
         assert (plan.actions, plan.requeue) == ((), requeue)
 
 
 def test_failed_switchover_is_retried_after_a_pause() -> None:
-    w = ready(3)
-    w.desired = replace(w.desired, primary="orders-2")
-    plan = decide(w.facts(), w.now)
+    cluster = ready(3)
+    cluster.desired = replace(cluster.desired, primary="orders-2")
+    plan = decide(cluster.facts(), cluster.now)
     assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in plan.actions
-    aborted = replace(plan.memory.switchover, state="aborted", finished=w.now) if plan.memory.switchover else None
-    w.memory = replace(plan.memory, switchover=aborted)
-    assert decide(w.facts(), w.now + timedelta(seconds=29)).actions == ()
-    later = decide(w.facts(), w.now + timedelta(seconds=31)).actions
+    aborted = replace(plan.memory.switchover, state="aborted", finished=cluster.now) if plan.memory.switchover else None
+    cluster.memory = replace(plan.memory, switchover=aborted)
+    assert decide(cluster.facts(), cluster.now + timedelta(seconds=29)).actions == ()
+    later = decide(cluster.facts(), cluster.now + timedelta(seconds=31)).actions
     assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in later
 
 
 def test_spec_primary_reverted_during_a_switchover_causes_a_switch_back() -> None:
-    w = ready(3)
+    cluster = ready(3)
     for wanted in ("orders-2", "orders-1"):  # reverted while orders-1 still holds the Lease
-        w.desired = replace(w.desired, primary=wanted)
-        w.memory = decide(w.facts(), w.now).memory
-    w.hand_over("orders-2")
-    w.settle()
-    assert w.holder == "orders-1"
+        cluster.desired = replace(cluster.desired, primary=wanted)
+        cluster.memory = decide(cluster.facts(), cluster.now).memory
+    cluster.hand_over("orders-2")
+    cluster.settle()
+    assert cluster.holder == "orders-1"

@@ -29,87 +29,94 @@ _STEPS = st.lists(
 )
 
 
-def _apply_event(w: World, event: str, value: object) -> None:
+def _apply_event(cluster: World, event: str, value: object) -> None:
     match event, value:
         case "reconcile", int(n):
-            _checked_reconcile(w, n)
+            _checked_reconcile(cluster, n)
         case "tick", int(n):
             for _ in range(n):
-                w.tick()
+                cluster.tick()
         case "scale", int(n):
-            w.desired = replace(w.desired, instances=names(n), number=max(1, n // 2) if n > 1 else 0)
+            cluster.desired = replace(cluster.desired, instances=names(n), number=max(1, n // 2) if n > 1 else 0)
         case "image", str(image):
-            w.image = image
+            cluster.image = image
         case "restart", str(text):
-            w.desired = replace(w.desired, restart=text)
+            cluster.desired = replace(cluster.desired, restart=text)
         case "lose-pod", int(n):
-            w.pods.pop(f"orders-{n}", None)
+            cluster.pods.pop(f"orders-{n}", None)
         case "lose-volume", int(n):
             name = f"orders-{n}"
-            others = [v for v in w.streaming() if v.instance != name]
-            if name != w.holder and w.lease is not None and w.lease.opened and len(others) >= max(1, w.lease.k):
-                for kept in (w.pods, w.claims, w.members):
+            others = [v for v in cluster.streaming() if v.instance != name]
+            if (
+                name != cluster.holder
+                and cluster.lease is not None
+                and cluster.lease.opened
+                and len(others) >= max(1, cluster.lease.k)
+            ):
+                for kept in (cluster.pods, cluster.claims, cluster.members):
                     kept.pop(name, None)
         case "primary", int(n):
-            w.desired = replace(w.desired, primary=f"orders-{n}")
+            cluster.desired = replace(cluster.desired, primary=f"orders-{n}")
         case "annotate", int(n):
-            w.desired = replace(w.desired, request=f"orders-{n}@{w.serial}")
+            cluster.desired = replace(cluster.desired, request=f"orders-{n}@{cluster.serial}")
         case "parameter", str(direction):
             new = "200" if direction == "raise" else "50"
-            w.pending = {n: {"max_connections": ("100", new)} for n in w.pods if w.up(n)}
+            cluster.pending = {n: {"max_connections": ("100", new)} for n in cluster.pods if cluster.up(n)}
 
 
-def _checked_reconcile(w: World, stop_after: int | None) -> None:
+def _checked_reconcile(cluster: World, stop_after: int | None) -> None:
     """Reconcile once, possibly interrupted, and check that at most one working instance is disrupted."""
-    before = w.facts()
+    before = cluster.facts()
     serving = before.serving
     streaming = before.streaming_voters
-    plan = decide(before, w.now)
+    plan = decide(before, cluster.now)
     disruptive = []
     for a in plan.actions:
-        deletes = isinstance(a, DeletePod) and a.instance in w.desired.instances and w.pods[a.instance].ready
+        deletes = (
+            isinstance(a, DeletePod) and a.instance in cluster.desired.instances and cluster.pods[a.instance].ready
+        )
         if deletes or isinstance(a, BeginSwitchover | RestartPostgres):
             disruptive.append(a)
     assert len(disruptive) <= 1, disruptive
     for a in disruptive:
-        if isinstance(a, DeletePod | RestartPostgres) and len(w.desired.instances) > 2 and serving:
+        if isinstance(a, DeletePod | RestartPostgres) and len(cluster.desired.instances) > 2 and serving:
             instance = a.instance
             assert before.lease is not None
             if instance != before.holder:
                 assert len(streaming - {instance}) >= before.lease.k, f"{a} leaves fewer than k"
             else:
                 assert isinstance(a, RestartPostgres), f"{a} deletes the primary of several"
-    w.reconcile(stop_after)
+    cluster.reconcile(stop_after)
 
 
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.integers(1, 5), _STEPS)
 def test_cluster_converges_to_the_spec_after_any_interruptions(count: int, steps: list[tuple[str, object]]) -> None:
-    w = world(count)
+    cluster = world(count)
     for event, value in steps:
-        _apply_event(w, event, value)
-    if w.desired.primary is not None and w.desired.primary not in w.desired.instances:
-        w.desired = replace(w.desired, primary=None)  # the schema refuses it
+        _apply_event(cluster, event, value)
+    if cluster.desired.primary is not None and cluster.desired.primary not in cluster.desired.instances:
+        cluster.desired = replace(cluster.desired, primary=None)  # the schema refuses it
     for _ in range(500):
-        _checked_reconcile(w, None)
-        w.tick()
-        plan = decide(w.facts(), w.now)
+        _checked_reconcile(cluster, None)
+        cluster.tick()
+        plan = decide(cluster.facts(), cluster.now)
         if plan.verdict.standing is Readiness.READY and not plan.actions:
             break
-    assert plan.verdict.standing is Readiness.READY, (plan, w.lease)
-    assert sorted(w.pods) == list(w.desired.instances)
-    assert sorted(w.claims) == list(w.desired.instances)
-    assert {p.hash for p in w.pods.values()} == {w.image}
-    assert w.desired.restart is None or {p.restart for p in w.pods.values()} == {w.desired.restart}
-    assert not w.pending
-    assert w.lease is not None
-    assert w.lease.leaving == ()
+    assert plan.verdict.standing is Readiness.READY, (plan, cluster.lease)
+    assert sorted(cluster.pods) == list(cluster.desired.instances)
+    assert sorted(cluster.claims) == list(cluster.desired.instances)
+    assert {p.hash for p in cluster.pods.values()} == {cluster.image}
+    assert cluster.desired.restart is None or {p.restart for p in cluster.pods.values()} == {cluster.desired.restart}
+    assert not cluster.pending
+    assert cluster.lease is not None
+    assert cluster.lease.leaving == ()
 
 
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 15))
 def test_creation_may_stop_after_any_step(stop: int) -> None:
-    w = world(3)
-    w.reconcile(stop)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.holder == "orders-1"
+    cluster = world(3)
+    cluster.reconcile(stop)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.holder == "orders-1"

@@ -21,8 +21,8 @@ class LocalVolumes(World):
     nodes: tuple[str, ...] = ("a", "b", "c")
     refusal: str = SPREAD
 
-    def carry_out(self, action):
-        super().carry_out(action)
+    def execute(self, action):
+        super().execute(action)
         if isinstance(action, CreateClaim):
             self.change_claim(action.instance, unprovisioned=True, bound=False, has_provisioner=True)
 
@@ -72,23 +72,23 @@ def running():
 
 
 def restored():
-    w = LocalVolumes(world(restore="r1", restore_name="back").desired)
-    w.reconcile()
-    w.provision("orders-1", "a")
-    w.lease = mark_restored(w.lease, "r1")
-    return w
+    cluster = LocalVolumes(world(restore="r1", restore_name="back").desired)
+    cluster.reconcile()
+    cluster.provision("orders-1", "a")
+    cluster.lease = mark_restored(cluster.lease, "r1")
+    return cluster
 
 
 def deadlocked(refusal=SPREAD):
     """Create all Pods at once, as earlier releases did. orders-3 takes the node of the restored volume."""
-    w = restored()
-    w.refusal = refusal
+    cluster = restored()
+    cluster.refusal = refusal
     for action in (CreateClaim("orders-2"), CreateClaim("orders-3"), *map(CreatePod, names(3))):
-        w.carry_out(action)
-    w.tick()
-    assert w.pods["orders-3"].node == "a"
-    w.now += 10 * MAX_WAIT
-    return w
+        cluster.execute(action)
+    cluster.tick()
+    assert cluster.pods["orders-3"].node == "a"
+    cluster.now += 10 * MAX_WAIT
+    return cluster
 
 
 def assert_ready(w):
@@ -107,109 +107,109 @@ def test_new_cluster_creates_all_pods_at_once():
 
 @pytest.mark.parametrize("is_bound", [False, True])
 def test_new_cluster_keeps_its_pending_pods_for_a_node_autoscaler(is_bound):
-    w = LocalVolumes(world().desired)
-    w.reconcile()
+    cluster = LocalVolumes(world().desired)
+    cluster.reconcile()
     for name in names(3):
-        w.change_claim(name, bound=is_bound, unprovisioned=not is_bound)
-        w.pods[name] = replace(w.pods[name], waiting=NO_MEMORY)
-    assert w.reconcile().actions == ()
+        cluster.change_claim(name, bound=is_bound, unprovisioned=not is_bound)
+        cluster.pods[name] = replace(cluster.pods[name], waiting=NO_MEMORY)
+    assert cluster.reconcile().actions == ()
 
 
 def test_new_cluster_starts_on_another_instance_if_the_first_gets_no_node():
-    w = LocalVolumes(world().desired, nodes=("a", "b"))
-    assert w.settle(150).verdict.reason == "InstancesNotReady"
-    assert w.holder == "orders-2"
+    cluster = LocalVolumes(world().desired, nodes=("a", "b"))
+    assert cluster.settle(150).verdict.reason == "InstancesNotReady"
+    assert cluster.holder == "orders-2"
 
 
 def test_restored_instance_is_placed_first():
-    w = restored()
-    plan = w.reconcile()
+    cluster = restored()
+    plan = cluster.reconcile()
     assert created(plan) == ("orders-1",)
     assert "orders-2, orders-3 waits" in plan.verdict.message
-    assert_ready(w)
-    assert w.discarded() == []
+    assert_ready(cluster)
+    assert cluster.discarded() == []
 
 
 def test_replica_with_a_volume_wakes_before_an_empty_one():
-    w = running()
-    w.desired = replace(w.desired, hibernate=True)
-    assert w.settle().verdict.reason == "Hibernated"
-    w.lose_volume("orders-2")
-    w.desired = replace(w.desired, hibernate=False)
-    assert_ready(w)
+    cluster = running()
+    cluster.desired = replace(cluster.desired, hibernate=True)
+    assert cluster.settle().verdict.reason == "Hibernated"
+    cluster.lose_volume("orders-2")
+    cluster.desired = replace(cluster.desired, hibernate=False)
+    assert_ready(cluster)
 
 
 def test_replaced_volume_does_not_take_the_node_of_a_restarting_replica():
-    w = running()
-    w.lose_volume("orders-2")
-    w.carry_out(DeletePod("orders-3", w.pods["orders-3"].uid, "evicted"))
-    assert_ready(w)
+    cluster = running()
+    cluster.lose_volume("orders-2")
+    cluster.execute(DeletePod("orders-3", cluster.pods["orders-3"].uid, "evicted"))
+    assert_ready(cluster)
 
 
 def test_pending_instance_does_not_take_the_node_of_a_restarting_replica():
-    w = running()
-    w.desired = replace(w.desired, instances=names(4))
-    w.settle(5)
-    w.carry_out(DeletePod("orders-3", w.pods["orders-3"].uid, "evicted"))
-    w.settle(10)
-    assert [name for name, pod in w.pods.items() if not pod.node] == ["orders-4"]
+    cluster = running()
+    cluster.desired = replace(cluster.desired, instances=names(4))
+    cluster.settle(5)
+    cluster.execute(DeletePod("orders-3", cluster.pods["orders-3"].uid, "evicted"))
+    cluster.settle(10)
+    assert [name for name, pod in cluster.pods.items() if not pod.node] == ["orders-4"]
 
 
 def test_instance_without_its_node_delays_the_others_only_once():
-    w = restored()
-    w.nodes = ("b",)
-    w.settle(100)
-    assert set(w.pods) == {"orders-1"}
-    w.settle(300)
-    assert set(w.pods) == set(names(3))
-    assert not any(isinstance(action, DeletePod | DiscardClaim) for action in w.log)
+    cluster = restored()
+    cluster.nodes = ("b",)
+    cluster.settle(100)
+    assert set(cluster.pods) == {"orders-1"}
+    cluster.settle(300)
+    assert set(cluster.pods) == set(names(3))
+    assert not any(isinstance(action, DeletePod | DiscardClaim) for action in cluster.log)
 
 
 def test_reclone_does_not_wait_for_a_replica_whose_node_is_long_gone():
-    w = running()
-    w.nodes = ("b", "c")
-    del w.pods["orders-3"]
-    w.settle(130)
-    w.lose_volume("orders-2")
-    assert created(w.reconcile()) == ("orders-2",)
+    cluster = running()
+    cluster.nodes = ("b", "c")
+    del cluster.pods["orders-3"]
+    cluster.settle(130)
+    cluster.lose_volume("orders-2")
+    assert created(cluster.reconcile()) == ("orders-2",)
 
 
 @pytest.mark.parametrize("refusal", [SPREAD, NO_MEMORY])
 @pytest.mark.parametrize("crash_after", [1, 3, None])
 def test_deadlock_ends_by_deleting_the_empty_volume(refusal, crash_after):
-    w = deadlocked(refusal)
-    assert w.reconcile(crash_after).verdict.reason == "PlacementBlocked"
-    assert_ready(w)
-    assert w.discarded() == ["orders-3"]
+    cluster = deadlocked(refusal)
+    assert cluster.reconcile(crash_after).verdict.reason == "PlacementBlocked"
+    assert_ready(cluster)
+    assert cluster.discarded() == ["orders-3"]
 
 
 def test_blocker_is_found_in_the_zone_of_the_volume():
-    w = deadlocked()
-    w.change_claim("orders-1", node="d")
-    plan = decide(replace(w.facts(), zones={"a": "east", "b": "west", "d": "east"}), w.now)
+    cluster = deadlocked()
+    cluster.change_claim("orders-1", node="d")
+    plan = decide(replace(cluster.facts(), zones={"a": "east", "b": "west", "d": "east"}), cluster.now)
     assert [action.instance for action in plan.actions if isinstance(action, DiscardClaim)] == ["orders-3"]
 
 
 @pytest.mark.parametrize("report", [None, {"incarnation": "1f"}, {"kept_data": ("r0",)}, {"claim": "another"}], ids=str)
 def test_volume_is_kept_unless_its_agent_reports_it_empty(report):
-    w = deadlocked()
-    *others, blocker = w.facts().instances
+    cluster = deadlocked()
+    *others, blocker = cluster.facts().instances
     blocker = replace(blocker, agent=report and replace(blocker.agent, **report))
-    assert decide(replace(w.facts(), instances=(*others, blocker)), w.now).actions == ()
+    assert decide(replace(cluster.facts(), instances=(*others, blocker)), cluster.now).actions == ()
 
 
 def test_commands_in_the_status_end_a_deadlock_on_static_volumes():
-    w = deadlocked()
-    w.change_claim("orders-3", has_provisioner=False)
-    verdict = w.settle(5).verdict
+    cluster = deadlocked()
+    cluster.change_claim("orders-3", has_provisioner=False)
+    verdict = cluster.settle(5).verdict
     assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "PlacementBlocked")
     assert "`kubectl delete pod orders-3`" in verdict.message
 
-    del w.pods["orders-3"]
-    assert "`kubectl delete pvc/orders-3 pod/orders-3`" in w.settle(60).verdict.message
-    assert w.facts().serving
+    del cluster.pods["orders-3"]
+    assert "`kubectl delete pvc/orders-3 pod/orders-3`" in cluster.settle(60).verdict.message
+    assert cluster.facts().serving
 
-    del w.pods["orders-3"]
-    del w.claims["orders-3"]
-    assert_ready(w)
-    assert w.discarded() == []
+    del cluster.pods["orders-3"]
+    del cluster.claims["orders-3"]
+    assert_ready(cluster)
+    assert cluster.discarded() == []

@@ -37,9 +37,9 @@ def test_which_claims_are_replaced(claim: Claim, pod: Pod | None, wanted: str | 
 
 
 def test_a_cluster_with_data_keeps_every_claim() -> None:
-    w = ready(2, storage_class="local")
-    w.claims["orders-2"], w.pods["orders-2"] = MISTYPED, replace(WAITING, hash=w.image)
-    assert decide(w.facts(), w.now).actions == ()
+    world = ready(2, storage_class="local")
+    world.claims["orders-2"], world.pods["orders-2"] = MISTYPED, replace(WAITING, hash=world.image)
+    assert decide(world.facts(), world.now).actions == ()
 
 
 def test_the_class_is_blamed_only_while_no_provisioner_works() -> None:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from matriarch.decide.cluster.actions import BeginSwitchover, CreateClaim, DiscardClaim, GrowClaim, ReplaceClaim
 from matriarch.decide.cluster.facts import Archive
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.cluster.volume_replacement import SCHEDULED_WITHIN
+from matriarch.decide.cluster.volume_replacement import SCHEDULING_TIMEOUT
 from matriarch.decide.operations.holder import BACKUP, Operation
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import SIZE, World, names, world
@@ -41,12 +41,12 @@ class StorageWorld(World):
         agent = super().agent(name)
         return agent and replace(agent, **{"streaming": self.up(name), **self.reports.get(name, {})})
 
-    def carry_out(self, action):
+    def execute(self, action):
         if isinstance(action, DiscardClaim):
             assert action.instance not in self.members
         if isinstance(action, ReplaceClaim):
             assert action.instance != self.holder
-        super().carry_out(action)
+        super().execute(action)
         if isinstance(action, CreateClaim):
             wanted = self.desired.storage_class or ""
             self.claims[action.instance] = replace(
@@ -73,20 +73,20 @@ class StorageWorld(World):
 
 
 def running(count=3, **spec):
-    w = StorageWorld(world(count, **spec).desired, count=count)
-    assert w.settle().verdict.standing is Readiness.READY
-    w.log.clear()
-    return w
+    cluster = StorageWorld(world(count, **spec).desired, count=count)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    cluster.log.clear()
+    return cluster
 
 
 @pytest.mark.parametrize("count", [2, 3, 5])
 @pytest.mark.parametrize(("name", "size"), [("fast", SIZE), ("fast", SIZE * 2), (None, SIZE // 2)])
 def test_each_volume_is_replaced_once_with_one_switchover(count, name, size):
-    w = running(count)
-    w.edit(storage_class=name, storage=size)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.volumes() == [(name or "standard", size)] * count
-    assert [len(w.done(kind)) for kind in (ReplaceClaim, BeginSwitchover, GrowClaim)] == [count, 1, 0]
+    cluster = running(count)
+    cluster.edit(storage_class=name, storage=size)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.volumes() == [(name or "standard", size)] * count
+    assert [len(cluster.done(kind)) for kind in (ReplaceClaim, BeginSwitchover, GrowClaim)] == [count, 1, 0]
 
 
 EDITS = st.tuples(
@@ -99,15 +99,15 @@ EDITS = st.tuples(
 
 @given(st.sampled_from([2, 3]), st.lists(EDITS, min_size=1, max_size=3), st.sampled_from([None, "fast"]))
 def test_further_edits_and_operator_restarts_end_in_the_last_spec(count, edits, last):
-    w = running(count)
+    cluster = running(count)
     for name, size, rounds, crashes in edits:
-        w.edit(storage_class=name, storage=size)
+        cluster.edit(storage_class=name, storage=size)
         for n in range(rounds):
-            w.reconcile(stop_after=n % 3 if n in crashes else None)
-            w.tick()
-    w.edit(storage_class=last, storage=SIZE)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.volumes() == [(last or "standard", SIZE)] * count
+            cluster.reconcile(stop_after=n % 3 if n in crashes else None)
+            cluster.tick()
+    cluster.edit(storage_class=last, storage=SIZE)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.volumes() == [(last or "standard", SIZE)] * count
 
 
 @pytest.mark.parametrize(
@@ -123,17 +123,17 @@ def test_further_edits_and_operator_restarts_end_in_the_last_spec(count, edits, 
     ],
 )
 def test_an_impossible_edit_touches_nothing_and_can_be_reverted(count, edit, report, reason):
-    w = running(count)
-    before = dict(w.claims), dict(w.pods)
-    w.reports["orders-1"] = report
-    w.edit(**edit)
-    w.settle(10)
-    w.now += SCHEDULED_WITHIN
-    verdict = w.settle(2).verdict
+    cluster = running(count)
+    before = dict(cluster.claims), dict(cluster.pods)
+    cluster.reports["orders-1"] = report
+    cluster.edit(**edit)
+    cluster.settle(10)
+    cluster.now += SCHEDULING_TIMEOUT
+    verdict = cluster.settle(2).verdict
     assert (verdict.standing, verdict.reason) == (Readiness.STALLED, reason)
-    w.edit(storage_class=None, storage=SIZE)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert (w.claims, w.pods) == before
+    cluster.edit(storage_class=None, storage=SIZE)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert (cluster.claims, cluster.pods) == before
 
 
 @pytest.mark.parametrize(
@@ -148,58 +148,58 @@ def test_an_impossible_edit_touches_nothing_and_can_be_reverted(count, edit, rep
     ],
 )
 def test_old_volumes_stay_while_they_hold_more_than_the_new_ones(reports):
-    w = running()
+    cluster = running()
     healthy = {name: {"archive": Archive()} for name in names(3)}
-    w.reports = healthy | reports
-    w.edit(storage_class="fast", archives=True)
-    assert w.settle(30).verdict.reason == "ReplacingVolumes"
-    assert not w.done(ReplaceClaim)
-    w.reports = healthy
-    assert w.settle().verdict.standing is Readiness.READY
+    cluster.reports = healthy | reports
+    cluster.edit(storage_class="fast", archives=True)
+    assert cluster.settle(30).verdict.reason == "ReplacingVolumes"
+    assert not cluster.done(ReplaceClaim)
+    cluster.reports = healthy
+    assert cluster.settle().verdict.standing is Readiness.READY
 
 
 def test_a_step_waits_for_a_backup_and_for_the_maintenance_window():
-    w = running()
-    w.edit(storage_class="fast")
+    cluster = running()
+    cluster.edit(storage_class="fast")
     for _ in range(30):
-        if ReplaceClaim not in map(type, decide(w.facts(), w.now).actions):
-            w.settle(1)
-    assert decide(w.facts(), w.now).actions
-    assert not decide(replace(w.facts(), restarts_held_until=w.now), w.now).actions
-    assert not decide(replace(w.facts(), operations=(Operation(BACKUP, "nightly"),)), w.now).actions
+        if ReplaceClaim not in map(type, decide(cluster.facts(), cluster.now).actions):
+            cluster.settle(1)
+    assert decide(cluster.facts(), cluster.now).actions
+    assert not decide(replace(cluster.facts(), restarts_held_until=cluster.now), cluster.now).actions
+    assert not decide(replace(cluster.facts(), operations=(Operation(BACKUP, "nightly"),)), cluster.now).actions
 
 
 @pytest.mark.parametrize("cause", ["upgrade", "default class", "default named", "expanded by hand", "autoscaling off"])
 def test_nothing_else_starts_a_replacement(cause):
-    w = running(autoscales_storage=cause == "autoscaling off")
+    cluster = running(autoscales_storage=cause == "autoscaling off")
     match cause:
         case "upgrade":  # the spec already differed, and the earlier release saved no state
-            w.edit(storage_class="fast", storage=SIZE // 2)
-            w.memory = replace(w.memory, storage=None)
-            w.image = "v2"
+            cluster.edit(storage_class="fast", storage=SIZE // 2)
+            cluster.memory = replace(cluster.memory, storage=None)
+            cluster.image = "v2"
         case "default class":
-            w.claims["orders-3"] = replace(w.claims["orders-3"], storage_class="fast")
-            w.default_class = "fast"
+            cluster.claims["orders-3"] = replace(cluster.claims["orders-3"], storage_class="fast")
+            cluster.default_class = "fast"
         case "default named":
-            w.edit(storage_class="standard")
+            cluster.edit(storage_class="standard")
         case "expanded by hand":
-            w.claims["orders-2"] = replace(w.claims["orders-2"], requested=SIZE * 2)
+            cluster.claims["orders-2"] = replace(cluster.claims["orders-2"], requested=SIZE * 2)
         case "autoscaling off":
-            w.edit(autoscales_storage=False, storage=SIZE // 2)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert not w.done(CreateClaim | ReplaceClaim)
+            cluster.edit(autoscales_storage=False, storage=SIZE // 2)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert not cluster.done(CreateClaim | ReplaceClaim)
 
 
 @pytest.mark.parametrize("primary_answers", [True, False])
 def test_a_lost_volume_is_replaced_at_its_old_size_while_the_data_does_not_fit(primary_answers):
-    w = running()
-    w.reports["orders-1"] = {"used_bytes": SIZE * 3 // 4}
-    w.edit(storage=SIZE // 2)
-    w.settle(2)
+    cluster = running()
+    cluster.reports["orders-1"] = {"used_bytes": SIZE * 3 // 4}
+    cluster.edit(storage=SIZE // 2)
+    cluster.settle(2)
     if not primary_answers:
-        w.pods["orders-1"] = replace(w.pods["orders-1"], running=False)
-    lost = w.claims.pop("orders-3")
-    del w.pods["orders-3"]
-    assert CreateClaim("orders-3", SIZE) in decide(w.facts(), w.now).actions
-    w.claims["orders-3"] = replace(lost, bound=False, unprovisioned=True)
-    assert DiscardClaim not in map(type, decide(w.facts(), w.now).actions)
+        cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], running=False)
+    lost = cluster.claims.pop("orders-3")
+    del cluster.pods["orders-3"]
+    assert CreateClaim("orders-3", SIZE) in decide(cluster.facts(), cluster.now).actions
+    cluster.claims["orders-3"] = replace(lost, bound=False, unprovisioned=True)
+    assert DiscardClaim not in map(type, decide(cluster.facts(), cluster.now).actions)

@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from matriarch.agent.clock import SECOND
-from matriarch.agent.election.renewals import ALONE as OFTEN
-from matriarch.agent.election.renewals import ASYNC, CALM, renewal_interval
+from matriarch.agent.election.renewals import ALONE_INTERVAL as OFTEN
+from matriarch.agent.election.renewals import ASYNC_INTERVAL, DEFAULT_INTERVAL, renewal_interval
 from matriarch.agent.heartbeat.clock_jump import jumped
 from matriarch.decide.ha.election import ASYNC_FENCE, ASYNC_LEASE
-from matriarch.decide.ha.guard import RESTART, Guard, guard_during, guard_of, should_yield
+from matriarch.decide.ha.guard import RESTART_TIMEOUT, Guard, guard_during, guard_of, should_yield
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import VoterChange
@@ -50,9 +50,9 @@ def test_guard_required_before_a_voter_change_starts(
 
 
 def test_renewals_come_often_enough_for_the_fence() -> None:
-    assert renewal_interval(ASYNCHRONOUS, 0, by_lease=True) == ASYNC
-    assert 4 * ASYNC * SECOND < ASYNC_FENCE
-    assert renewal_interval(QUORUM, 2) == CALM
+    assert renewal_interval(ASYNCHRONOUS, 0, by_lease=True) == ASYNC_INTERVAL
+    assert 4 * ASYNC_INTERVAL * SECOND < ASYNC_FENCE
+    assert renewal_interval(QUORUM, 2) == DEFAULT_INTERVAL
     assert renewal_interval(QUORUM, 0) == OFTEN
     assert renewal_interval(replace(ALONE, k=1), 0) == OFTEN, "on the way to quorum no voter answers yet"
     assert renewal_interval(replace(ASYNCHRONOUS, k=1), 0, by_lease=True) == OFTEN, (
@@ -61,13 +61,13 @@ def test_renewals_come_often_enough_for_the_fence() -> None:
 
 
 def test_primary_that_cannot_start_yields_for_longer_than_the_lease_lasts() -> None:
-    assert not should_yield(ASYNCHRONOUS, RESTART - 1), "a restart loses no data"
-    assert should_yield(ASYNCHRONOUS, RESTART)
-    assert should_yield(ASYNCHRONOUS, 2 * RESTART - 1)
-    assert ASYNC_LEASE < RESTART
-    assert not should_yield(ASYNCHRONOUS, 2 * RESTART), "it retries if no other instance was elected"
-    assert should_yield(QUORUM, RESTART)
-    assert not should_yield(ALONE, RESTART), "mode alone has no elections"
+    assert not should_yield(ASYNCHRONOUS, RESTART_TIMEOUT - 1), "a restart loses no data"
+    assert should_yield(ASYNCHRONOUS, RESTART_TIMEOUT)
+    assert should_yield(ASYNCHRONOUS, 2 * RESTART_TIMEOUT - 1)
+    assert ASYNC_LEASE < RESTART_TIMEOUT
+    assert not should_yield(ASYNCHRONOUS, 2 * RESTART_TIMEOUT), "it retries if no other instance was elected"
+    assert should_yield(QUORUM, RESTART_TIMEOUT)
+    assert not should_yield(ALONE, RESTART_TIMEOUT), "mode alone has no elections"
 
 
 def test_machine_pause_is_detected_and_a_small_clock_step_is_not() -> None:

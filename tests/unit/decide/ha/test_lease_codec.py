@@ -61,9 +61,8 @@ def test_write_by_an_older_agent_voids_the_restore_hold() -> None:
 @given(states, st.data())
 def test_lease_without_a_required_key_is_rejected(state: LeaseState, data: st.DataObject) -> None:
     doc = json.loads(lease_codec.encode(state))
-    key = data.draw(
-        st.sampled_from(sorted(doc.keys() - {"wal", "loss", "filling", "replaced"}))
-    )  # the excluded keys are optional
+    # The excluded keys are optional.
+    key = data.draw(st.sampled_from(sorted(doc.keys() - {"wal", "loss", "filling", "replaced"})))
     del doc[key]
     with pytest.raises(ValueError, match="can't be read"):
         lease_codec.decode(json.dumps(doc))

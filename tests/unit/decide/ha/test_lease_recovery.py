@@ -220,31 +220,31 @@ def test_recovery_keeps_newest_holder_and_voters_whichever_agents_answer(seed: i
 
 @pytest.mark.parametrize("loss", ["deleted", "restored"])
 def test_controller_restores_the_lease_and_the_cluster_becomes_ready(loss: str) -> None:
-    w = world(3)
-    w.settle()
-    before = w.lease
+    cluster = world(3)
+    cluster.settle()
+    before = cluster.lease
     assert before is not None
     if loss == "deleted":
-        w.lease = None
+        cluster.lease = None
     else:
-        w.lease = replace(before, epoch=1, voters=(), mode="alone", k=0)
+        cluster.lease = replace(before, epoch=1, voters=(), mode="alone", k=0)
         before = replace(before, epoch=4)
-        w.copies = dict.fromkeys(w.copies, before)
-    plan = w.reconcile()
+        cluster.copies = dict.fromkeys(cluster.copies, before)
+    plan = cluster.reconcile()
     assert any(isinstance(a, RestoreLease) for a in plan.actions)
     assert plan.verdict.reason in ("LeaseLost", "LeaseRolledBack")
-    assert w.lease is not None
-    assert (w.lease.holder, w.lease.voters) == (before.holder, before.voters)
-    assert w.settle().verdict.standing is Readiness.READY
+    assert cluster.lease is not None
+    assert (cluster.lease.holder, cluster.lease.voters) == (before.holder, before.voters)
+    assert cluster.settle().verdict.standing is Readiness.READY
 
 
 def test_pods_are_created_without_a_lease_so_agents_can_report_their_copies() -> None:
-    w = world(3)
-    w.settle()
-    w.pods.clear()
-    w.lease = None
-    plan = w.settle(rounds=20)
-    assert w.lease is not None
+    cluster = world(3)
+    cluster.settle()
+    cluster.pods.clear()
+    cluster.lease = None
+    plan = cluster.settle(rounds=20)
+    assert cluster.lease is not None
     assert plan.verdict.standing is Readiness.READY
 
 

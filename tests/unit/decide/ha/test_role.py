@@ -13,10 +13,10 @@ from matriarch.decide.ha.lease_changes import bootstrapped, initial, mark_restor
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.role import (
     ELECTION_GRACE,
-    LISTEN,
-    PROMOTION_FIRST,
+    LISTEN_PERIOD,
+    LONG_LISTEN_PERIOD,
+    STANDBY_START_DELAY,
     SWITCHOVER_GRACE,
-    UNHEARD,
     RoleFacts,
     next_step,
 )
@@ -113,28 +113,30 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
         pytest.param(facts(promise_heard=6), "reclaim", id="interrupted election"),
         pytest.param(facts(server="stopped", authority=0), "reclaim", id="crashed, and no election was possible"),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN + 1), "wait", id="has just started"
+            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN_PERIOD + 1), "wait", id="has just started"
         ),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN, heard=1),
+            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN_PERIOD, heard=1),
             "reclaim",
             id="started, no election heard",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN), "wait", id="started, no peer heard yet"
+            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN_PERIOD),
+            "wait",
+            id="started, no peer heard yet",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - UNHEARD),
+            facts(server="stopped", authority=0, quiet_since=LATE - LONG_LISTEN_PERIOD),
             "reclaim",
             id="started, no peer heard before the timeout",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, lease_known_since=LATE - LISTEN),
+            facts(server="stopped", authority=0, lease_known_since=LATE - LISTEN_PERIOD),
             "wait",
             id="API server just returned, possibly with an older Lease, and no peer heard",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, lease=replace(HELD, k=2), heard=1, quiet_since=LATE - LISTEN),
+            facts(server="stopped", authority=0, lease=replace(HELD, k=2), heard=1, quiet_since=LATE - LISTEN_PERIOD),
             "wait",
             id="one of two required voters heard",
         ),
@@ -144,7 +146,7 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
             id="no peers",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, promise_heard=6, quiet_since=LATE - LISTEN),
+            facts(server="stopped", authority=0, promise_heard=6, quiet_since=LATE - LISTEN_PERIOD),
             "wait",
             id="started, election heard",
         ),
@@ -227,7 +229,7 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
         pytest.param(facts(me=B, instance="orders-2", server="stopped"), "start-standby", id="not the holder, stopped"),
         pytest.param(facts(server="stopped", lease=TAKEN, epoch_seen=LATE - 1), "wait", id="successor is promoting"),
         pytest.param(
-            facts(server="stopped", lease=TAKEN, epoch_seen=LATE - PROMOTION_FIRST),
+            facts(server="stopped", lease=TAKEN, epoch_seen=LATE - STANDBY_START_DELAY),
             "start-standby",
             id="successor's promotion takes too long",
         ),

@@ -11,13 +11,13 @@ import pytest
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.agent_client import AgentTimeout
 from matriarch.controller.cluster.execute import execute
-from matriarch.decide.cluster.actions import Announce, CreateClaim, CreatePod, TakeOver
+from matriarch.decide.cluster.actions import CreateClaim, CreatePod, RecordEvent, TakeOver
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.ha import attach, lease_changes, lease_codec, takeover
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, Loss, Promotion
 from matriarch.decide.ha.member import Member
-from matriarch.decide.ha.takeover import SECOND, SILENCE, OtherInstance, TakeoverFacts
+from matriarch.decide.ha.takeover import SECOND, SILENCE_TIMEOUT, OtherInstance, TakeoverFacts
 from matriarch.decide.ha.transitions import IllegalTransition, LeaseSnapshot, lease_event
 from matriarch.decide.ha.voters import DesiredQuorum, standby_names
 from matriarch.decide.verdict import Readiness
@@ -33,7 +33,7 @@ ALONE = LeaseState(
 )  # fmt: skip
 QUORUM = replace(ALONE, mode="quorum", voters=(B, C), k=1, wal=None)
 AT = WalPosition(3, 500)
-ALLOWED = TakeoverFacts(7, B, ALONE, AT, SILENCE)
+ALLOWED = TakeoverFacts(7, B, ALONE, AT, SILENCE_TIMEOUT)
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ ALLOWED = TakeoverFacts(7, B, ALONE, AT, SILENCE)
         ),
         (replace(ALLOWED, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
         (replace(ALLOWED, blocker="orders-2 is cloning"), "orders-2 is cloning: wait"),
-        (replace(ALLOWED, silent=SILENCE - 1), "retry in 1 s"),
+        (replace(ALLOWED, silent=SILENCE_TIMEOUT - 1), "retry in 1 s"),
         (replace(ALLOWED, silent=4 * SECOND), "retry in 11 s"),
         (replace(ALLOWED, others=[OtherInstance(A, holds_data=True)]), "orders-1 still answers and has its data"),
         (replace(ALLOWED, others=[OtherInstance(replace(A, incarnation="new"))]), ""),
@@ -128,57 +128,59 @@ def test_renewal_records_the_wal_position_of_the_primary(state: LeaseState) -> N
 
 def lost_primary() -> World:
     """Return a two-instance cluster whose primary continued alone and was then lost with its volume."""
-    w = world(2, number=1, required=False)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.lease is not None
-    w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
-    del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
-    w.log.clear()
-    return w
+    cluster = world(2, number=1, required=False)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.lease is not None
+    cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
+    del cluster.pods["orders-1"], cluster.claims["orders-1"], cluster.members["orders-1"]
+    cluster.log.clear()
+    return cluster
 
 
-def request_takeover(w: World, request: str | None) -> None:
-    w.desired = replace(w.desired, takeover=request)
+def request_takeover(cluster: World, request: str | None) -> None:
+    cluster.desired = replace(cluster.desired, takeover=request)
 
 
 def test_status_suggests_takeover_and_the_lost_pvc_is_not_recreated() -> None:
-    w = lost_primary()
-    del w.pods["orders-2"]
-    plan = w.reconcile()
+    cluster = lost_primary()
+    del cluster.pods["orders-2"]
+    plan = cluster.reconcile()
     assert CreatePod("orders-2") in plan.actions, "the surviving instance must run to take over"
     assert not any(isinstance(a, CreateClaim) for a in plan.actions)
-    w.tick()
-    w.tick()
-    verdict = w.reconcile().verdict
+    cluster.tick()
+    cluster.tick()
+    verdict = cluster.reconcile().verdict
     assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
     assert "`matriarch promote orders orders-2 --force`" in verdict.message
 
 
 def test_async_mode_suggests_takeover_once_no_replica_was_elected() -> None:
-    w = lost_primary()
-    assert w.lease is not None
-    voter = Member("orders-2", w.members["orders-2"])
-    w.lease = lease_changes.set_voters(w.lease, "async", (voter,), 0)
-    w.memory = replace(w.memory, down_since=w.now)
-    assert "--force" not in decide(w.facts(), w.now).verdict.message
-    assert "--force" in decide(w.facts(), w.now + timedelta(minutes=2)).verdict.message
+    cluster = lost_primary()
+    assert cluster.lease is not None
+    voter = Member("orders-2", cluster.members["orders-2"])
+    cluster.lease = lease_changes.set_voters(cluster.lease, "async", (voter,), 0)
+    cluster.memory = replace(cluster.memory, down_since=cluster.now)
+    assert "--force" not in decide(cluster.facts(), cluster.now).verdict.message
+    assert "--force" in decide(cluster.facts(), cluster.now + timedelta(minutes=2)).verdict.message
 
 
 def test_request_is_forwarded_once_and_the_cluster_recovers() -> None:
-    w = lost_primary()
-    assert w.lease is not None
-    epoch = w.lease.epoch
-    request_takeover(w, f"orders-2@{epoch}")
-    assert w.reconcile().actions == (TakeOver("orders-2", epoch),)
-    assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
-    w.lease = lease_changes.force_takeover(w.lease, Member("orders-2", w.members["orders-2"]), epoch + 1, AT, "n")
-    plan = w.settle()
+    cluster = lost_primary()
+    assert cluster.lease is not None
+    epoch = cluster.lease.epoch
+    request_takeover(cluster, f"orders-2@{epoch}")
+    assert cluster.reconcile().actions == (TakeOver("orders-2", epoch),)
+    assert not any(isinstance(a, TakeOver) for a in cluster.reconcile().actions)
+    cluster.lease = lease_changes.force_takeover(
+        cluster.lease, Member("orders-2", cluster.members["orders-2"]), epoch + 1, AT, "n"
+    )
+    plan = cluster.settle()
     assert plan.verdict.standing is Readiness.READY, plan.verdict
-    assert CreateClaim("orders-1") in w.log
-    assert w.memory.switchover is not None
-    assert w.memory.switchover.state == "done"
-    assert w.memory.failed_over is None, "a requested takeover is not a failover"
-    lost = next(c for c in cluster_conditions(w.facts(), plan.verdict, w.now) if c.type == "PossibleLoss")
+    assert CreateClaim("orders-1") in cluster.log
+    assert cluster.memory.switchover is not None
+    assert cluster.memory.switchover.state == "done"
+    assert cluster.memory.failed_over is None, "a requested takeover is not a failover"
+    lost = next(c for c in cluster_conditions(cluster.facts(), plan.verdict, cluster.now) if c.type == "PossibleLoss")
     assert lost.reason == "ForcedTakeover"
     assert "orders-1 was replaced by force" in lost.message
 
@@ -193,63 +195,63 @@ def test_request_is_forwarded_once_and_the_cluster_recovers() -> None:
     ],
 )
 def test_invalid_request_is_refused_immediately_and_not_retried(request_: str, fragment: str) -> None:
-    w = lost_primary()
-    assert w.lease is not None
-    request_takeover(w, request_.format(w.lease.epoch))
-    (announcement,) = w.reconcile().actions
-    assert isinstance(announcement, Announce)
+    cluster = lost_primary()
+    assert cluster.lease is not None
+    request_takeover(cluster, request_.format(cluster.lease.epoch))
+    (announcement,) = cluster.reconcile().actions
+    assert isinstance(announcement, RecordEvent)
     assert (announcement.reason, fragment in announcement.message) == ("TakeoverRefused", True)
-    assert w.reconcile().actions == ()
+    assert cluster.reconcile().actions == ()
 
 
 def test_request_refused_by_a_serving_cluster_is_not_applied_in_a_later_outage() -> None:
-    w = world(2, number=1, required=False)
-    w.settle()
-    assert w.lease is not None
-    request_takeover(w, f"orders-2@{w.lease.epoch}")
-    (announcement,) = w.reconcile().actions
-    assert isinstance(announcement, Announce)
+    cluster = world(2, number=1, required=False)
+    cluster.settle()
+    assert cluster.lease is not None
+    request_takeover(cluster, f"orders-2@{cluster.lease.epoch}")
+    (announcement,) = cluster.reconcile().actions
+    assert isinstance(announcement, RecordEvent)
     assert "accepts writes" in announcement.message
-    w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
-    del w.pods["orders-1"], w.claims["orders-1"], w.members["orders-1"]
-    assert not any(isinstance(a, TakeOver) for _ in range(5) for a in w.reconcile().actions)
-    request_takeover(w, f"orders-2@{w.lease.epoch}@again")
-    assert any(isinstance(a, TakeOver) for a in w.reconcile().actions)
+    cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
+    del cluster.pods["orders-1"], cluster.claims["orders-1"], cluster.members["orders-1"]
+    assert not any(isinstance(a, TakeOver) for _ in range(5) for a in cluster.reconcile().actions)
+    request_takeover(cluster, f"orders-2@{cluster.lease.epoch}@again")
+    assert any(isinstance(a, TakeOver) for a in cluster.reconcile().actions)
 
 
 @pytest.mark.parametrize("count", [1, 2])
 def test_primary_volume_under_a_new_pvc_becomes_primary_again_on_request(count: int) -> None:
-    w = world(count, required=False)
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.lease is not None
-    w.lease = lease_changes.set_voters(w.lease, "alone", (), 0)
-    w.claims["orders-1"] = replace(w.claims["orders-1"], uid="new")
-    w.members["orders-1"] = REBOUND.incarnation
+    cluster = world(count, required=False)
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.lease is not None
+    cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
+    cluster.claims["orders-1"] = replace(cluster.claims["orders-1"], uid="new")
+    cluster.members["orders-1"] = REBOUND.incarnation
     for _ in range(3):
-        plan = w.reconcile()
-        w.tick()
+        plan = cluster.reconcile()
+        cluster.tick()
     assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
     assert "PVC orders-1, UID new" in plan.verdict.message
     assert "`matriarch promote orders orders-1 --force`" in plan.verdict.message
-    epoch = w.lease.epoch
-    request_takeover(w, f"orders-1@{epoch}")
-    assert TakeOver("orders-1", epoch) in w.reconcile().actions
-    w.reconcile()
-    assert w.memory.switchover is not None
-    assert w.memory.switchover.state == "running", "the Lease still names the lost volume"
-    w.lease = lease_changes.force_takeover(w.lease, REBOUND, epoch + 1, AT, "n")
-    assert w.settle().verdict.standing is Readiness.READY
-    assert w.memory.switchover.state == "done"
-    request_takeover(w, f"orders-1@{epoch + 1}")
-    assert not any(isinstance(a, TakeOver) for a in w.reconcile().actions)
-    assert w.memory.switchover.message == "orders-1 is already the primary."
+    epoch = cluster.lease.epoch
+    request_takeover(cluster, f"orders-1@{epoch}")
+    assert TakeOver("orders-1", epoch) in cluster.reconcile().actions
+    cluster.reconcile()
+    assert cluster.memory.switchover is not None
+    assert cluster.memory.switchover.state == "running", "the Lease still names the lost volume"
+    cluster.lease = lease_changes.force_takeover(cluster.lease, REBOUND, epoch + 1, AT, "n")
+    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.memory.switchover.state == "done"
+    request_takeover(cluster, f"orders-1@{epoch + 1}")
+    assert not any(isinstance(a, TakeOver) for a in cluster.reconcile().actions)
+    assert cluster.memory.switchover.message == "orders-1 is already the primary."
 
 
 def test_loss_of_all_volumes_is_reported_as_data_missing() -> None:
-    w = lost_primary()
-    w.pods.clear()
-    w.claims.clear()
-    assert decide(w.facts(), w.now).verdict.reason == "DataMissing"
+    cluster = lost_primary()
+    cluster.pods.clear()
+    cluster.claims.clear()
+    assert decide(cluster.facts(), cluster.now).verdict.reason == "DataMissing"
 
 
 @pytest.mark.parametrize(
@@ -265,10 +267,10 @@ def test_loss_of_all_volumes_is_reported_as_data_missing() -> None:
 async def test_agent_response_sets_the_state_and_the_event(
     answer: Exception | None, state: str, event: str | None
 ) -> None:
-    w = lost_primary()
-    assert w.lease is not None
-    w.tick()
-    request_takeover(w, f"orders-2@{w.lease.epoch}")
+    cluster = lost_primary()
+    assert cluster.lease is not None
+    cluster.tick()
+    request_takeover(cluster, f"orders-2@{cluster.lease.epoch}")
     events: list[str] = []
 
     async def take_over(*_: object) -> None:
@@ -280,12 +282,12 @@ async def test_agent_response_sets_the_state_and_the_event(
 
     view = SimpleNamespace(
         blueprint=SimpleNamespace(namespace="prod", name="orders"),
-        facts=w.facts(),
+        facts=cluster.facts(),
         agent_credentials=1,
         resource={},
-        now=w.now,
+        now=cluster.now,
     )
     env = SimpleNamespace(agents=SimpleNamespace(take_over=take_over), recorder=SimpleNamespace(record=record))
-    memory, _ = await execute(decide(w.facts(), w.now), view, env)  # type: ignore[arg-type]  # stand-ins
+    memory, _ = await execute(decide(cluster.facts(), cluster.now), view, env)  # type: ignore[arg-type]  # stand-ins
     assert memory.switchover is not None
     assert (memory.switchover.state, events) == (state, [event] if event else [])

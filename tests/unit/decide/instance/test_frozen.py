@@ -16,8 +16,8 @@ from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.standby.connection_probe import ConnectionProbe
 from matriarch.agent.state import PostgresState, PrimaryState, VolumeState
 from matriarch.common.errors import Refused
-from matriarch.decide.instance.frozen import BELIEVED_FOR, PROBE_EVERY, SECOND
-from tests.unit.agent.election.replay_fakes import END, herd_of, primary, sender
+from matriarch.decide.instance.frozen import PROBE_INTERVAL, REPORT_TTL, SECOND
+from tests.unit.agent.election.replay_fakes import END, primary, sender, voter_group
 from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _readable_after, _sender
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import A, B, C
@@ -62,7 +62,7 @@ def stopped(now: int) -> ContextSwitches:
 
 def test_frozen_postmaster_is_detected_within_seconds_and_cleared_on_resume() -> None:
     _, since, after_resume = Postmaster(stopped).poll_for(200)
-    assert STOPPED <= since <= STOPPED + PROBE_EVERY
+    assert STOPPED <= since <= STOPPED + PROBE_INTERVAL
     assert after_resume == 0
 
 
@@ -109,7 +109,7 @@ async def test_frozen_replica_gets_no_reads_until_the_report_is_cleared_or_expir
         monkeypatch.setattr(module, "boottime", lambda: now)
     nothing = AsyncMock(return_value=[])
     peers = _Peers()
-    peers.says = {"lets_in": True}
+    peers.response = {"lets_in": True}
     server = FakeServer(
         member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0), has_tablespaces=nothing
     )
@@ -136,7 +136,7 @@ async def test_frozen_replica_gets_no_reads_until_the_report_is_cleared_or_expir
         if cleared_by == "new report":
             await upstream.report_upstream(holder, "orders-2")
         else:
-            now += BELIEVED_FOR
+            now += REPORT_TTL
         assert readers.readable(streams) == {"orders-2", "orders-3"}
 
 
@@ -152,7 +152,7 @@ async def test_frozen_replica_is_not_elected(monkeypatch: pytest.MonkeyPatch, mo
     If it alone has the newest WAL, the Lease keeps its holder until the replica's PostgreSQL has restarted, because
     the old primary may return first.
     """
-    herd = herd_of(monkeypatch, b=0, more=more)
+    herd = voter_group(monkeypatch, b=0, more=more)
     herd.b.standby.frozen_since = 1
     if more:
         with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.instance.routing import PUT_OFF, SECOND, Joined, read_endpoints
+from matriarch.decide.instance.routing import REJOIN_DELAY, SECOND, ReadEndpoints, read_endpoints
 
 T = 1000 * SECOND
 ONE = frozenset("a")
@@ -17,21 +17,23 @@ ALL = frozenset("abc")
 @pytest.mark.parametrize(
     ("before", "desired", "busy", "expected"),
     [
-        (None, TWO, False, Joined(TWO)),  # a new primary publishes its view immediately
-        (Joined(TWO), TWO, False, Joined(TWO)),
-        (Joined(ALL), TWO, False, Joined(TWO)),  # a removal is immediate
-        (Joined(frozenset("ac")), TWO, False, Joined(TWO)),  # even if another instance joins at the same time
-        (Joined(TWO), ALL, True, Joined(ALL)),  # right after a failover: kube-proxy is busy anyway
-        (Joined(TWO), ALL, False, Joined(TWO, T + PUT_OFF)),
-        (Joined(TWO, T + SECOND), ALL, True, Joined(TWO, T + SECOND)),  # busy with the same change to -ro
-        (Joined(ONE, T + SECOND), ALL, False, Joined(ONE, T + SECOND)),  # a second join does not restart the delay
-        (Joined(TWO, T), ALL, False, Joined(ALL)),
-        (Joined(TWO, T + SECOND), TWO, False, Joined(TWO)),  # left again during the delay
-        (Joined(TWO, T + SECOND), ONE, False, Joined(ONE)),
+        (None, TWO, False, ReadEndpoints(TWO)),  # a new primary publishes its view immediately
+        (ReadEndpoints(TWO), TWO, False, ReadEndpoints(TWO)),
+        (ReadEndpoints(ALL), TWO, False, ReadEndpoints(TWO)),  # a removal is immediate
+        # Even if another instance joins at the same time.
+        (ReadEndpoints(frozenset("ac")), TWO, False, ReadEndpoints(TWO)),
+        (ReadEndpoints(TWO), ALL, True, ReadEndpoints(ALL)),  # right after a failover: kube-proxy is busy anyway
+        (ReadEndpoints(TWO), ALL, False, ReadEndpoints(TWO, T + REJOIN_DELAY)),
+        (ReadEndpoints(TWO, T + SECOND), ALL, True, ReadEndpoints(TWO, T + SECOND)),  # busy with the same change to -ro
+        # A second join does not restart the delay.
+        (ReadEndpoints(ONE, T + SECOND), ALL, False, ReadEndpoints(ONE, T + SECOND)),
+        (ReadEndpoints(TWO, T), ALL, False, ReadEndpoints(ALL)),
+        (ReadEndpoints(TWO, T + SECOND), TWO, False, ReadEndpoints(TWO)),  # left again during the delay
+        (ReadEndpoints(TWO, T + SECOND), ONE, False, ReadEndpoints(ONE)),
     ],
 )
 def test_joins_are_delayed_and_removals_are_immediate(
-    before: Joined | None, desired: frozenset[str], busy: bool, expected: Joined
+    before: ReadEndpoints | None, desired: frozenset[str], busy: bool, expected: ReadEndpoints
 ) -> None:
     assert read_endpoints(before, desired, now=T, busy=busy) == expected
 
@@ -52,5 +54,5 @@ def test_endpoints_exclude_absent_instances_and_join_delay_is_bounded(
         state = read_endpoints(state, desired, now=now, busy=busy)
         assert state.members <= desired
         for i in desired - state.members:
-            assert now - present_since[i] < PUT_OFF
+            assert now - present_since[i] < REJOIN_DELAY
         assert "a" in state.members

@@ -9,12 +9,12 @@ import pytest
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.relay import (
-    CALM_FOR,
-    LONGEST,
-    PATIENCE,
+    BACKOFF_RESET_AFTER,
+    FAULT_GRACE,
+    MAX_HEALTHY_TIME,
+    MIN_HEALTHY_TIME,
     SECOND,
-    STILL_FOR,
-    WELL_FOR,
+    STALL_TIMEOUT,
     Cascading,
     RelayObservation,
     RelayState,
@@ -42,7 +42,7 @@ def poll_for(state: RelayState, observation: RelayObservation, seconds: int) -> 
 
 
 def test_replica_starts_on_primary_and_moves_to_relay_that_stays_healthy() -> None:
-    patience = WELL_FOR // SECOND
+    patience = MIN_HEALTHY_TIME // SECOND
     assert poll_for(RelayState(), OBSERVED, patience - 1).relay is None
     assert poll_for(RelayState(), OBSERVED, patience).relay == B
 
@@ -83,13 +83,13 @@ AFTER_FAILOVER = replace(LEASE, epoch=6, holder=C, voters=(A, B))
         pytest.param(replace(OBSERVED, lease=replace(LEASE, mode="follow", voters=())), True, id="a replica cluster"),
         pytest.param(replace(OBSERVED, runs=False), True, id="this replica has just started"),
         pytest.param(replace(OBSERVED, votes=True), True, id="this replica is still a voter"),
-        pytest.param(replace(OBSERVED, silent_since=START - PATIENCE), True, id="no stream from relay for too long"),
-        pytest.param(replace(OBSERVED, still_since=START - STILL_FOR), True, id="relay forwards no WAL"),
+        pytest.param(replace(OBSERVED, silent_since=START - FAULT_GRACE), True, id="no stream from relay for too long"),
+        pytest.param(replace(OBSERVED, still_since=START - STALL_TIMEOUT), True, id="relay forwards no WAL"),
     ],
 )
 def test_replica_leaves_an_unusable_relay(observation: RelayObservation, *, at_once: bool) -> None:
     assert (update_relay_state(BY_RELAY, observation).relay is None) is at_once
-    assert poll_for(BY_RELAY, observation, PATIENCE // SECOND).relay is None
+    assert poll_for(BY_RELAY, observation, FAULT_GRACE // SECOND).relay is None
 
 
 @pytest.mark.parametrize(
@@ -112,8 +112,8 @@ def test_replica_keeps_a_usable_relay(observation: RelayObservation) -> None:
 
 
 def test_relay_is_kept_while_its_agent_restarts() -> None:
-    state = poll_for(BY_RELAY, replace(OBSERVED, status=None), PATIENCE // SECOND - 1)
-    later = replace(OBSERVED, now=START + PATIENCE)
+    state = poll_for(BY_RELAY, replace(OBSERVED, status=None), FAULT_GRACE // SECOND - 1)
+    later = replace(OBSERVED, now=START + FAULT_GRACE)
     assert poll_for(state, later, 60) == BY_RELAY
 
 
@@ -130,14 +130,14 @@ def test_repeated_relay_failures_back_off_up_to_a_limit() -> None:
     now = START
     waited = []
     for _ in range(8):
-        state = update_relay_state(state, replace(OBSERVED, now=now, silent_since=now - PATIENCE))
+        state = update_relay_state(state, replace(OBSERVED, now=now, silent_since=now - FAULT_GRACE))
         assert state.relay is None
         state, seconds = _seconds_until_back(state, now)
         now += seconds * SECOND
         waited.append(seconds)
     assert waited == [61, 121, 241, 481, 601, 601, 601, 601]
-    assert max(waited) <= LONGEST // SECOND + 1
-    state = update_relay_state(state, replace(OBSERVED, now=now + CALM_FOR))
+    assert max(waited) <= MAX_HEALTHY_TIME // SECOND + 1
+    state = update_relay_state(state, replace(OBSERVED, now=now + BACKOFF_RESET_AFTER))
     assert state.departures == 0, "a long healthy period resets the backoff"
 
 

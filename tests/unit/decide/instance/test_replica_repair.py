@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from matriarch.decide.instance import replica_repair
 from matriarch.decide.instance.disk_space import Space
 from matriarch.decide.instance.replica_repair import (
-    LADDERS,
+    ESCALATIONS,
     SECOND,
     TIMES,
     Diagnosis,
@@ -119,7 +119,7 @@ def test_diagnosis(label: str, observed: StandbyObservation, fault: str | None) 
     assert diagnosis is None or len(diagnosis.why) > 10
 
 
-@pytest.mark.parametrize("fault", LADDERS)
+@pytest.mark.parametrize("fault", ESCALATIONS)
 def test_repairs_escalate_in_order_and_each_gets_time_to_work(fault: replica_repair.Fault) -> None:
     diagnosis = Diagnosis(fault, "why")
     history = RepairHistory()
@@ -134,13 +134,13 @@ def test_repairs_escalate_in_order_and_each_gets_time_to_work(fault: replica_rep
                 history = replica_repair.clone_finished(replica_repair.clone_begun(history, now), now)
         now += 10
     light = list(dict.fromkeys(r for r, _ in begun if r != "clone"))  # freeing space is retried later
-    assert light == [r for r in LADDERS[fault] if r != "clone"]
+    assert light == [r for r in ESCALATIONS[fault] if r != "clone"]
     for (repair, at), (_, then) in pairwise(begun):
         assert then - at >= TIMES[repair]
 
 
 def test_clone_is_not_used_for_faults_that_it_cannot_fix() -> None:
-    assert {a for a, ladder in LADDERS.items() if "clone" not in ladder} == {
+    assert {a for a, ladder in ESCALATIONS.items() if "clone" not in ladder} == {
         "VolumeFull", "ReplayPaused", "SettingsFail", "NoConnections",
     }  # fmt: skip
 
@@ -173,7 +173,7 @@ def test_crashing_standby_restarts_with_backoff_until_a_crash_loop_is_diagnosed(
         crashes.append(now)
     assert gaps == [0, 0, 0.5, 1, 2, 4, 5]
     assert diagnosis.fault == "CrashLoop"
-    assert replica_repair.start_pause(crashes, now + replica_repair.CRASHES_WITHIN + 1) == 0
+    assert replica_repair.start_pause(crashes, now + replica_repair.CRASH_LOOP_WINDOW + 1) == 0
 
 
 def test_frozen_standby_gets_a_grace_period_and_the_same_repairs_each_time() -> None:
@@ -199,7 +199,7 @@ def test_long_healthy_period_resets_the_history_except_for_clones() -> None:
     history = replica_repair.record_healthy(history, 1e9 + 10)
     assert history.tried == ("attach",)
     assert replica_repair.record_healthy(history, 1e9 + 11) == history
-    assert replica_repair.record_healthy(history, 1e9 + 10 + replica_repair.CLOSED_AFTER) == RepairHistory(
+    assert replica_repair.record_healthy(history, 1e9 + 10 + replica_repair.REPAIRED_AFTER) == RepairHistory(
         clones=(1e9,)
     )
 
@@ -215,7 +215,7 @@ def test_clones_have_a_backoff_and_a_daily_limit() -> None:
         now += 100
     assert cloned[:4] == [0, 300, 2100, 86400]
     for at in cloned:
-        assert sum(at <= other < at + replica_repair.DAY for other in cloned) <= replica_repair.CLONES_A_DAY
+        assert sum(at <= other < at + replica_repair.DAY for other in cloned) <= replica_repair.MAX_CLONES_PER_DAY
 
 
 def test_timestamps_from_a_fast_clock_do_not_delay_repairs() -> None:
@@ -268,7 +268,7 @@ def test_only_streaming_voter_is_not_recloned() -> None:
 )
 def test_only_voter_is_not_restarted_while_it_acknowledges_commits(fault: replica_repair.Fault, repair: str) -> None:
     """After a restart it would have to replay all local WAL before acknowledging again."""
-    history = RepairHistory(fault, LADDERS[fault][:1], 1.0)
+    history = RepairHistory(fault, ESCALATIONS[fault][:1], 1.0)
     unhealthy = replace(HEALTHY, frozen_since=_ago(60))
     alone = replace(unhealthy, source=replace(SOURCE, others=0))
     assert choose_repair(Diagnosis(fault, ""), history, alone, 1e9).repair == repair
@@ -343,7 +343,7 @@ def test_clone_requires_a_primary_and_that_commits_do_not_need_the_standby(
     diagnosis = diagnose(observed)
     if diagnosis is None:
         return
-    history = RepairHistory(diagnosis.fault, LADDERS[diagnosis.fault], now - 1e6)
+    history = RepairHistory(diagnosis.fault, ESCALATIONS[diagnosis.fault], now - 1e6)
     if choose_repair(diagnosis, history, observed, now).repair == "clone":
         assert not observed.needed
         assert observed.source is not None

@@ -18,9 +18,9 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space
 from matriarch.decide.instance.replication_stall import (
-    RENEWED_WITHIN,
+    MAX_RENEWAL_AGE,
     SECOND,
-    STARVED_FOR,
+    STALL_TIMEOUT,
     StallFacts,
     is_stalled,
     stall_start,
@@ -39,7 +39,7 @@ LEASE = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voter
     [
         pytest.param(STALLED, True, id="the network to the primary is broken"),
         pytest.param(replace(STALLED, waits=False), False, id="streaming, cloning or replaying local WAL"),
-        pytest.param(replace(STALLED, renewed=NOW - RENEWED_WITHIN - 1), False, id="primary or API unavailable"),
+        pytest.param(replace(STALLED, renewed=NOW - MAX_RENEWAL_AGE - 1), False, id="primary or API unavailable"),
         pytest.param(replace(STALLED, holder_serves=False), False, id="a new primary that is not open yet"),
         pytest.param(replace(STALLED, has_readers=True), False, id="primary is restarting"),
     ],
@@ -51,8 +51,8 @@ def test_stall_is_counted_only_while_the_primary_serves(seen: StallFacts, stalle
 
 def test_stall_is_reported_after_a_minute() -> None:
     assert not is_stalled(0, NOW)
-    assert not is_stalled(NOW, NOW + STARVED_FOR - 1)
-    assert is_stalled(NOW, NOW + STARVED_FOR)
+    assert not is_stalled(NOW, NOW + STALL_TIMEOUT - 1)
+    assert is_stalled(NOW, NOW + STALL_TIMEOUT)
 
 
 class _Standby:

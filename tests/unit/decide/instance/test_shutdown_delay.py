@@ -15,7 +15,7 @@ from matriarch.agent.clock import boottime
 from matriarch.agent.main import Agent
 from matriarch.agent.primary import shutdown
 from matriarch.decide.instance import routing
-from matriarch.decide.instance.routing import AFTER_MOVE, LONGEST, SECOND, ShutdownFacts, should_delay_exit
+from matriarch.decide.instance.routing import EXIT_AFTER_MOVE, MAX_EXIT_DELAY, SECOND, ShutdownFacts, should_delay_exit
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 T = 1000 * SECOND
@@ -26,18 +26,21 @@ T = 1000 * SECOND
     [
         (ShutdownFacts(now=T, ended=T, last_routed_here=T, others=2), True),  # clients are still routed here
         (ShutdownFacts(now=T + SECOND, ended=T, last_routed_here=T + SECOND, others=2), True),
+        # The Service has moved, but a kube-proxy may lag.
         (
-            ShutdownFacts(now=T + AFTER_MOVE - 1, ended=T, last_routed_here=T, others=2),
+            ShutdownFacts(now=T + EXIT_AFTER_MOVE - 1, ended=T, last_routed_here=T, others=2),
             True,
-        ),  # the Service has moved, but a kube-proxy may lag
-        (ShutdownFacts(now=T + AFTER_MOVE, ended=T, last_routed_here=T, others=2), False),
+        ),
+        (ShutdownFacts(now=T + EXIT_AFTER_MOVE, ended=T, last_routed_here=T, others=2), False),
         (ShutdownFacts(now=T, ended=T, last_routed_here=0, others=2), False),  # it was never the primary
-        (ShutdownFacts(now=T, ended=T, last_routed_here=T - AFTER_MOVE, others=2), False),
-        (ShutdownFacts(now=T + LONGEST, ended=T, last_routed_here=T + LONGEST, others=2), False),  # no successor
+        (ShutdownFacts(now=T, ended=T, last_routed_here=T - EXIT_AFTER_MOVE, others=2), False),
+        # No successor.
+        (ShutdownFacts(now=T + MAX_EXIT_DELAY, ended=T, last_routed_here=T + MAX_EXIT_DELAY, others=2), False),
+        # The successor waits for this pod's next start.
         (
             ShutdownFacts(now=T, ended=T, last_routed_here=T, others=1),
             False,
-        ),  # the successor waits for this pod's next start
+        ),
         (ShutdownFacts(now=T, ended=T, last_routed_here=T, others=0), False),
     ],
 )
@@ -48,7 +51,7 @@ def test_exit_is_delayed_while_clients_may_still_arrive(facts: ShutdownFacts, ex
 @given(st.integers(0, 20 * SECOND), st.integers(0, 20 * SECOND), st.integers(0, 5))
 def test_exit_delay_is_bounded(since: int, routed_at: int, others: int) -> None:
     if should_delay_exit(ShutdownFacts(now=T + since, ended=T, last_routed_here=T + routed_at, others=others)):
-        assert since < LONGEST
+        assert since < MAX_EXIT_DELAY
 
 
 def _instance(routed_here: Any) -> Any:
@@ -56,7 +59,7 @@ def _instance(routed_here: Any) -> Any:
 
 
 async def test_former_primary_exits_after_the_service_has_moved(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(routing, "AFTER_MOVE", SECOND // 10)
+    monkeypatch.setattr(routing, "EXIT_AFTER_MOVE", SECOND // 10)
     moved = asyncio.Event()
     left = 0
 

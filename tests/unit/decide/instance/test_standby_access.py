@@ -6,7 +6,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.instance.routing import AFTER_SILENCE, CLOSE_AFTER_MOVE, SECOND, StandbyAccessFacts, gate_state
+from matriarch.decide.instance.routing import (
+    CLOSE_AFTER_MOVE,
+    SECOND,
+    WATCH_RECOVERY_TIME,
+    StandbyAccessFacts,
+    gate_state,
+)
 
 T = 1000 * SECOND
 
@@ -16,10 +22,11 @@ T = 1000 * SECOND
     [
         (StandbyAccessFacts(now=T, follows=True), "open"),
         (StandbyAccessFacts(now=T, follows=False), "refuses"),  # its data may have diverged
+        # A switchover target holds clients.
         (
             StandbyAccessFacts(now=T, follows=False, clients_expected_until=T + 1),
             "waits",
-        ),  # a switchover target holds clients
+        ),
         # The switchover was cancelled, and the waiting clients expected a primary.
         (StandbyAccessFacts(now=T, follows=True, clients_expected_until=T), "refuses"),
         (
@@ -37,21 +44,25 @@ T = 1000 * SECOND
             ),
             "refuses",
         ),
-        (StandbyAccessFacts(now=T, follows=True, last_routed_here=T - AFTER_SILENCE + 1, api_failed_at=T), "refuses"),
-        (StandbyAccessFacts(now=T, follows=True, last_routed_here=T - AFTER_SILENCE, api_failed_at=T), "open"),
+        (
+            StandbyAccessFacts(now=T, follows=True, last_routed_here=T - WATCH_RECOVERY_TIME + 1, api_failed_at=T),
+            "refuses",
+        ),
+        (StandbyAccessFacts(now=T, follows=True, last_routed_here=T - WATCH_RECOVERY_TIME, api_failed_at=T), "open"),
         (
             StandbyAccessFacts(
                 now=T,
                 follows=True,
                 last_routed_here=T - CLOSE_AFTER_MOVE,
-                api_failed_at=T - CLOSE_AFTER_MOVE - AFTER_SILENCE,
+                api_failed_at=T - CLOSE_AFTER_MOVE - WATCH_RECOVERY_TIME,
             ),
             "open",
         ),
+        # It was never the primary, so its clients asked for a replica.
         (
             StandbyAccessFacts(now=T, follows=True, api_failed_at=T),
             "open",
-        ),  # it was never the primary, so its clients asked for a replica
+        ),
     ],
 )
 def test_gate_state_of_a_standby(facts: StandbyAccessFacts, expected: str) -> None:
@@ -71,7 +82,7 @@ def test_gate_opens_eventually_and_never_too_early(
     if gate_state(facts) == "open":
         assert follows
         assert now >= routed_at + CLOSE_AFTER_MOVE or not routed_at
-    late = max(routed_at, expected) + AFTER_SILENCE
+    late = max(routed_at, expected) + WATCH_RECOVERY_TIME
     assert (
         gate_state(
             StandbyAccessFacts(

@@ -176,22 +176,22 @@ def test_a_primary_is_replaced_before_its_volume_is_deleted(
     scenario: Scenario, instances: list[dict[str, Any]], state: dict[str, Any]
 ) -> None:
     try:
-        made = plan(scenario, orders(*instances, **state))
+        result = plan(scenario, orders(*instances, **state))
     except Refused:
         return
     primary = "orders-1"
-    for step in made.steps:
+    for step in result.steps:
         primary = {Action.SWITCH_OVER: "a replica", Action.FORCE_PROMOTION: step.subject}.get(step.action, primary)
         assert (step.action, step.subject) != (Action.RECLONE, primary)
 
 
 def test_recovery_time_runs_from_the_outage_until_clients_are_served() -> None:
     cluster = orders(LOST, {}, unavailable_since=NOW - HOUR, rto_objective=900, rpo_objective=300, **BLOCKED)
-    made = plan("hardware", cluster)
+    result = plan("hardware", cluster)
     results = [StepResult(finished=NOW + timedelta(seconds=n), loss_seconds=n % 7) for n in (5, 7, 14, 700)]
-    assert (recovery_time(made, results), recovery_time(made, results).met) == (Measure(3614, 900), False)
-    assert (data_loss(made, results), data_loss(made, results).met) == (Measure(5, 300), True)
-    assert data_loss(made, [replace(results[0], loss_seconds=None), *results[1:]]).met is None
+    assert (recovery_time(result, results), recovery_time(result, results).met) == (Measure(3614, 900), False)
+    assert (data_loss(result, results), data_loss(result, results).met) == (Measure(5, 300), True)
+    assert data_loss(result, [replace(results[0], loss_seconds=None), *results[1:]]).met is None
 
 
 @pytest.mark.parametrize(

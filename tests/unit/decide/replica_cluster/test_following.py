@@ -15,7 +15,7 @@ from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.transitions import IllegalTransition, LeaseSnapshot, lease_event
 from matriarch.decide.replica_cluster import following, token
-from matriarch.decide.replica_cluster.site import REMEMBERED, Site
+from matriarch.decide.replica_cluster.site import MAX_SPENT_TOKENS, Site
 from matriarch.decide.replica_cluster.token import Token
 from matriarch.postgres.timeline import Switch, WalPosition
 
@@ -104,10 +104,10 @@ def test_reverting_a_demotion_spends_its_token() -> None:
 
 
 def test_list_of_spent_tokens_is_bounded() -> None:
-    state = replace(FOLLOWS, site=Site(spent=tuple(map(str, range(REMEMBERED)))))
+    state = replace(FOLLOWS, site=Site(spent=tuple(map(str, range(MAX_SPENT_TOKENS)))))
     promoted = following.promoted(state, 2, WalPosition(2, 620), "n", TEXT)
     assert promoted.site is not None
-    assert len(promoted.site.spent) == REMEMBERED
+    assert len(promoted.site.spent) == MAX_SPENT_TOKENS
     assert promoted.site.spent[-1] == token.digest(TEXT)
 
 

@@ -14,7 +14,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.role import RoleFacts, next_step
 from matriarch.decide.replica_cluster import designation, promotion, source, token
-from matriarch.decide.replica_cluster.designation import REPLACE_AFTER, TURN
+from matriarch.decide.replica_cluster.designation import CANDIDATE_DELAY, REPLACE_AFTER
 from matriarch.decide.replica_cluster.following import demoted, initial, promoted
 from matriarch.decide.replica_cluster.promotion import PromotionRequest
 from matriarch.decide.replica_cluster.site import Site
@@ -167,9 +167,9 @@ DEMOTED = replace(FOLLOWS, site=Site(demoted=TEXT))
 def test_designated_primary_attaches_rewinds_or_waits(
     position: WalPosition, lease: LeaseState, status: source.SourceStatus, kind: str
 ) -> None:
-    found = source.verdict(position, lease, status, "7")
-    assert found.kind == kind
-    assert (kind == "attach") == (not found.why)
+    verdict = source.verdict(position, lease, status, "7")
+    assert verdict.kind == kind
+    assert (kind == "attach") == (not verdict.why)
 
 
 def test_replicas_follow_the_timeline_of_the_designated_primary() -> None:
@@ -199,7 +199,7 @@ def test_standby_with_the_most_wal_gets_the_first_turn() -> None:
     assert not designated(C, REPLACE_AFTER - 1)
     assert designated(C, REPLACE_AFTER)
     assert not designated(B, REPLACE_AFTER)
-    assert designated(B, REPLACE_AFTER + TURN)
+    assert designated(B, REPLACE_AFTER + CANDIDATE_DELAY)
     assert designated(B, REPLACE_AFTER, standbys={B: AT[B]})
     assert designated(B, REPLACE_AFTER, standbys={B: AT[C], C: AT[C]}, priorities={"dr-2": 101})
 
@@ -217,7 +217,7 @@ def test_one_standby_takes_over_first_and_all_eventually_may(at: dict[Member, Wa
     free = {m: p for m, p in at.items() if m != A}
     ready = [m for m in free if designated(m, REPLACE_AFTER, standbys=free)]
     assert len(ready) == (1 if free else 0)
-    assert all(designated(m, REPLACE_AFTER + 2 * TURN, standbys=free) for m in free)
+    assert all(designated(m, REPLACE_AFTER + 2 * CANDIDATE_DELAY, standbys=free) for m in free)
 
 
 # --- promotion ----------------------------------------------------------------------------------------------------

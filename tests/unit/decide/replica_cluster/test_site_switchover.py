@@ -194,9 +194,9 @@ class World:
         if upstream.server == "stopped":
             return
         source_status = source.SourceStatus("7", upstream.timeline, upstream.line)
-        found = source.verdict(site.position, site.known, source_status, "7")
-        assert found.kind != "rewind", "no WAL may be written after the token"
-        if found.kind == "attach":
+        verdict = source.verdict(site.position, site.known, source_status, "7")
+        assert verdict.kind != "rewind", "no WAL may be written after the token"
+        if verdict.kind == "attach":
             if len(site.wal) < len(upstream.wal):
                 site.wal.append(upstream.wal[len(site.wal)])
             site.line = tuple(s for s in upstream.line if s.lsn < len(site.wal))
@@ -212,10 +212,10 @@ class World:
         yield
         base = site.version
         self.read(site)
-        found = self.verdict(site)
-        if not site.api or found.kind != "promote":
+        verdict = self.verdict(site)
+        if not site.api or verdict.kind != "promote":
             return
-        updated = following.promoted(site.lease, site.lease.epoch + 1, site.position, "n", found.token)
+        updated = following.promoted(site.lease, site.lease.epoch + 1, site.position, "n", verdict.token)
         yield
         self.swap(site, base, updated)
 

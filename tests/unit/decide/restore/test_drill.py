@@ -14,12 +14,12 @@ from matriarch.controller.backup import objectives
 from matriarch.controller.backup.context import BackupContext, gather
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
-from matriarch.controller.schedule.drill_status import KEPT, drill_gauges, drill_status
+from matriarch.controller.schedule.drill_status import MAX_RECORDS, drill_gauges, drill_status
 from matriarch.controller.schedule.reconcile import reconcile_schedule
-from matriarch.decide.cron import Fires
+from matriarch.decide.cron import ScheduledTimes
 from matriarch.decide.jobs import JobFacts, JobState, Result
 from matriarch.decide.restore.drill import (
-    MADE_WITHIN,
+    JOB_CREATION_TIMEOUT,
     ActiveDrill,
     DrillCandidate,
     DrillFacts,
@@ -43,10 +43,10 @@ PASSED = LastDrill(passed=True, backup="nightly-1", reason="Passed", message="Ca
 FAILED = LastDrill(passed=False, backup="nightly-1", reason="ObjectCorrupt", message="The object x is damaged.")
 
 
-def daily(now: datetime) -> Fires:
+def daily(now: datetime) -> ScheduledTimes:
     last = now.replace(hour=5, minute=0, second=0, microsecond=0)
     last = last if last <= now else last - DAY
-    return Fires(last=last, next=last + DAY)
+    return ScheduledTimes(last=last, next=last + DAY)
 
 
 def facts(now: datetime, **given: Any) -> DrillFacts:
@@ -86,7 +86,7 @@ def job(state: JobState, reason: str = "") -> JobFacts:
         pytest.param(facts(FIVE + HOUR, last_run=FIVE + 40 * DAY), FIVE, id="last run in the future"),
         pytest.param(facts(FIVE, asked=False), None, id="not configured"),
         pytest.param(facts(FIVE, refusal="The cron line is odd."), None, id="invalid cron expression"),
-        pytest.param(facts(FIVE, fires=Fires(last=None, next=None)), None, id="cron expression never fires"),
+        pytest.param(facts(FIVE, fires=ScheduledTimes(last=None, next=None)), None, id="cron expression never fires"),
         pytest.param(facts(FIVE, active=replace(ACTIVE, seen=False)), None, id="drill already running"),
     ],
 )
@@ -169,7 +169,7 @@ def test_unseen_job_is_recreated_until_a_timeout() -> None:
     plan = plan_drill(facts(FIVE + MINUTE, last_run=FIVE, active=unseen, job=job(JobState.ACTIVE)))
     assert not plan.make_job
     assert plan.job_seen
-    plan = plan_drill(facts(FIVE + MADE_WITHIN + MINUTE, last_run=FIVE, active=unseen))
+    plan = plan_drill(facts(FIVE + JOB_CREATION_TIMEOUT + MINUTE, last_run=FIVE, active=unseen))
     assert plan.ended is not None
     assert (plan.make_job, plan.ended.reason) == (False, "JobRefused")
 
@@ -202,7 +202,7 @@ def test_restorable_condition_reflects_the_last_drill(given: dict[str, Any], sta
 
 
 def test_plan_is_empty_without_configured_drills() -> None:
-    plan = plan_drill(facts(FIVE, asked=False, since=None, fires=Fires(last=None, next=None)))
+    plan = plan_drill(facts(FIVE, asked=False, since=None, fires=ScheduledTimes(last=None, next=None)))
     assert plan == DrillPlan()
 
 
@@ -260,13 +260,13 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
         "spec": {"cluster": "orders", "cron": "0 1 * * *"},
         "status": {},
     }
-    for n in range(2 * KEPT + 2):
+    for n in range(2 * MAX_RECORDS + 2):
         ended = FinishedDrill(passed=n < 2, backup=f"b{n}", reason="x", message="", started=FIVE, scheduled=None)
         backup = {"status": {"id": f"id{n}"}}
         schedule["status"] |= drill_status(schedule, DrillPlan(ended=ended), context, None, backup)
         if n:
             drills = schedule["status"]["drills"]
-            assert len(drills) <= KEPT
+            assert len(drills) <= MAX_RECORDS
             assert next(d["backupId"] for d in drills if d["result"] == "Passed") == "id1"
             assert "matriarch_drill_last_success_timestamp_seconds" in drill_gauges(
                 schedule["status"], asked=True, overdue=False
@@ -279,12 +279,15 @@ def test_a_damaged_backup_is_remembered_through_any_number_of_drills_that_could_
         restores=(), schedules=(), proven=(),
     )  # fmt: skip
     found = schedule(drill={"cron": "0 5 * * *"})
-    for reason in ("Passed", "EmptyBackup", *["TimedOut"] * 2 * KEPT):
+    for reason in ("Passed", "EmptyBackup", *["TimedOut"] * 2 * MAX_RECORDS):
         ended = FinishedDrill(
             passed=reason == "Passed", backup="b", reason=reason, message="", started=FIVE, scheduled=FIVE
         )
         found["status"] |= drill_status(found, DrillPlan(ended=ended), context, None, None)
-    assert [d["reason"] for d in found["status"]["drills"]] == ["TimedOut"] * (KEPT - 2) + ["EmptyBackup", "Passed"]
+    assert [d["reason"] for d in found["status"]["drills"]] == ["TimedOut"] * (MAX_RECORDS - 2) + [
+        "EmptyBackup",
+        "Passed",
+    ]
 
 
 @pytest.mark.parametrize(

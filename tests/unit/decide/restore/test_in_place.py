@@ -13,7 +13,7 @@ from matriarch.decide.jobs import JobState, Phase
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import Mode, RestoreFacts, RestorePlan, RestoreStep
-from matriarch.decide.restore.plan import READY_WITHIN, plan_restore
+from matriarch.decide.restore.plan import READY_TIMEOUT, plan_restore
 from tests.unit.support.restore_world import (
     COUNTS,
     HOUR,
@@ -89,10 +89,11 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
         {"name": str(step), "state": str(state)} for step, state in before(Mode.REPLACE, RestoreStep.SAFETY).items()
     ]
     status = {"steps": steps}
+    # The message persists.
     for current_plan in (
         plan,
         plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=SUSPENDED)),
-    ):  # the message persists
+    ):
         restore = {"metadata": {"name": "back"}, "status": status}
         status = restore_status(
             restore, current_plan, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None
@@ -201,7 +202,7 @@ def test_full_volume_is_detected_before_clients_are_affected(free_bytes: int, st
 
 
 def test_failed_start_reports_that_the_replaced_data_is_kept() -> None:
-    at = facts(Mode.REPLACE, RestoreStep.START, hold=COUNTS, system="8", step_started=NOW - READY_WITHIN - MINUTE)
+    at = facts(Mode.REPLACE, RestoreStep.START, hold=COUNTS, system="8", step_started=NOW - READY_TIMEOUT - MINUTE)
     plan = plan_restore(at)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "ClusterNotReady")
     assert "replaced data is kept" in plan.verdict.message

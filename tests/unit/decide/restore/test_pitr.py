@@ -10,7 +10,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.restore.pitr import Archive, Kind, Route, Target, Written, expected_end, newest_before, route
+from matriarch.decide.restore.pitr import (
+    Archive,
+    CoveringPosition,
+    Kind,
+    Route,
+    Target,
+    expected_end,
+    newest_before,
+    route,
+)
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE
@@ -273,28 +282,28 @@ def test_expected_end_of_replay_for_each_target(target: Target, end: int) -> Non
 
 def test_replay_that_ends_before_the_last_segment_is_incomplete() -> None:
     chosen = Route(timeline=1, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
-    assert chosen.goes_on_after(8 * SEGMENT_SIZE - 1)
-    assert not chosen.goes_on_after(8 * SEGMENT_SIZE)
-    assert not chosen.goes_on_after(9 * SEGMENT_SIZE)
+    assert chosen.has_wal_after(8 * SEGMENT_SIZE - 1)
+    assert not chosen.has_wal_after(8 * SEGMENT_SIZE)
+    assert not chosen.has_wal_after(9 * SEGMENT_SIZE)
 
 
 @pytest.mark.parametrize(
     ("found", "written", "reason"),
     [
         pytest.param(ONE, None, "TargetTooLate", id="not confirmed by the source"),
-        pytest.param(ONE, Written(1, 5 * SEG), None, id="all WAL archived"),
-        pytest.param(ONE, Written(1, 4 * SEG + 7), None, id="more than needed archived"),
-        pytest.param(ONE, Written(1, 5 * SEG + 1), "TargetTooLate", id="not all archived yet"),
-        pytest.param(ONE, Written(4, 5 * SEG), "TargetTooLate", id="timeline not archived yet"),
-        pytest.param(GAP, Written(1, 6 * SEG), "TargetTooLate", id="gap"),
-        pytest.param(FAILED_OVER, Written(6, 8 * SEG), None, id="on the newest timeline"),
-        pytest.param(FAILED_OVER, Written(1, 4 * SEG), None, id="before a failover"),
-        pytest.param(FAILED_OVER, Written(1, 4 * SEG + 11), "TargetTooLate", id="WAL discarded by a failover"),
-        pytest.param(NO_HISTORY, Written(1, 5 * SEG), "TargetTooLate", id="missing history file"),
+        pytest.param(ONE, CoveringPosition(1, 5 * SEG), None, id="all WAL archived"),
+        pytest.param(ONE, CoveringPosition(1, 4 * SEG + 7), None, id="more than needed archived"),
+        pytest.param(ONE, CoveringPosition(1, 5 * SEG + 1), "TargetTooLate", id="not all archived yet"),
+        pytest.param(ONE, CoveringPosition(4, 5 * SEG), "TargetTooLate", id="timeline not archived yet"),
+        pytest.param(GAP, CoveringPosition(1, 6 * SEG), "TargetTooLate", id="gap"),
+        pytest.param(FAILED_OVER, CoveringPosition(6, 8 * SEG), None, id="on the newest timeline"),
+        pytest.param(FAILED_OVER, CoveringPosition(1, 4 * SEG), None, id="before a failover"),
+        pytest.param(FAILED_OVER, CoveringPosition(1, 4 * SEG + 11), "TargetTooLate", id="WAL discarded by a failover"),
+        pytest.param(NO_HISTORY, CoveringPosition(1, 5 * SEG), "TargetTooLate", id="missing history file"),
     ],
 )
 def test_time_after_the_newest_wal_needs_a_position_confirmed_by_the_source(
-    found: Archive, written: Written | None, reason: str | None
+    found: Archive, written: CoveringPosition | None, reason: str | None
 ) -> None:
     chosen = route(BACKUP, found, Target("time", at(60).isoformat()), written)
     assert (chosen.reason if isinstance(chosen, Verdict) else None) == reason

@@ -11,7 +11,7 @@ from matriarch.decide.backup.outcome import BackupOutcome
 from matriarch.decide.jobs import JobState, Phase, Result
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation
 from matriarch.decide.restore.facts import Mode, RestoreFacts, RestoreStep, StepState
-from matriarch.decide.restore.plan import READY_WITHIN, plan_restore
+from matriarch.decide.restore.plan import READY_TIMEOUT, plan_restore
 from matriarch.decide.verdict import Readiness, Verdict
 from tests.unit.support.restore_world import (
     BEGAN,
@@ -203,7 +203,7 @@ def test_the_steps_of_a_recovery() -> None:
             id="cluster already started",
         ),
         pytest.param(
-            facts(Mode.RECOVER, RestoreStep.PREPARE, step_started=NOW - READY_WITHIN - MINUTE),
+            facts(Mode.RECOVER, RestoreStep.PREPARE, step_started=NOW - READY_TIMEOUT - MINUTE),
             "ClusterNotReady",
             "No instance of orders was started",
             id="no Lease, no volume",
@@ -238,7 +238,7 @@ def test_the_steps_of_a_recovery() -> None:
                 RestoreStep.START,
                 hold=LIFTED,
                 target=replace(MADE, ready=False),
-                step_started=NOW - READY_WITHIN - MINUTE,
+                step_started=NOW - READY_TIMEOUT - MINUTE,
             ),
             "ClusterNotReady",
             "The data is restored",
@@ -264,7 +264,7 @@ def test_recovery_keeps_running_while_a_large_replica_is_cloned() -> None:
 
 def test_vanished_recovery_job_is_recreated() -> None:
     again = plan_restore(facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(None)))
-    assert (again.phase, again.jobs_made) == (Phase.RUNNING, 2)
+    assert (again.phase, again.jobs_created) == (Phase.RUNNING, 2)
 
 
 def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
@@ -349,7 +349,7 @@ def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
             id="name was taken meanwhile",
         ),
         pytest.param(
-            facts(step=RestoreStep.READY, target=replace(MADE, ready=False), step_started=NOW - READY_WITHIN - MINUTE),
+            facts(step=RestoreStep.READY, target=replace(MADE, ready=False), step_started=NOW - READY_TIMEOUT - MINUTE),
             "ClusterNotReady",
             "It is empty",
             id="never ready",
@@ -387,7 +387,7 @@ def test_failure_reports_the_state_of_the_data(given: RestoreFacts, reason: str,
 
 def test_vanished_verification_job_is_retried_a_limited_number_of_times() -> None:
     again = plan_restore(facts(step=RestoreStep.VERIFY, work=work(None)))
-    assert (again.phase, again.jobs_made, again.job_noted) == (Phase.RUNNING, 2, False)
+    assert (again.phase, again.jobs_created, again.job_noted) == (Phase.RUNNING, 2, False)
     assert plan_restore(facts(step=RestoreStep.VERIFY, work=work(None, made=3))).verdict.reason == "JobVanished"
 
 

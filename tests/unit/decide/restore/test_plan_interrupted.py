@@ -105,7 +105,7 @@ class World:
         plan = plan_restore(self.facts())
         moved = plan.step is not self.current()
         self.phase, self.steps, self.target_uid = plan.phase, dict(plan.steps), plan.note_target or self.target_uid
-        self.made, self.noted = (0, False) if moved else (plan.jobs_made, plan.job_noted)
+        self.made, self.noted = (0, False) if moved else (plan.jobs_created, plan.job_noted)
         if dies_after_status:
             return
         if plan.make_job and (self.job is None or self.job_step is not plan.make_job):

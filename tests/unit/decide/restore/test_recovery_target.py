@@ -16,7 +16,7 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.state import VolumeState
 from matriarch.backup.postgresql.recovery import plan as recovery_plan
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
-from matriarch.backup.postgresql.recovery.replay import NotReached, Replayed
+from matriarch.backup.postgresql.recovery.replay import NotReached, ReplayResult
 from matriarch.backup.postgresql.recovery.volume import _replay_to_target_or_end
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
@@ -24,7 +24,7 @@ from matriarch.decide.jobs import JobState
 from matriarch.decide.restore.facts import Mode, RestoreStep
 from matriarch.decide.restore.pitr import Archive, Route
 from matriarch.decide.restore.plan import plan_restore
-from matriarch.decide.restore.recovery_target import PATIENCE, SETTLED, is_settled, wait_for
+from matriarch.decide.restore.recovery_target import COMMIT_MARGIN, SOURCE_TIMEOUT, is_settled, wait_for
 from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.base import Store
@@ -41,8 +41,8 @@ TIME = RecoveryTarget(kind="time", value="2026-03-01T02:00:00Z")
     [
         pytest.param(-TICK, False, id="future target: refused by verification"),
         pytest.param(timedelta(0), True, id="now"),
-        pytest.param(PATIENCE, True, id="the source is silent"),
-        pytest.param(PATIENCE + TICK, False, id="the source may be lost"),
+        pytest.param(SOURCE_TIMEOUT, True, id="the source is silent"),
+        pytest.param(SOURCE_TIMEOUT + TICK, False, id="the source may be lost"),
     ],
 )
 def test_wait_for_the_source_is_bounded(later: timedelta, waits: bool) -> None:
@@ -53,8 +53,8 @@ def test_wait_for_the_source_is_bounded(later: timedelta, waits: bool) -> None:
 
 
 def test_target_settles_after_a_delay_because_commit_time_precedes_its_record() -> None:
-    assert not is_settled(NOW, NOW + SETTLED - TICK)
-    assert is_settled(NOW, NOW + SETTLED)
+    assert not is_settled(NOW, NOW + COMMIT_MARGIN - TICK)
+    assert is_settled(NOW, NOW + COMMIT_MARGIN)
 
 
 def test_no_job_is_created_before_the_source_confirms_the_target() -> None:
@@ -82,11 +82,11 @@ async def test_second_replay_ends_where_the_first_one_did(tmp_path: Path, ends: 
     settings = tmp_path / "postgresql.auto.conf"
     settings.write_text("restore_command = 'fetch'")
 
-    async def run() -> Replayed:
+    async def run() -> ReplayResult:
         runs.append(settings.read_text())
         if len(runs) == 1:
             raise NotReached("")
-        return Replayed(3, ends * SEGMENT_SIZE, None, ())
+        return ReplayResult(3, ends * SEGMENT_SIZE, None, ())
 
     route = Route(timeline=2, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
     plan = cast(
@@ -104,7 +104,7 @@ async def test_second_replay_ends_where_the_first_one_did(tmp_path: Path, ends: 
 
 
 async def test_target_is_not_considered_reached_without_confirmation_from_the_source(tmp_path: Path) -> None:
-    async def run() -> Replayed:
+    async def run() -> ReplayResult:
         raise NotReached("")
 
     plan = cast(

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from matriarch.decide.restore.recovery_window import BaseBackup
-from matriarch.decide.restore.wal_gaps import SETTLED, WalGap, condition, find_gaps
+from matriarch.decide.restore.wal_gaps import SETTLED_AFTER, WalGap, condition, find_gaps
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch
 
@@ -98,9 +98,9 @@ def test_find_gaps_reports_unrestorable_ranges(
 
 
 def test_segment_still_being_uploaded_is_not_a_gap() -> None:
-    files = stored(range(3, 20)) | {(1, 21): NOW - SETTLED / 2}
+    files = stored(range(3, 20)) | {(1, 21): NOW - SETTLED_AFTER / 2}
     assert find_gaps([base(5)], files, {}, NOW) == ()
-    assert find_gaps([base(5)], files, {}, NOW + SETTLED) != ()
+    assert find_gaps([base(5)], files, {}, NOW + SETTLED_AFTER) != ()
     late = stored([*range(3, 19), 20]) | {(1, 19): NOW}
     assert find_gaps([base(5)], late, {}, NOW) == ()
 

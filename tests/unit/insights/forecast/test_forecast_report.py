@@ -39,7 +39,7 @@ def test_a_new_instance_has_the_forecasts_of_the_cluster_but_none_of_its_volume(
     store = HistoryStore()
     write_past(store, "orders-2", NOW, days=4.5, volume=(GB, 10 * GB))
     result = forecasts(days=0.5, store=store)
-    assert [each.resource for each in result.forecasts] == ["connections", "transaction-ids"]
+    assert [forecast.resource for forecast in result.forecasts] == ["connections", "transaction-ids"]
     assert (result.disk, len(result.notes)) == (None, 1)
 
 

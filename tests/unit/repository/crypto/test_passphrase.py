@@ -119,11 +119,11 @@ def test_warnings() -> None:
 
 
 def test_backups_of_one_store_need_one_derivation(store: LocalDirectory, derivations: list[dict[str, object]]) -> None:
-    made = [add(store, age, key=manifest_reader.with_store_salt(store, parse(LINE))) for age in range(6, 0, -1)]
-    assert all(manifest_reader.is_authentic(store, manifest, [parse(LINE)]) for manifest in made)
+    backups = [add(store, age, key=manifest_reader.with_store_salt(store, parse(LINE))) for age in range(6, 0, -1)]
+    assert all(manifest_reader.is_authentic(store, manifest, [parse(LINE)]) for manifest in backups)
     assert len(derivations) == 1
     other = manifest_reader.wrap_for_store(store, parse(LINE + "!"), DEK)
-    assert other["salt"] != made[0].body.encryption.slots[0]["salt"]
+    assert other["salt"] != backups[0].body.encryption.slots[0]["salt"]
 
 
 def test_rotation_to_between_and_from_passphrases(store: LocalDirectory) -> None:

@@ -68,9 +68,9 @@ def load_script() -> ModuleType:
     spec = spec_from_file_location("matriarch_decrypt", SCRIPT)
     assert spec is not None
     assert spec.loader is not None
-    made = module_from_spec(spec)
-    spec.loader.exec_module(made)
-    return made
+    module = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
 
 
 def segments(timeline: int, *numbers: int) -> list[str]:

@@ -98,13 +98,13 @@ def test_key_pair_text_forms_are_parsed() -> None:
 
 
 def test_public_key_cannot_read_backups(store: LocalDirectory) -> None:
-    made = add(store, 1, key=PAIR.public)
+    backup = add(store, 1, key=PAIR.public)
     with pytest.raises(Refused, match="only the public key"):
-        manifest_reader.open_manifest(store, made, [PAIR.public])
-    assert manifest_reader.open_manifest(store, made, [PAIR]).dek is not None
+        manifest_reader.open_manifest(store, backup, [PAIR.public])
+    assert manifest_reader.open_manifest(store, backup, [PAIR]).dek is not None
     # A retry of the Job can confirm that its backup exists, but cannot read it.
-    own = manifest_reader.open_own(store, made, PAIR.public)
-    assert (own.body, own.dek, own.details.databases) == (made.body, None, ())
+    own = manifest_reader.open_own(store, backup, PAIR.public)
+    assert (own.body, own.dek, own.details.databases) == (backup.body, None, ())
     with pytest.raises(Refused):  # written with another key
         manifest_reader.open_own(store, add(store, 1), PAIR.public)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.topology.pglogical.compare.comparison import MOST_READS, judge
+from matriarch.topology.pglogical.compare.comparison import MAX_READS, judge
 from matriarch.topology.pglogical.compare.rows import Version, Versions
 
 A = Version(hash=1, xmin=10)
@@ -20,8 +20,8 @@ B = Version(hash=2, xmin=10)
         ([(A, None)] * 3, "divergent"),
         ([(A, A, B)] * 3, "divergent"),
         ([(A, B), (A, B), (Version(1, 11), B)], "unknown"),  # rewritten with the same values
-        ([(Version(n, n), Version(n - 1, n)) for n in range(MOST_READS)], "equal"),  # a busy counter
-        ([(Version(n, n), None) for n in range(MOST_READS)], "divergent"),
+        ([(Version(n, n), Version(n - 1, n)) for n in range(MAX_READS)], "equal"),  # a busy counter
+        ([(Version(n, n), None) for n in range(MAX_READS)], "divergent"),
     ],
 )
 def test_judge(reads: list[Versions], verdict: str) -> None:

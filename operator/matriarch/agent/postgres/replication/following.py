@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from matriarch.agent.postgres import files, processes, wal_files
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.session import AGENT_APPLICATION
 from matriarch.common.errors import Unavailable
@@ -27,7 +27,7 @@ from matriarch.postgres.timeline import Switch, WalPosition, dead_branches
 log = logging.getLogger(__name__)
 
 _POLL = 0.005
-_RELOADS = 0.05  # seconds allowed for the postmaster to reload its configuration
+_RELOAD_WAIT = 0.05  # seconds allowed for the postmaster to reload its configuration
 
 # Wait events of a startup process that has replayed all local WAL, without and with a WAL receiver.
 WAITS_FOR_WAL = ("RecoveryRetrieveRetryInterval", "RecoveryWalStream")
@@ -48,7 +48,7 @@ SELECT count(pg_terminate_backend(pid)) AS ended
 """  # noqa: S608 - only a constant is interpolated
 
 
-_SEND_AWAY = """
+_DISCONNECT_CLIENTS = """
 SELECT pid, CASE WHEN backend_type IN ('client backend', 'walsender') AND datid IS NOT NULL
                   AND coalesce(usename, '') <> 'postgres' AND coalesce(usename, '') !~ '^matriarch_'
                  THEN pg_terminate_backend(pid) END AS ended
@@ -146,7 +146,7 @@ class Following:
 
     async def contains_lsn(self, lsn: int) -> bool:
         """Return whether the local WAL contains the byte before `lsn`. Raise Unavailable if the disk times out."""
-        return await files.in_thread(DISK, wal_files.contains_lsn, self._handle.pg_wal, lsn)
+        return await files.in_thread(DISK_TIMEOUT, wal_files.contains_lsn, self._handle.pg_wal, lsn)
 
     async def wait_until_replayed(self, *, timeout: float = 10.0) -> None:
         """Wait until all WAL fetched from the source's archive has been replayed.
@@ -177,11 +177,11 @@ class Following:
         """
         if (postmaster := self._handle.postmaster()) is None:
             return
-        await asyncio.sleep(_RELOADS)
+        await asyncio.sleep(_RELOAD_WAIT)
         unlisted = processes.children(postmaster)
         async with files.ends_within(timeout, "a client session did not terminate"):
             while True:
-                rows = await self._handle.sessions.fetch("disconnect clients", _SEND_AWAY, timeout=timeout)
+                rows = await self._handle.sessions.fetch("disconnect clients", _DISCONNECT_CLIENTS, timeout=timeout)
                 known = {row["pid"] for row in rows}
                 unlisted = [p for p in unlisted if p.pid not in known and processes.alive(p)]
                 # The logger and background workers without a database, such as pg_partman's, are never listed.
@@ -213,10 +213,10 @@ class Following:
         end = await self.locate_lsn(row.lsn)
         if row.replayed == row.lsn:
             return end
-        return await files.in_thread(DISK, wal_files.without_gap, self._handle.pg_wal, end, row.replayed)
+        return await files.in_thread(DISK_TIMEOUT, wal_files.without_gap, self._handle.pg_wal, end, row.replayed)
 
     async def locate_lsn(self, lsn: int) -> WalPosition:
-        return await files.in_thread(DISK, wal_files.end_of_wal, self._handle.pg_wal, lsn)
+        return await files.in_thread(DISK_TIMEOUT, wal_files.end_of_wal, self._handle.pg_wal, lsn)
 
     async def _position(self) -> _Position:
         row = await self._handle.sessions.fetchrow("position", _POSITION, timeout=2.0)
@@ -239,13 +239,13 @@ class Following:
         Removing them restarts the standby. PostgreSQL may already have chosen such a timeline as its recovery target,
         and only a restart resets that. `here` must be the end of all local WAL.
         """
-        dead = dead_branches(await files.in_thread(DISK, wal_files.histories, self._handle.pg_wal), here, line)
+        dead = dead_branches(await files.in_thread(DISK_TIMEOUT, wal_files.histories, self._handle.pg_wal), here, line)
         if not dead:
             return False
         log.info("timelines %s are abandoned; restarting without their history files", ", ".join(map(str, dead)))
         if not await self._lifecycle.stop("fast", timeout):
             msg = "PostgreSQL did not stop, and it may still follow an abandoned timeline"
             raise Unavailable(msg)
-        await files.in_thread(DISK, wal_files.remove_histories, self._handle.pg_wal, dead)
+        await files.in_thread(DISK_TIMEOUT, wal_files.remove_histories, self._handle.pg_wal, dead)
         await self._lifecycle.start_standby(None, line=line, timeout=timeout)
         return True

@@ -17,7 +17,7 @@ import asyncpg
 from matriarch.agent.postgres import files, processes
 from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.facts import LogicalSlot
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.common.errors import Unavailable
 
 log = logging.getLogger(__name__)
@@ -131,7 +131,7 @@ class LogicalSlots:
         for name in names:
             slot = self._handle.paths.pgdata / "pg_replslot" / name
             with suppress(FileNotFoundError):
-                await files.in_thread(DISK, files.rename_durably, slot, slot.with_name(f"{name}.tmp"))
+                await files.in_thread(DISK_TIMEOUT, files.rename_durably, slot, slot.with_name(f"{name}.tmp"))
 
     async def drop_leftovers(self, *, timeout: float = 5.0) -> list[str]:
         """Drop the failover slots that a standby has left from its time as primary, and return their names.

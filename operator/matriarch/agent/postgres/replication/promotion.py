@@ -15,7 +15,7 @@ from pathlib import Path
 
 from matriarch.agent.postgres import files, processes, wal_files
 from matriarch.agent.postgres.facts import Promotion
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.replication.following import Following
 from matriarch.common.errors import Corrupt, Refused
@@ -25,8 +25,8 @@ from matriarch.postgres.lsn import format_lsn
 log = logging.getLogger(__name__)
 
 _POLL = 0.005  # seconds; pg_promote(true) would poll only every 100 ms
-_HINT = 0.5  # seconds to wait for standby.signal to disappear
-_WAKE_EVERY = 10  # polls between two wake-ups of the WAL summarizer
+_SIGNAL_FILE_TIMEOUT = 0.5  # seconds to wait for standby.signal to disappear
+_POLLS_PER_WAKE_UP = 10  # polls between two wake-ups of the WAL summarizer
 
 _STATE = """
 SELECT pg_is_in_recovery() AS in_recovery,
@@ -63,7 +63,8 @@ class Promoter:
                 await self._wait_for_end_of_recovery()
             polls = 0
             while state["in_recovery"]:
-                if polls % _WAKE_EVERY == 1:  # skip the first poll, because the promotion has usually finished by then
+                # Skip the first poll, because the promotion has usually finished by then.
+                if polls % _POLLS_PER_WAKE_UP == 1:
                     self._wake_summarizer()
                 state = await self._handle.sessions.fetchrow("promote", _STATE, timeout=timeout)
                 await asyncio.sleep(_POLL if state["in_recovery"] else 0)
@@ -74,7 +75,7 @@ class Promoter:
         if timeline != claim:
             msg = f"PostgreSQL was promoted to timeline {timeline} instead of {claim}; it must not accept writes"
             raise Corrupt(msg)
-        line = await files.in_thread(DISK, wal_files.read_history, self._handle.pg_wal, claim)
+        line = await files.in_thread(DISK_TIMEOUT, wal_files.read_history, self._handle.pg_wal, claim)
         if not line:
             msg = f"PostgreSQL is on timeline {claim} but has no history file for it; it must not accept writes"
             raise Corrupt(msg)
@@ -104,7 +105,7 @@ class Promoter:
 
         Polling a file is cheaper than polling by SQL, and the failover needs the CPU. The result is only a hint.
         """
-        end = asyncio.get_running_loop().time() + _HINT
+        end = asyncio.get_running_loop().time() + _SIGNAL_FILE_TIMEOUT
         while self._standby_signal.exists() and asyncio.get_running_loop().time() < end:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(_POLL)
 
@@ -115,4 +116,4 @@ class Promoter:
             msg = f"timeline {claim} cannot follow the local WAL's timeline {end.timeline}; claim a higher one"
             raise Refused(msg, reason="TimelineTaken")
         await self._following.drop_abandoned_timelines(end, (), timeout)
-        await files.in_thread(DISK, wal_files.write_tombstones, self._handle.pg_wal, end.timeline, claim)
+        await files.in_thread(DISK_TIMEOUT, wal_files.write_tombstones, self._handle.pg_wal, end.timeline, claim)

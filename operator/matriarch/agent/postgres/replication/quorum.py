@@ -23,8 +23,8 @@ from matriarch.decide.ha.fork import confirms_fork
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
 
 _POLL = 0.005
-_BREATH = 0.3  # seconds between two consecutive segment switches
-_PATIENCE = 0.5  # seconds within which a healthy standby flushes a record
+_SWITCH_INTERVAL = 0.3  # seconds between two consecutive segment switches
+_FLUSH_TIMEOUT = 0.5  # seconds within which a healthy standby flushes a record
 
 _RECORD = "SELECT (pg_logical_emit_message(false, 'matriarch', '', true) - '0/0')::bigint AS lsn"
 
@@ -121,7 +121,7 @@ class Quorum:
 
         Slower standbys get a short grace period, because terminating a healthy stream costs more than the wait.
         """
-        end = asyncio.get_running_loop().time() + min(_PATIENCE, timeout)
+        end = asyncio.get_running_loop().time() + min(_FLUSH_TIMEOUT, timeout)
         while True:
             now = await self._queries.replication(timeout=timeout)
             passed = {s.pid for s in now if s.pid in senders and s.flush_lsn >= lsn}
@@ -179,7 +179,7 @@ class Quorum:
         """
         for _ in range(await self.retained_bytes() // SEGMENT_SIZE):
             await self.switch_segment()
-            await asyncio.sleep(_BREATH)
+            await asyncio.sleep(_SWITCH_INTERVAL)
 
     async def retained_bytes(self) -> int:
         """Return how many bytes the WAL must advance before the current segment can be removed."""

@@ -137,13 +137,13 @@ class PhysicalSlots:
 
         `allowed` maps each application name to the IP address of its Pod.
         """
-        found = foreign_senders(await self._queries.replication(timeout=timeout), allowed)
-        for sender in found:
+        senders = foreign_senders(await self._queries.replication(timeout=timeout), allowed)
+        for sender in senders:
             log.warning("terminating the WAL sender of %s from %s", sender.application_name, sender.address)
             await self._handle.sessions.fetch(
                 "terminate a WAL sender", "SELECT pg_terminate_backend($1)", sender.pid, timeout=timeout
             )
-        return found
+        return senders
 
 
 def foreign_senders(senders: Iterable[WalSender], allowed: Mapping[str, str]) -> list[WalSender]:

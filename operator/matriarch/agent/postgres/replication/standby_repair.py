@@ -16,7 +16,7 @@ import asyncpg
 
 from matriarch.agent.postgres import files, processes, wal_files
 from matriarch.agent.postgres.datadir import DataDirectory
-from matriarch.agent.postgres.handle import DISK, ServerHandle
+from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.replication.following import WAITS_FOR_WAL
 from matriarch.agent.postgres.replication.quorum import Quorum
@@ -97,8 +97,8 @@ class StandbyRepair:
     def context_switches(self) -> tuple[int, int] | None:
         """Return the postmaster's PID and context switch count, or None if the count is unavailable."""
         pid = self._handle.postmaster()
-        found = None if pid is None else processes.context_switches(pid)
-        return None if pid is None or found is None else (pid, found)
+        switches = None if pid is None else processes.context_switches(pid)
+        return None if pid is None or switches is None else (pid, switches)
 
     def resume_postmaster(self) -> None:
         """Send SIGCONT to a postmaster that a signal has stopped. Raise Unavailable if there is no postmaster."""
@@ -113,13 +113,13 @@ class StandbyRepair:
 
         Return False if the old one is still running after `timeout` seconds.
         """
-        found = [processes.read_process(pid) for pid in self._handle.children(processes.is_walreceiver)]
-        for process in found:
+        receivers = [processes.read_process(pid) for pid in self._handle.children(processes.is_walreceiver)]
+        for process in receivers:
             if process is not None:
                 with suppress(ProcessLookupError):
                     os.kill(process.pid, signal.SIGTERM)
         end = asyncio.get_running_loop().time() + timeout
-        while any(processes.alive(p) for p in found):
+        while any(processes.alive(p) for p in receivers):
             if asyncio.get_running_loop().time() >= end:
                 return False
             await asyncio.sleep(0.02)
@@ -139,8 +139,8 @@ class StandbyRepair:
 
         This works even if the server does not respond.
         """
-        found = self._handle.children(processes.is_startup)
-        return (processes.title(found[0]), processes.cpu_seconds(found[0])) if found else ("", 0.0)
+        pids = self._handle.children(processes.is_startup)
+        return (processes.title(pids[0]), processes.cpu_seconds(pids[0])) if pids else ("", 0.0)
 
     async def release_retained_wal(self, *, timeout: float = 60.0) -> None:
         """On a standby, release the WAL retained for other members and for summaries, then force a restartpoint.
@@ -177,7 +177,9 @@ class StandbyRepair:
         # Consider every slot, including synchronized logical slots and the slot of a running backup.
         row = await self._handle.sessions.fetchrow("WAL retained by slots", _KEPT_FROM, timeout=5.0)
         kept = parse_lsn(row["kept"]) if row["kept"] else control.redo
-        removed = await files.in_thread(DISK, wal_files.remove_archived, self._handle.pg_wal, min(control.redo, kept))
+        removed = await files.in_thread(
+            DISK_TIMEOUT, wal_files.remove_archived, self._handle.pg_wal, min(control.redo, kept)
+        )
         if removed:
             log.warning("removed %d archived WAL files that are no longer needed", removed)
 
@@ -211,4 +213,4 @@ class StandbyRepair:
 
     async def oldest_wal_lsn(self) -> int:
         """Return the LSN at which the oldest segment in pg_wal begins. Earlier WAL has been removed."""
-        return await files.in_thread(DISK, wal_files.oldest_lsn, self._handle.pg_wal)
+        return await files.in_thread(DISK_TIMEOUT, wal_files.oldest_lsn, self._handle.pg_wal)

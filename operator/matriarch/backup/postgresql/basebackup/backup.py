@@ -57,7 +57,7 @@ from matriarch.repository.pipeline import is_whole
 from matriarch.repository.stores.base import Store, clock_warnings
 from matriarch.sql.server import ServerFacts, Session, not_the_primary
 
-_SHOWN = 10  # Number of bad pages that the manifest's warnings name. The map lists all of them.
+_MAX_LISTED_PAGES = 10  # Number of bad pages that the manifest's warnings name. The map lists all of them.
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +75,7 @@ class _Plan:
 
 async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
     """Make the backup and return its manifest, which includes any warnings. Raises MatriarchError."""
-    if (done := await asyncio.to_thread(_finished, request)) is not None:
+    if (done := await asyncio.to_thread(_find_completed_attempt, request)) is not None:
         return done
     chosen = request.chosen
     name = names.attempt_of(chosen) if chosen else BackupName(datetime.now(UTC), names.new_id())
@@ -94,7 +94,7 @@ async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
         raise
 
 
-def _finished(request: PhysicalBackupRequest) -> OpenedManifest | None:
+def _find_completed_attempt(request: PhysicalBackupRequest) -> OpenedManifest | None:
     """Return the manifest of an earlier attempt that completed and still has all its objects, or None."""
     chosen = request.chosen
     store = request.store
@@ -162,7 +162,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
             body = _body(
                 request, name, started, begun, sealing, contents, stored_map, read, ended.stop_lsn, files, of_it
             )
-            body = _add_warnings(body, [*off, *tree.skipped[:_SHOWN]], contents)
+            body = _add_warnings(body, [*off, *tree.skipped[:_MAX_LISTED_PAGES]], contents)
             details = Details(sections=(), databases=databases, role_passwords=True)
             return await in_thread(
                 lambda: complete(
@@ -188,7 +188,7 @@ async def _choose_parent(
         return None, None
     request.tracker.step("Connecting")
     request.tracker.note = "waiting for WAL summaries"
-    found = await find_base(
+    parent = await find_base(
         session,
         begun,
         store=request.store,
@@ -197,9 +197,9 @@ async def _choose_parent(
         max_increments=request.max_increments,
         stop=request.stop,
     )
-    if isinstance(found, ParentBackup):
-        return found, found.lineage
-    return None, Lineage(type="full", because=found.because)
+    if isinstance(parent, ParentBackup):
+        return parent, parent.lineage
+    return None, Lineage(type="full", because=parent.because)
 
 
 def _has_parent(store: Store, base: ParentBackup | None) -> bool:
@@ -210,7 +210,11 @@ def _plan(request: PhysicalBackupRequest, tree: Tree, base: ParentBackup | None,
     files = sorted(tree.files, key=order)
     if base is None:
         return _Plan(tuple(files))
-    deltas = {d.file.path: d for f in files if (d := plan_relation_delta(f, base.files, base.changes, segment_blocks))}
+    deltas = {
+        delta.file.path: delta
+        for f in files
+        if (delta := plan_relation_delta(f, base.files, base.changes, segment_blocks))
+    }
     others = {f.path: f for f in files if f.path not in deltas}
     compared = [f for f in others.values() if not is_logged(f.path)]
     same = find_unchanged(request.pgdata, compared, base.files, request.stop.check)
@@ -233,45 +237,56 @@ def _sealing(request: PhysicalBackupRequest, name: BackupName, facts: ServerFact
 
 def _contents(name: BackupName, tree: Tree, plan: _Plan, rounds: Iterable[PackedFiles], stop_lsn: int) -> FileMap:
     rounds = tuple(rounds)
-    pieces: dict[str, list[Piece]] = {}
-    found: dict[str, DataFile] = {}
-    for part in (p for r in rounds for p in r.parts):
-        found[part.file.path] = part.file
-        some = pieces.setdefault(part.file.path, [])
-        if part.piece.size:
-            some.append(part.piece)
-    deltas = {d.file.path: d for d in plan.deltas}
-    # Files with no pages to read were never opened. If one was dropped in the meantime, replay drops it again.
-    found |= {path: d.file for path, d in deltas.items() if not len(d.pages)}
-    found |= {path: file for path, (file, _) in plan.same.items()}
-    files = []
-    for path in sorted(found):
-        file = found[path]
-        of_it = tuple(sorted(pieces.get(path, ()), key=lambda p: p.offset))
-        made = File(path=path, size=of_it[-1].end if of_it else 0, mtime=file.mtime, mode=file.mode, pieces=of_it)
-        if (delta := deltas.get(path)) is not None:
-            # Use the size from the directory walk. If the file was truncated since, replay truncates it again.
-            made = replace(made, size=file.size, inherits=delta.inherits)
-        elif path in plan.same:
-            made = replace(made, size=file.size, inherits=file.size, sha256=plan.same[path][1].sha256)
-        files.append(made)
-    findings = [f for r in rounds for f in r.findings]
-    bad = [page for f in findings for page in f.bad]
-    # Only pages written during the backup are exempt from the checksum. An LSN after its end means corruption.
-    bad += [
-        f"near {f.newest_in}: a page has LSN {format_lsn(f.newest)}, which is after the end of the backup"
-        for f in findings
-        if f.newest > stop_lsn
-    ]
-    stored = {number: pack for r in rounds for number, pack in r.packs.items()}
+    stored = {number: pack for packed in rounds for number, pack in packed.packs.items()}
     return FileMap(
-        version=INCREMENTAL if deltas or plan.same else VERSION,
+        version=INCREMENTAL if plan.deltas or plan.same else VERSION,
         backup=name.id,
-        directories=tuple(Directory(path=f.path, mode=f.mode) for f in tree.folders),
-        files=tuple(files),
+        directories=tuple(Directory(path=folder.path, mode=folder.mode) for folder in tree.folders),
+        files=_file_entries(plan, rounds),
         packs=tuple(stored[number] for number in range(len(stored))),
-        bad_pages=tuple(sorted(bad)),
+        bad_pages=_bad_pages(rounds, stop_lsn),
     )
+
+
+def _file_entries(plan: _Plan, rounds: Iterable[PackedFiles]) -> tuple[File, ...]:
+    """Describe each file by its stored pieces and by what it inherits from the parent backup."""
+    pieces: dict[str, list[Piece]] = {}
+    files: dict[str, DataFile] = {}
+    for packed in rounds:
+        for part in packed.parts:
+            files[part.file.path] = part.file
+            if part.piece.size:
+                pieces.setdefault(part.file.path, []).append(part.piece)
+    deltas = {delta.file.path: delta for delta in plan.deltas}
+    # Files with no pages to read were never opened. If one was dropped in the meantime, replay drops it again.
+    files |= {path: delta.file for path, delta in deltas.items() if not len(delta.pages)}
+    files |= {path: file for path, (file, _) in plan.same.items()}
+
+    entries = []
+    for path in sorted(files):
+        file = files[path]
+        stored = tuple(sorted(pieces.get(path, ()), key=lambda piece: piece.offset))
+        entry = File(path=path, size=stored[-1].end if stored else 0, mtime=file.mtime, mode=file.mode, pieces=stored)
+        if path in deltas:
+            # Use the size from the directory walk. If the file was truncated since, replay truncates it again.
+            entry = replace(entry, size=file.size, inherits=deltas[path].inherits)
+        elif path in plan.same:
+            _, in_parent = plan.same[path]
+            entry = replace(entry, size=file.size, inherits=file.size, sha256=in_parent.sha256)
+        entries.append(entry)
+    return tuple(entries)
+
+
+def _bad_pages(rounds: Iterable[PackedFiles], stop_lsn: int) -> tuple[str, ...]:
+    bad: list[str] = []
+    for packed in rounds:
+        for findings in packed.findings:
+            bad += findings.bad
+            # Only pages written during the backup are exempt from the checksum. An LSN after its end means corruption.
+            if findings.newest > stop_lsn:
+                lsn = format_lsn(findings.newest)
+                bad.append(f"near {findings.newest_in}: a page has LSN {lsn}, which is after the end of the backup")
+    return tuple(sorted(bad))
 
 
 def _body(
@@ -335,7 +350,7 @@ def _add_warnings(body: Body, warnings: list[str], contents: FileMap) -> Body:
     if body.physical is not None and body.physical.pages == "off":
         warnings.append("Data checksums are disabled on the server, so its pages were not checked for corruption.")
     if contents.bad_pages:
-        some = "; ".join(contents.bad_pages[:_SHOWN])
+        some = "; ".join(contents.bad_pages[:_MAX_LISTED_PAGES])
         warnings.append(
             f"Suspect: {len(contents.bad_pages)} pages failed checksum verification ({some}). The backup is "
             "kept but does not count as a good backup; check the server's disk."

@@ -12,7 +12,7 @@ import struct
 import google_crc32c
 
 SIZE = 8192
-_FIRST, _LAST = 200, 508  # Bounds on the size of ControlFileData, which fits in one 512-byte sector.
+_MIN_SIZE, _MAX_SIZE = 200, 508  # Bounds on the size of ControlFileData, which fits in one 512-byte sector.
 
 
 def is_whole(data: bytes) -> bool:
@@ -32,7 +32,7 @@ def with_identifier(data: bytes, identifier: int) -> bytes:
 def _sum_at(data: bytes) -> int | None:
     if len(data) != SIZE:
         return None
-    for position in range(_FIRST, _LAST, 4):
+    for position in range(_MIN_SIZE, _MAX_SIZE, 4):
         if google_crc32c.value(data[:position]) == _word(data, position):
             return position
     return None

@@ -26,14 +26,14 @@ import numpy as np
 
 from matriarch.backup.postgresql.basebackup.exclude import is_logged, relation
 from matriarch.backup.postgresql.basebackup.file_map import File, FileMap
-from matriarch.backup.postgresql.basebackup.objects import FRAME
-from matriarch.backup.postgresql.basebackup.pack_plan import PACK, DataFile, FileRange
+from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES
+from matriarch.backup.postgresql.basebackup.pack_plan import PACK_BYTES, DataFile, FileRange
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
 from matriarch.backup.postgresql.basebackup.safe_open import open_inside
 from matriarch.backup.postgresql.basebackup.wal_summaries import Changes, Pages
 
-_SMALLEST_PACK = 4 << 20  # bytes
-_NEARLY = 0.9  # If more than this fraction of a file's pages must be read, the whole file is read.
+_MIN_PACK_BYTES = 4 << 20  # bytes
+_WHOLE_FILE_THRESHOLD = 0.9  # If more than this fraction of a file's pages must be read, the whole file is read.
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +92,7 @@ def plan_relation_delta(
         kept = min(kept, max(0, fork.limit - first))
         touched = fork.pages(first, first + kept) - np.uint32(first)
     pages = np.concatenate((touched, np.arange(kept, total, dtype=np.uint32)))
-    if not kept or len(pages) > _NEARLY * total:
+    if not kept or len(pages) > _WHOLE_FILE_THRESHOLD * total:
         return None
     return Delta(found, pages, kept * PAGE)
 
@@ -114,7 +114,7 @@ def find_unchanged(
 
 def _sha256(root: Path, path: str, size: int) -> str | None:
     digest = hashlib.sha256()
-    buffer = memoryview(bytearray(min(FRAME, size)))
+    buffer = memoryview(bytearray(min(FRAME_BYTES, size)))
     done = 0
     try:
         with os.fdopen(open_inside(root, path), "rb", buffering=0) as file:
@@ -131,11 +131,11 @@ def _sha256(root: Path, path: str, size: int) -> str | None:
 def balanced_pack_size(deltas: Iterable[Delta], workers: int) -> int:
     """Return a pack size that gives each worker an equal share of the pages, unless they are very few. Pure."""
     pages = sum(len(delta.pages) for delta in deltas)
-    rounds = max(1, math.ceil(pages * PAGE / PACK / workers))
-    return max(_SMALLEST_PACK, math.ceil(pages / (rounds * workers)) * PAGE)
+    rounds = max(1, math.ceil(pages * PAGE / PACK_BYTES / workers))
+    return max(_MIN_PACK_BYTES, math.ceil(pages / (rounds * workers)) * PAGE)
 
 
-def split_into_packs(deltas: Iterable[Delta], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
+def split_into_packs(deltas: Iterable[Delta], limit: int = PACK_BYTES) -> Iterator[tuple[FileRange, ...]]:
     """Divide the pages of the deltas into packs of at most `limit` bytes, a multiple of the page size. Pure."""
     held: list[FileRange] = []
     remaining = limit // PAGE

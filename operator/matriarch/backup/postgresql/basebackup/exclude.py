@@ -69,8 +69,8 @@ def includes_contents(folder: str) -> bool:
     return folder not in EMPTIED and not folder.rpartition("/")[2].startswith("pgsql_tmp")
 
 
-def is_excluded(path: str, is_there: Callable[[str], bool]) -> bool:
-    """Return whether a file is excluded. `is_there` reports whether another path exists."""
+def is_excluded(path: str, exists: Callable[[str], bool]) -> bool:
+    """Return whether a file is excluded. `exists` reports whether another path exists."""
     folder, _, name = path.rpartition("/")
     if not folder and (name in _FILES or name.startswith(".s.PGSQL.")):
         return True
@@ -80,4 +80,4 @@ def is_excluded(path: str, is_there: Callable[[str], bool]) -> bool:
         return True
     part = relation(path)
     # Recovery resets an unlogged relation from its init fork.
-    return part is not None and part.fork != "init" and is_there(f"{folder}/{part.node}_init")
+    return part is not None and part.fork != "init" and exists(f"{folder}/{part.node}_init")

@@ -145,13 +145,13 @@ class FileMap:
     def from_json(cls, text: bytes, *, backup: str) -> Self:
         """Parse and validate a map. Raises Corrupt (ManifestCorrupt) if it is invalid."""
         try:
-            found = decode(cls, json.loads(text))
-            found.check(backup)
+            file_map = decode(cls, json.loads(text))
+            file_map.check(backup)
         except ValueError as error:
             raise Corrupt(
                 f"The file map of backup {backup} is invalid: {error}.", reason=Reason.MANIFEST_CORRUPT
             ) from None
-        return found
+        return file_map
 
     def check(self, backup: str) -> None:
         """Raise ValueError if the map is inconsistent. A restore trusts it, so no path may escape the directory."""
@@ -192,8 +192,8 @@ class FileMap:
 
     def by_pack(self) -> Mapping[int, tuple[tuple[File, Piece], ...]]:
         """Return the pieces of each pack, in their order within the pack."""
-        found: dict[int, list[tuple[File, Piece]]] = {}
+        pieces: dict[int, list[tuple[File, Piece]]] = {}
         for file in self.files:
             for piece in file.pieces:
-                found.setdefault(piece.pack, []).append((file, piece))
-        return {number: tuple(sorted(some, key=lambda fp: fp[1].at)) for number, some in found.items()}
+                pieces.setdefault(piece.pack, []).append((file, piece))
+        return {number: tuple(sorted(some, key=lambda fp: fp[1].at)) for number, some in pieces.items()}

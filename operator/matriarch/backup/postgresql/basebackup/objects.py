@@ -23,7 +23,7 @@ from matriarch.repository.manifest import object_context
 from matriarch.repository.manifest_body import Encryption, Origin
 from matriarch.repository.stores.base import Store
 
-FRAME = 1 << 20  # Maximum bytes of plaintext in a frame.
+FRAME_BYTES = 1 << 20  # Maximum bytes of plaintext in a frame.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +89,7 @@ class ObjectWriter:
         self._upload.abort()  # This does nothing after `finish`.
 
     def write(self, frame: bytes | memoryview) -> None:
-        """Compress and store one frame of at most FRAME bytes."""
+        """Compress and store one frame of at most FRAME_BYTES bytes."""
         self.write_compressed(self._compressor.compress(frame), len(frame))
 
     def compress(self, frame: memoryview) -> bytes:
@@ -134,9 +134,9 @@ class _Source:
         self._held = b""
         self._at = 0
 
-    def _opened(self, store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iterator[bytes]:
-        opener = Opener(sealing.dek, context=sealing.context(wanted.path, role)) if sealing.dek is not None else None
-        with store.read(wanted.path) as incoming:
+    def _opened(self, store: Store, pack: Pack, sealing: Sealing, role: str) -> Iterator[bytes]:
+        opener = Opener(sealing.dek, context=sealing.context(pack.path, role)) if sealing.dek is not None else None
+        with store.read(pack.path) as incoming:
             for piece in incoming:
                 self.digest.update(piece)
                 self.size += len(piece)
@@ -147,8 +147,8 @@ class _Source:
         if opener is not None:
             yield opener.finish()
             assert opener.header is not None
-            if opener.header.object_id != wanted.object_id:
-                raise damaged_object_error(wanted.path, "its object ID does not match the backup")
+            if opener.header.object_id != pack.object_id:
+                raise damaged_object_error(pack.path, "its object ID does not match the backup")
 
     def read(self, size: int = -1) -> bytes:
         while self._at >= len(self._held):
@@ -162,23 +162,23 @@ class _Source:
         return part
 
 
-def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iterator[memoryview]:
+def read_object(store: Store, pack: Pack, sealing: Sealing, role: str) -> Iterator[memoryview]:
     """Yield the object's content in chunks, each authenticated and valid until the next one is requested.
 
     The object is known to be complete, with no extra data, only when the iterator ends without an error. Raises Corrupt
     (ObjectCorrupt, ObjectMissing), naming the object.
     """
-    source = _Source(store, wanted, sealing, role)
-    buffer = memoryview(bytearray(FRAME))
+    source = _Source(store, pack, sealing, role)
+    buffer = memoryview(bytearray(FRAME_BYTES))
     size = 0
     try:
         reader = zstandard.ZstdDecompressor(max_window_size=1 << 23).stream_reader(
-            cast(IO[bytes], source), read_size=FRAME, read_across_frames=True
+            cast(IO[bytes], source), read_size=FRAME_BYTES, read_across_frames=True
         )
         while count := reader.readinto(buffer):
             size += count
-            if size > wanted.size:
-                raise damaged_object_error(wanted.path, f"its content exceeds the expected {wanted.size} bytes")
+            if size > pack.size:
+                raise damaged_object_error(pack.path, f"its content exceeds the expected {pack.size} bytes")
             yield buffer[:count]
     except (Corrupt, Refused, zstandard.ZstdError) as error:
         reason = getattr(error, "reason", None)
@@ -187,18 +187,18 @@ def read_object(store: Store, wanted: Pack, sealing: Sealing, role: str) -> Iter
         if isinstance(error, Refused) and reason not in (Reason.WRONG_KEY, Reason.VERSION_UNSUPPORTED):
             raise  # The error came from the store.
         # The map is authentic and has the right key and version, so an object that contradicts it was altered.
-        raise damaged_object_error(wanted.path, str(error)) from error
-    if source.size != wanted.stored_size:
-        raise damaged_object_error(wanted.path, f"it has {source.size} bytes instead of {wanted.stored_size}")
-    if source.digest.hexdigest() != wanted.stored_sha256:
-        raise damaged_object_error(wanted.path, "its SHA-256 does not match the backup")
-    if size != wanted.size:
-        raise damaged_object_error(wanted.path, f"its content has {size} bytes instead of {wanted.size}")
+        raise damaged_object_error(pack.path, str(error)) from error
+    if source.size != pack.stored_size:
+        raise damaged_object_error(pack.path, f"it has {source.size} bytes instead of {pack.stored_size}")
+    if source.digest.hexdigest() != pack.stored_sha256:
+        raise damaged_object_error(pack.path, "its SHA-256 does not match the backup")
+    if size != pack.size:
+        raise damaged_object_error(pack.path, f"its content has {size} bytes instead of {pack.size}")
 
 
 class DamagedObject(Corrupt):
     """A failed check whose message already names the object."""
 
 
-def damaged_object_error(path: str, why: str) -> DamagedObject:
-    return DamagedObject(f"{path}: {why}", reason=Reason.OBJECT_CORRUPT)
+def damaged_object_error(path: str, cause: str) -> DamagedObject:
+    return DamagedObject(f"{path}: {cause}", reason=Reason.OBJECT_CORRUPT)

@@ -1,7 +1,7 @@
 """Assign files to packs of about equal size, by grouping small files and splitting large ones. Pure.
 
-The files are taken in order, up to `PACK` bytes per pack. A file that is larger than that spans several packs, so that
-all workers get a similar load whatever the file sizes are.
+The files are taken in order, up to `PACK_BYTES` bytes per pack. A file that is larger than that spans several packs, so
+that all workers get a similar load whatever the file sizes are.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import numpy as np
 import numpy.typing as npt
 
-PACK = 64 << 20  # Maximum bytes of file data in one pack.
+PACK_BYTES = 64 << 20  # Maximum bytes of file data in one pack.
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class FileRange:
     pages: npt.NDArray[np.uint32] | None = field(default=None, compare=False)
 
 
-def packs(files: Iterable[DataFile], limit: int = PACK) -> Iterator[tuple[FileRange, ...]]:
+def packs(files: Iterable[DataFile], limit: int = PACK_BYTES) -> Iterator[tuple[FileRange, ...]]:
     """Divide the files into packs of at most `limit` bytes. Only a file that is larger than `limit` is split.
 
     `limit` must be a multiple of the page size, so that no page is split.

@@ -18,13 +18,13 @@ from typing import Any
 from matriarch.backup.postgresql.basebackup import stripes
 from matriarch.backup.postgresql.basebackup.exclude import relation
 from matriarch.backup.postgresql.basebackup.file_map import Piece, pack_runs
-from matriarch.backup.postgresql.basebackup.objects import FRAME, ObjectWriter
+from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES, ObjectWriter
 from matriarch.backup.postgresql.basebackup.pack_plan import DataFile, FileRange
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE, PageCheckResult, check
 from matriarch.backup.postgresql.basebackup.safe_open import open_inside
 
-_LOOKS = 5  # Times a page is re-read before it counts as bad. The server may be writing it.
-_PAUSE = 0.02  # Seconds between re-reads. An 8 KiB write takes far less.
+_MAX_REREADS = 5  # Times a page is re-read before it counts as bad. The server may be writing it.
+_REREAD_DELAY = 0.02  # Seconds between re-reads. An 8 KiB write takes far less.
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class Part:
 
 
 @dataclass(slots=True)
-class _Growing:
+class _OpenPart:
     stretch: FileRange
     at: int
     digest: Any = field(default_factory=hashlib.sha256)
@@ -69,7 +69,7 @@ class _Growing:
 class _Span:
     """A part of the current frame, and where it was read from."""
 
-    growing: _Growing
+    growing: _OpenPart
     start: int
     size: int
     position: int  # Offset in the file.
@@ -101,7 +101,7 @@ class PackReader:
         self._root = root
         self._rule = rule
         self._progress = progress
-        self._frame = memoryview(bytearray(FRAME))
+        self._frame = memoryview(bytearray(FRAME_BYTES))
         self._stripe_buffer = bytearray()  # allocated on first use
         self._fill = 0
         self._spans: list[_Span] = []
@@ -116,7 +116,7 @@ class PackReader:
         parts = []
         at = 0
         for stretch in stretches:
-            growing = _Growing(stretch, at)
+            growing = _OpenPart(stretch, at)
             try:
                 fd = open_inside(self._root, stretch.file.path)
             except FileNotFoundError:
@@ -164,14 +164,14 @@ class PackReader:
         parts = []
         for index, stripe in enumerate(found):
             while stripe.frames:
-                sink.write_compressed(stripe.frames.pop(0), FRAME)
-                self._progress(FRAME)
+                sink.write_compressed(stripe.frames.pop(0), FRAME_BYTES)
+                self._progress(FRAME_BYTES)
             at = index * stripes.STRIPE
             piece = Piece(pack=number, at=at, offset=stretch.offset + at, size=stripes.STRIPE, sha256=stripe.sha256)
             parts.append(Part(stretch.file, piece))
         return parts
 
-    def _read_one(self, fd: int, growing: _Growing, sink: ObjectWriter) -> int:
+    def _read_one(self, fd: int, growing: _OpenPart, sink: ObjectWriter) -> int:
         stretch = growing.stretch
         part = relation(stretch.file.path) if self._rule is not None else None
         first = part.segment * self._rule.segment_blocks if part is not None and self._rule is not None else -1
@@ -182,9 +182,9 @@ class PackReader:
             position = begin
             left = length
             while left:
-                if self._fill == FRAME:
+                if self._fill == FRAME_BYTES:
                     self._flush(sink)
-                buffer = self._frame[self._fill : self._fill + min(left, FRAME - self._fill)]
+                buffer = self._frame[self._fill : self._fill + min(left, FRAME_BYTES - self._fill)]
                 count = os.preadv(fd, [buffer], position)
                 if not count:
                     return total  # The file was truncated.
@@ -220,18 +220,18 @@ class PackReader:
                     owner[span.start // PAGE + n] = span
         if not owner:
             return
-        found = check(self._frame[: len(blocks) * PAGE], blocks, rule.start_lsn)
-        self.findings.add(found, owner[next(iter(owner))].growing.stretch.file.path)
-        for index in found.bad:
-            self._look_again(index, blocks[index], owner[index], rule)
+        result = check(self._frame[: len(blocks) * PAGE], blocks, rule.start_lsn)
+        self.findings.add(result, owner[next(iter(owner))].growing.stretch.file.path)
+        for index in result.bad:
+            self._reread_page(index, blocks[index], owner[index], rule)
 
-    def _look_again(self, index: int, block: int, span: _Span, rule: PageRule) -> None:
+    def _reread_page(self, index: int, block: int, span: _Span, rule: PageRule) -> None:
         """Re-read a page until it verifies, or else record it as bad. The backup stores the last version read."""
         page = self._frame[index * PAGE : (index + 1) * PAGE]
         position = span.position + index * PAGE - span.start
         path = span.growing.stretch.file.path
-        for _ in range(_LOOKS):
-            time.sleep(_PAUSE)
+        for _ in range(_MAX_REREADS):
+            time.sleep(_REREAD_DELAY)
             fresh = bytearray(PAGE)
             try:
                 with os.fdopen(open_inside(self._root, path), "rb", buffering=0) as file:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import zstandard
 
 from matriarch.backup.postgresql.basebackup.file_map import FileMap, Pack, Piece
-from matriarch.backup.postgresql.basebackup.objects import FRAME, ObjectWriter, Sealing
+from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES, ObjectWriter, Sealing
 from matriarch.backup.postgresql.basebackup.pack_plan import DataFile, FileRange
 from matriarch.backup.postgresql.basebackup.pack_reader import PackReader, PageFindings, PageRule, Part
 from matriarch.backup.postgresql.basebackup.session import BackupStart
@@ -99,8 +99,8 @@ class PackWorkers:
         with ObjectWriter(
             self._request.store, path, context, self._sealing, self._compressor(), estimate=len(text)
         ) as writer:
-            for at in range(0, len(text), FRAME):
-                writer.write(text[at : at + FRAME])
+            for at in range(0, len(text), FRAME_BYTES):
+                writer.write(text[at : at + FRAME_BYTES])
             pack = finished(writer)
         return DataObject(
             path=path,
@@ -116,7 +116,7 @@ class PackWorkers:
     def writer(self, number: int, compressor: zstandard.ZstdCompressor) -> ObjectWriter:
         path = self._sealing.pack(number)
         context = self._sealing.context(path, "pack")
-        return ObjectWriter(self._request.store, path, context, self._sealing, compressor, estimate=FRAME)
+        return ObjectWriter(self._request.store, path, context, self._sealing, compressor, estimate=FRAME_BYTES)
 
     def _compressor(self) -> zstandard.ZstdCompressor:
         return zstandard.ZstdCompressor(level=self._request.level, write_checksum=True)

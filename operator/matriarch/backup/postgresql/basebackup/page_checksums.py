@@ -50,9 +50,9 @@ def checksums(
         raise ValueError(f"{len(pages)} bytes are not {len(blocks)} pages")
     if library is not None:
         numbers = np.ascontiguousarray(blocks, dtype=np.uint32)
-        found = np.empty(len(numbers), dtype=np.uint16)
-        library.matriarch_checksums(pages.ctypes.data, len(numbers), numbers.ctypes.data, found.ctypes.data)
-        return found
+        result = np.empty(len(numbers), dtype=np.uint16)
+        library.matriarch_checksums(pages.ctypes.data, len(numbers), numbers.ctypes.data, result.ctypes.data)
+        return result
     words = pages.view("<u4").reshape(-1, PAGE // 4 // _LANES, _LANES)
     # Copy the data so that each row is contiguous across all pages. In place, the 8 KiB stride would hit the same few
     # cache lines.

@@ -47,9 +47,9 @@ from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Session
 
 _MAX_CANDIDATES = 5  # Number of newest backups to consider, each with its whole chain.
-_PATIENCE = 75.0  # Seconds to wait without progress. An idle WAL summarizer sleeps for up to 30.
-_AT_MOST = 900.0
-_SOON = 5.0
+_STALL_TIMEOUT = 75.0  # Seconds to wait without progress. An idle WAL summarizer sleeps for up to 30.
+_MAX_WAIT = 900.0
+_SHORT_WAIT = 5.0
 _MIN_VERSION = 170000  # The first server version with summarize_wal.
 _POLL_SECONDS = 0.01, 0.5  # a checkpoint wakes the summarizer, so its file usually appears at once
 
@@ -97,8 +97,8 @@ async def find_base(
         checksums=begun.checksums,
     )
     known = await asyncio.to_thread(ManifestIndex, store)
-    found = await in_thread(lambda: candidates(store, known, [key] if key else []))
-    parent = choose_parent(found, source, max_increments)
+    parents = await in_thread(lambda: candidates(store, known, [key] if key else []))
+    parent = choose_parent(parents, source, max_increments)
     if isinstance(parent, FullBackup):
         return parent
     files = await _summaries(session, pgdata, required_wal_ranges(parent, source), stop)
@@ -207,36 +207,36 @@ async def _summaries(
     session: Session, pgdata: Path, wanted: tuple[WalRange, ...], stop: StopFlag
 ) -> list[Path] | FullBackup:
     """Return the summary files that cover `wanted`, waiting for the summarizer to reach the start of this backup."""
-    ends = time.monotonic() + _AT_MOST
-    patience = time.monotonic() + _PATIENCE
+    ends = time.monotonic() + _MAX_WAIT
+    stall_deadline = time.monotonic() + _STALL_TIMEOUT
     last = ""
     pauses = backoffs(*_POLL_SECONDS)
     while True:
         stop.check()
-        there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
-        found = covering_summaries(wanted, there)
-        if not isinstance(found, WalRange):
-            if found and found[0].start != wanted[0].start:
+        available = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
+        covering = covering_summaries(wanted, available)
+        if not isinstance(covering, WalRange):
+            if covering and covering[0].start != wanted[0].start:
                 # Summaries and backups both start at checkpoints. A mismatch means that the server was rolled back, for
                 # example from a volume snapshot, and has since written different WAL. The backup would inherit pages
                 # from the abandoned history.
                 return FullBackup(
                     f"This server has no checkpoint at {format_lsn(wanted[0].start)}, where the parent backup started."
                 )
-            return [there[s] for s in found]
+            return [available[s] for s in covering]
         if await retry_on_conflict(lambda: session.fetchval("SELECT current_setting('summarize_wal')")) != "on":
-            return FullBackup(f"summarize_wal is off and no WAL summary covers {found}.")
-        if any(s.timeline >= found.timeline and s.start > found.start for s in there):
+            return FullBackup(f"summarize_wal is off and no WAL summary covers {covering}.")
+        if any(s.timeline >= covering.timeline and s.start > covering.start for s in available):
             return FullBackup(
-                f"No WAL summary covers {found}: summarize_wal was off at the time, or wal_summary_keep_time "
+                f"No WAL summary covers {covering}: summarize_wal was off at the time, or wal_summary_keep_time "
                 "has expired."
             )
-        now = f"{len(there)} {await _progress(session)}"
+        now = f"{len(available)} {await _progress(session)}"
         if now != last:
             last = now
-            patience = time.monotonic() + _PATIENCE
-        if time.monotonic() > min(patience, ends):
-            return FullBackup(f"The server has not summarized {found} yet; check its log.")
+            stall_deadline = time.monotonic() + _STALL_TIMEOUT
+        if time.monotonic() > min(stall_deadline, ends):
+            return FullBackup(f"The server has not summarized {covering} yet; check its log.")
         await asyncio.sleep(next(pauses))
 
 
@@ -246,11 +246,11 @@ async def summaries_before(session: Session, begun: BackupStart, pgdata: Path) -
     The result is empty if the server has no summaries. The summary that ends at the start of this backup appears
     shortly after that checkpoint, so this waits briefly for it.
     """
-    ends = time.monotonic() + _SOON
+    ends = time.monotonic() + _SHORT_WAIT
     pauses = backoffs(*_POLL_SECONDS)
     while True:
-        there = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
-        late = there and not any(s.timeline == begun.facts.timeline and s.end >= begun.start_lsn for s in there)
+        available = await asyncio.to_thread(wal_summaries.list_summaries, pgdata)
+        late = available and not any(s.timeline == begun.facts.timeline and s.end >= begun.start_lsn for s in available)
         if not late or time.monotonic() > ends:
             return await asyncio.to_thread(wal_summaries.newest_digests, pgdata, begun.facts.timeline, begun.start_lsn)
         with translate_errors():

@@ -13,7 +13,7 @@ from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Server
 
-LEVEL = 1  # zstd compression level.
+COMPRESSION_LEVEL = 1  # zstd compression level.
 WORKERS = 2
 
 
@@ -37,7 +37,7 @@ class PhysicalBackupRequest:
     chosen: BackupName | None = None
     encryption: bool = True
     workers: int = WORKERS
-    level: int = LEVEL
+    level: int = COMPRESSION_LEVEL
     max_increments: int | None = None
     incremental_only: bool = False
     primary_only: bool = False  # A standby may not have replayed every acknowledged commit.

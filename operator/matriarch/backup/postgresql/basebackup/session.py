@@ -29,8 +29,8 @@ from matriarch.sql.sessions import DRIVER_ERRORS
 
 T = TypeVar("T")
 
-_OLDEST = 150000  # The first server version with this signature of pg_backup_start.
-_PATIENCE = 60.0  # Seconds to keep retrying a query that a standby cancels.
+_MIN_SERVER_VERSION = 150000  # The first server version with this signature of pg_backup_start.
+_CONFLICT_RETRY_TIMEOUT = 60.0  # Seconds to keep retrying a query that a standby cancels.
 _EVERY = 5.0  # Seconds between polls for a checkpoint.
 # A snapshot's xmax reflects only completed transactions. A later one may have its commit record in the WAL and still be
 # waiting for a synchronous replica. age() counts from the true next XID: the next one that a primary assigns, or the
@@ -81,7 +81,7 @@ async def begin(
     """
     with translate_errors():
         facts = await retry_on_conflict(lambda: read_server_facts(session))
-        if facts.version_number < _OLDEST:
+        if facts.version_number < _MIN_SERVER_VERSION:
             raise Refused(
                 f"Physical backups need PostgreSQL 15 or later, but the server runs {facts.version}.",
                 reason=Reason.VERSION_UNSUPPORTED,
@@ -120,7 +120,7 @@ async def _await_restartpoint(session: Session, pgdata: Path, segment_size: int,
     limit = await retry_on_conflict(
         lambda: session.fetchval("SELECT setting::int FROM pg_catalog.pg_settings WHERE name = 'checkpoint_timeout'")
     )
-    until = time.monotonic() + 2 * limit + _PATIENCE
+    until = time.monotonic() + 2 * limit + _CONFLICT_RETRY_TIMEOUT
     while True:
         await retry_on_conflict(lambda: session.execute("CHECKPOINT"))
         of = await retry_on_conflict(
@@ -191,7 +191,7 @@ async def require_timeline(begun: BackupStart, pgdata: Path, end_of_wal: int) ->
 
 async def retry_on_conflict(ask: Callable[[], Awaitable[T]]) -> T:
     """Run a query, retrying for a while if a standby cancels it because replay must remove rows that it can see."""
-    end = time.monotonic() + _PATIENCE
+    end = time.monotonic() + _CONFLICT_RETRY_TIMEOUT
     pause = 0.0
     while True:
         try:
@@ -221,7 +221,7 @@ async def require_data_directory(session: Session, pgdata: Path) -> None:
 
 def _check_data_directory(pgdata: Path, system: str, lock_file: str) -> None:
     try:
-        mine = (pgdata / "postmaster.pid").read_text()
+        pid_file = (pgdata / "postmaster.pid").read_text()
         control = read_control(pgdata)
     except OSError as error:
         raise Refused(
@@ -229,7 +229,7 @@ def _check_data_directory(pgdata: Path, system: str, lock_file: str) -> None:
             "backup on the server's host, as a user that can read its files.",
             reason=Reason.BAD_SPEC,
         ) from error
-    if system_identifier(control) != system or mine.splitlines()[:3] != lock_file.splitlines()[:3]:
+    if system_identifier(control) != system or pid_file.splitlines()[:3] != lock_file.splitlines()[:3]:
         raise Refused(
             f"{pgdata} is not the data directory of the connected server; check the path and the connection.",
             reason=Reason.BAD_SPEC,

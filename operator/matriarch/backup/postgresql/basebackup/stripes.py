@@ -12,13 +12,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from matriarch.backup.postgresql.basebackup.objects import FRAME
-from matriarch.backup.postgresql.basebackup.pack_plan import PACK, FileRange
+from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES
+from matriarch.backup.postgresql.basebackup.pack_plan import PACK_BYTES, FileRange
 from matriarch.backup.postgresql.basebackup.safe_open import open_inside
 from matriarch.backup.postgresql.basebackup.vector_sha256 import STREAMS, VectorSha256, is_preferred
 
-STRIPE = PACK // STREAMS
-BUFFER = STREAMS * FRAME  # bytes
+STRIPE = PACK_BYTES // STREAMS
+BUFFER = STREAMS * FRAME_BYTES  # bytes
 MAX_PACKS = 4096  # per backup. Their additional pieces take about 25 MiB of memory while a map is parsed.
 _MIN_COMPRESSION = 3
 
@@ -31,7 +31,7 @@ class Stripe:
 
 def applies(number: int, ranges: Sequence[FileRange]) -> bool:
     """Return whether to try stripes for the pack with this number and these ranges."""
-    is_one_run = len(ranges) == 1 and ranges[0].length == PACK and ranges[0].pages is None
+    is_one_run = len(ranges) == 1 and ranges[0].length == PACK_BYTES and ranges[0].pages is None
     return is_one_run and number < MAX_PACKS and is_preferred()
 
 
@@ -49,16 +49,16 @@ def read(
         return None
     digests = VectorSha256()
     stripes: list[list[bytes]] = [[] for _ in range(STREAMS)]
-    allowance = FRAME  # bytes that may still be held. It grows with the bytes read.
+    allowance = FRAME_BYTES  # bytes that may still be held. It grows with the bytes read.
     try:
-        for start in range(source.offset, source.offset + STRIPE, FRAME):
+        for start in range(source.offset, source.offset + STRIPE, FRAME_BYTES):
             for index, frames in enumerate(stripes):
-                frame = memoryview(buffer)[index * FRAME : (index + 1) * FRAME]
+                frame = memoryview(buffer)[index * FRAME_BYTES : (index + 1) * FRAME_BYTES]
                 position = start + index * STRIPE
-                if os.preadv(fd, [frame], position) != FRAME or not is_valid(frame, position):
+                if os.preadv(fd, [frame], position) != FRAME_BYTES or not is_valid(frame, position):
                     return None
                 frames.append(compress(frame))
-                allowance += FRAME // _MIN_COMPRESSION - len(frames[-1])
+                allowance += FRAME_BYTES // _MIN_COMPRESSION - len(frames[-1])
                 if allowance < 0:
                     return None
             digests.update(buffer)

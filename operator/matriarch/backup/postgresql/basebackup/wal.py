@@ -13,7 +13,7 @@ from matriarch.postgres.timeline import history_file
 
 # XLogLongPageHeaderData: magic, info, timeline, page address, remaining length, system, segment size, page size.
 _HEADER = struct.Struct("<HHIQIxxxxQII")
-_LONG = 0x0002  # XLP_LONG_HEADER
+_LONG_HEADER_FLAG = 0x0002  # XLP_LONG_HEADER
 
 
 class UnusableWal(Unavailable):
@@ -30,8 +30,8 @@ def segments(timeline: int, start_lsn: int, stop_lsn: int, segment_size: int) ->
 def timeline_of(pgdata: Path, lsn: int, segment_size: int) -> int | None:
     """Return the newest timeline that has a segment for `lsn`, or None. A standby replays that timeline."""
     of_first = segment_name(1, lsn // segment_size * segment_size, segment_size)
-    found = [p.name for p in (pgdata / "pg_wal").glob(f"????????{of_first[8:]}")]
-    return max((int(name[:8], 16) for name in found), default=None)
+    names = [p.name for p in (pgdata / "pg_wal").glob(f"????????{of_first[8:]}")]
+    return max((int(name[:8], 16) for name in names), default=None)
 
 
 def find_segment_fault(head: bytes, name: str, size: int, system_identifier: str, segment_size: int) -> str | None:
@@ -41,7 +41,7 @@ def find_segment_fault(head: bytes, name: str, size: int, system_identifier: str
     if len(head) < _HEADER.size:
         return "it has no header"
     magic, info, timeline, address, _, system, length, _ = _HEADER.unpack_from(head)
-    if magic >> 8 != 0xD1 or not info & _LONG:
+    if magic >> 8 != 0xD1 or not info & _LONG_HEADER_FLAG:
         return "it does not begin with a WAL header"
     # The first segment of a timeline starts as a copy of the parent's, so its header has the parent's timeline.
     if not 1 <= timeline <= int(name[:8], 16):
@@ -55,7 +55,7 @@ def find_segment_fault(head: bytes, name: str, size: int, system_identifier: str
 
 def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_size: int) -> list[DataFile]:
     """Return the segments as backup files. Raises Unavailable (SourceChanged) if one is missing or invalid."""
-    found = []
+    located = []
     for name in names:
         path = pgdata / "pg_wal" / name
         try:
@@ -64,10 +64,10 @@ def find(pgdata: Path, names: tuple[str, ...], system_identifier: str, segment_s
             facts = path.stat()
         except OSError as error:
             raise unusable_wal_error(name, str(error.strerror)) from error
-        if why := find_segment_fault(head, name, facts.st_size, system_identifier, segment_size):
-            raise unusable_wal_error(name, why)
-        found.append(DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600))
-    return found
+        if reason := find_segment_fault(head, name, facts.st_size, system_identifier, segment_size):
+            raise unusable_wal_error(name, reason)
+        located.append(DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600))
+    return located
 
 
 def history(pgdata: Path, timeline: int) -> list[DataFile]:
@@ -82,8 +82,8 @@ def history(pgdata: Path, timeline: int) -> list[DataFile]:
     return [DataFile(f"pg_wal/{name}", facts.st_size, int(facts.st_mtime), 0o600)]
 
 
-def unusable_wal_error(name: str, why: str) -> UnusableWal:
+def unusable_wal_error(name: str, cause: str) -> UnusableWal:
     return UnusableWal(
-        f"The backup was aborted because it cannot use the WAL file {name}: {why}. Try again.",
+        f"The backup was aborted because it cannot use the WAL file {name}: {cause}. Try again.",
         reason=Reason.SOURCE_CHANGED,
     )

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 from functools import partial
 
 from matriarch.backup.postgresql.basebackup import wal
-from matriarch.backup.postgresql.basebackup.pack_plan import PACK, DataFile, packs
+from matriarch.backup.postgresql.basebackup.pack_plan import PACK_BYTES, DataFile, packs
 from matriarch.backup.postgresql.basebackup.packing import PackedFiles, PackWorkers
 from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.backup.postgresql.basebackup.session import BackupStart, require_timeline
@@ -82,7 +82,7 @@ class WalCopier:
     async def _copy_batch(self, end: int, threads: int) -> None:
         """Copy the next segments before the LSN `end`, at most one pack per thread."""
         begun = self._begun
-        end = min(end, self._next_lsn + threads * PACK)
+        end = min(end, self._next_lsn + threads * PACK_BYTES)
         names = wal.segments(begun.facts.timeline, self._next_lsn, end, begun.segment_size)
         find = partial(wal.find, self._request.pgdata, names, begun.facts.system_identifier, begun.segment_size)
         try:

@@ -30,12 +30,12 @@ FOLDER = "pg_wal/summaries"
 _MAGIC = 0x652B137B
 _NAME = re.compile(r"([0-9A-F]{8})([0-9A-F]{16})([0-9A-F]{16})\.summary")
 _ENTRY = struct.Struct("<IIIiII")  # tablespace, database, relation, fork, limit, number of chunks
-_CHUNK = 1 << 16  # Pages per chunk.
-_BITMAP = _CHUNK // 16  # A chunk with this many 16-bit entries is a bitmap.
-_SPARSE = 4096  # Up to this many pages of a chunk are held as numbers. More are held as an 8 KiB bitmap.
+_CHUNK_PAGES = 1 << 16  # Pages per chunk.
+_BITMAP = _CHUNK_PAGES // 16  # A chunk with this many 16-bit entries is a bitmap.
+_MAX_SPARSE_PAGES = 4096  # Up to this many pages of a chunk are held as numbers. More are held as an 8 KiB bitmap.
 _SHARED, _DEFAULT = 1664, 1663  # pg_global and pg_default. A backup has no other tablespaces.
-_MAIN = 0
-_TOLD = 8  # Number of summary digests that a manifest records.
+_MAIN_FORK = 0
+_RECORDED_DIGESTS = 8  # Number of summary digests that a manifest records.
 NO_LIMIT = 0xFFFFFFFF
 
 Pages = npt.NDArray[np.uint32]
@@ -43,11 +43,11 @@ Pages = npt.NDArray[np.uint32]
 
 def list_summaries(pgdata: Path) -> dict[WalRange, Path]:
     """Return the summary files by the WAL range they cover. The directory is missing if none was ever written."""
-    found = {}
+    summaries = {}
     for path in (pgdata / FOLDER).glob("*.summary"):
         if (covered := parse_summary_name(path.stem)) is not None:
-            found[covered] = path
-    return found
+            summaries[covered] = path
+    return summaries
 
 
 def newest_digests(pgdata: Path, timeline: int, until: int) -> dict[str, str]:
@@ -56,12 +56,14 @@ def newest_digests(pgdata: Path, timeline: int, until: int) -> dict[str, str]:
     The same WAL produces the same summary on every server. Different WAL produces the same summary only if it has the
     same length between the same checkpoints and modifies the same pages.
     """
-    there = sorted((s, path) for s, path in list_summaries(pgdata).items() if s.timeline == timeline and s.end <= until)
-    found = {}
-    for _, path in there[-_TOLD:]:
+    summaries = sorted(
+        (s, path) for s, path in list_summaries(pgdata).items() if s.timeline == timeline and s.end <= until
+    )
+    digests = {}
+    for _, path in summaries[-_RECORDED_DIGESTS:]:
         with contextlib.suppress(FileNotFoundError):  # The server removes files after wal_summary_keep_time.
-            found[path.stem] = hashlib.sha256(path.read_bytes()).hexdigest()
-    return found
+            digests[path.stem] = hashlib.sha256(path.read_bytes()).hexdigest()
+    return digests
 
 
 def parse_summary_name(name: str) -> WalRange | None:
@@ -83,7 +85,7 @@ class Fork:
         bitmap = len(words) >= _BITMAP  # Only the entry count distinguishes a bitmap from page numbers.
         if not bitmap and (held is None or held.dtype == np.uint16):
             both = np.unique(words) if held is None else np.union1d(held, words)
-            if len(both) <= _SPARSE:
+            if len(both) <= _MAX_SPARSE_PAGES:
                 self._chunks[chunk] = both.astype(np.uint16)
                 return
         bits = _bits(words) if bitmap else _bits_of(words)
@@ -94,13 +96,13 @@ class Fork:
     def pages(self, first: int, stop: int) -> Pages:
         """Return the modified pages in [first, stop), in ascending order."""
         parts = []
-        for chunk in range(first // _CHUNK, (stop + _CHUNK - 1) // _CHUNK):
+        for chunk in range(first // _CHUNK_PAGES, (stop + _CHUNK_PAGES - 1) // _CHUNK_PAGES):
             held = self._chunks.get(chunk)
             if held is None:
                 continue
-            parts.append(_numbers(held) + np.uint32(chunk * _CHUNK))
-        all_of_it = np.concatenate(parts) if parts else np.empty(0, np.uint32)
-        return all_of_it[(all_of_it >= first) & (all_of_it < stop)]
+            parts.append(_numbers(held) + np.uint32(chunk * _CHUNK_PAGES))
+        needs_every_commit = np.concatenate(parts) if parts else np.empty(0, np.uint32)
+        return needs_every_commit[(needs_every_commit >= first) & (needs_every_commit < stop)]
 
 
 def _numbers(held: npt.NDArray[np.uint16] | npt.NDArray[np.uint8]) -> Pages:
@@ -114,7 +116,7 @@ def _bits(words: npt.NDArray[np.uint16]) -> npt.NDArray[np.uint8]:
 
 
 def _bits_of(pages: npt.NDArray[np.uint16] | npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
-    flags = np.zeros(_CHUNK, np.uint8)
+    flags = np.zeros(_CHUNK_PAGES, np.uint8)
     flags[pages] = 1
     return np.packbits(flags, bitorder="little")
 
@@ -160,7 +162,7 @@ class Changes:
             raise ValueError("it is truncated")
         sizes = np.frombuffer(data, "<u2", chunks, at)
         at += 2 * chunks
-        ours = tablespace in (_SHARED, _DEFAULT) and fork == _MAIN
+        ours = tablespace in (_SHARED, _DEFAULT) and fork == _MAIN_FORK
         held = None
         if ours and node == 0:
             self._databases.add(database)

@@ -21,9 +21,9 @@ from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Session
 from matriarch.sql.sessions import DRIVER_ERRORS, connect
 
-_SHOWN = 100  # Characters of a value that a message shows.
-_AHEAD = 100  # Rows of a query result that are held in memory at once.
-_LET_GO = 10.0  # Seconds to wait beyond a query's own timeout.
+_MAX_VALUE_LENGTH = 100  # Characters of a value that a message shows.
+_PREFETCH_ROWS = 100  # Rows of a query result that are held in memory at once.
+_TIMEOUT_MARGIN = 10.0  # Seconds to wait beyond a query's own timeout.
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,15 +32,15 @@ class ContentSummary:
     tables: int
 
 
-async def count_contents(place: TemporaryServer) -> ContentSummary:
+async def count_contents(temporary: TemporaryServer) -> ContentSummary:
     """Count the user's databases and tables.
 
     Raises Corrupt (EmptyBackup) if there is no table, because an empty server would pass every integrity check.
     """
-    names = [name for name in await read_databases(place.server) if name != "template1"]
+    names = [name for name in await read_databases(temporary.server) if name != "template1"]
     tables = 0
     for name in names:
-        async with place.server.session(name, name="matriarch drill") as session:
+        async with temporary.server.session(name, name="matriarch drill") as session:
             tables += len(await find_tables(session))
     if tables == 0:
         raise Corrupt(
@@ -51,13 +51,13 @@ async def count_contents(place: TemporaryServer) -> ContentSummary:
     return ContentSummary(len(names), tables)
 
 
-async def amcheck(place: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
+async def amcheck(temporary: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
     """Run pg_amcheck on every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
     options = ["--all", "--install-missing=pg_catalog", *(["--heapallindexed"] if how == "heapallindexed" else [])]
-    await pg_amcheck.amcheck(options, place.server.environment(name="matriarch drill"), "the restored data", stop)
+    await pg_amcheck.amcheck(options, temporary.server.environment(name="matriarch drill"), "the restored data", stop)
 
 
-async def run_queries(place: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
+async def run_queries(temporary: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
     """Run the user's queries, each in a read-only transaction, as a role that can read everything but not write.
 
     Raises Refused (QueryFailed), naming the query.
@@ -65,8 +65,8 @@ async def run_queries(place: TemporaryServer, queries: Sequence[DrillQuery]) -> 
     if not queries:
         return
     role = f"matriarch_drill_{secrets.token_hex(4)}"
-    databases = set(await read_databases(place.server))
-    async with place.server.session("postgres", name="matriarch drill") as session:
+    databases = set(await read_databases(temporary.server))
+    async with temporary.server.session("postgres", name="matriarch drill") as session:
         await session.execute(f"CREATE ROLE {role} LOGIN BYPASSRLS IN ROLE pg_read_all_data, pg_monitor")
         for name in {q.database for q in queries} & databases:
             await session.execute(f"GRANT CONNECT ON DATABASE {quote(name)} TO {role}")
@@ -74,22 +74,22 @@ async def run_queries(place: TemporaryServer, queries: Sequence[DrillQuery]) -> 
     for query in queries:
         if query.database not in databases:
             raise _failed(query, f"the backup has no database {query.database}")
-        await _run_query(place, role, query)
+        await _run_query(temporary, role, query)
 
 
-async def _run_query(place: TemporaryServer, role: str, query: DrillQuery) -> None:
+async def _run_query(temporary: TemporaryServer, role: str, query: DrillQuery) -> None:
     limit = str(round(query.timeout * 1000))
     given = {"default_transaction_read_only": "on", "statement_timeout": limit, "application_name": "matriarch drill"}
     session: Session | None = None
     try:
-        async with asyncio.timeout(query.timeout + _LET_GO):
+        async with asyncio.timeout(query.timeout + _TIMEOUT_MARGIN):
             session = made = await connect(
-                given, direct=True, host=str(place.sockets), user=role, database=query.database
+                given, direct=True, host=str(temporary.sockets), user=role, database=query.database
             )
             async with made.transaction(readonly=True):
                 # Override any value that ALTER DATABASE or ALTER ROLE has set.
                 await made.execute(f"SET LOCAL statement_timeout = {limit}")
-                why = await (_compare(made, query) if query.expect is not None else _check_true(made, query))
+                reason = await (_compare(made, query) if query.expect is not None else _check_true(made, query))
     except TimeoutError:
         raise _failed(query, f"it did not finish within {query.timeout:g} s") from None
     except DRIVER_ERRORS as error:
@@ -98,17 +98,17 @@ async def _run_query(place: TemporaryServer, role: str, query: DrillQuery) -> No
         if session is not None:
             with contextlib.suppress(Exception):
                 await session.close(timeout=5)
-    if why is not None:
-        raise _failed(query, why)
+    if reason is not None:
+        raise _failed(query, reason)
 
 
 async def _compare(session: Session, query: DrillQuery) -> str | None:
     text = query.sql.strip().rstrip(";")
-    found = await session.fetchval(f"SELECT (\n{text}\n)::text")
-    if found == query.expect:
+    actual = await session.fetchval(f"SELECT (\n{text}\n)::text")
+    if actual == query.expect:
         return None
-    shown = "nothing" if found is None else f"{found[:_SHOWN]!r}"
-    return f"it returned {shown} instead of {(query.expect or '')[:_SHOWN]!r}"
+    shown = "nothing" if actual is None else f"{actual[:_MAX_VALUE_LENGTH]!r}"
+    return f"it returned {shown} instead of {(query.expect or '')[:_MAX_VALUE_LENGTH]!r}"
 
 
 async def _check_true(session: Session, query: DrillQuery) -> str | None:
@@ -119,12 +119,12 @@ async def _check_true(session: Session, query: DrillQuery) -> str | None:
     if not columns:  # The statement returns nothing that a cursor could read.
         await statement.fetch()
         return None
-    async for row in statement.cursor(prefetch=_AHEAD):
+    async for row in statement.cursor(prefetch=_PREFETCH_ROWS):
         rows += 1
         if boolean and row[0] is not True:
             return f"it returned {'nothing' if row[0] is None else 'false'} instead of true"
     return "it returned no row instead of true" if boolean and rows == 0 else None
 
 
-def _failed(query: DrillQuery, why: str) -> Refused:
-    return Refused(f"Query {query.name} failed on the restored data: {why}.", reason=Reason.QUERY_FAILED)
+def _failed(query: DrillQuery, cause: str) -> Refused:
+    return Refused(f"Query {query.name} failed on the restored data: {cause}.", reason=Reason.QUERY_FAILED)

@@ -20,10 +20,10 @@ async def run_drill(job: Job, task: DrillTask) -> Result:
 
 
 def summarize_drill(done: DrillResult, method: str) -> str:
-    what = "replay" if method == "physical" else "load"
+    activity = "replay" if method == "physical" else "load"
     queries = counted(done.queries, "query", plural="queries")
     return (
         f"{done.backup_name} was restored in {duration(done.recovery)} ({duration(done.download)} to download "
-        f"and {duration(done.replay)} to {what} it). It has {counted(done.tables, 'table')}; pg_amcheck and "
+        f"and {duration(done.replay)} to {activity} it). It has {counted(done.tables, 'table')}; pg_amcheck and "
         f"{queries} found no fault. Newest transaction: {done.newest_transaction}."
     )

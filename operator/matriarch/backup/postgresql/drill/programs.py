@@ -12,14 +12,15 @@ from typing import Any
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 
-STOP_WITHIN = 15.0  # Seconds allowed for an immediate shutdown, out of a grace period of 60.
+_MAX_ERROR_LENGTH = 400  # characters
+STOP_TIMEOUT = 15.0  # Seconds allowed for an immediate shutdown, out of a grace period of 60.
 
 
 class ProgramFailedError(Unavailable):
     """A program exited with an error. `output` has what it printed."""
 
     def __init__(self, program: object, output: str) -> None:
-        message = f"{Path(str(program)).name} failed: {' '.join(output.split())[-400:]}"
+        message = f"{Path(str(program)).name} failed: {' '.join(output.split())[-_MAX_ERROR_LENGTH:]}"
         super().__init__(message, reason=Reason.TARGET_UNAVAILABLE)
         self.output = output
 
@@ -57,7 +58,7 @@ async def run_program(*command: object, timeout: float | None = None, **options:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError, subprocess.TimeoutExpired):
                 os.killpg(process.pid, signal.SIGKILL)
-                process.wait(STOP_WITHIN)
+                process.wait(STOP_TIMEOUT)
     if process.returncode != 0:
         raise ProgramFailedError(command[0], output)
     return output

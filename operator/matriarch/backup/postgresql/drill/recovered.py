@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.
-_FETCH_WITHIN = 600  # Seconds that PostgreSQL waits for one file. Longer than the fetcher waits for the store.
+_FETCH_TIMEOUT = 600  # Seconds that PostgreSQL waits for one file. Longer than the fetcher waits for the store.
 _STORE_OUTAGE = 20.0  # Seconds that one call waits for the store. The fetcher's own backoff then takes over.
 
 
@@ -107,15 +107,15 @@ class PlanFetcher(Fetcher):
         self._server = place
 
     async def fetch(self, text: str) -> FetchResult:
-        found = await super().fetch(text)
+        result = await super().fetch(text)
         tracker = self._tracker
-        if found.word == "no":
-            self.failures.append(replace(found, text=f"{text}: {found.text.rstrip('.')}"))
+        if result.word == "no":
+            self.failures.append(replace(result, text=f"{text}: {result.text.rstrip('.')}"))
         elif self._server.account is not None:
             self._server.account.own(self._spool)
-        if found.word == "ok" and "." not in text and tracker.bytes_total:
+        if result.word == "ok" and "." not in text and tracker.bytes_total:
             tracker.count(min(SEGMENT_SIZE, tracker.bytes_total - tracker.bytes_done))  # The total is an estimate.
-        return found
+        return result
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
@@ -125,7 +125,7 @@ class PlanFetcher(Fetcher):
             yield
         finally:
             listener.close()
-            for download in list(self._under_way.values()):
+            for download in list(self._downloads.values()):
                 download.cancel()
             await in_thread(lambda: remove_folder(self._spool))
 
@@ -143,13 +143,13 @@ async def explaining_wal_failures(start: Callable[[], Awaitable[T]], failures: l
         raise Corrupt(message, reason=Reason.OBJECT_CORRUPT) from error
 
 
-async def restore_files(source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, **options: Any) -> None:
+async def restore_files(source: RecoverySource, plan: RecoveryPlan, temporary: TemporaryServer, **options: Any) -> None:
     """Restore the backup and write the recovery settings. `options` are those of PhysicalRestoreRequest."""
     request = restore.PhysicalRestoreRequest(
         store=await in_thread(source.open),
         keys=source.keys,
         backup=plan.opened.body.name,
-        directory=place.data,
+        directory=temporary.data,
         allow_unencrypted=source.allow_unencrypted,
         tracker=source.tracker,
         stop=source.stop,
@@ -157,11 +157,11 @@ async def restore_files(source: RecoverySource, plan: RecoveryPlan, place: Tempo
     )
     await in_thread(lambda: restore.restore(request))
     if plan.route is None:
-        _configure(place.data, plan.target, None, None)
+        _configure(temporary.data, plan.target, None, None)
     else:
         client = shutil.which(Path(CLIENT).name) or CLIENT
-        command = f"{client} --socket {place.sockets / 'wal'} --timeout {_FETCH_WITHIN} fetch %f %p"
-        _configure(place.data, plan.target, command, plan.route.timeline)
+        command = f"{client} --socket {temporary.sockets / 'wal'} --timeout {_FETCH_TIMEOUT} fetch %f %p"
+        _configure(temporary.data, plan.target, command, plan.route.timeline)
 
 
 @asynccontextmanager
@@ -185,21 +185,21 @@ async def recovered(source: RecoverySource, plan: RecoveryPlan) -> AsyncIterator
 
 
 async def replay_plan(
-    source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, *, ahead: int = 2
+    source: RecoverySource, plan: RecoveryPlan, temporary: TemporaryServer, *, ahead: int = 2
 ) -> RecoveryEnd:
     """Start the server on its restored files, and check that replay reaches the plan's target.
 
     Raises Corrupt (RestoreFailed, ObjectCorrupt), Refused, or Unavailable after a long store outage.
     """
-    fetcher = PlanFetcher(source, plan, place, ahead=ahead)
+    fetcher = PlanFetcher(source, plan, temporary, ahead=ahead)
     try:
         async with fetcher.serving():
-            await explaining_wal_failures(place.start, fetcher.failures)
+            await explaining_wal_failures(temporary.start, fetcher.failures)
     except Corrupt as error:
         if TARGET_NOT_REACHED_LINE not in str(error):
             raise
-        return await _recover_to_end(place, plan)
-    return await _read_end(place, plan.route if plan.target == LATEST else None)
+        return await _recover_to_end(temporary, plan)
+    return await _read_end(temporary, plan.route if plan.target == LATEST else None)
 
 
 def retarget_to_end(data: Path, plan: RecoveryPlan) -> bool:
@@ -223,28 +223,28 @@ def retarget_to_end(data: Path, plan: RecoveryPlan) -> bool:
     return True
 
 
-async def _recover_to_end(place: TemporaryServer, plan: RecoveryPlan) -> RecoveryEnd:
-    if not retarget_to_end(place.data, plan):
+async def _recover_to_end(temporary: TemporaryServer, plan: RecoveryPlan) -> RecoveryEnd:
+    if not retarget_to_end(temporary.data, plan):
         raise Refused(
             "Recovery replayed all archived WAL without reaching the target. Choose an earlier target, or `latest`."
             + plan.gap_note,
             reason=Reason.TARGET_NOT_REACHED,
         )
-    await place.start()
-    found = await _read_end(place, plan.route if plan.target.kind == "lsn" else None)
-    if plan.whole is not None and found.end < plan.whole:
+    await temporary.start()
+    end = await _read_end(temporary, plan.route if plan.target.kind == "lsn" else None)
+    if plan.whole is not None and end.end < plan.whole:
         raise Corrupt(
-            f"Replay ended at {format_lsn(found.end)}, but the commits up to {plan.target.value} extend to "
+            f"Replay ended at {format_lsn(end.end)}, but the commits up to {plan.target.value} extend to "
             f"{format_lsn(plan.whole)}: the WAL in between is damaged.",
             reason=Reason.OBJECT_CORRUPT,
         )
-    return found
+    return end
 
 
-async def _read_end(place: TemporaryServer, route: Route | None) -> RecoveryEnd:
+async def _read_end(temporary: TemporaryServer, route: Route | None) -> RecoveryEnd:
     """Query where recovery ended, which the server keeps while it runs. Raises Corrupt if `route` leads further."""
     try:
-        async with place.server.session("postgres", name="matriarch drill") as session:
+        async with temporary.server.session("postgres", name="matriarch drill") as session:
             ((newest, end, timeline),) = await session.fetch("""
                 SELECT pg_last_xact_replay_timestamp(), coalesce(pg_last_wal_replay_lsn(), '0/0'), timeline_id
                 FROM pg_control_checkpoint()
@@ -253,10 +253,10 @@ async def _read_end(place: TemporaryServer, route: Route | None) -> RecoveryEnd:
         raise Corrupt(
             f"Cannot query the temporary server: {safe_error_text(error)}", reason=Reason.RESTORE_FAILED
         ) from error
-    if route is not None and route.goes_on_after(end):
+    if route is not None and route.has_wal_after(end):
         raise Corrupt(
             f"Replay ended at {format_lsn(end)} although the archive reaches {format_lsn(route.end)} on "
-            f"timeline {route.timeline}: the WAL in between is damaged. PostgreSQL log: {place.complaint()}",
+            f"timeline {route.timeline}: the WAL in between is damaged. PostgreSQL log: {temporary.error_message()}",
             reason=Reason.OBJECT_CORRUPT,
         )
     return RecoveryEnd(newest, end, timeline)

@@ -46,7 +46,7 @@ from matriarch.sql.reindex.collations import adopt_icu_version
 
 _CHECKS = ("Comparing", "Amcheck", "Querying")  # Steps that an emergency restore would skip.
 _GAP_POLL = 5.0  # seconds
-_PREFETCH = 8  # WAL segments
+_PREFETCH_SEGMENTS = 8  # WAL segments
 _REPLAYS = ("Roles", "Loading", "Replaying")
 
 
@@ -69,10 +69,15 @@ class Clock(ProgressTracker):
 
     def parts(self) -> tuple[float, float, float]:
         """Return the seconds spent on download, replay and checks."""
-        found = [0.0, 0.0, 0.0]
+        download = replay = checking = 0.0
         for name, seconds in self.spent.items():
-            found[2 if name in _CHECKS else 1 if name in _REPLAYS else 0] += seconds
-        return found[0], found[1], found[2]
+            if name in _CHECKS:
+                checking += seconds
+            elif name in _REPLAYS:
+                replay += seconds
+            else:
+                download += seconds
+        return download, replay, checking
 
 
 async def drill(
@@ -84,7 +89,7 @@ async def drill(
     )
     end = time.monotonic() + task.timeout
     # Threads check only the stop flag, and the event loop waits for them.
-    bell = asyncio.get_running_loop().call_later(task.timeout, stop.set)
+    timer = asyncio.get_running_loop().call_later(task.timeout, stop.set)
     try:
         async with temporary_server(source.folder) as place, asyncio.timeout(task.timeout):
             return await _drill(place, source, task, store, clock)
@@ -97,58 +102,59 @@ async def drill(
             reason=Reason.TIMED_OUT,
         ) from error
     finally:
-        bell.cancel()
+        timer.cancel()
 
 
 async def _drill(
-    place: TemporaryServer, source: RecoverySource, task: DrillTask, store: Store, clock: Clock
+    temporary: TemporaryServer, source: RecoverySource, task: DrillTask, store: Store, clock: Clock
 ) -> DrillResult:
-    began = datetime.now(UTC)
+    started = datetime.now(UTC)
     clock.step("Checking")
     opened = await open_backup(store, source.keys, task)
     if task.method == "physical":
-        require_scratch(place.folder, opened.body.restored_size)
+        require_scratch(temporary.folder, opened.body.restored_size)
         plan = await in_thread(lambda: _plan(source, task, store, opened))
         wal = plan.route
-        await restore_files(source, plan, place)
+        await restore_files(source, plan, temporary)
         clock.step("Replaying")
         async with failed_checks.recording_failure(store, opened.manifest, Depth.DRILL):
-            replayed = await replay_plan(source, plan, place, ahead=_PREFETCH)
+            replayed = await replay_plan(source, plan, temporary, ahead=_PREFETCH_SEGMENTS)
         newest = replayed.newest
         idle = wal.idle if wal is not None else None
         lsn = format_lsn(replayed.end)
         timeline = replayed.timeline
         clock.step("Comparing")
-        await place.preload_installed()
-        await adopt_icu_version(place.server)  # as a restored cluster does; pg_amcheck would otherwise report damage
-        held = await checks.count_contents(place)
+        await temporary.preload_installed()
+        # As a restored cluster does; pg_amcheck would otherwise report damage.
+        await adopt_icu_version(temporary.server)
+        held = await checks.count_contents(temporary)
     else:
         newest = None
         idle = None
         lsn = None
         timeline = None
-        held = await _load(place, source, store, opened)
+        held = await _load(temporary, source, store, opened)
     clock.step("Amcheck")
     depth = Depth.HEAPALLINDEXED if task.amcheck == "heapallindexed" else Depth.DRILL
     async with failed_checks.recording_failure(store, opened.manifest, depth):
-        await checks.amcheck(place, task.amcheck, source.stop)
+        await checks.amcheck(temporary, task.amcheck, source.stop)
     await asyncio.to_thread(failed_checks.record_success, store, opened.manifest, depth)
     clock.step("Querying")
     queries = task.queries
     in_backup = [database.name for database in opened.details.databases]
     if task.method == "logical" and POSTGRES in in_backup:
         queries = tuple(replace(query, database=default_name(query.database, in_backup)) for query in queries)
-    await checks.run_queries(place, queries)
+    await checks.run_queries(temporary, queries)
     clock.settle()
     # The backup holds everything committed before it began. Later commits come from the WAL.
-    made = names.parse_timestamp(opened.body.started)
-    newest = max(newest or made, made)
+    backup_time = names.parse_timestamp(opened.body.started)
+    newest = max(newest or backup_time, backup_time)
     complete_until = max(newest, idle.until) if idle is not None else newest
     download, replay, checking = clock.parts()
     return DrillResult(
         backup_id=opened.body.id,
         backup_name=opened.body.file,
-        started=timestamp(began),
+        started=timestamp(started),
         download=round(download, 3),
         replay=round(replay, 3),
         checks=round(checking, 3),
@@ -157,7 +163,7 @@ async def _drill(
         tables=held.tables,
         queries=len(task.queries),
         newest_transaction=timestamp(newest),
-        age=round(max((began - complete_until).total_seconds(), 0.0), 3),
+        age=round(max((started - complete_until).total_seconds(), 0.0), 3),
         lsn=lsn,
         timeline=timeline,
     )
@@ -203,30 +209,30 @@ def _plan(source: RecoverySource, task: DrillTask, store: Store, opened: OpenedM
         source.stop.sleep(min(_GAP_POLL, task.gap_patience))
 
 
-def _require_archived(found: Route, archived_to: str | None) -> None:
-    if archived_to is None or found.end >= parse_lsn(archived_to):
+def _require_archived(recovery_route: Route, archived_to: str | None) -> None:
+    if archived_to is None or recovery_route.end >= parse_lsn(archived_to):
         return
-    missing = segment_name(found.timeline, found.end // SEGMENT_SIZE * SEGMENT_SIZE)
+    missing = segment_name(recovery_route.timeline, recovery_route.end // SEGMENT_SIZE * SEGMENT_SIZE)
     raise Refused(
-        f"The archive ends at {format_lsn(found.end)} on timeline {found.timeline}, but the cluster reports "
-        f"WAL archived up to {archived_to}: {missing} is missing, as is all later WAL.",
+        f"The archive ends at {format_lsn(recovery_route.end)} on timeline {recovery_route.timeline}, but the cluster "
+        f"reports WAL archived up to {archived_to}: {missing} is missing, as is all later WAL.",
         reason=Reason.WAL_MISSING,
     )
 
 
 async def _load(
-    place: TemporaryServer, source: RecoverySource, store: Store, opened: OpenedManifest
+    temporary: TemporaryServer, source: RecoverySource, store: Store, opened: OpenedManifest
 ) -> checks.ContentSummary:
     """Load a logical backup with the normal restore code, which compares every count and hash with the manifest."""
     keys = source.keys
     clock = source.tracker
     stop = source.stop
     clock.step("Loading")
-    await place.start_for(opened)
+    await temporary.start_for(opened)
     wanted = RestoreTask(
         backup=opened.body.name,
         mode="new",
-        restore_id=place.folder.name,
+        restore_id=temporary.folder.name,
         manifest_sha256=opened.manifest.sha256,
         allow_unencrypted=source.allow_unencrypted,
         locale_fallback=True,
@@ -235,7 +241,7 @@ async def _load(
     done = await restore.restore(
         RestoreRequest(
             store=store,
-            servers=[place.server],
+            servers=[temporary.server],
             keys=keys,
             task=wanted,
             tracker=clock,
@@ -245,5 +251,5 @@ async def _load(
         )
     )
     clock.step("Comparing")
-    await checks.count_contents(place)
+    await checks.count_contents(temporary)
     return checks.ContentSummary(len(done.databases), done.tables)

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from matriarch.backup.postgresql.drill.account import Account, find_account
-from matriarch.backup.postgresql.drill.programs import STOP_WITHIN, cannot_start, run_program, start_program
+from matriarch.backup.postgresql.drill.programs import STOP_TIMEOUT, cannot_start, run_program, start_program
 from matriarch.backup.postgresql.drill.settings import (
     HBA,
     PORT,
@@ -41,7 +41,7 @@ from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
 from matriarch.postgres.controldata import ControlData, parse_controldata
-from matriarch.postgres.restore_marker import origin_limits, unlogged_in_the_way
+from matriarch.postgres.restore_marker import failed_on_unlogged_file, origin_limits
 from matriarch.postgres.session_settings import supported
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.sql.reindex.databases import read_databases
@@ -50,7 +50,7 @@ from matriarch.sql.server import Server, restore_parameters
 log = logging.getLogger(__name__)
 
 _POLL = 0.2  # Seconds between polls.
-_TOOL_WITHIN = 120.0  # Seconds allowed for initdb and other tools.
+_TOOL_TIMEOUT = 120.0  # Seconds allowed for initdb and other tools.
 START_TIMEOUT = 300.0  # Seconds allowed for a start without recovery.
 _SWEEPS = 20
 _DEFAULT_MAJOR = 17  # While the data directory does not exist. No setting is left out for this version.
@@ -110,7 +110,7 @@ class TemporaryServer:
     async def run_tool(self, name: str, *arguments: str, major: int | None = None) -> str:
         """Run a short program on the data directory, and return its output. Raises ProgramFailedError."""
         command, options = self._prepare(self.program(name, major), arguments)
-        return await run_program(*command, timeout=_TOOL_WITHIN, **options)
+        return await run_program(*command, timeout=_TOOL_TIMEOUT, **options)
 
     async def read_control(self) -> ControlData:
         return parse_controldata(await self.run_tool("pg_controldata"))
@@ -142,13 +142,13 @@ class TemporaryServer:
                 await self.start(extensions)
         except TimeoutError:
             raise Refused(
-                f"The temporary server did not start within {START_TIMEOUT:g} s: {self.complaint()}",
+                f"The temporary server did not start within {START_TIMEOUT:g} s: {self.error_message()}",
                 reason=Reason.TIMED_OUT,
             ) from None
         except ServerExitedError:  # Nothing has been loaded, so the backup is not at fault.
             raise Refused(
-                f"The temporary server did not start: {self.complaint()}. Check that PostgreSQL {self.major} on this "
-                "machine has the database's extensions.",
+                f"The temporary server did not start: {self.error_message()}. Check that PostgreSQL {self.major} on "
+                "this machine has the database's extensions.",
                 reason=Reason.RESTORE_FAILED,
             ) from None
 
@@ -160,7 +160,7 @@ class TemporaryServer:
         try:
             await self._start(extensions)
         except ServerExitedError as error:
-            if not unlogged_in_the_way(str(error)):
+            if not failed_on_unlogged_file(str(error)):
                 raise
             await self._start(extensions)
 
@@ -211,7 +211,7 @@ class TemporaryServer:
         if self._process is None or self._process.poll() is not None:
             raise self._exit_error("start on the restored data")
 
-    def complaint(self) -> str:
+    def error_message(self) -> str:
         return last_log_error("\n".join(self.log_lines))
 
     async def shut_down(self) -> None:
@@ -230,7 +230,7 @@ class TemporaryServer:
         for number in (signal.SIGQUIT, signal.SIGKILL):
             self._process.send_signal(number)  # This does nothing once it has exited.
             with contextlib.suppress(subprocess.TimeoutExpired):
-                self._process.wait(STOP_WITHIN)
+                self._process.wait(STOP_TIMEOUT)
         self._log_reader.join(timeout=2)
 
     async def _start(self, extensions: Mapping[str, Collection[str]]) -> None:
@@ -270,7 +270,7 @@ class TemporaryServer:
 
     def _exit_error(self, action: str) -> ServerExitedError:
         self.stop()
-        return ServerExitedError(f"PostgreSQL failed to {action}: {self.complaint()}", reason=Reason.RESTORE_FAILED)
+        return ServerExitedError(f"PostgreSQL failed to {action}: {self.error_message()}", reason=Reason.RESTORE_FAILED)
 
 
 @contextlib.asynccontextmanager

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 
 from matriarch.postgres.config.preload import AT_START
 
+_MAX_ERROR_LENGTH = 400  # characters
 PORT = 5432  # Used only in the socket's name. Nothing listens on this TCP port.
 _PREPARED_SPARE = 64  # Headroom for prepared transactions in the WAL, beyond the backup's setting.
 _MIN_CONNECTIONS = 20
@@ -105,4 +106,4 @@ def last_log_error(log: str) -> str:
     lines = [line.strip() for line in log.splitlines() if line.strip()]
     ends = [line for line in lines if line.startswith(("FATAL:", "PANIC:")) and "not yet accepting" not in line]
     ends = [line for line in ends if "not accepting connections" not in line and "starting up" not in line]
-    return " ".join(ends[-2:] or lines[-1:])[:400] or "no output"
+    return " ".join(ends[-2:] or lines[-1:])[:_MAX_ERROR_LENGTH] or "no output"

@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-_PIECES = 16
+_MAX_QUEUED_PIECES = 16
 
 
 class BackgroundWriter(Generic[T]):
@@ -24,7 +24,7 @@ class BackgroundWriter(Generic[T]):
 
     def __init__(self, work: Callable[[T], None], name: str) -> None:
         self._work = work
-        self._pieces: queue.Queue[tuple[T] | None] = queue.Queue(maxsize=_PIECES)
+        self._pieces: queue.Queue[tuple[T] | None] = queue.Queue(maxsize=_MAX_QUEUED_PIECES)
         self._failed: BaseException | None = None
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)  # Started by the first chunk.
 

@@ -87,7 +87,7 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
     request.tracker.step("Connecting")
     await asyncio.to_thread(store.check)
     name = _name(task)
-    if task.name is not None and (done := await asyncio.to_thread(_finished, request, name)) is not None:
+    if task.name is not None and (done := await asyncio.to_thread(_find_completed_attempt, request, name)) is not None:
         return done, done.body.warnings
     try:
         opened = await _try(request, name, request.prefer)
@@ -132,7 +132,7 @@ def _name(task: BackupTask) -> BackupName:
     return name
 
 
-def _finished(request: BackupRequest, name: BackupName) -> OpenedManifest | None:
+def _find_completed_attempt(request: BackupRequest, name: BackupName) -> OpenedManifest | None:
     """Return the manifest of an earlier attempt, if the stored data is the data that it describes.
 
     Raises the error of an unreadable manifest, because a new attempt would delete that manifest's data, which has the
@@ -265,13 +265,13 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
             with packer:
                 await in_thread(lambda: packer.write(_preamble(name, facts, roles.sql).encode()))
                 packer.end_section("roles")
-                made = set(roles.known)
+                known_roles = set(roles.known)
                 dumped = []
                 for d in known:
                     try:
                         dumped.append(
                             await dump_database(
-                                server, d.name, packer, tracker, request.stop, parts, roles_made=made,
+                                server, d.name, packer, tracker, request.stop, parts, roles_made=known_roles,
                                 warn=warnings.append, as_owner=as_owner,
                             )
                         )  # fmt: skip
@@ -355,7 +355,7 @@ def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
             f"All rows of {d.name} were read by one session; for the possible causes, see Large databases in "
             "docs/backup/backups.md."
             for d in details.databases
-            if d.size >= directory_objects.LARGE and d.name not in spread
+            if d.size >= directory_objects.LARGE_DATABASE_BYTES and d.name not in spread
         ]
     if not known:
         warnings.append("The server has no application database; only roles are in the backup.")

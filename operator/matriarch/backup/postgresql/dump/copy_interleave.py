@@ -12,7 +12,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-PIECE = 4 << 20  # Bytes of rows that a table buffers in memory before it takes over the stream.
+BUFFER_BYTES = 4 << 20  # Bytes of rows that a table buffers in memory before it takes over the stream.
 
 
 class InterleavedWriter:
@@ -62,7 +62,7 @@ class TableRows:
     def take(self, rows: memoryview) -> None:
         """Accept complete rows, or part of a large row, which is streamed as it arrives."""
         if not self._writes:
-            if self._size < PIECE and self._turns.open not in (self, None):
+            if self._size < BUFFER_BYTES and self._turns.open not in (self, None):
                 self._held.append(bytes(rows))
                 self._size += len(rows)
                 return

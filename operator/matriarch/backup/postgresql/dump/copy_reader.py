@@ -26,7 +26,7 @@ from matriarch.backup.postgresql.dump.large_tables import LargeTable
 from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.native import LONG, NATIVE
 from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
-from matriarch.backup.postgresql.subprocesses import STALL
+from matriarch.backup.postgresql.subprocesses import STALL_TIMEOUT
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.sql import literal
@@ -34,13 +34,13 @@ from matriarch.sql.server import Server, Session
 
 T = TypeVar("T")
 
-_BUFFER = 1 << 20
-_GATHER = 128 << 10  # Bytes. After a smaller read, the reader sleeps briefly.
-_ENOUGH = 256 << 10  # Bytes of rows to collect before passing them on.
-_NAP = 0.0003  # Seconds. A socket buffers about 200 KiB, which the server writes in half a millisecond.
-_LOOK = 0.5  # Seconds between cancellation checks.
-_ENVELOPE = 5  # Bytes of a message header: type and length.
-_LARGE = 256 << 10  # Bytes. A larger row is passed on in pieces as it arrives.
+_BUFFER_BYTES = 1 << 20
+_MIN_READ_BYTES = 128 << 10  # Bytes. After a smaller read, the reader sleeps briefly.
+_FLUSH_BYTES = 256 << 10  # Bytes of rows to collect before passing them on.
+_READ_DELAY = 0.0003  # Seconds. A socket buffers about 200 KiB, which the server writes in half a millisecond.
+_CANCEL_CHECK_INTERVAL = 0.5  # Seconds between cancellation checks.
+_HEADER_BYTES = 5  # Bytes of a message header: type and length.
+_LARGE_ROW_BYTES = 256 << 10  # Bytes. A larger row is passed on in pieces as it arrives.
 _CLOSED = "the server closed the connection during COPY"
 
 
@@ -82,7 +82,7 @@ class CopyReader:
         await session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         await session.execute(f"SET TRANSACTION SNAPSHOT {literal(self._snapshot)}")
         await session.execute("SET LOCAL synchronize_seqscans = off")  # Read the rows in physical order.
-        await fingerprint.lock_tables(session, [one.table for one in self._tables])
+        await fingerprint.lock_tables(session, [table.table for table in self._tables])
 
     @property
     def session(self) -> Session:
@@ -100,7 +100,7 @@ async def await_with_check(work: Awaitable[T], check_abort: Callable[[], None]) 
     """Await `work` and return its result. `check_abort` is called periodically and can raise to cancel it."""
     task = asyncio.ensure_future(work)
     try:
-        while not (await asyncio.wait((task,), timeout=_LOOK))[0]:
+        while not (await asyncio.wait((task,), timeout=_CANCEL_CHECK_INTERVAL))[0]:
             check_abort()
         return task.result()
     finally:
@@ -139,9 +139,9 @@ async def copy_batch(
 
     def alive() -> None:
         check_abort()
-        if time.monotonic() - reader.heard > STALL:
+        if time.monotonic() - reader.heard > STALL_TIMEOUT:
             raise Unavailable(
-                f"The server sent no rows for {STALL:.0f} s; check the server and its locks.",
+                f"The server sent no rows for {STALL_TIMEOUT:.0f} s; check the server and its locks.",
                 reason=Reason.SOURCE_CHANGED,
             )
 
@@ -168,10 +168,10 @@ class _Reader(asyncio.BufferedProtocol):
         self._rows = next(self._checksums)
         self._take = take
         self._native = NATIVE
-        self._buffer = bytearray(_BUFFER)
+        self._buffer = bytearray(_BUFFER_BYTES)
         self._view = memoryview(self._buffer)
         self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._buffer))
-        self._longs = (ctypes.c_uint64 * (2 * _BUFFER // LONG))()
+        self._longs = (ctypes.c_uint64 * (2 * _BUFFER_BYTES // LONG))()
         self._ready = 0  # Bytes of row data at the start of the buffer, with the message headers removed.
         self._held = 0  # Total bytes in the buffer.
         self._left = 0  # Bytes of a large row that have yet to arrive.
@@ -197,8 +197,8 @@ class _Reader(asyncio.BufferedProtocol):
             self.tags.set_exception(error)
             return
         self.heard = time.monotonic()
-        if count < _GATHER and not self.tags.done():
-            time.sleep(_NAP)  # Let data accumulate, so that the next read is larger.
+        if count < _MIN_READ_BYTES and not self.tags.done():
+            time.sleep(_READ_DELAY)  # Let data accumulate, so that the next read is larger.
 
     def eof_received(self) -> None:
         self.connection_lost(None)
@@ -211,32 +211,32 @@ class _Reader(asyncio.BufferedProtocol):
         """Process all complete messages in the buffer, and the part of a large row that has arrived."""
         while self._held > self._ready:
             if self._left:
-                self._go_on()
+                self._continue_large_row()
                 continue
             self._open()
             at = self._ready
-            if self._held - at < _ENVELOPE:
+            if self._held - at < _HEADER_BYTES:
                 break
             kind = bytes(self._view[at : at + 1])
             size = int.from_bytes(self._view[at + 1 : at + 5], "big") + 1
-            if size < _ENVELOPE or (kind != b"d" and size > _BUFFER - _ENOUGH):
+            if size < _HEADER_BYTES or (kind != b"d" and size > _BUFFER_BYTES - _FLUSH_BYTES):
                 raise ConnectionError(f"unexpected message of type {kind!r} and {size} bytes during COPY")
-            if kind == b"d" and size > _LARGE:
-                self._left = size - _ENVELOPE
+            if kind == b"d" and size > _LARGE_ROW_BYTES:
+                self._left = size - _HEADER_BYTES
                 self.size += self._left
-                self._hand_on()
-                self._drop(_ENVELOPE)
+                self._flush_rows()
+                self._drop(_HEADER_BYTES)
             elif self._held - at < size:
                 break
             elif kind == b"d":
                 raise ConnectionError("received a row without a final newline during COPY")
             else:
-                content = bytes(self._view[at + _ENVELOPE : at + size])
-                self._hand_on()
+                content = bytes(self._view[at + _HEADER_BYTES : at + size])
+                self._flush_rows()
                 self._drop(size)
-                self._other(kind, content)
-        if self._ready >= _ENOUGH:
-            self._hand_on()
+                self._handle_control_message(kind, content)
+        if self._ready >= _FLUSH_BYTES:
+            self._flush_rows()
 
     def _open(self) -> None:
         """Strip the headers of complete CopyData messages, checksum the rows and append them to the ready data."""
@@ -252,7 +252,7 @@ class _Reader(asyncio.BufferedProtocol):
         self.size += kept.value
         self._drop(used - kept.value)
 
-    def _go_on(self) -> None:
+    def _continue_large_row(self) -> None:
         """Pass on the next piece of a large row. No other rows are ready at this point."""
         piece = self._view[: min(self._left, self._held)]
         self._rows.update(piece)
@@ -262,7 +262,7 @@ class _Reader(asyncio.BufferedProtocol):
         if not self._left and not self._rows.at_line_start:
             raise ConnectionError("received a row without a final newline during COPY")
 
-    def _hand_on(self) -> None:
+    def _flush_rows(self) -> None:
         if size := self._ready:
             self._take(self._view[:size])
             self._ready = 0
@@ -274,7 +274,7 @@ class _Reader(asyncio.BufferedProtocol):
         self._view[self._ready : self._ready + len(rest)] = rest
         self._held -= size
 
-    def _other(self, kind: bytes, content: bytes) -> None:
+    def _handle_control_message(self, kind: bytes, content: bytes) -> None:
         if kind == b"C":
             self._completed.append(content.rstrip(b"\0").decode())
             self._rows = next(self._checksums, self._rows)

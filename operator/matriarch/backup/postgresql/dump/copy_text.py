@@ -20,7 +20,7 @@ from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
 
 _HEAD = re.compile(rb"^COPY ([^\n]+) FROM stdin;\n", re.MULTILINE)
 _END = b"\\.\n"
-_LINE = 1 << 20  # Bytes. Enough for a header with 1600 column names, so a longer line is not a COPY header.
+_MAX_HEADER_BYTES = 1 << 20  # Bytes. Enough for a header with 1600 column names, so a longer line is not a COPY header.
 _IDENTIFIER = re.compile(r'[a-z_][a-z0-9_]*|"(?:[^"]|"")+"')
 
 
@@ -51,23 +51,23 @@ class CopyText:
         data = self._held + text if self._held else text
         self._held = b""
         while data:
-            data = self._rows(data) if self._sum is not None else self._other(data)
+            data = self._rows(data) if self._sum is not None else self._skip_to_copy(data)
 
-    def _other(self, data: bytes) -> bytes:
+    def _skip_to_copy(self, data: bytes) -> bytes:
         """Skip to the next COPY header and return the data that follows it."""
         if self._skipping:
             at = data.find(b"\n")
             if at < 0:
                 return b""
             self._skipping, data = False, data[at + 1 :]
-        found = _HEAD.search(data)
-        if found is None:
+        match = _HEAD.search(data)
+        if match is None:
             held = data[data.rfind(b"\n") + 1 :]
-            self._skipping = len(held) > _LINE
+            self._skipping = len(held) > _MAX_HEADER_BYTES
             self._held = b"" if self._skipping else held
             return b""
-        self._open, self._sum = _names(found[1]), RowChecksum()
-        return data[found.end() :]
+        self._open, self._sum = _names(match[1]), RowChecksum()
+        return data[match.end() :]
 
     def _rows(self, data: bytes) -> bytes:
         """Checksum rows up to the end marker and return the data that follows it.

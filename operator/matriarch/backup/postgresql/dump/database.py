@@ -25,7 +25,7 @@ from matriarch.backup.postgresql.dump.background_writer import BackgroundWriter
 from matriarch.backup.postgresql.dump.copy_reader import Sink
 from matriarch.backup.postgresql.dump.copy_text import BackgroundCopyText, Rows, rows_from_checksum
 from matriarch.backup.postgresql.dump.directory_objects import Parts
-from matriarch.backup.postgresql.dump.parallel import TABLES, ParallelDump, plan_page_ranges
+from matriarch.backup.postgresql.dump.parallel import MAX_TABLES, ParallelDump, plan_page_ranges
 from matriarch.backup.postgresql.dump.protected_views import copy_protected_views, find_protected_views
 from matriarch.backup.postgresql.dump.remote_rows import check_remote_rows
 from matriarch.backup.postgresql.dump.sql_dump import CURRENCY, DumpSource, SqlDump
@@ -47,7 +47,7 @@ from matriarch.sql.sessions import DRIVER_ERRORS
 
 T = TypeVar("T")
 
-_REACHED_WITHIN = 15.0  # Seconds for pg_dump's session to appear on the server that holds the snapshot.
+_SESSION_START_TIMEOUT = 15.0  # Seconds for pg_dump's session to appear on the server that holds the snapshot.
 
 
 async def dump_database(
@@ -96,13 +96,13 @@ async def dump_database(
             await session.close(timeout=5)
 
 
-async def _add_roles(session: Session, packer: Packer, made: set[int], warn: Callable[[str], None]) -> None:
-    if late := await roles.find_new_roles(session, made):
+async def _add_roles(session: Session, packer: Packer, created_roles: set[int], warn: Callable[[str], None]) -> None:
+    if late := await roles.find_new_roles(session, created_roles):
         names = list(late.values())
         warn(roles.new_roles_warning(names))
         await in_thread(lambda: packer.write(roles.placeholder_roles_sql(names).encode()))
         packer.end_section("roles")
-        made.update(late)
+        created_roles.update(late)
 
 
 async def _dump(
@@ -127,11 +127,11 @@ async def _dump(
     installed = [r[0] for r in await session.fetch("SELECT extname FROM pg_catalog.pg_extension ORDER BY 1")]
     excluded = await find_exclusions(session) if name == POSTGRES else Exclusions()
     installed = [extension for extension in installed if extension not in excluded.extensions]
-    found = [t for t in await fingerprint.find_tables(session) if t.schema not in scope.omitted_schemas]
+    dumped_tables = [t for t in await fingerprint.find_tables(session) if t.schema not in scope.omitted_schemas]
     on_standby = facts.role == "standby"
     # A standby has no rows of unlogged tables, and pg_dump skips them too.
-    skipped = [t for t in found if t.unlogged and on_standby]
-    wanted = [t for t in found if not (t.unlogged and on_standby)]
+    skipped = [t for t in dumped_tables if t.unlogged and on_standby]
+    wanted = [t for t in dumped_tables if not (t.unlogged and on_standby)]
     tracker.tables_total = (tracker.tables_total or 0) + len(wanted)
     if views := await databases.find_foreign_matviews(session):
         warn(databases.empty_views_warning(name, views))
@@ -170,7 +170,7 @@ async def _dump(
             aside.update(piece)
         take(piece)
 
-    most = None if parts is None else TABLES
+    most = None if parts is None else MAX_TABLES
     forced = [table for table in wanted if scope.is_forced(table)]
     apart = await large_tables.find_large_tables(session, wanted, most) if aside is not None and not forced else []
     source = DumpSource(
@@ -230,16 +230,16 @@ async def _dump(
                 rows = aside.found(*key)
                 if rows is not None and rows.doubtful and await fingerprint.count_rows(session, table) != rows.rows:
                     rows = None
-            made = table_from_stream(table, rows) or await fingerprint.hash_table(session, table)
+            fingerprinted = table_from_stream(table, rows) or await fingerprint.hash_table(session, table)
             numbers = await fingerprint.find_dangling_oid_columns(session, table)
             blank = await fingerprint.find_lossy_xml_columns(session, table)
             nameless += [f"{table.schema}.{table.name}.{column}" for column in numbers]
             shortened += [f"{table.schema}.{table.name}.{column}" for column in blank]
             if left := numbers + blank:
-                made = await fingerprint.sum_table(
-                    session, replace(made, columns=tuple(c for c in table.sorted_columns if c not in left))
+                fingerprinted = await fingerprint.sum_table(
+                    session, replace(fingerprinted, columns=tuple(c for c in table.sorted_columns if c not in left))
                 )
-        tables.append(made)
+        tables.append(fingerprinted)
     if nameless:
         warn(databases.dangling_oid_warning(name, nameless))
     if shortened:
@@ -322,12 +322,12 @@ async def _same_server(session: Session, text: SqlDump) -> None:
         return
     waited = 0.0
     seen: set[str] = set()
-    while waited < _REACHED_WITHIN and (missing := text.sessions - seen):
+    while waited < _SESSION_START_TIMEOUT and (missing := text.sessions - seen):
         await session.execute("SELECT pg_catalog.pg_stat_clear_snapshot()")
-        found = await session.fetch(
+        sessions = await session.fetch(
             "SELECT application_name FROM pg_catalog.pg_stat_activity WHERE application_name = ANY ($1)", list(missing)
         )
-        seen |= {row[0] for row in found}
+        seen |= {row[0] for row in sessions}
         if text.sessions <= seen:
             return
         await asyncio.sleep(0.02)

@@ -22,8 +22,8 @@ from matriarch.repository.pipeline import Packer, unpack
 from matriarch.repository.stores.base import Store
 
 FIRST = "before.sql"
-MOST = 16  # Maximum number of parallel sessions.
-LARGE = 1 << 30  # Bytes. A database of this size causes a warning if a single session read all its rows.
+MAX_JOBS = 16  # Maximum number of parallel sessions.
+LARGE_DATABASE_BYTES = 1 << 30  # Bytes. A database of this size causes a warning if a single session read all its rows.
 
 
 class Parts:
@@ -74,7 +74,7 @@ def jobs(opened: OpenedManifest, asked: int | None = None) -> int:
     """
     if opened.body.directory is None:
         return 1
-    return max(1, min(asked or opened.body.directory.jobs, MOST))
+    return max(1, min(asked or opened.body.directory.jobs, MAX_JOBS))
 
 
 def check(store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag) -> None:

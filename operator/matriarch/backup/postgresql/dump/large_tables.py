@@ -13,8 +13,8 @@ from matriarch.sql.catalog import read_sizes
 from matriarch.sql.server import Session
 
 LEAST = 8 << 20  # Minimum bytes on disk. A smaller table does not justify the second pg_dump.
-MOST = 100  # Maximum number of tables. pg_dump runs a separate query to look up each one.
-_LOCKS = 16  # Lock table entries to allow per table. At most eight were observed in use.
+MAX_TABLES = 100  # Maximum number of tables. pg_dump runs a separate query to look up each one.
+_LOCKS_PER_TABLE = 16  # Lock table entries to allow per table. At most eight were observed in use.
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
 
@@ -31,13 +31,14 @@ class LargeTable:
 
     @property
     def head(self) -> str:
-        return f"{self.table.identifier} ({', '.join(quote(c) for c in self.columns)})"
+        column_list = ", ".join(quote(c) for c in self.columns)
+        return f"{self.table.identifier} ({column_list})"
 
 
 async def find_large_tables(
     session: Session, tables: Sequence[DumpedTable], most: int | None = None
 ) -> list[LargeTable]:
-    """Return the tables to read with a direct COPY, largest first, up to `most` or MOST of them.
+    """Return the tables to read with a direct COPY, largest first, up to `most` or MAX_TABLES of them.
 
     The session must have locked `tables`. The result is empty in two cases where a direct COPY could do harm:
 
@@ -47,11 +48,11 @@ async def find_large_tables(
       stay available to the application.
     """
     plain = [t for t in tables if _is_plain(t)] if NATIVE is not None else []
-    if not plain or not await session.fetchval(_HARMLESS, _LOCKS * len(tables)):
+    if not plain or not await session.fetchval(_HARMLESS, _LOCKS_PER_TABLE * len(tables)):
         return []
     sizes = await read_sizes(session, plain)
     large = sorted((table for table in plain if sizes[table.oid] >= LEAST), key=lambda table: -sizes[table.oid])
-    return [LargeTable(table, table.copied_columns) for table in large[: most or MOST]]
+    return [LargeTable(table, table.copied_columns) for table in large[: most or MAX_TABLES]]
 
 
 _HARMLESS = """

@@ -40,7 +40,7 @@ def split_pages(pages: int, size: int, most: int) -> tuple[tuple[int, int | None
     return tuple(zip(edges, [*edges[1:], None], strict=True))
 
 
-TABLES = 1000  # Maximum number of tables with their own objects. pg_dump runs a separate query to look up each one.
+MAX_TABLES = 1000  # Maximum number of tables with their own objects. pg_dump runs a separate query to look up each one.
 RANGE_BYTES = 512 << 20  # Approximate bytes on disk per object.
 
 
@@ -67,12 +67,12 @@ async def plan_page_ranges(session: Session, apart: Sequence[LargeTable]) -> lis
     """Split the tables into page ranges, largest first. Rows stay on their pages while the session holds its locks."""
     rows = await session.fetch(_SIZES, [one.table.schema for one in apart], [one.table.name for one in apart])
     sizes = {(r["schema"], r["name"]): (r["pages"], r["size"]) for r in rows}
-    found = []
+    ranges = []
     for one in apart:
         pages, size = sizes[one.key]
         pieces = split_pages(pages, size, RANGE_BYTES)
-        found += [PageRange(one, size // len(pieces), first, end) for first, end in pieces]
-    return sorted(found, key=lambda s: -s.size)
+        ranges += [PageRange(one, size // len(pieces), first, end) for first, end in pieces]
+    return sorted(ranges, key=lambda s: -s.size)
 
 
 # Tables with 0 pages are not split. Before PostgreSQL 14, reading a page range scans the whole table, and access
@@ -108,18 +108,18 @@ class ParallelDump(SqlDump):
         self._parts = parts
         self._tracker = tracker
         self._waiting.extend(partial(self._read_stretch, stretch) for stretch in wanted)
-        self._readers = self._made(source, apart, min(parts.jobs, len(wanted)))
+        self._readers = self._create_readers(source, apart, min(parts.jobs, len(wanted)))
 
     @asynccontextmanager
-    async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
-        async with super()._begun(reader) as session:
+    async def _reader_session(self, reader: CopyReader) -> AsyncIterator[Session]:
+        async with super()._reader_session(reader) as session:
             # A parallel plan would scan the whole table.
             await session.execute("SET LOCAL max_parallel_workers_per_gather = 0")
             yield session
 
     def _read_dumps(self, _rows: Future[None]) -> None:
         before, after = self._dumps.values()
-        self._read(before, self._took)
+        self._read(before, self._record_output)
         with self._parts.after() as packer:
             self._read(after, packer.write)
             self._parts.add(Part(kind="after", database=self._database, object=packer.finish()))
@@ -133,7 +133,7 @@ class ParallelDump(SqlDump):
             self._tracker.add(len(piece))
 
         with self._parts.rows(stretch.size) as packer:
-            size = await copy(session, stretch.statement, rows, take, self._look)
+            size = await copy(session, stretch.statement, rows, take, self._check_running)
             if packer.text_size != size:
                 raise Unavailable(
                     f"Read {size} bytes of rows from {table.schema}.{table.name}, but {packer.text_size} were "

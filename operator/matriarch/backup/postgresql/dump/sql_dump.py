@@ -37,9 +37,9 @@ CURRENCY = b"SET lc_monetary = 'C';\n\n"
 """Precedes pg_dump's output. Parsing money values depends on this setting too, and pg_dump does not set it."""
 
 READERS = 2  # Number of sessions that read rows concurrently, one table each.
-_LOOK = 0.5  # Seconds between cancellation checks.
+_CANCEL_CHECK_INTERVAL = 0.5  # Seconds between cancellation checks.
 _LOCK_WAIT = "60000"  # milliseconds
-_HEAD = 4096  # Bytes at the start of a dump that are searched for \restrict.
+_HEAD_BYTES = 4096  # Bytes at the start of a dump that are searched for \restrict.
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,10 +95,10 @@ class SqlDump:
         except BaseException:
             self.kill()
             raise
-        self._readers = self._made(source, apart, min(READERS, len(apart)))
+        self._readers = self._create_readers(source, apart, min(READERS, len(apart)))
 
     @staticmethod
-    def _made(source: DumpSource, apart: Sequence[LargeTable], count: int) -> dict[str, CopyReader]:
+    def _create_readers(source: DumpSource, apart: Sequence[LargeTable], count: int) -> dict[str, CopyReader]:
         labels = [f"{source.label} rows {number}" for number in range(1, count + 1)]
         return {label: CopyReader(source.server, source.database, label, source.snapshot, apart) for label in labels}
 
@@ -113,7 +113,7 @@ class SqlDump:
                 run_in_workers,
                 self._waiting,
                 len(self._readers),
-                lambda: self._begun(next(readers)),
+                lambda: self._reader_session(next(readers)),
                 lambda session, read: read(session),
                 self._ended,
             )
@@ -127,16 +127,16 @@ class SqlDump:
             rows.result()
 
     @asynccontextmanager
-    async def _begun(self, reader: CopyReader) -> AsyncIterator[Session]:
+    async def _reader_session(self, reader: CopyReader) -> AsyncIterator[Session]:
         try:
-            await reader.begin(self._look)
+            await reader.begin(self._check_running)
             yield reader.session
         finally:
             reader.end()
 
     def _read_dumps(self, rows: Future[None]) -> None:
         first, *later = self._dumps.values()
-        self._read(first, self._took)
+        self._read(first, self._record_output)
         if not self._readers:
             return
         # Stop psql from running meta-commands in the rows, which may come from a malicious server (CVE-2025-8714).
@@ -148,36 +148,36 @@ class SqlDump:
         if key:
             self._turns.around(f"\\unrestrict {key}\n\n")
         for child in later:
-            self._read(child, self._took)
+            self._read(child, self._record_output)
 
     async def _read_table(self, one: LargeTable, session: Session) -> None:
-        while not self._their_turn.wait(_LOOK):
-            self._look()
+        while not self._their_turn.wait(_CANCEL_CHECK_INTERVAL):
+            self._check_running()
         self.sums[one.key] = rows = RowChecksum()
         with TableRows(self._turns, one.head) as text:
-            size = await copy(session, f"COPY {one.head} TO STDOUT", rows, text.take, self._look)
+            size = await copy(session, f"COPY {one.head} TO STDOUT", rows, text.take, self._check_running)
             text.finish()
         with self._lock:
             self._copied += size
 
     def _read(self, child: Subprocess, take: Callable[[memoryview], None]) -> None:
-        child.copy_out(take, self._look)
+        child.copy_out(take, self._check_running)
         if child.wait(self._stop) != 0:
-            raise _explain(child.complaint)
+            raise _explain(child.error_message)
 
-    def _took(self, text: memoryview) -> None:
-        if len(self._head) < _HEAD:
-            self._head += bytes(text[:_HEAD])
+    def _record_output(self, text: memoryview) -> None:
+        if len(self._head) < _HEAD_BYTES:
+            self._head += bytes(text[:_HEAD_BYTES])
         self._dumped += len(text)
         self._sink.dump(text)
 
-    def _look(self) -> None:
+    def _check_running(self) -> None:
         self._stop.check()
         self._ended.check()
         for child in self._dumps.values():
             if child.failed:
                 child.wait(self._stop)  # Wait until its stderr has been read.
-                raise _explain(child.complaint)
+                raise _explain(child.error_message)
 
     @property
     def size(self) -> int:

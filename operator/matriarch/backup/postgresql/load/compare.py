@@ -23,7 +23,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.repository.manifest_body import Table
 from matriarch.sql.server import Server, Session
 
-_SMALL = 1 << 20  # bytes of a table that shares a round trip with others
+_SMALL_TABLE_BYTES = 1 << 20  # bytes of a table that shares a round trip with others
 
 
 async def measure(
@@ -41,15 +41,17 @@ async def measure(
     """
     if NATIVE is None:
         return {}
-    there = {(t.schema, t.name): t for t in await find_tables(session)}
+    existing = {(t.schema, t.name): t for t in await find_tables(session)}
     wanted = {
         (t.schema, t.name): t
         for t in tables
-        if t.columns and (found := there.get((t.schema, t.name))) and set(t.columns) <= set(found.copied_columns)
+        if t.columns
+        and (restored := existing.get((t.schema, t.name)))
+        and set(t.columns) <= set(restored.copied_columns)
     }
-    ranges = await plan_page_ranges(session, [LargeTable(there[key], t.columns or ()) for key, t in wanted.items()])
-    small = [pages for pages in ranges if pages.size <= _SMALL]
-    waiting = deque([pages] for pages in ranges if pages.size > _SMALL)
+    ranges = await plan_page_ranges(session, [LargeTable(existing[key], t.columns or ()) for key, t in wanted.items()])
+    small = [pages for pages in ranges if pages.size <= _SMALL_TABLE_BYTES]
+    waiting = deque([pages] for pages in ranges if pages.size > _SMALL_TABLE_BYTES)
     waiting.extend(small[start : start + MAX_STATEMENTS] for start in range(0, len(small), MAX_STATEMENTS))
     sums: defaultdict[tuple[str, str], list[RowChecksum]] = defaultdict(list)
     before = tracker.tables_done

@@ -18,18 +18,19 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.sql.server import Server, Session
 
-_LOOK = 1.0  # Seconds between polls.
-_AGAIN = 30.0  # Seconds to wait for the agent to allow writes again, after an earlier restore's leftovers were dropped.
+_POLL_INTERVAL = 1.0  # Seconds between polls.
+# Seconds to wait for the agent to allow writes again, after an earlier restore's leftovers were dropped.
+_WRITABLE_TIMEOUT = 30.0
 
 
 async def refuse_full(server: Server) -> None:
     """Raise Refused (NoRoom) if writes are stopped on the server and do not resume in time."""
     async with _client_session(server) as session:
-        until = time.monotonic() + _AGAIN
+        until = time.monotonic() + _WRITABLE_TIMEOUT
         while await _stopped(session):
             if time.monotonic() > until:
                 raise _no_space_error()
-            await asyncio.sleep(_LOOK)
+            await asyncio.sleep(_POLL_INTERVAL)
 
 
 @contextlib.asynccontextmanager
@@ -45,7 +46,7 @@ async def stop_when_full(server: Server, stop: StopFlag) -> AsyncIterator[None]:
                     full = True
                     stop.set()
                     return
-                await asyncio.sleep(_LOOK)
+                await asyncio.sleep(_POLL_INTERVAL)
 
     watching = asyncio.create_task(watch())
     try:

@@ -44,14 +44,14 @@ class RowFinder:
     def find(self, pieces: Iterator[memoryview]) -> list[MovedRows]:
         """Return the rows to move in one database's SQL. Reads `pieces` only up to the end of pg_dump's rows."""
         self._read = self._parsed = 0
-        found: list[MovedRows] = []
+        moved_rows: list[MovedRows] = []
         try:
             for rows in self._late_rows(Statements(takewhile(self._is_parsable, pieces))):
-                found.append(rows)  # noqa: PERF402 - keeps those before an error
+                moved_rows.append(rows)  # noqa: PERF402 - keeps those before an error
         except Corrupt as error:
             if error.reason != Reason.RESTORE_FAILED:  # The load passes text that it cannot parse to psql as it is.
                 raise
-        return found
+        return moved_rows
 
     def _is_parsable(self, piece: bytes | memoryview) -> bool:
         pending = self._read - self._parsed
@@ -113,8 +113,8 @@ class RowFinder:
 
 def _table_name(statement: Statement) -> bytes:
     """Return the name in COPY or CREATE TABLE, which pg_dump quotes alike. Other statements have an empty name."""
-    found = _TABLE_NAME.match(statement.sql)
-    return found[1] if found else b""
+    match = _TABLE_NAME.match(statement.sql)
+    return match[1] if match else b""
 
 
 def reorder(pieces: Iterator[memoryview], moved: Sequence[MovedRows]) -> Iterator[memoryview]:

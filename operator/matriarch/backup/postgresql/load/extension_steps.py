@@ -25,7 +25,7 @@ from matriarch.sql.server import Server, Session
 
 _NAME = "matriarch restore"
 _CREATE = re.compile(rb"CREATE EXTENSION IF NOT EXISTS (\w+) ")
-_LAUNCHER_WITHIN = 10  # seconds for PostgreSQL to restart pg_cron's launcher
+_LAUNCHER_TIMEOUT = 10  # seconds for PostgreSQL to restart pg_cron's launcher
 
 # pg_cron's script accepts one other name, that of PostgreSQL's regression database. ALTER DATABASE cannot rename the
 # current database, and a committed rename would survive a crash. No other session ever sees this one.
@@ -106,7 +106,7 @@ async def check_target(session: Session, databases: Sequence[Database]) -> None:
 
 def rewrite_create(statement: Statement) -> bytes | None:
     """Return the psql input that replaces a dump's CREATE EXTENSION, or None if the statement needs no change."""
-    match (found := _CREATE.match(statement.outline)) and found[1]:
+    match (match := _CREATE.match(statement.outline)) and match[1]:
         case b"pg_cron":
             return _BEFORE_CRON + statement.text + _AFTER_CRON
         case b"timescaledb":
@@ -122,14 +122,17 @@ def rewrite_foreign_key(statement: Statement) -> bytes | None:
     return _BEFORE_FOREIGN_KEY % (tag + referenced[1] + tag) + statement.text + b"COMMIT;\n"
 
 
-async def after_load(server: Server, database: Database, place: TargetDatabase) -> None:
+async def after_load(server: Server, database: Database, destination: TargetDatabase) -> None:
     """Correct the OIDs and names in the extensions' own tables."""
     if "age" in database.extensions:
-        async with server.session(place.temporary, name=_NAME) as session:
+        async with server.session(destination.temporary, name=_NAME) as session:
             await session.execute(_RENUMBER_GRAPHS)
-    if "pg_cron" in database.extensions and place.name != database.name:  # A copy's jobs must not change the original.
-        async with server.session(place.temporary, name=_NAME) as session:
-            await session.execute("UPDATE cron.job SET database = $1 WHERE database = $2", place.name, database.name)
+    # A copy's jobs must not change the original.
+    if "pg_cron" in database.extensions and destination.name != database.name:
+        async with server.session(destination.temporary, name=_NAME) as session:
+            await session.execute(
+                "UPDATE cron.job SET database = $1 WHERE database = $2", destination.name, database.name
+            )
 
 
 async def resume_schedulers(server: Server, database: Database, name: str) -> list[str]:
@@ -155,7 +158,7 @@ async def _check_cron(session: Session, name: str) -> list[str]:
     if await session.fetchval("SELECT pg_catalog.current_setting('cron.launch_active_jobs', true)") == "off":
         return []
     # The switch terminated the launcher with the other sessions. Older versions of pg_cron do not start it again.
-    for _ in range(_LAUNCHER_WITHIN * 5):
+    for _ in range(_LAUNCHER_TIMEOUT * 5):
         if await session.fetchval(
             "SELECT true FROM pg_catalog.pg_stat_activity WHERE backend_type = 'pg_cron launcher'"
         ):

@@ -92,12 +92,12 @@ async def load(
     opened: OpenedManifest,
     places: dict[str, TargetDatabase],
     wanted: list[Database],
-    made: set[str],
+    created_roles: set[str],
     moved: Mapping[str, Sequence[MovedRows]],
 ) -> None:
     """Load each section with psql, then the separate objects of a directory backup. All digests are checked again.
 
-    Roles are added to `made` before they are created. `moved` is the result of `check_object`.
+    Roles are added to `created_roles` before they are created. `moved` is the result of `check_object`.
     """
     tracker = request.tracker
     stop = request.stop
@@ -123,7 +123,7 @@ async def load(
             tracker.warnings.append(warning)
 
     def heard(line: str) -> None:
-        if (found := roles.PASSED_OVER.search(line)) and [warning := skip_warning(found[0])] != tracker.warnings[-1:]:
+        if (match := roles.PASSED_OVER.search(line)) and [warning := skip_warning(match[0])] != tracker.warnings[-1:]:
             tracker.warnings.append(warning)
 
     async def feed(database: Database, sql: Iterator[memoryview]) -> None:
@@ -157,14 +157,16 @@ async def load(
             saved = await locales_for("UTF8").adapt_roles(saved)
             roles_sql, of_all = roles.split_settings(without_removed_settings(saved, major, warn_once).encode())
             # Record the roles now. If the restore fails, other new roles may have been created by another client.
-            there = await target.roles(session)
-            made |= roles.created_role_names(roles_sql) - there.keys()
+            existing_roles = await target.roles(session)
+            created_roles |= roles.created_role_names(roles_sql) - existing_roles.keys()
             if request.task.mode == "new" and await target.is_new(server, session):
-                roles_sql = roles.for_new_cluster(roles_sql, [role for role, is_super in there.items() if not is_super])
+                roles_sql = roles.for_new_cluster(
+                    roles_sql, [role for role, is_super in existing_roles.items() if not is_super]
+                )
                 for_all += of_all
             else:
-                roles_sql = roles.without_grants(roles_sql, there)
-            if stale := roles.stale_logins(roles_sql, there):
+                roles_sql = roles.without_grants(roles_sql, existing_roles)
+            if stale := roles.stale_logins(roles_sql, existing_roles):
                 roles_sql += roles.clear_passwords_sql(stale)
                 tracker.warnings.append(
                     f"Rotated logins of existing roles are restored without a password: {', '.join(stale)}."
@@ -270,7 +272,7 @@ async def _feed(
     if code < 0:
         raise Unavailable(f"psql was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)
     if code != 0:
-        text = child.complaint
+        text = child.error_message
         if code == _CONNECTION_LOST:
             raise Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
         raise load_error(f"psql could not load into {database}", text)

@@ -84,7 +84,7 @@ class TargetLocales:
 
     async def adapt_roles(self, sql: str) -> str:
         """Adapt the settings of roles, which a backup has inside DO blocks."""
-        for setting in {found[0] for found in re.finditer(_SETTING, sql)}:
+        for setting in {match[0] for match in re.finditer(_SETTING, sql)}:
             sql = sql.replace(setting, await self.adapt_sql(setting))
         return sql
 

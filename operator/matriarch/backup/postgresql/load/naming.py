@@ -11,7 +11,7 @@ from matriarch.common.reasons import Reason
 from matriarch.repository.manifest_body import Database
 
 BUILT_IN = (POSTGRES, "template0", "template1")
-_LONGEST = 63  # bytes
+_MAX_NAME_BYTES = 63  # bytes
 
 
 def default_name(name: str, in_backup: Collection[str]) -> str:
@@ -32,14 +32,14 @@ def target_names(selected: Sequence[str], in_backup: Collection[str], renamed: M
     names = {name: renamed.get(name) or default_name(name, in_backup) for name in selected}
     for name, new in names.items():
         if new in BUILT_IN:
-            why = "that is one of PostgreSQL's own databases"
-        elif len(new.encode()) > _LONGEST:
-            why = f"a name can have at most {_LONGEST} bytes"
+            cause = "that is one of PostgreSQL's own databases"
+        elif len(new.encode()) > _MAX_NAME_BYTES:
+            cause = f"a name can have at most {_MAX_NAME_BYTES} bytes"
         elif new != name and list(names.values()).count(new) > 1:
-            why = "the backup has another database of that name"
+            cause = "the backup has another database of that name"
         else:
             continue
-        raise Refused(f"Cannot restore database {name} as {new}: {why}. Choose another name.", reason=Reason.BAD_SPEC)
+        raise Refused(f"Cannot restore database {name} as {new}: {cause}. Choose another name.", reason=Reason.BAD_SPEC)
     return names
 
 

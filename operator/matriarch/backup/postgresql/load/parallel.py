@@ -28,6 +28,7 @@ from matriarch.repository.manifest_body import Part
 from matriarch.sql.application import adopt_sql
 from matriarch.sql.server import Server, Session
 
+_MAX_ERROR_LENGTH = 600  # characters
 _NAME = "matriarch restore"
 _BY_PSQL = re.compile(rb"\d+; \d+ \d+ (MATERIALIZED VIEW DATA|EVENT TRIGGER|COMMENT - EVENT TRIGGER) ")
 """Archive entries that may fail without failing the restore (see search_path.py). They are all restored last."""
@@ -44,8 +45,8 @@ def check_tool(opened: OpenedManifest) -> tuple[int, int]:
 
 def _archive_major(opened: OpenedManifest) -> int:
     """Return the version of the pg_dump that wrote the backup, which may be later than that of its server."""
-    made = re.search(r"\bpg_dump (\d+)", opened.body.origin.tool_version)
-    return int(made[1]) if made else opened.body.origin.major
+    match = re.search(r"\bpg_dump (\d+)", opened.body.origin.tool_version)
+    return int(match[1]) if match else opened.body.origin.major
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +77,7 @@ class ParallelLoad:
         self.request.tracker.note = f"rows of {name}"
         self._rows([part for part in parts if part.kind == "rows"], place, settings)
         self.request.tracker.note = f"indexes of {name}"
-        return b"".join([self._after(part, place) for part in parts if part.kind == "after"])
+        return b"".join([self._restore_post_data(part, place) for part in parts if part.kind == "after"])
 
     def _rows(self, parts: Sequence[Part], place: str, settings: Mapping[str, str]) -> None:
         waiting = deque(parts)  # The largest table comes first, with its page ranges in order.
@@ -103,7 +104,7 @@ class ParallelLoad:
         self.request.stop.check()
         self._ended.check()
 
-    def _after(self, part: Part, place: str) -> bytes:
+    def _restore_post_data(self, part: Part, place: str) -> bytes:
         """Restore a post-data archive and return the SQL that is left for psql.
 
         A parallel pg_restore needs a file, which on Linux is in memory. The archive contains only definitions, such
@@ -144,7 +145,7 @@ class ParallelLoad:
                 and reports[-1].startswith("errors ignored")
             ):
                 return tuple(failed)
-            raise _explained(errors[0][:600], part.database) from None
+            raise _translate_error(errors[0][:_MAX_ERROR_LENGTH], part.database) from None
         return ()
 
     def post_data_sql(self, part: Part) -> bytes:
@@ -171,11 +172,11 @@ class ParallelLoad:
         if code < 0:
             raise Unavailable(f"pg_restore was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)
         if code != 0:
-            raise _explained(child.complaint, part.database)
+            raise _translate_error(child.error_message, part.database)
         return text
 
 
-def _explained(text: str, database: str) -> Corrupt | Refused | Unavailable:
+def _translate_error(text: str, database: str) -> Corrupt | Refused | Unavailable:
     if re.search(r"server closed|terminating connection|connection to server|shutting down|recovery mode", text):
         return Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
     return load_error(f"pg_restore failed on {database}", text)

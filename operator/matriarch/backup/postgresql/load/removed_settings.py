@@ -17,7 +17,7 @@ def without_removed_settings(sql: str, major: int, warn: Callable[[str], None]) 
     """Return the backup's SQL for roles, or for a database's properties, as a server of version `major` accepts it."""
     if major < 19:
         return sql
-    for name in sorted({found["name"] for found in _REMOVED_IN_19.finditer(sql)}):
+    for name in sorted({match["name"] for match in _REMOVED_IN_19.finditer(sql)}):
         warn(
             f"The setting {name} was not restored. In PostgreSQL {major}, a backslash in an ordinary string literal "
             "is never an escape, so check the application's SQL and functions."

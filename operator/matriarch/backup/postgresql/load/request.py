@@ -20,7 +20,7 @@ class RestoreRequest:
     task: RestoreTask
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
-    behind_door: bool = False
+    gate_closed: bool = False
     """Replace databases only while the connection gate keeps clients out."""
     is_managed: bool = False
     """The target is a cluster or a temporary server, so a failure to load is recorded as the backup's fault."""

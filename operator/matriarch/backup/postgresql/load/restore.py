@@ -71,8 +71,8 @@ from matriarch.sql.sessions import DRIVER_ERRORS
 # The first minor release of each major version whose psql supports \restrict.
 _RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
 
-UNDO_FIRST = 30.0  # Seconds for cleanup after a retryable error. The next attempt does the rest.
-UNDO_LAST = 600.0  # Seconds for cleanup after a final error. Each DROP DATABASE waits for a checkpoint.
+RETRY_CLEANUP_TIMEOUT = 30.0  # Seconds for cleanup after a retryable error. The next attempt does the rest.
+FINAL_CLEANUP_TIMEOUT = 600.0  # Seconds for cleanup after a final error. Each DROP DATABASE waits for a checkpoint.
 _UNREACHED = (*DRIVER_ERRORS, MatriarchError)
 
 
@@ -180,8 +180,8 @@ async def _restore_databases(
         if (done := await target.finished(session, task.restore_id)) is not None:
             places = await _plan_targets(session, task, wanted, names)
             await _resume_schedulers(request, server, wanted, places)
-            return await _settled(request, session, server, places, replace(done, already_done=True))
-        if request.behind_door:
+            return await _finish_restore(request, session, server, places, replace(done, already_done=True))
+        if request.gate_closed:
             await databases.refuse_unsaved(session, list(names.values()))
         else:
             await target.reopen_interrupted(session, list(names.values()))
@@ -214,16 +214,16 @@ def _explain(error: Exception) -> MatriarchError:
 
 
 def _select_databases(opened: OpenedManifest, task: RestoreTask) -> list[Database]:
-    found = {d.name: d for d in opened.details.databases}
-    if missing := [name for name in task.databases if name not in found]:
+    by_name = {d.name: d for d in opened.details.databases}
+    if missing := [name for name in task.databases if name not in by_name]:
         raise Refused(
-            f"{opened.body.name} has no database {missing[0]}; its databases are: {', '.join(found) or 'none'}. "
+            f"{opened.body.name} has no database {missing[0]}; its databases are: {', '.join(by_name) or 'none'}. "
             "To restore one under another name, end --to with that name.",
             reason=Reason.BAD_SPEC,
         )
     if task.databases:
-        return [found[name] for name in dict.fromkeys(task.databases)]
-    return list(found.values())
+        return [by_name[name] for name in dict.fromkeys(task.databases)]
+    return list(by_name.values())
 
 
 async def _skip_unloadable_postgres(
@@ -361,15 +361,15 @@ async def _fill_and_switch(
             own=own,
         )
         result = await created_roles.add_to_result(session, made, result)
-        await target.switch(session, server, places, task.restore_id, result, behind_door=request.behind_door)
+        await target.switch(session, server, places, task.restore_id, result, gate_closed=request.gate_closed)
     except BaseException as error:
         final = isinstance(error, (Refused, Corrupt))
-        within = UNDO_LAST if final else UNDO_FIRST
+        within = FINAL_CLEANUP_TIMEOUT if final else RETRY_CLEANUP_TIMEOUT
         await asyncio.shield(_undo(session, server, temporary, made, within, task.restore_id))
         raise
     tracker.step("Finishing")
     await _resume_schedulers(request, server, wanted, places)
-    return await _settled(request, session, server, places, result)
+    return await _finish_restore(request, session, server, places, result)
 
 
 async def _resume_schedulers(
@@ -384,12 +384,12 @@ async def _resume_schedulers(
             )
 
 
-async def _settled(
+async def _finish_restore(
     request: RestoreRequest, session: Session, server: Server, places: list[TargetDatabase], result: RestoreResult
 ) -> RestoreResult:
     old = [place.old for place in places]
     # A manual restore has no safety backup, and its user has chosen whether to drop the replaced databases.
-    lacking = await unsaved_objects.find(session, server, old) if request.behind_door else {}
+    lacking = await unsaved_objects.find(session, server, old) if request.gate_closed else {}
     keep_all = request.task.keep_old and request.task.mode == "in-place"  # Mode `new` replaces only empty databases.
     kept = await target.drop_replaced(session, server, places, keep=old if keep_all else lacking)
     left = subscriptions.format_subscriptions(await subscriptions.with_slots(session, kept))
@@ -417,14 +417,14 @@ async def _undo(
 
 
 async def _compare(
-    server: Server, database: Database, place: TargetDatabase, tracker: ProgressTracker, jobs: int, stop: StopFlag
+    server: Server, database: Database, destination: TargetDatabase, tracker: ProgressTracker, jobs: int, stop: StopFlag
 ) -> None:
-    session = await server.connect(place.temporary, name="matriarch restore")
+    session = await server.connect(destination.temporary, name="matriarch restore")
     try:
         if warning := await databases.analyze(session, database.name):
             tracker.warnings.append(warning)
         done = tracker.tables_done
-        known = await measure(session, server, place.temporary, database.tables, jobs, stop, tracker)
+        known = await measure(session, server, destination.temporary, database.tables, jobs, stop, tracker)
         tracker.tables_done = done
         differences = await compare_database(session, database, tracker, known)
     finally:
@@ -445,7 +445,7 @@ async def compare_database(
     unlogged = set(database.unlogged_skipped)
     kept = {schema.name for schema in await read_schemas(session) if schema.kept}
     unsaved = {*database.omitted_schemas, *kept} - {table.schema for table in database.tables}
-    found = await fingerprint.compare(
+    differences = await fingerprint.compare(
         session,
         tables=database.tables,
         sequences=database.sequences,
@@ -455,18 +455,18 @@ async def compare_database(
         progress=progress,
     )
     # Tables whose rows were not dumped are restored empty.
-    return [d for d in found if d.extra_table not in unlogged]
+    return [d for d in differences if d.extra_table not in unlogged]
 
 
-async def _amcheck(server: Server, database: Database, place: TargetDatabase, jobs: int, stop: StopFlag) -> None:
+async def _amcheck(server: Server, database: Database, destination: TargetDatabase, jobs: int, stop: StopFlag) -> None:
     """Run pg_amcheck on the restored database. If the amcheck extension is missing, install it only for the check."""
-    session = await server.connect(place.temporary, name="matriarch restore")
+    session = await server.connect(destination.temporary, name="matriarch restore")
     try:
-        had = await session.fetchval("SELECT true FROM pg_catalog.pg_extension WHERE extname = 'amcheck'")
+        was_installed = await session.fetchval("SELECT true FROM pg_catalog.pg_extension WHERE extname = 'amcheck'")
         await session.execute("CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog")
-        options = [f"--jobs={max(jobs, 2)}", "--database", place.temporary]
+        options = [f"--jobs={max(jobs, 2)}", "--database", destination.temporary]
         await amcheck(options, server.environment(name="matriarch restore"), database.name, stop)
-        if not had:
+        if not was_installed:
             await session.execute("DROP EXTENSION amcheck")
     finally:
         await session.close(timeout=5)

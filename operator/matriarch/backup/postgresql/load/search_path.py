@@ -77,28 +77,29 @@ def rewrite_for_rows(
 
     A `partial` dump may lack the functions of its event triggers.
     """
-    found = Statements(text)
+    statements = Statements(text)
     batches = PsqlBatches()
     while True:
         try:
-            statement = found.next()
+            statement = statements.next()
         except Corrupt:  # Load the rest as pg_dump wrote it, which works for most databases.
             yield batches.end()
-            yield from found.rest()
+            yield from statements.rest()
             return
         if statement is None:
             yield batches.end()
             return
         if dump_filter and dump_filter.skips(statement):
-            for _ in found.rows() if _ROWS.fullmatch(statement.outline) else ():
-                pass
+            if _ROWS.fullmatch(statement.outline):
+                for _ in statements.rows():
+                    pass
         elif _ROWS.fullmatch(statement.outline):
             yield batches.hold(_OWN) + batches.end_with(statement.text)
-            yield from found.rows()
+            yield from statements.rows()
             yield batches.hold(_DUMPS)
         elif view := _VIEW_ROWS.fullmatch(statement.sql):
             yield batches.end()
-            yield from _fill_view(view[1].decode(), found)
+            yield from _fill_view(view[1].decode(), statements)
         elif _ATTACH.match(statement.outline):
             yield batches.hold(_OWN) + batches.end_with(statement.text) + batches.hold(_DUMPS)
         elif "timescaledb" in extensions and (replacement := extension_steps.rewrite_foreign_key(statement)):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import json
 from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from matriarch.backup.postgresql import subscriptions
 from matriarch.backup.postgresql.databases import BEFORE, REPLACED, TEMPORARY
 from matriarch.backup.postgresql.logical.postgres_database import has_user_tables
 from matriarch.backup.postgresql.logical.roles import revoke_parameters
+from matriarch.common.digests import short_digest
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
@@ -50,14 +50,14 @@ _UNFINISHED = rf"^{TEMPORARY}[0-9a-f]{{10}}_[0-9]+$"
 
 def names_for(restore_id: str, name: str, index: int) -> tuple[str, str]:
     """Return the temporary name and the name for the replaced database. They are the same in every attempt."""
-    short = hashlib.sha256(restore_id.encode()).hexdigest()[:10]
+    short = short_digest(restore_id, length=10)
     max_length = 63 - len(BEFORE) - len(short)
     kept = name
     own = short
     # Hash the name to distinguish truncated names. Shorter names keep the form that older releases used.
     if len(name.encode()) > max_length:
         kept = name.encode()[:max_length].decode(errors="ignore")
-        own = hashlib.sha256(f"{restore_id} {name}".encode()).hexdigest()[:10]
+        own = short_digest(f"{restore_id} {name}", length=10)
     return f"{TEMPORARY}{short}_{index}", f"{kept}{BEFORE}{own}"
 
 
@@ -82,7 +82,7 @@ async def finished(session: Session, restore_id: str) -> RestoreResult | None:
 
 async def find_user_object(session: Session) -> str | None:
     """Return the name of a user object in this database, for a message, or None if the database is empty."""
-    found: str | None = await session.fetchval(f"""
+    description: str | None = await session.fetchval(f"""
         SELECT format('%s.%s', n.nspname, c.relname) FROM pg_catalog.pg_class c
         JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE {USER_RELATION}
         UNION ALL
@@ -92,7 +92,7 @@ async def find_user_object(session: Session) -> str | None:
         SELECT format('large object %s', oid) FROM pg_catalog.pg_largeobject_metadata
         LIMIT 1
     """)  # noqa: S608 - made of constants
-    return found
+    return description
 
 
 async def drop(session: Session, server: Server, names: Sequence[str]) -> None:
@@ -103,8 +103,8 @@ async def drop(session: Session, server: Server, names: Sequence[str]) -> None:
 
 async def drop_unfinished(session: Session, server: Server, own: Sequence[str]) -> None:
     """Drop the temporary databases of earlier attempts, including other restores'. The caller must hold the lock."""
-    found = await session.fetch("SELECT datname::text FROM pg_catalog.pg_database WHERE datname ~ $1", _UNFINISHED)
-    for (name,) in found:
+    rows = await session.fetch("SELECT datname::text FROM pg_catalog.pg_database WHERE datname ~ $1", _UNFINISHED)
+    for (name,) in rows:
         try:
             await drop(session, server, [name])
         except (asyncpg.PostgresError, MatriarchError, TimeoutError):  # For example, a publisher is unreachable.
@@ -119,12 +119,12 @@ async def switch(
     restore_id: str,
     result: RestoreResult,
     *,
-    behind_door: bool = False,
+    gate_closed: bool = False,
 ) -> None:
     """Rename all restored databases into place, atomically.
 
     Connections are never disabled for the switch. If the process is killed here, either the old or the new database has
-    the name, and it accepts clients. Raises Unavailable (TargetUnavailable) with nothing changed. With `behind_door`,
+    the name, and it accepts clients. Raises Unavailable (TargetUnavailable) with nothing changed. With `gate_closed`,
     raises Refused if the connection gate is open, because clients may have written since the safety backup.
     """
     await session.execute(
@@ -133,7 +133,7 @@ async def switch(
     )
     waited = 0.0
     while True:
-        if behind_door:  # Check before any client session is terminated.
+        if gate_closed:  # Check before any client session is terminated.
             await _require_closed_gate(session)
         try:
             async with session.transaction():
@@ -144,7 +144,7 @@ async def switch(
                     restore_id,
                     json.dumps(encode(result)),
                 )
-                if behind_door:  # Check again last. No client can connect between this check and the commit.
+                if gate_closed:  # Check again last. No client can connect between this check and the commit.
                     await _require_closed_gate(session)
             return
         except asyncpg.ObjectInUseError as error:
@@ -230,7 +230,7 @@ async def drop_replaced(
 
     A database remains if it is in `keep`, names a slot on a publisher, or cannot be dropped.
     """
-    there: list[str] = []
+    remaining: list[str] = []
     for place in places:
         if not await session.fetchval("SELECT true FROM pg_catalog.pg_database WHERE datname = $1", place.old):
             continue
@@ -241,8 +241,8 @@ async def drop_replaced(
             # A replication slot may be in use, or a publisher may be unreachable. The restore has still succeeded.
             except (asyncpg.PostgresError, MatriarchError, TimeoutError):
                 pass
-        there.append(place.old)
-    return tuple(there)
+        remaining.append(place.old)
+    return tuple(remaining)
 
 
 async def roles(session: Session) -> dict[str, bool]:
@@ -279,11 +279,11 @@ async def is_new(server: Server, session: Session) -> bool:
     """Return whether all databases are still empty, so that no other application depends on the current roles."""
     if await has_user_tables(session):
         return False
-    found = await session.fetch(
+    rows = await session.fetch(
         "SELECT datname, datallowconn FROM pg_catalog.pg_database "
         "WHERE datname NOT IN ('postgres', 'template0', 'template1')"
     )
-    for name, open_ in found:
+    for name, open_ in rows:
         if not open_ or await find_object_in(server, name) is not None:
             return False
     return True

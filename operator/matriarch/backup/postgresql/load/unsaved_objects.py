@@ -15,30 +15,30 @@ from matriarch.common.errors import MatriarchError
 from matriarch.sql.server import Server, Session
 from matriarch.sql.sessions import DRIVER_ERRORS
 
-_NAMED = 3  # Maximum number of databases, or of objects of one kind, that a message names.
+_MAX_LISTED = 3  # Maximum number of databases, or of objects of one kind, that a message names.
 
 
 async def find(session: Session, server: Server, names: Sequence[str]) -> dict[str, str]:
     """Map each existing database in `names` that a logical backup cannot fully save to what the backup lacks."""
-    there = await session.fetch(
+    existing = await session.fetch(
         "SELECT datname::text FROM pg_catalog.pg_database WHERE datname = ANY ($1) ORDER BY 1", list(names)
     )
-    found = {}
-    for (name,) in there:
+    unsaved = {}
+    for (name,) in existing:
         try:
             async with server.session(name, name="matriarch restore") as inside:
                 lacks = await _find_unsaved(inside)
         except (*DRIVER_ERRORS, MatriarchError):
             lacks = ["could not be inspected"]  # Assume that it has unsaved data.
         if lacks:
-            found[name] = ", ".join(lacks)
-    return found
+            unsaved[name] = ", ".join(lacks)
+    return unsaved
 
 
 async def _find_unsaved(session: Session) -> list[str]:
-    lacks = [f"rows of {_some(tables)}"] if (tables := await extensions.find_skipped_tables(session)) else []
+    lacks = [f"rows of {_abbreviate(tables)}"] if (tables := await extensions.find_skipped_tables(session)) else []
     if views := await databases.find_foreign_matviews(session):
-        lacks.append(f"rows of {_some(views)}")
+        lacks.append(f"rows of {_abbreviate(views)}")
     if mappings := await session.fetchval(
         "SELECT count(*) FROM pg_catalog.pg_user_mapping WHERE umoptions IS NOT NULL"
     ):
@@ -48,7 +48,7 @@ async def _find_unsaved(session: Session) -> list[str]:
 
 def format_unsaved(found: dict[str, str]) -> str:
     """Format the result of `find` as a short list for a message."""
-    return _some([f"{name} ({lacks})" for name, lacks in found.items()])
+    return _abbreviate([f"{name} ({lacks})" for name, lacks in found.items()])
 
 
 def warnings(names: str) -> tuple[str, ...]:
@@ -62,6 +62,6 @@ def warnings(names: str) -> tuple[str, ...]:
     return (kept,)
 
 
-def _some(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(names[:_NAMED]) + more
+def _abbreviate(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
+    return ", ".join(names[:_MAX_LISTED]) + more

@@ -27,13 +27,13 @@ from matriarch.sql.sequences import Position, SequenceFacts, read_positions, rea
 from matriarch.sql.server import Session
 from matriarch.sql.user_objects import USER_RELATION
 
-LARGEST_WHOLE = 64 << 20
+MAX_SINGLE_HASH_BYTES = 64 << 20
 """Size in bytes of the biggest large object that the server hashes in one piece.
 
 Hashing needs several times that much memory. It fails at 512 MiB, where the text exceeds the maximum size of a value.
 """
 
-PIECE = 1 << 20
+PIECE_BYTES = 1 << 20
 
 RESTORE_RECORDS = "matriarch.restores"
 """The table in the database `postgres` in which restores record their results."""
@@ -108,19 +108,21 @@ async def count_rows(session: Session, table: DumpedTable) -> int:
     return count
 
 
-async def sum_table(session: Session, wanted: Table) -> Table:
-    """Compute a table's row count and stream hash from COPY text, with the columns of `wanted` in the dump's order."""
-    found = RowChecksum()
+async def sum_table(session: Session, expected: Table) -> Table:
+    """Compute a table's row count and stream hash from COPY text, with the columns of `expected` in dump order."""
+    checksum = RowChecksum()
 
     async def take(text: bytes) -> None:
-        await asyncio.to_thread(found.update, text)
+        await asyncio.to_thread(checksum.update, text)
 
-    if wanted.columns:
-        await session.copy_from_table(wanted.name, schema_name=wanted.schema, columns=list(wanted.columns), output=take)
+    if expected.columns:
+        await session.copy_from_table(
+            expected.name, schema_name=expected.schema, columns=list(expected.columns), output=take
+        )
     else:  # COPY without a column list would copy all columns.
-        rows = f"SELECT FROM ONLY {quote(wanted.schema)}.{quote(wanted.name)}"
+        rows = f"SELECT FROM ONLY {quote(expected.schema)}.{quote(expected.name)}"
         await session.copy_from_query(rows, output=take)
-    return replace(wanted, rows=found.rows, hash=found.digest())
+    return replace(expected, rows=checksum.rows, hash=checksum.digest())
 
 
 async def find_dangling_oid_columns(session: Session, table: DumpedTable) -> tuple[str, ...]:
@@ -132,8 +134,8 @@ async def find_dangling_oid_columns(session: Session, table: DumpedTable) -> tup
         return ()
     # Use the type's output function. A cast to text could be a function of the type's owner, and would run as our role.
     texts = (f"pg_catalog.format('%s', {quote(c)})" for c in table.naming)
-    found = ", ".join(f"coalesce(bool_or({text} ~ '(^|[{{,])[0-9]+([,}}]|$)'), false)" for text in texts)
-    (row,) = await session.fetch(f"SELECT {found} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
+    tests = ", ".join(f"coalesce(bool_or({text} ~ '(^|[{{,])[0-9]+([,}}]|$)'), false)" for text in texts)
+    (row,) = await session.fetch(f"SELECT {tests} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
     return tuple(column for column, has_one in zip(table.naming, row, strict=True) if has_one)
 
 
@@ -146,8 +148,8 @@ async def find_lossy_xml_columns(session: Session, table: DumpedTable) -> tuple[
     if not table.xml:
         return ()
     blank = r"""'^(\n|\{.*[{,]"\n)'"""  # The second alternative matches an array element.
-    found = ", ".join(f"coalesce(bool_or(pg_catalog.format('%s', {quote(c)}) ~ {blank}), false)" for c in table.xml)
-    (row,) = await session.fetch(f"SELECT {found} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
+    tests = ", ".join(f"coalesce(bool_or(pg_catalog.format('%s', {quote(c)}) ~ {blank}), false)" for c in table.xml)
+    (row,) = await session.fetch(f"SELECT {tests} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
     return tuple(column for column, has_one in zip(table.xml, row, strict=True) if has_one)
 
 
@@ -156,15 +158,15 @@ async def hash_table(session: Session, table: DumpedTable) -> Table:
     return Table(schema=table.schema, name=table.name, rows=digest.rows, hash=digest.hash)
 
 
-async def measure_table(session: Session, wanted: Table, there: DumpedTable) -> Table:
-    """Compute the row count and hash of table `there` with the method that was used for `wanted`."""
-    return await (hash_table(session, there) if wanted.columns is None else sum_table(session, wanted))
+async def measure_table(session: Session, expected: Table, existing: DumpedTable) -> Table:
+    """Compute the row count and hash of table `existing` with the method that was used for `expected`."""
+    return await (hash_table(session, existing) if expected.columns is None else sum_table(session, expected))
 
 
 async def find_sequences(session: Session, ignored: Callable[[str, str], bool]) -> dict[SequenceFacts, Position]:
     """Return the dumped sequences with their positions as of now."""
-    found = await read_sequences(session, DUMPED_RELATION)
-    return await read_positions(session, [each for each in found if not ignored(each.schema, each.name)])
+    sequences = await read_sequences(session, DUMPED_RELATION)
+    return await read_positions(session, [each for each in sequences if not ignored(each.schema, each.name)])
 
 
 def sequence_ranges(first: dict[SequenceFacts, Position], last: dict[SequenceFacts, Position]) -> tuple[Sequence, ...]:
@@ -206,9 +208,9 @@ async def read_large_objects(session: Session) -> LargeObjects:
         async with session.transaction():  # Use a savepoint, so that a permission error does not abort the snapshot.
             big = await session.fetchval(
                 "SELECT EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata "  # noqa: S608 - a number
-                f"WHERE length(pg_catalog.lo_get(oid, {LARGEST_WHOLE}, 1)) > 0)"
+                f"WHERE length(pg_catalog.lo_get(oid, {MAX_SINGLE_HASH_BYTES}, 1)) > 0)"
             )
-            piece = PIECE if big else None
+            piece = PIECE_BYTES if big else None
             return LargeObjects(count=count, hash=await _hash_large_objects(session, piece), piece=piece)
     except asyncpg.InsufficientPrivilegeError:
         return LargeObjects(count=count, hash=None)
@@ -239,14 +241,14 @@ async def _compare_large_objects(session: Session, wanted: LargeObjects) -> list
         return []
     try:
         async with session.transaction():
-            found = await _hash_large_objects(session, wanted.piece)
+            actual = await _hash_large_objects(session, wanted.piece)
     except asyncpg.InsufficientPrivilegeError:
         return []
     except (asyncpg.ProgramLimitExceededError, asyncpg.InternalServerError) as error:
         if isinstance(error, asyncpg.InternalServerError) and "invalid memory alloc request" not in str(error):
             raise
-        found = ""  # An object is too big to read whole, and the backup had none of that size.
-    return [] if found == wanted.hash else [Difference("large objects", "their content differs from the backup")]
+        actual = ""  # An object is too big to read whole, and the backup had none of that size.
+    return [] if actual == wanted.hash else [Difference("large objects", "their content differs from the backup")]
 
 
 async def compare(
@@ -268,9 +270,9 @@ async def compare(
     """
     differences: list[Difference] = []
     totals: dict[str, tuple[Table, Table]] = {}  # Partition root → (expected, actual) totals.
-    found = {(t.schema, t.name): t for t in await find_tables(session) if not ignored(t.schema, t.name)}
+    existing = {(t.schema, t.name): t for t in await find_tables(session) if not ignored(t.schema, t.name)}
     for done, wanted in enumerate(tables, 1):
-        table = found.pop((wanted.schema, wanted.name), None)
+        table = existing.pop((wanted.schema, wanted.name), None)
         label = f"table {wanted.schema}.{wanted.name}"
         if table is None:
             differences.append(Difference(label, "is missing"))
@@ -292,7 +294,7 @@ async def compare(
     for root, (wanted, actual) in totals.items():
         differences += _compare_rows(f"partitioned table {root}", wanted, actual)
     if exact:
-        extra = (f"{t.schema}.{t.name}" for t in found.values())
+        extra = (f"{t.schema}.{t.name}" for t in existing.values())
         differences += [Difference(f"table {name}", "is not in the backup", extra_table=name) for name in extra]
     positions = {(each.schema, each.name): at for each, at in (await find_sequences(session, ignored)).items()}
     differences += _compare_sequences(sequences, positions)
@@ -305,11 +307,11 @@ def _combine_tables(one: Table, other: Table) -> Table:
     return replace(one, rows=one.rows + other.rows, hash=combine_hashes(one.hash, other.hash))
 
 
-def _compare_rows(label: str, wanted: Table, actual: Table) -> list[Difference]:
-    if actual.rows != wanted.rows:
-        return [Difference(label, f"has {actual.rows} rows, but the backup has {wanted.rows}")]
-    if actual.hash != wanted.hash:
-        return [Difference(label, f"the content of its {wanted.rows} rows differs from the backup")]
+def _compare_rows(label: str, expected: Table, actual: Table) -> list[Difference]:
+    if actual.rows != expected.rows:
+        return [Difference(label, f"has {actual.rows} rows, but the backup has {expected.rows}")]
+    if actual.hash != expected.hash:
+        return [Difference(label, f"the content of its {expected.rows} rows differs from the backup")]
     return []
 
 

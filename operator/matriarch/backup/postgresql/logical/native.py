@@ -22,8 +22,8 @@ _SOURCE = Path(__file__).with_suffix(".c")
 def load(prefix: Path = Path(sys.prefix)) -> ctypes.CDLL | None:
     """Load the library built from the current native.c, or return None. Its file name contains the source's hash."""
     try:
-        made = hashlib.sha256(_SOURCE.read_bytes()).hexdigest()[:12]
-        library = ctypes.CDLL(str(prefix / "lib" / "matriarch" / f"native-{made}.so"))
+        source_digest = hashlib.sha256(_SOURCE.read_bytes()).hexdigest()[:12]
+        library = ctypes.CDLL(str(prefix / "lib" / "matriarch" / f"native-{source_digest}.so"))
     except OSError:
         return None
     size = ctypes.c_size_t

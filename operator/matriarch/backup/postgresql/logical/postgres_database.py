@@ -60,8 +60,8 @@ async def find_exclusions(session: Session) -> Exclusions:
 
 async def has_user_tables(session: Session) -> bool:
     """Return whether the session's database has a table that belongs to neither the operator nor an extension."""
-    found: bool = await session.fetchval(f"""
+    exists: bool = await session.fetchval(f"""
         SELECT EXISTS (SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
                        WHERE c.relkind IN ('r', 'p') AND {DUMPED_RELATION})
     """)  # noqa: S608 - made of constants
-    return found
+    return exists

@@ -16,7 +16,12 @@ from matriarch.sql.server import Session
 
 async def read_properties(session: Session, name: str, *, version: int) -> Properties:
     """Read a database's properties. `version` is server_version_num: the catalog changed in 15, 16 and 17."""
-    locale = "datlocale" if version >= 170000 else "daticulocale" if version >= 150000 else "NULL::text"
+    if version >= 170000:
+        locale = "datlocale"
+    elif version >= 150000:
+        locale = "daticulocale"
+    else:
+        locale = "NULL::text"
     rules = "daticurules" if version >= 160000 else "NULL::text"
     provider = "datlocprovider::text" if version >= 150000 else "'c'"
     rows = await session.fetch(

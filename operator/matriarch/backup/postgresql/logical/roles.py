@@ -93,8 +93,8 @@ async def find_new_roles(session: Session, known: Collection[int]) -> dict[int, 
 
 def placeholder_roles_sql(names: Iterable[str]) -> str:
     """Return SQL that creates missing roles without privileges, so that grants to them can be loaded."""
-    made = (_if_missing(name, f"CREATE ROLE {quote(name)} NOLOGIN;") for name in names)
-    return "\n".join(("-- Roles that came while the backup ran", "SET client_encoding = 'UTF8';", *made)) + "\n"
+    statements = (_if_missing(name, f"CREATE ROLE {quote(name)} NOLOGIN;") for name in names)
+    return "\n".join(("-- Roles that came while the backup ran", "SET client_encoding = 'UTF8';", *statements)) + "\n"
 
 
 def new_roles_warning(names: Sequence[str]) -> str:
@@ -116,14 +116,14 @@ def _missing(role: str) -> str:
     return f"IF NOT EXISTS ({exists}) THEN\n    "
 
 
-def for_new_cluster(text: bytes, there: Iterable[str]) -> bytes:
-    """Rewrite the roles SQL for a new cluster whose bootstrap has already created the roles in `there`.
+def for_new_cluster(text: bytes, existing: Iterable[str]) -> bytes:
+    """Rewrite the roles SQL for a new cluster whose bootstrap has already created the roles in `existing`.
 
     Those roles are altered to match the backup. They keep only LOGIN, their password and its expiry, because the new
     cluster's Secret logs in with them. The rewrite happens at restore time, so that it also applies to older backups.
     """
     sql = text.decode()
-    for role in there:
+    for role in existing:
         create = re.escape(f"{_missing(role)}CREATE ROLE {quote(role)} WITH ")
         options = r"([A-Z0-9 ]*?)(?: PASSWORD '[^']*')?(?: VALID UNTIL '[^']*')?;"
         alter = f"IF true THEN\n    ALTER ROLE {quote(role)} WITH "
@@ -182,10 +182,10 @@ async def _parameters(session: Session) -> defaultdict[str | None, list[str]]:
 
     A later version of PostgreSQL or of an extension may lack the parameter. That does not fail the restore.
     """
-    found = defaultdict(list)
+    by_role = defaultdict(list)
     for grant in await _parameter_grants(session):
-        found[grant.grantee].append(_tried(grant.grant_sql(), "undefined_object OR invalid_name"))
-    return found
+        by_role[grant.grantee].append(_tried(grant.grant_sql(), "undefined_object OR invalid_name"))
+    return by_role
 
 
 async def _labels(session: Session) -> dict[int, list[str]]:
@@ -194,14 +194,14 @@ async def _labels(session: Session) -> dict[int, list[str]]:
     Extensions use these labels to decide which roles see masked data. If the label provider is not loaded, or is loaded
     only in the application's database, the restore reports a warning and continues.
     """
-    found: dict[int, list[str]] = {}
+    labels: dict[int, list[str]] = {}
     for row in await session.fetch("""
         SELECT oid, rolname, provider, label FROM pg_catalog.pg_shseclabel JOIN pg_catalog.pg_roles ON oid = objoid
         WHERE classoid = 'pg_catalog.pg_authid'::regclass ORDER BY rolname, provider
     """):
         role = f"FOR {quote(row['provider'])} ON ROLE {quote(row['rolname'])}"
-        found.setdefault(row["oid"], []).append(_tried(f"SECURITY LABEL {role} IS {literal(row['label'])}", "OTHERS"))
-    return found
+        labels.setdefault(row["oid"], []).append(_tried(f"SECURITY LABEL {role} IS {literal(row['label'])}", "OTHERS"))
+    return labels
 
 
 def _tried(statement: str, failures: str) -> str:

@@ -42,7 +42,7 @@ class RowChecksum:
         self._buffer = self._buffer or bytearray(BLOCK + SLACK)
         while view:
             if self._long is not None:
-                view = self._go_on(view)
+                view = self._continue_long_line(view)
                 continue
             part = view[: BLOCK - self._held]
             view = view[len(part) :]
@@ -65,7 +65,7 @@ class RowChecksum:
         """Return the checksum as 32 hex digits. An incomplete last line is not included."""
         return f"{self._low:016x}{self._high:016x}"
 
-    def _go_on(self, view: memoryview) -> memoryview:
+    def _continue_long_line(self, view: memoryview) -> memoryview:
         """Continue hashing a long line, and return the data that follows it."""
         at = bytes(view).find(b"\n")
         if at < 0:

@@ -31,7 +31,7 @@ def settings_for_load(
     target: ApplicationSettings, properties: Properties, create_section: bytes
 ) -> ApplicationSettings:
     """Return the source's settings, over those of the target. Older backups have only those of the database."""
-    entries = [*target.entries, *((each.role, each.name, each.value) for each in properties.settings)]
+    entries = [*target.entries, *((setting.role, setting.name, setting.value) for setting in properties.settings)]
     entries.sort(key=lambda entry: entry[0] is not None)
     line = create_section.rstrip().rpartition(b"\n")[2]
     if not line.startswith(_MARK):

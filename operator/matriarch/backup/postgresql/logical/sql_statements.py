@@ -84,23 +84,23 @@ class Statements:
         depth = 0
         bodies = 0
         while True:
-            found = _TOKEN.match(self._data, at)
-            if found is None or found.end() == len(self._data):  # The token may continue in the next chunk.
+            match = _TOKEN.match(self._data, at)
+            if match is None or match.end() == len(self._data):  # The token may continue in the next chunk.
                 at -= self._from
-                if self._more():
+                if self._refill():
                     continue
-                found = _TOKEN.match(self._data, at)
-                if found is None:
+                match = _TOKEN.match(self._data, at)
+                if match is None:
                     if outline or at != len(self._data):
                         raise _not_understood(self._data[at:] or b"its end")
                     return None
-            kind = found.lastgroup
-            token = found[0]
-            at = found.end()
+            kind = match.lastgroup
+            token = match[0]
+            at = match.end()
             if kind == "blank":
                 continue
             if not outline:
-                start = found.start() - self._from
+                start = match.start() - self._from
             if kind == "command":
                 if outline:
                     raise _not_understood(token)
@@ -148,7 +148,7 @@ class Statements:
         self._from = 0
         yield from map(bytes, self._pieces)
 
-    def _more(self) -> bool:
+    def _refill(self) -> bool:
         """Read more input and move the current statement to the start of the buffer. Return False at the end."""
         held = self._data[self._from :]
         pieces = [held]

@@ -46,8 +46,8 @@ class DumpStatement:
 
     @property
     def created_large_object(self) -> int | None:
-        found = _NEW_LARGE_OBJECT.fullmatch(self.sql)
-        return int(found[1]) if found else None
+        match = _NEW_LARGE_OBJECT.fullmatch(self.sql)
+        return int(match[1]) if match else None
 
 
 def identifiers(text: str) -> list[str]:

@@ -10,7 +10,7 @@ from matriarch.backup.postgresql.owner.replaced import estimate_locks, read_depe
 from matriarch.backup.postgresql.owner.schemas import read_schemas
 from matriarch.sql.server import Session
 
-_NAMED = 20  # objects per message
+_MAX_LISTED = 20  # objects per message
 _LOCK_HEADROOM = 1.25  # for other sessions, and for more tables
 # The server's lock table has max_locks_per_transaction entries for each of these, and one transaction may use them all.
 _LOCK_TABLE = """
@@ -52,7 +52,9 @@ async def read_restore_limits(session: Session) -> RestoreLimits:
     if name := await session.fetchval("SELECT extname FROM pg_extension WHERE extname = ANY ($1)", NEED_SUPERUSER):
         return RestoreLimits(f"the extension {name} needs a superuser")
     dependents, triggers = await read_dependents(session, objects)
-    obstacle = f"outside objects depend on the role's own: {'; '.join(dependents[:_NAMED])}" if dependents else None
+    obstacle = (
+        f"outside objects depend on the role's own: {'; '.join(dependents[:_MAX_LISTED])}" if dependents else None
+    )
     ((per_transaction, processes),) = await session.fetch(_LOCK_TABLE)
     locks = await estimate_locks(session, objects)
-    return RestoreLimits(obstacle, tuple(triggers)[:_NAMED], lock_warning(locks, per_transaction, processes))
+    return RestoreLimits(obstacle, tuple(triggers)[:_MAX_LISTED], lock_warning(locks, per_transaction, processes))

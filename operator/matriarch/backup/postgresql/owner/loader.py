@@ -33,7 +33,7 @@ _RELATIONS = """
            c.oid <> ALL ($1::oid[]) AND c.relkind <> 'm' AND pg_has_role(c.relowner, 'USAGE')
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind NOT IN ('i', 'I', 't')
 """
-_NAMED = 20  # items per warning
+_MAX_LISTED = 20  # items per warning
 _SKIPPED = "Not restored, because they belong to another role, an extension or the whole database"
 _REASSIGNED = "The restoring role now owns the objects of these roles, because it cannot act as them"
 
@@ -126,8 +126,8 @@ class SchemaLoader:
         warnings = []
         for title, noted in self._notes.items():
             items = list(dict.fromkeys(noted))
-            rest = f"; and {len(items) - _NAMED} more" if len(items) > _NAMED else ""
-            warnings.append(f"{title}: {'; '.join(items[:_NAMED])}{rest}.")
+            rest = f"; and {len(items) - _MAX_LISTED} more" if len(items) > _MAX_LISTED else ""
+            warnings.append(f"{title}: {'; '.join(items[:_MAX_LISTED])}{rest}.")
         return warnings
 
     async def _execute(self, statement: DumpStatement) -> None:

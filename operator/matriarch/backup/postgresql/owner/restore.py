@@ -106,9 +106,8 @@ async def restore_schemas(
             try:
                 result = await await_with_check(work.run(), request.stop.check)
             except BaseException:
-                with contextlib.suppress(
-                    *DRIVER_ERRORS
-                ):  # Cancel the running statement, so that its locks are released.
+                # Cancel the running statement, so that its locks are released.
+                with contextlib.suppress(*DRIVER_ERRORS):
                     await session.close(timeout=10)
                 raise
             request.stop.check()
@@ -217,8 +216,8 @@ class _Backup:
                 directory_objects.check(request.store, self.opened, request.tracker, request.stop)
         moved: list[MovedRows] = []
         if has_other_rows:  # Finding an extension's rows costs another pass.
-            found = check_object(request.store, self.opened, request.tracker, request.stop, [self.database])
-            moved = found.get(self.database.name, [])
+            checked = check_object(request.store, self.opened, request.tracker, request.stop, [self.database])
+            moved = checked.get(self.database.name, [])
         # pg_dump does not mention an empty `public`. It does write privileges on system catalogs.
         schemas |= {"public", *(table.schema for table in self.database.tables)}
         schemas -= {"pg_catalog", "information_schema", *self.database.omitted_schemas}

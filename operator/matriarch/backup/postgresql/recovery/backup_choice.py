@@ -68,7 +68,7 @@ def choose_backup(
             other = backups[earlier.made.id].manifest
             return other, f"{name} {chosen.failure}, so the restore starts from {other.body.name}."
         check_before_restore(store, chosen.manifest, is_latest=True)
-    return chosen.manifest, choice.says(name, target)
+    return chosen.manifest, choice.explain(name, target)
 
 
 def _base(manifest: Manifest) -> BaseBackup:

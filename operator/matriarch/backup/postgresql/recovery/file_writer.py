@@ -15,7 +15,7 @@ from matriarch.backup.postgresql.basebackup.exclude import CONTROL
 from matriarch.backup.postgresql.basebackup.file_map import File
 from matriarch.backup.postgresql.recovery.merge import Span
 
-_WRITE = 2  # SYNC_FILE_RANGE_WRITE: start writeback without waiting for it.
+_START_WRITEBACK = 2  # SYNC_FILE_RANGE_WRITE: start writeback without waiting for it.
 
 
 def _find() -> Any:
@@ -33,7 +33,7 @@ _call = _find()
 def begin(fd: int) -> None:
     """Start writeback of the file's dirty pages. Never raises."""
     if _call is not None:
-        _call(fd, 0, 0, _WRITE)
+        _call(fd, 0, 0, _START_WRITEBACK)
 
 
 UNFINISHED = ".restoring"  # Suffix of pg_control until all other files are on disk.

@@ -14,7 +14,7 @@ from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import parse_timestamp, timestamp
 from matriarch.repository.stores.base import Store
 
-_STOPS_WITHIN = timedelta(minutes=10)
+_MAX_STOP_DELAY = timedelta(minutes=10)
 """A cluster that archived WAL for longer after a safety backup was not replaced by that Restore."""
 
 
@@ -26,29 +26,31 @@ def find_evidence(store: Store, body: Body) -> list[Evidence]:
     listing = read_listing(store, end_of(body))
     wal = [listing.segment(each.timeline, each.end - 1) for each in listing.segments.ranges]
     wal += [file for file in listing.others if file.name.holds_wal]
-    found = [Evidence(f"WAL file {f.name}", WalPosition(f.name.timeline, f.name.start + 1), f.modified) for f in wal]
-    return found + [_of_backup(manifest.body) for manifest in ManifestIndex(store).recent()]
+    evidence = [Evidence(f"WAL file {f.name}", WalPosition(f.name.timeline, f.name.start + 1), f.modified) for f in wal]
+    return evidence + [_evidence_of_backup(manifest.body) for manifest in ManifestIndex(store).recent()]
 
 
 def after_backup(store: Store, body: Body) -> str:
     """Return a warning if the backup alone does not have the store's latest data."""
-    later = newest_after(_of_backup(body).position, (), find_evidence(store, body))
+    later = newest_after(_evidence_of_backup(body).position, (), find_evidence(store, body))
     return f"{_describe(later)} {_safety_warning(body)}".strip()
 
 
-def after_replay(found: list[Evidence], body: Body, archive: Archive, route: Route, replayed: int) -> str:
+def after_replay(evidence: list[Evidence], body: Body, archive: Archive, route: Route, replayed: int) -> str:
     """Return a warning if a replay to the end of the archive, at the LSN `replayed`, left out later writes."""
     end = WalPosition(route.timeline, max(route.end, replayed))
     if route.idle is not None:
-        found = [each for each in found if not route.idle.covers(each.position.timeline, each.position.lsn, each.time)]
-    warning = _describe(newest_after(end, archive.histories.get(route.timeline, ()), found))
+        evidence = [
+            each for each in evidence if not route.idle.covers(each.position.timeline, each.position.lsn, each.time)
+        ]
+    warning = _describe(newest_after(end, archive.histories.get(route.timeline, ()), evidence))
     if route.lacks and replayed <= route.end:
         warning = f"{warning or 'Later writes were not restored.'} The archive lacks {route.lacks}."
-    was_replaced = route.until - parse_timestamp(body.finished) < _STOPS_WITHIN
+    was_replaced = route.until - parse_timestamp(body.finished) < _MAX_STOP_DELAY
     return f"{warning} {_safety_warning(body) if was_replaced else ''}".strip()
 
 
-def _of_backup(body: Body) -> Evidence:
+def _evidence_of_backup(body: Body) -> Evidence:
     time = body.started if body.physical is None else body.finished
     return Evidence(f"backup {body.id}", end_of(body), parse_timestamp(time))
 

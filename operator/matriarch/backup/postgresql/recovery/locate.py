@@ -21,7 +21,7 @@ from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.pitr import LATEST, Route, Target, Written
+from matriarch.decide.restore.pitr import LATEST, CoveringPosition, Route, Target
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.jobs.locate_spec import PAGE, Located, LocateTask, MemberPosition, PointRecord, pack
 from matriarch.jobs.result import Result
@@ -72,7 +72,9 @@ class MemberFolder:
             route = require_route(archive, body, target, torn=True)
         except Refused as error:
             raise Refused(f"{self.path}: {error}", reason=error.reason) from error
-        written = Written(position.timeline, parse_lsn(position.end)) if position and position.timeline else None
+        written = (
+            CoveringPosition(position.timeline, parse_lsn(position.end)) if position and position.timeline else None
+        )
         if written is not None and not route.holds(written, archive):
             lacks = route.lacks or "the WAL of the restore point"
             raise Refused(f"The archive in {self.path} lacks {lacks}.", reason=Reason.WAL_MISSING)
@@ -83,10 +85,10 @@ def run(job: Job, task: LocateTask) -> Result:
     job.store.check()
     if task.shard is not None:
         source, route = MemberFolder(job, task.shard.name, task.shard.system).plan(LATEST, LATEST, task.shard)
-        found = Located(sources=(source,), time=timestamp(route.until))
+        located = Located(sources=(source,), time=timestamp(route.until))
     else:
-        found = _locate_cluster(job, task)
-    return Result(ok=True, task="locate", reason=Reason.COMPLETED, message="The backups were found.", located=found)
+        located = _locate_cluster(job, task)
+    return Result(ok=True, task="locate", reason=Reason.COMPLETED, message="The backups were found.", located=located)
 
 
 def _locate_cluster(job: Job, task: LocateTask) -> Located:
@@ -132,21 +134,21 @@ def _first_member(job: Job, task: LocateTask) -> MemberFolder:
             return MemberFolder(job, match[1], match[2])
         raise Refused(f"{task.folder} is not the folder of {parent}'s coordinator or writer.", reason=Reason.BAD_SPEC)
     writers: list[MemberFolder] = next(filter(None, (_folders(job, name) for name in WRITERS)), [])
-    found = [*_folders(job, COORDINATOR), *writers]
-    if not found:
+    folders = [*_folders(job, COORDINATOR), *writers]
+    if not folders:
         raise Refused(
             f"{job.store.address} has no backup of a multi-primary or sharded cluster {parent}. Set "
             "source.store.parent to its former namespace and name.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
-    if len(found) > 1:
-        ends = [max((m.body.finished for m in ManifestIndex(f.store).recent()), default="?") for f in found[-4:]]
-        listed = ", ".join(f"{f.path} (last backup {end})" for f, end in zip(found[-4:], ends, strict=True))
+    if len(folders) > 1:
+        ends = [max((m.body.finished for m in ManifestIndex(f.store).recent()), default="?") for f in folders[-4:]]
+        listed = ", ".join(f"{f.path} (last backup {end})" for f, end in zip(folders[-4:], ends, strict=True))
         raise Refused(
-            f"{len(found)} clusters were named {parent}. Also set source.store.cluster to one of: {listed}.",
+            f"{len(folders)} clusters were named {parent}. Also set source.store.cluster to one of: {listed}.",
             reason=Reason.BACKUP_AMBIGUOUS,
         )
-    return found[0]
+    return folders[0]
 
 
 def _describe(folder: MemberFolder, record: PointRecord, page: int = 0) -> Located:
@@ -189,7 +191,7 @@ def _locate_writer(job: Job, first: MemberFolder, record: PointRecord | None, ta
     target = Target("time", task.time) if task.time else LATEST
     others = [m for m in record.members if m.name != first.member] if record else []
     active_from = datetime.fromisoformat(record.created) + _JOIN_ARCHIVED if record else None
-    found = []
+    candidates = []
     errors = []
     for folder in (first, *(MemberFolder(job, m.name, m.system) for m in others)):
         try:
@@ -199,10 +201,10 @@ def _locate_writer(job: Job, first: MemberFolder, record: PointRecord | None, ta
             continue
         end = datetime.fromisoformat(task.time) if task.time else route.until
         if folder is first or (active_from is not None and end >= active_from):
-            found.append((end, source, folder))
-    if not found:
+            candidates.append((end, source, folder))
+    if not candidates:
         raise errors[0]
-    end, source, folder = max(found, key=lambda each: each[0])
+    end, source, folder = max(candidates, key=lambda each: each[0])
     if not task.time and (later := list(list_records(folder.store).values())):
         first, record = folder, folder.read_record(later[-1])  # the first writer may have been down for long
     return replace(_describe(first, record) if record else Located(), sources=(source,), time=timestamp(end))
@@ -257,10 +259,10 @@ def _nearest(backups: list[_MemberBackup], finished: datetime) -> _MemberBackup:
 
 def _parts(folder: MemberFolder) -> dict[str, _MemberBackup]:
     """Return the end and the source of a member's backups, by the name of the parent's Backup."""
-    found = {}
+    parts = {}
     for body in sorted((m.body for m in read_catalog(folder.store).manifests), key=lambda body: body.sequence):
         match = re.fullmatch(rf"(.+)-{folder.member}((?:-\d{{14}})?)", body.resource or "")
         if match and body.physical is not None:
             source = f"{folder.member} {folder.system} {body.id}"
-            found[match[1] + match[2]] = _MemberBackup(datetime.fromisoformat(body.finished), source)
-    return found
+            parts[match[1] + match[2]] = _MemberBackup(datetime.fromisoformat(body.finished), source)
+    return parts

@@ -49,27 +49,27 @@ class SourcePack:
     places: Mapping[int, Destination]
 
 
-def spans(piece: Piece, place: Destination) -> list[Span]:
+def spans(piece: Piece, destination: Destination) -> list[Span]:
     """Return the parts of the piece to write, with their file offsets, in piece order."""
-    if piece.runs is None and place.bits is None:
-        return [Span(0, min(piece.size, place.limit - piece.offset), piece.offset)]
+    if piece.runs is None and destination.bits is None:
+        return [Span(0, min(piece.size, destination.limit - piece.offset), piece.offset)]
     pages = piece.pages()
     index = np.arange(len(pages))
-    if place.bits is not None:
-        index = index[_flags(place.bits, len(pages))]
+    if destination.bits is not None:
+        index = index[_flags(destination.bits, len(pages))]
     pages = pages[index]
     breaks = np.flatnonzero((np.diff(index) != 1) | (np.diff(pages) != 1)) + 1
     starts = [0, *breaks.tolist()] if len(index) else []
-    found = []
+    spans = []
     for start, stop in pairwise([*starts, len(index)]):  # There are no pairs if no page is needed.
         at = int(index[start]) * PAGE
         offset = int(pages[start]) * PAGE
-        size = min((stop - start) * PAGE, piece.size - at, place.limit - offset)
-        found.append(Span(at, size, offset))
-    return found
+        size = min((stop - start) * PAGE, piece.size - at, destination.limit - offset)
+        spans.append(Span(at, size, offset))
+    return spans
 
 
-class _Open:
+class _IncompleteFile:
     """An incomplete file. Some pages in its first `limit` bytes have no source yet."""
 
     def __init__(self, file: File) -> None:
@@ -103,7 +103,7 @@ class Merge:
     """A merge in progress. Create it with the newest backup's map, then `add` that map, its parent's, and so on."""
 
     def __init__(self, newest: FileMap) -> None:
-        self._open = {f.path: _Open(f) for f in newest.files}
+        self._open = {f.path: _IncompleteFile(f) for f in newest.files}
 
     @property
     def is_complete(self) -> bool:

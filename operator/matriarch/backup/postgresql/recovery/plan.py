@@ -25,7 +25,7 @@ from matriarch.backup.postgresql.wal_archive.restorable import (
 )
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.pitr import LATEST, Archive, Route, Target, Written, expected_end, route
+from matriarch.decide.restore.pitr import LATEST, Archive, CoveringPosition, Route, Target, expected_end, route
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.spec import RecoveryTarget, WalPoint
@@ -36,9 +36,9 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
 
-WAIT = 300.0  # Seconds to wait for the source to archive a completed segment.
-HOLE_WAIT = 60.0  # Seconds during which a slower upload may still fill a gap near the end of the archive.
-_LOOK = 3.0  # Seconds between polls.
+ARCHIVE_WAIT = 300.0  # Seconds to wait for the source to archive a completed segment.
+GAP_WAIT = 60.0  # Seconds during which a slower upload may still fill a gap near the end of the archive.
+_POLL_INTERVAL = 3.0  # Seconds between polls.
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,13 +116,13 @@ def plan_recovery(
     unpacking.merge_chain(store, opened, keys)  # This checks the parents of an incremental backup too.
     if moment.kind == "backup":
         return RecoveryPlan(opened, target, None, None)
-    known = _written(written) if written is not None else None
-    end = time.monotonic() + (HOLE_WAIT if waits else 0)
+    known = _covering_position(written) if written is not None else None
+    end = time.monotonic() + (GAP_WAIT if waits else 0)
     since = end_of(opened.body)
     system = int(opened.body.origin.system_identifier)
     archive = reader.since(since) if wanted == "latest" else read_archive(store, keys, system, since)
     while _may_be_uploading(store, archive, opened, target, known) and time.monotonic() < end:
-        pause(_LOOK)
+        pause(_POLL_INTERVAL)
         archive = read_archive(store, keys, system, since)
     led = route(base_of(opened.body), archive, target, known, torn=True)
     holds = known is not None and isinstance(led, Route) and led.holds(known, archive)
@@ -163,7 +163,7 @@ def require_sound(opened: OpenedManifest, manifest_sha256: str | None) -> None:
         )
 
 
-def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
+def _is_behind(way: Route, source: CoveringPosition, archive: Archive) -> bool:
     """Return whether the source has WAL that is not yet archived. After a failover, that may be its whole timeline."""
     if way.timeline == source.timeline:
         return way.end < source.lsn
@@ -171,54 +171,55 @@ def _is_behind(way: Route, source: Written, archive: Archive) -> bool:
 
 
 def _may_be_uploading(
-    store: Store, archive: Archive, opened: OpenedManifest, target: Target, written: Written | None
+    store: Store, archive: Archive, opened: OpenedManifest, target: Target, written: CoveringPosition | None
 ) -> bool:
     """Return whether a needed segment is missing before the end of the archive and may still be uploading.
 
     Several segments are uploaded concurrently, so a later one can appear first.
     """
-    made = base_of(opened.body)
-    found = route(made, archive, target, written, torn=written is not None)
-    if isinstance(found, Route) and (written is None or found.holds(written, archive)):
+    base = base_of(opened.body)
+    to_target = route(base, archive, target, written, torn=written is not None)
+    if isinstance(to_target, Route) and (written is None or to_target.holds(written, archive)):
         return False
-    there = route(made, archive, Target("immediate"))
-    if isinstance(there, Verdict) or not there.lacks:
+    to_consistency = route(base, archive, Target("immediate"))
+    if isinstance(to_consistency, Verdict) or not to_consistency.lacks:
         return False
-    return (store.now() - (archive.last_upload or made.finished)).total_seconds() < HOLE_WAIT
+    return (store.now() - (archive.last_upload or base.finished)).total_seconds() < GAP_WAIT
 
 
-def early_end_message(found: Route, made: BaseBackup) -> str:
+def early_end_message(recovery_route: Route, base: BaseBackup) -> str:
     """Return a message for the user if recovery cannot reach the end of the written WAL, or else an empty string."""
-    if found.lacks:
+    if recovery_route.lacks:
         return (
-            f"{found.lacks} is not in the archive, so later WAL cannot be replayed: the latest restorable "
-            f"point is {format_lsn(found.end)}, archived at {found.until.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
+            f"{recovery_route.lacks} is not in the archive, so later WAL cannot be replayed: the latest restorable "
+            f"point is {format_lsn(recovery_route.end)}, "
+            f"archived at {recovery_route.until.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
         )
-    if found.end > made.stop or found.idle is not None:
+    if recovery_route.end > base.stop or recovery_route.idle is not None:
         return ""
     return (
         "No archived WAL follows this backup, so the latest restorable point is the end of the backup, "
-        f"{made.finished.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
+        f"{base.finished.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}."
     )
 
 
 def await_archived(
-    store: Store, keys: tuple[Kek, ...], written: WalPoint, pause: Callable[[float], None], within: float = WAIT
+    store: Store, keys: tuple[Kek, ...], written: WalPoint, pause: Callable[[float], None], within: float = ARCHIVE_WAIT
 ) -> bool:
     """Wait until the segment that ends at `written` is archived. Return False on timeout."""
-    wanted = _written(written)
+    wanted = _covering_position(written)
     since = WalPosition(wanted.timeline, wanted.lsn)
     end = time.monotonic() + within
     store.check()
     while (wanted.timeline, (wanted.lsn - 1) // SEGMENT_SIZE) not in read_listing(store, since).segments:
         if time.monotonic() > end:
             return False
-        pause(_LOOK)
+        pause(_POLL_INTERVAL)
     return True
 
 
-def _written(point: WalPoint) -> Written:
-    return Written(point.timeline, parse_lsn(point.lsn))
+def _covering_position(point: WalPoint) -> CoveringPosition:
+    return CoveringPosition(point.timeline, parse_lsn(point.lsn))
 
 
 def _same_version(opened: OpenedManifest, *, check_only: bool) -> None:
@@ -229,14 +230,14 @@ def _same_version(opened: OpenedManifest, *, check_only: bool) -> None:
             "clusters use 16 MiB; restore it into a directory with the CLI.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
-    made = opened.body.origin.major
-    if check_only and str(made) in VERSIONS:
+    backup_major = opened.body.origin.major
+    if check_only and str(backup_major) in VERSIONS:
         return
     try:
-        require_tool("postgres", made)
+        require_tool("postgres", backup_major)
     except Refused as error:
         raise Refused(
-            f"{opened.body.name} is a physical backup from PostgreSQL {made}. Use an image with that version, or "
-            f"restore a logical backup. Outside Kubernetes: {error}",
+            f"{opened.body.name} is a physical backup from PostgreSQL {backup_major}. Use an image with that version, "
+            f"or restore a logical backup. Outside Kubernetes: {error}",
             reason=error.reason,
         ) from None

@@ -25,11 +25,12 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.postgres.timeline import Switch, parse_history
 from matriarch.sql.sessions import DRIVER_ERRORS
 
-_STOP = 1800.0  # Seconds allowed for the shutdown checkpoint of a large cache on a slow disk.
-_READY = 30.0  # Seconds allowed for the server to respond once it reports "ready".
+_STOP_TIMEOUT = 1800.0  # Seconds allowed for the shutdown checkpoint of a large cache on a slow disk.
+_READY_TIMEOUT = 30.0  # Seconds allowed for the server to respond once it reports "ready".
 TARGET_NOT_REACHED_LINE = "recovery ended before configured recovery target was reached"
 _WITHIN_BACKUP = "requested recovery stop point is before consistent recovery point"
 _LAST = re.compile(r"last completed transaction was at log time (\S+ \S+)")
@@ -39,7 +40,7 @@ _DAMAGED = (Reason.OBJECT_CORRUPT, Reason.MANIFEST_CORRUPT, ArchiveReason.BAD_SE
 
 
 @dataclass(frozen=True, slots=True)
-class Replayed:
+class ReplayResult:
     """The result of a replay.
 
     `lsn` is the byte position at which the copy's timeline branched off the source's. `subscriptions` lists the
@@ -65,25 +66,25 @@ class NotReached(Refused):
         )
 
 
-async def replay(place: TemporaryServer, tracker: ProgressTracker, *, own: bool) -> Replayed:
+async def replay(temporary: TemporaryServer, tracker: ProgressTracker, *, own: bool) -> ReplayResult:
     """Start the server, replay to the target, promote it and stop it. `own` is passed to subscriptions.disable.
 
     Raises NotReached, Corrupt (RestoreFailed, ObjectCorrupt) or Refused if a retry cannot help, and Unavailable
     otherwise.
     """
-    place.overrides = _settings((await place.read_control()).critical)
-    place.forwards_log = True
+    temporary.overrides = _settings((await temporary.read_control()).critical)
+    temporary.forwards_log = True
     try:
-        await place.start()
-        last, disabled, closed = await _disable_subscriptions(place, own)
-        replayed = replace(_end(place.data, last), subscriptions=disabled, closed_by_import=closed)
+        await temporary.start()
+        last, disabled, closed = await _disable_subscriptions(temporary, own)
+        replayed = replace(_end(temporary.data, last), subscriptions=disabled, closed_by_import=closed)
         tracker.step("Finishing")
-        async with asyncio.timeout(_STOP):
-            await place.shut_down()
+        async with asyncio.timeout(_STOP_TIMEOUT):
+            await temporary.shut_down()
     except TimeoutError:
         raise Unavailable("PostgreSQL did not stop in time.", reason=Reason.TARGET_UNAVAILABLE) from None
     except ServerExitedError:
-        raise _error_from_log(place.log_lines.copy()) from None
+        raise _error_from_log(temporary.log_lines.copy()) from None
     return replayed
 
 
@@ -103,33 +104,36 @@ def _settings(floors: Mapping[str, int]) -> dict[str, str]:
     }
 
 
-async def _disable_subscriptions(place: TemporaryServer, own: bool) -> tuple[datetime | None, str, str]:
+async def _disable_subscriptions(temporary: TemporaryServer, own: bool) -> tuple[datetime | None, str, str]:
     """Disable all subscriptions. Return the time of the last commit, their names, and those of closed databases."""
     try:
-        async with asyncio.timeout(_READY), place.server.session("template1", name="matriarch restore") as session:
-            found = await session.fetchval("SELECT pg_catalog.pg_last_xact_replay_timestamp()")
+        async with (
+            asyncio.timeout(_READY_TIMEOUT),
+            temporary.server.session("template1", name="matriarch restore") as session,
+        ):
+            replayed_until = await session.fetchval("SELECT pg_catalog.pg_last_xact_replay_timestamp()")
             disabled = subscriptions.format_subscriptions(await subscriptions.disable(session, own=own))
             closed = await session.fetchval(interrupted_import.CLOSED_DATABASES)
     except (MatriarchError, *DRIVER_ERRORS) as error:
         raise Unavailable(
             f"Cannot query the recovered server: {safe_error_text(error)}", reason=Reason.TARGET_UNAVAILABLE
         ) from None
-    assert found is None or isinstance(found, datetime)
-    return found, disabled, closed
+    assert replayed_until is None or isinstance(replayed_until, datetime)
+    return replayed_until, disabled, closed
 
 
-def _end(pgdata: Path, last: datetime | None) -> Replayed:
+def _end(pgdata: Path, last: datetime | None) -> ReplayResult:
     """Find where replay ended from the newest timeline history file, which the promotion wrote."""
-    found: dict[int, tuple[Switch, ...]] = {}
+    histories: dict[int, tuple[Switch, ...]] = {}
     for path in (pgdata / "pg_wal").glob("*.history"):
         with contextlib.suppress(ValueError):
             number = int(path.name.removesuffix(".history"), 16)
             if line := parse_history(number, path.read_text()):
-                found[number] = line
-    if not found:
+                histories[number] = line
+    if not histories:
         raise Corrupt("The recovered server did not start a new timeline.", reason=Reason.RESTORE_FAILED)
-    timeline = max(found)
-    return Replayed(timeline, found[timeline][-1].lsn, last, found[timeline])
+    timeline = max(histories)
+    return ReplayResult(timeline, histories[timeline][-1].lsn, last, histories[timeline])
 
 
 def _error_from_log(log_lines: deque[str]) -> MatriarchError:
@@ -138,12 +142,12 @@ def _error_from_log(log_lines: deque[str]) -> MatriarchError:
         last = _LAST.findall(text)
         return NotReached(last[-1] if last else "")
     # Prefer the WAL fetcher's error. PostgreSQL knows only that restore_command failed.
-    for why, reason in reversed(_NOT_GIVEN.findall(text)):
+    for cause, reason in reversed(_NOT_GIVEN.findall(text)):
         if reason in _DAMAGED:
-            message = f"The WAL archive could not be replayed: {why} Choose an earlier target."
+            message = f"The WAL archive could not be replayed: {cause} Choose an earlier target."
             return Corrupt(message, reason=Reason.OBJECT_CORRUPT)
         if reason in _UNREADABLE:
-            return Refused(f"The WAL archive could not be replayed: {why}", reason=reason)
+            return Refused(f"The WAL archive could not be replayed: {cause}", reason=reason)
     if _WITHIN_BACKUP in text:
         return Refused(
             "The recovery target is before the end of this backup, so it cannot be reached; choose an "
@@ -151,7 +155,7 @@ def _error_from_log(log_lines: deque[str]) -> MatriarchError:
             reason=Reason.TARGET_NOT_REACHED,
         )
     wrong = [line for line in log_lines if "FATAL:" in line or "PANIC:" in line]
-    word = " ".join((wrong or list(log_lines) or ["no output"])[-1].split())[:300]
+    word = " ".join((wrong or list(log_lines) or ["no output"])[-1].split())[:MAX_ERROR_EXCERPT]
     if "PANIC:" in text or "incorrect resource manager" in text or "is not a child of" in text:
         return Corrupt(f"PostgreSQL could not replay the WAL: {word}", reason=Reason.RESTORE_FAILED)
     return Unavailable(f"PostgreSQL exited before recovery completed: {word}", reason=Reason.TARGET_UNAVAILABLE)

@@ -41,10 +41,10 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
     store.check()
     if store.size(OWNER) is None:
         raise Refused(f"{store.address} is not a cluster's folder: correct replica.source.archive")
-    found = str(system_of(store))
-    if system not in ("", found):
+    stored_system = str(system_of(store))
+    if system not in ("", stored_system):
         raise Refused(
-            f"{store.address} belongs to database system {found}, but this cluster is a copy of {system}: "
+            f"{store.address} belongs to database system {stored_system}, but this cluster is a copy of {system}: "
             "correct replica.source.archive"
         )
     way = plan_recovery(

@@ -41,7 +41,7 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.stores.base import Store
 
-SYNCING = 8  # Number of files synced concurrently.
+PARALLEL_SYNCS = 8  # Number of files synced concurrently.
 _AUTO_CONF = "postgresql.auto.conf"
 
 
@@ -97,7 +97,7 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
         needed = sum(file.size for file in contents.files if not _is_omitted(request, file))
         require_scratch(request.directory.parent, needed)
     try:
-        made = _make_directory(request.directory)
+        created = _make_directory(request.directory)
     except OSError as error:
         raise _write_error(request, error) from error
     reads_everything = request.reuse is None and not request.omitted
@@ -107,10 +107,10 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
         with failed_checks.recording(request.store, opened.manifest, Depth.READ, is_complete=reads_everything):
             _fill(request, contents, sources, hash_decrypted=has_failed)
     except OSError as error:
-        _empty(request.directory, made)
+        _empty(request.directory, created)
         raise _write_error(request, error) from error
     except BaseException:
-        _empty(request.directory, made)
+        _empty(request.directory, created)
         raise
     return opened
 
@@ -197,10 +197,12 @@ def _fill(
         )
     tracker.step("Finishing")
     _restore_metadata(root, contents)
-    how = (request.target, request.restore_command, request.timeline)
+    recovery = (request.target, request.restore_command, request.timeline)
     with (root / _AUTO_CONF).open("a", encoding="utf-8") as conf:
         major = data_major(root) or 0
-        conf.write(standalone.settings(settings.wanted(*how), major) if request.alone else settings.settings(*how))
+        conf.write(
+            standalone.settings(settings.wanted(*recovery), major) if request.alone else settings.settings(*recovery)
+        )
     if request.alone:
         standalone.write_local_hba(root)
     (root / "recovery.signal").touch(mode=0o600)
@@ -235,5 +237,5 @@ def _sync(root: Path, contents: FileMap, stop: StopFlag) -> None:
     )
     # Each fsync flushes the disk's cache, and one flush serves several concurrent calls. The names are passed lazily,
     # because a future for each of many files would need more memory than the whole map.
-    work(names, SYNCING, lambda: lambda _, name: fsync(root / name), stop)
+    work(names, PARALLEL_SYNCS, lambda: lambda _, name: fsync(root / name), stop)
     fsync(root)

@@ -27,13 +27,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from matriarch.backup.postgresql.basebackup.file_map import Piece
-from matriarch.backup.postgresql.basebackup.objects import FRAME
+from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES
 from matriarch.backup.postgresql.recovery.file_writer import Writer
 from matriarch.backup.postgresql.recovery.merge import Destination, SourcePack, Span, spans
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 
-CLONE = 256 << 10  # Minimum bytes to clone. Many small extents would make a file slow to read.
+MIN_CLONE_BYTES = 256 << 10  # Minimum bytes to clone. Many small extents would make a file slow to read.
 
 _ROOT = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _FOLDER = _ROOT | os.O_NOFOLLOW
@@ -52,9 +52,9 @@ def check_directories(old: Path, new: Path) -> None:
             "without reuse.",
             reason=Reason.BAD_SPEC,
         ) from None
-    there = old.resolve()
+    resolved_old = old.resolve()
     here = new.resolve()
-    if there.is_relative_to(here) or here.is_relative_to(there):
+    if resolved_old.is_relative_to(here) or here.is_relative_to(resolved_old):
         raise Refused(
             f"Cannot reuse files from {old} because it overlaps the destination {new}; restore into a "
             "separate directory.",
@@ -140,7 +140,7 @@ def copy_pack(
     wanted = [(piece, source.places[piece.at]) for _, piece in source.pieces if piece.at in source.places]
     if not all(old.reaches(place.file.path, piece.end) for piece, place in wanted):
         return None
-    buffer = memoryview(bytearray(FRAME))
+    buffer = memoryview(bytearray(FRAME_BYTES))
     taken = 0
     for piece, place in wanted:
         fd = old.open(place.file.path)
@@ -159,16 +159,16 @@ def _take_piece(
     old: ExistingDirectory,
     fd: int,
     piece: Piece,
-    place: Destination,
+    destination: Destination,
     writer: Callable[[Piece, Destination], Writer],
     buffer: memoryview,
     on_read: Callable[[int], None],
 ) -> bool:
-    to = writer(piece, place)
+    to = writer(piece, destination)
     digest = hashlib.sha256()
     good = False
     try:
-        for part in parts(piece, place, os.fstatvfs(to.fd).f_bsize):
+        for part in parts(piece, destination, os.fstatvfs(to.fd).f_bsize):
             cloned = part.clone and old.clone(fd, to.fd, part.span)
             position = part.span.at
             for data in _read(to.fd if cloned else fd, part.span, buffer):
@@ -210,18 +210,18 @@ class Part:
     clone: bool
 
 
-def parts(piece: Piece, place: Destination, block: int) -> Iterator[Part]:
+def parts(piece: Piece, destination: Destination, block: int) -> Iterator[Part]:
     """Split a whole piece into parts, in order. The digest covers all of it, even if only some is needed. Pure.
 
     `block` is the file system's block size in bytes. Only whole blocks of fully needed pieces are cloned. In other
     pieces, some pages come from another pack, which may have been written already.
     """
-    whole = spans(piece, Destination(place.file, sys.maxsize))
-    alone = spans(piece, place) == whole
+    whole = spans(piece, Destination(destination.file, sys.maxsize))
+    alone = spans(piece, destination) == whole
     for span in whole:
         begin = -(-span.offset // block) * block - span.offset
         end = (span.offset + span.size) // block * block - span.offset
-        if not alone or end - begin < CLONE:
+        if not alone or end - begin < MIN_CLONE_BYTES:
             yield Part(span, clone=False)
             continue
         for start, stop, clone in ((0, begin, False), (begin, end, True), (end, span.size, False)):

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from matriarch.backup.postgresql.recovery.settings import lines
 from matriarch.common.files import fsync
-from matriarch.postgres.restore_marker import ORIGINS
+from matriarch.postgres.restore_marker import MAX_ORIGINS
 
 _BEGIN = """
 # BEGIN restored copy: with these lines it starts on any machine, for its owner alone, and reaches nothing outside.
@@ -49,7 +49,7 @@ SETTINGS = {
     "max_wal_senders": "0",
     # Recovery needs limits as high as the source's. Without hot standby, that applies only to the two below.
     "hot_standby": "off",
-    "max_replication_slots": str(ORIGINS),
+    "max_replication_slots": str(MAX_ORIGINS),
     "max_prepared_transactions": "1000",
     "recovery_min_apply_delay": "0",
     "shared_buffers": "128MB",
@@ -63,7 +63,7 @@ SETTINGS = {
     "logging_collector": "off",
     "log_destination": "stderr",
 }
-SETTINGS_SINCE_18 = {"max_active_replication_origins": str(ORIGINS), "io_method": "worker"}
+SETTINGS_SINCE_18 = {"max_active_replication_origins": str(MAX_ORIGINS), "io_method": "worker"}
 
 
 def settings(recovery: Mapping[str, str], major: int) -> str:

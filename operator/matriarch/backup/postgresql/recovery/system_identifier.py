@@ -21,6 +21,7 @@ from matriarch.backup.postgresql.installed_tools import find_tool
 from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.errors import Corrupt
 from matriarch.common.reasons import Reason
+from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 
 _LIMIT = 600.0  # Seconds allowed for pg_resetwal, which has to remove the old WAL.
 
@@ -59,7 +60,7 @@ def renew(pgdata: Path, identifier: int) -> str:
         check=False,
     )
     if done.returncode != 0 or system_identifier(path.read_bytes()) != str(identifier):
-        output = " ".join((done.stderr or done.stdout).split())[:300]
+        output = " ".join((done.stderr or done.stdout).split())[:MAX_ERROR_EXCERPT]
         raise Corrupt(
             f"Cannot set the system identifier of the recovered data directory: {output}", reason=Reason.RESTORE_FAILED
         )

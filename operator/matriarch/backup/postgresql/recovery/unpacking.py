@@ -96,12 +96,12 @@ def read_map(store: Store, opened: OpenedManifest) -> tuple[Sealing, FileMap]:
     if hashlib.sha256(text).hexdigest() != wanted.text_sha256:
         raise damaged_object_error(wanted.path, "its content does not match the manifest")
     contents = FileMap.from_json(text, backup=body.id)
-    there = {e.key: e.size for e in store.list(wanted.path.rpartition("/")[0])}
+    sizes = {e.key: e.size for e in store.list(wanted.path.rpartition("/")[0])}
     for pack in contents.packs:
-        if pack.path not in there:
+        if pack.path not in sizes:
             raise Corrupt(f"The object {store.address}/{pack.path} is missing.", reason=Reason.OBJECT_MISSING)
-        if there[pack.path] != pack.stored_size:
-            raise damaged_object_error(pack.path, f"it has {there[pack.path]} bytes instead of {pack.stored_size}")
+        if sizes[pack.path] != pack.stored_size:
+            raise damaged_object_error(pack.path, f"it has {sizes[pack.path]} bytes instead of {pack.stored_size}")
     return sealing, contents
 
 
@@ -123,9 +123,9 @@ def read_packs(
     """
     lock = threading.Lock()
 
-    def write(piece: Piece, place: Destination) -> file_writer.Writer:
+    def write(piece: Piece, destination: Destination) -> file_writer.Writer:
         assert root is not None
-        return file_writer.Writer(root, place.file, spans(piece, place))
+        return file_writer.Writer(root, destination.file, spans(piece, destination))
 
     def take(old: reuse.ExistingDirectory, source: SourcePack) -> bool:
         read = 0
@@ -148,10 +148,10 @@ def read_packs(
             return
 
         def writer(piece: Piece) -> file_writer.Writer | None:
-            place = source.places.get(piece.at)
-            return write(piece, place) if root is not None and place is not None else None
+            destination = source.places.get(piece.at)
+            return write(piece, destination) if root is not None and destination is not None else None
 
-        flow = _Flow(source.pack, source.pieces, writer, hashes=hash_decrypted or source.sealing.dek is None)
+        flow = _PackSplitter(source.pack, source.pieces, writer, hashes=hash_decrypted or source.sealing.dek is None)
         try:
             for data in read_object(store, source.pack, source.sealing, "pack"):
                 stop.check()
@@ -173,7 +173,7 @@ def spread_packs(sources: Sequence[T], workers: int) -> list[T]:
     return [sources[at] for first in range(stretch) for at in range(first, len(sources), stretch)]
 
 
-class _Flow:
+class _PackSplitter:
     """Split the content of a pack into its pieces, and verify and write each one."""
 
     def __init__(

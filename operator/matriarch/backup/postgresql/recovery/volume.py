@@ -27,7 +27,7 @@ from matriarch.backup.postgresql.drill.recovered import PlanFetcher, RecoverySou
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.recovery import later_writes, system_identifier
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
-from matriarch.backup.postgresql.recovery.replay import NotReached, Replayed, replay
+from matriarch.backup.postgresql.recovery.replay import NotReached, ReplayResult, replay
 from matriarch.common.architecture import node_architecture
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused, Unavailable
@@ -44,7 +44,7 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
 
 _LOCK_WAIT = 120.0  # Seconds. A previous run may still be exiting.
-_PREFETCH = 16  # WAL segments
+_PREFETCH_SEGMENTS = 16  # WAL segments
 
 
 def _destination(task: RecoverTask) -> Path:
@@ -58,7 +58,7 @@ async def recover(job: Job, task: RecoverTask) -> RecoverResult:
     pgdata = source.folder / "pgdata"
     new = source.folder / "pgdata.new"
     async with locked(source.folder), temporary_server(data=new) as place:
-        if (done := _done(task)) is not None:
+        if (done := _earlier_result(task)) is not None:
             return done
         job.tracker.step("Checking")
         way = await asyncio.to_thread(plan_task, job, job.store, task)
@@ -68,7 +68,7 @@ async def recover(job: Job, task: RecoverTask) -> RecoverResult:
         await in_thread(lambda: _remove_leftovers(new))
         await restore_files(source, way, place, reuse=pgdata if task.replaces and pgdata.is_dir() else None)
         job.tracker.step("Replaying", bytes_total=way.wal)
-        async with PlanFetcher(source, way, place, ahead=_PREFETCH).serving():
+        async with PlanFetcher(source, way, place, ahead=_PREFETCH_SEGMENTS).serving():
             run = partial(replay, place, job.tracker, own=_is_own(task, way))
             replayed = await _replay_to_target_or_end(way, new, run)
         result = replace(await _finish(task, way, place, replayed), reused=job.tracker.reused)
@@ -97,7 +97,7 @@ async def locked(volume: Path) -> AsyncIterator[None]:
         lock.drop()
 
 
-def _done(task: RecoverTask) -> RecoverResult | None:
+def _earlier_result(task: RecoverTask) -> RecoverResult | None:
     """Return the result of an earlier run of this Restore, or None.
 
     Raises Refused if a volume that should be empty holds other data. That data is never modified.
@@ -111,10 +111,10 @@ def _done(task: RecoverTask) -> RecoverResult | None:
     if task.replaces:
         return None
     other = (Path(task.volume, name) for name in ("pgdata", "pgdata.ready", "pgdata.old"))
-    found = [path for path in other if path.exists()]
-    if found:
+    existing = [path for path in other if path.exists()]
+    if existing:
         raise Refused(
-            f"The volume already contains data ({found[0].name}) that does not belong to this restore; it was "
+            f"The volume already contains data ({existing[0].name}) that does not belong to this restore; it was "
             "not changed.",
             reason=Reason.TARGET_NOT_EMPTY,
         )
@@ -161,7 +161,9 @@ def _is_own(task: RecoverTask, way: RecoveryPlan) -> bool:
     return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
 
 
-async def _replay_to_target_or_end(way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[Replayed]]) -> Replayed:
+async def _replay_to_target_or_end(
+    way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[ReplayResult]]
+) -> ReplayResult:
     """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent."""
     try:
         return await run()
@@ -172,7 +174,7 @@ async def _replay_to_target_or_end(way: RecoveryPlan, new: Path, run: Callable[[
             raise
     replayed = await run()
     # The last record before a gap continues into the missing segment, so replay ends slightly before an LSN there.
-    short = way.target.kind == "lsn" and way.route is not None and way.route.goes_on_after(replayed.lsn)
+    short = way.target.kind == "lsn" and way.route is not None and way.route.has_wal_after(replayed.lsn)
     if short or (way.whole is not None and replayed.lsn < way.whole):
         reaches = format_lsn(way.whole) if way.whole is not None else way.target.value
         raise Unavailable(
@@ -183,12 +185,14 @@ async def _replay_to_target_or_end(way: RecoveryPlan, new: Path, run: Callable[[
     return replayed
 
 
-async def _finish(task: RecoverTask, way: RecoveryPlan, place: TemporaryServer, replayed: Replayed) -> RecoverResult:
+async def _finish(
+    task: RecoverTask, way: RecoveryPlan, temporary: TemporaryServer, replayed: ReplayResult
+) -> RecoverResult:
     """Check the stopped server's data, and give it a system identifier of its own."""
-    control = await place.read_control()
+    control = await temporary.read_control()
     physical = way.opened.body.physical
     assert physical is not None
-    if task.moment.kind == "latest" and way.route is not None and way.route.goes_on_after(replayed.lsn):
+    if task.moment.kind == "latest" and way.route is not None and way.route.has_wal_after(replayed.lsn):
         raise Unavailable(
             f"Replay ended at {format_lsn(replayed.lsn)} although the archive reaches "
             f"{format_lsn(way.route.end)} on timeline {way.route.timeline}: a WAL file in between could not "
@@ -200,8 +204,8 @@ async def _finish(task: RecoverTask, way: RecoveryPlan, place: TemporaryServer, 
             f"The recovered data directory is in state {control.state!r} instead of shut down.",
             reason=Reason.TARGET_UNAVAILABLE,
         )
-    system = await in_thread(lambda: system_identifier.renew(place.data, system_identifier.new_identifier()))
-    (place.data / "recovery.signal").unlink(missing_ok=True)
+    system = await in_thread(lambda: system_identifier.renew(temporary.data, system_identifier.new_identifier()))
+    (temporary.data / "recovery.signal").unlink(missing_ok=True)
     until = timestamp(way.route.until) if way.route is not None else way.opened.body.finished
     result = RecoverResult(
         backup_name=way.opened.body.file,
@@ -219,7 +223,7 @@ async def _finish(task: RecoverTask, way: RecoveryPlan, place: TemporaryServer, 
         architecture=node_architecture(),
         backup_architecture=way.opened.manifest.architecture,
     )
-    if control.timeline != replayed.timeline or (await place.read_control()).timeline != replayed.timeline:
+    if control.timeline != replayed.timeline or (await temporary.read_control()).timeline != replayed.timeline:
         raise Corrupt(
             f"The recovered data directory is on timeline {control.timeline} instead of {replayed.timeline}.",
             reason=Reason.RESTORE_FAILED,
@@ -238,6 +242,6 @@ def _publish(task: RecoverTask, new: Path, result: RecoverResult) -> None:
 
 def describe_recovery(result: RecoverResult, moment: RecoveryTarget) -> str:
     """Describe the result of a recovery for the user."""
-    what = "its end" if moment.kind in ("backup", "latest") else f"{moment.kind} {moment.value}".strip()
+    target_text = "its end" if moment.kind in ("backup", "latest") else f"{moment.kind} {moment.value}".strip()
     last = f", last commit {result.last_commit}" if result.last_commit else ""
-    return f"{result.backup_name} was replayed to {what}: {result.lsn}{last}, timeline {result.timeline}."
+    return f"{result.backup_name} was replayed to {target_text}: {result.lsn}{last}, timeline {result.timeline}."

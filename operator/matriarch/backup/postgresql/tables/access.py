@@ -53,7 +53,7 @@ async def check_schema(live: Session, schema: str) -> None:
         message = f"The schema {schema} has live tables such as {other}, whose grants could reach the copies. {advice}"
         raise Refused(message, reason=Reason.TARGET_NOT_EMPTY)
     settings = await read_stored_settings(live, ["", await live.fetchval("SELECT current_database()")])
-    paths = ",".join(["public", *(each.value for each in settings if each.name == "search_path")])
+    paths = ",".join(["public", *(setting.value for setting in settings if setting.name == "search_path")])
     is_role = await live.fetchval("SELECT true FROM pg_roles WHERE rolname = $1", schema)  # "$user"
     if is_role or {schema, quote(schema)} & set(re.split(r",\s*", paths)):
         message = f"The schema {schema} is on a search path, so the application could write to a copy. {advice}"

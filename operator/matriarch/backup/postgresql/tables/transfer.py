@@ -40,7 +40,8 @@ class _Copy:
     access: access.CopyAccess
 
     def select_from(self, table: str) -> str:
-        return f"SELECT {', '.join(quote(column.name) for column in self.columns)} FROM {table}"  # noqa: S608
+        column_list = ", ".join(quote(column.name) for column in self.columns)
+        return f"SELECT {column_list} FROM {table}"  # noqa: S608
 
     @property
     def source_query(self) -> str:

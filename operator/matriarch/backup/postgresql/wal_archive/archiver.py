@@ -7,7 +7,7 @@ found in the store with the same content. `gap_filler.py` covers the segments th
 The primary uploads. A replica keeps its copy of each segment until the primary has uploaded it, and uploads whatever is
 missing once it is promoted (PostgreSQL runs with archive_mode = always). Otherwise a failover would silently lose the
 segments that the old primary had completed but not uploaded. A replica also uploads a file that is still missing after
-STORES_ITSELF, because its primary may be a newer clone without that file, or unable to reach the store.
+REPLICA_UPLOAD_DELAY, because its primary may be a newer clone without that file, or unable to reach the store.
 
 In that mode a replica marks two kinds of unneeded files as ready: tombstone history files, and the segment in which a
 timeline ended. They are acknowledged without an upload, the latter once the next timeline's segment is stored.
@@ -55,12 +55,12 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-STORES_ITSELF = 40.0  # Seconds that a replica waits for the primary before it uploads a file itself.
+REPLICA_UPLOAD_DELAY = 40.0  # Seconds that a replica waits for the primary before it uploads a file itself.
 # Seconds. The segment that continues a timeline switch appears almost at once, unless it was removed.
-NEVER_COMES = 300.0
+NEXT_TIMELINE_TIMEOUT = 300.0
 CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of the store's conditional writes.
-COMPARE_EVERY = 30.0  # Seconds between comparisons of pg_wal with the store.
-LOOK_EVERY = 2.0  # Seconds between polls. A push triggers a poll immediately.
+COMPARE_INTERVAL = 30.0  # Seconds between comparisons of pg_wal with the store.
+POLL_INTERVAL = 2.0  # Seconds between polls. A push triggers a poll immediately.
 IDLE_AFTER = 36.0  # Seconds between idle records. The agent closes the segment if none is stored within 45 s.
 RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
 
@@ -143,7 +143,7 @@ class Archiver:
         """Advance `complete_until` while the open segment has no writes. See `idle_record.py`."""
         checked = 0.0
         while True:
-            await asyncio.sleep(LOOK_EVERY)
+            await asyncio.sleep(POLL_INTERVAL)
             since = self._complete_until
             now = time.time()
             if not self.leads or since is None or now - max(since, checked) < IDLE_AFTER:
@@ -180,12 +180,12 @@ class Archiver:
         due = 0.0
         timeline = 0
         while True:
-            await asyncio.sleep(LOOK_EVERY)
+            await asyncio.sleep(POLL_INTERVAL)
             flushed = self.flushed
             repository = self._repository
             if flushed is None or repository is None or (time.monotonic() < due and flushed.timeline == timeline):
                 continue
-            due = time.monotonic() + COMPARE_EVERY
+            due = time.monotonic() + COMPARE_INTERVAL
             timeline = flushed.timeline
             try:
                 self._damaged = await asyncio.to_thread(self._review_quarantine, repository)
@@ -209,14 +209,14 @@ class Archiver:
         while True:
             self._wake.clear()
             try:
-                await self._turn()
+                await self._schedule_work()
             except MatriarchError as error:
                 self._fail(error)
                 self._state.store = self._state.store.longer(time.monotonic())
             except OSError as error:
                 self._fail(Unavailable(f"pg_wal cannot be read: {error}"))
             try:
-                async with asyncio.timeout(LOOK_EVERY):
+                async with asyncio.timeout(POLL_INTERVAL):
                     await self._wake.wait()
             except TimeoutError:
                 await self._release_memory()
@@ -329,9 +329,9 @@ class Archiver:
             damaged=self._damaged,
         )
 
-    async def _turn(self) -> None:
+    async def _schedule_work(self) -> None:
         state = self._state
-        await self._look()  # Poll even during a store outage. The backlog shows what losing the volume would cost.
+        await self._rescan()  # Poll even during a store outage. The backlog shows what losing the volume would cost.
         if time.monotonic() < state.store.until:
             return
         if self._repository is None:
@@ -340,15 +340,15 @@ class Archiver:
         if not state.ready:
             return
         await self._adopt_histories()
-        for name in next_files(self._seen(), parallel=self._parallel, now=time.monotonic()):
+        for name in next_files(self._snapshot(), parallel=self._parallel, now=time.monotonic()):
             state.running[name.text] = asyncio.create_task(self._work(name))
 
-    def _seen(self) -> ArchiverState:
+    def _snapshot(self) -> ArchiverState:
         state = self._state
         ready = (*state.ready, *(n for n in state.extra if n not in state.ready))
         return ArchiverState(ready, state.stored, state.running, state.histories, state.pauses, state.store)
 
-    async def _look(self) -> None:
+    async def _rescan(self) -> None:
         """List the ready files again, unless the last listing is recent and still has enough work."""
         state = self._state
         left = sum(n.text not in state.stored and n.text not in state.running for n in state.ready)
@@ -371,7 +371,7 @@ class Archiver:
         repository = self._repository
         state = self._state
         assert repository is not None
-        for timeline in wanted_histories(self._seen()):
+        for timeline in wanted_histories(self._snapshot()):
             name = parse(history_file(timeline))
             assert name is not None
             if await self._in_thread(lambda n=timeline: self._folder.has_history(n)):  # type: ignore[misc]  # bound
@@ -415,18 +415,18 @@ class Archiver:
         if name.kind == "partial" and repository.has(name):
             return 0  # The copy that a demotion stored has different padding, and one copy is enough.
         waited = time.time() - self._state.ready.get(name, self._state.extra.get(name, time.time()))
-        if name.kind == "segment" and (left := self._folder.goes_on_in(name)) is not None:
+        if name.kind == "segment" and (left := self._folder.superseding_segment(name)) is not None:
             after, lsn = left
             if repository.has(after):
                 return 0
-            may_come = waited < NEVER_COMES or self._folder.identify(after) is not None
+            may_come = waited < NEXT_TIMELINE_TIMEOUT or self._folder.identify(after) is not None
             if may_come and after not in self._folder.quarantine.files():
                 raise Unavailable(
                     f"the timeline ends within {name}, and {after} is not archived yet", reason=ArchiveReason.NOT_YET
                 )
             # The next timeline's segment is damaged, or was removed before archiving was enabled. Store this one as
             # partial, or all later WAL would wait for it until the volume is full.
-            name, data = _up_to(name, data, lsn)
+            name, data = _partial_segment(name, data, lsn)
             if repository.has(name):
                 return 0
         try:
@@ -457,7 +457,7 @@ class Archiver:
     def _upload_or_confirm(
         self, repository: WalRepository, name: WalName, data: bytes | bytearray, waited: float
     ) -> int:
-        if self.leads or waited > STORES_ITSELF:
+        if self.leads or waited > REPLICA_UPLOAD_DELAY:
             if time.monotonic() >= self._next_claim:
                 repository.claim()
                 self._next_claim = time.monotonic() + CLAIM_INTERVAL
@@ -493,9 +493,7 @@ class Archiver:
         reason = getattr(error, "reason", "")
         pause = state.pauses.get(name.text, Backoff())
         if reason == ArchiveReason.NOT_YET:
-            state.pauses[name.text] = pause.longer(
-                now, first=plan.WAIT_FOR_PRIMARY, longest=plan.LONGEST_WAIT_FOR_PRIMARY
-            )
+            state.pauses[name.text] = pause.longer(now, first=plan.WAIT_FOR_PRIMARY, longest=plan.MAX_WAIT_FOR_PRIMARY)
             return
         self._fail(error)
         if reason in _FILE_FAULTS or reason == "InternalError" or isinstance(error, Corrupt):
@@ -538,6 +536,6 @@ def _keep_valid_copy(repository: WalRepository, name: WalName, local: bytes | by
     return False
 
 
-def _up_to(name: WalName, data: bytes | bytearray, lsn: int) -> tuple[WalName, bytes]:
+def _partial_segment(name: WalName, data: bytes | bytearray, lsn: int) -> tuple[WalName, bytes]:
     """Return the `.partial` name and content of a segment whose timeline ended at `lsn`. The rest is zeroed."""
     return WalName(f"{name}.partial", "partial"), bytes(data[: lsn - name.start]).ljust(len(data), b"\0")

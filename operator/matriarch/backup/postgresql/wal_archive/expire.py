@@ -34,7 +34,7 @@ from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store, delete_all
 
 MARK = "expire/wal.json"
-AT_ONCE = 20_000  # Maximum number of files deleted in one run.
+MAX_DELETIONS = 20_000  # Maximum number of files deleted in one run.
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +120,7 @@ def plan_expiry(
         shared=sharing.shared(store, uid, now),
         remembered=expected.wal if expected is not None else None,
     )
-    plan = plan_wal(archive, window, None if name_all else AT_ONCE)
+    plan = plan_wal(archive, window, None if name_all else MAX_DELETIONS)
     return ArchiveSnapshot(archive, plan, _read_mark(store), listing, known, backups)
 
 
@@ -143,14 +143,14 @@ def _read_mark(store: Store) -> Mark | None:
 
 
 def apply_expiry(store: Store, snapshot: ArchiveSnapshot) -> ExpiryAction:
-    """Take the step that `snapshot` calls for. The result's `gone` lists the deleted files, at most AT_ONCE."""
-    turn = snapshot.turn
-    if turn.step is WalRetentionStep.UNMARK:
+    """Take the step that `snapshot` calls for. The result's `gone` lists the deleted files, at most MAX_DELETIONS."""
+    action = snapshot.turn
+    if action.step is WalRetentionStep.UNMARK:
         store.delete(MARK)
-    elif turn.step is WalRetentionStep.MARK:
+    elif action.step is WalRetentionStep.MARK:
         store.put(MARK, canonical({"format": 1, "before": format_lsn(snapshot.plan.before)}))
-    elif turn.step is WalRetentionStep.DELETE:
-        turn = replace(turn, files=turn.files[:AT_ONCE])
-        delete_all(store, (file.key for file in turn.files if file.end is not None))
-        delete_all(store, (file.key for file in turn.files if file.end is None))  # A history outlives its WAL.
-    return turn
+    elif action.step is WalRetentionStep.DELETE:
+        action = replace(action, files=action.files[:MAX_DELETIONS])
+        delete_all(store, (file.key for file in action.files if file.end is not None))
+        delete_all(store, (file.key for file in action.files if file.end is None))  # A history outlives its WAL.
+    return action

@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-PATIENCE = 300.0  # Seconds of store outage after which the recovery is stopped.
+OUTAGE_TIMEOUT = 300.0  # Seconds of store outage after which the recovery is stopped.
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,8 +47,8 @@ class FetchResult:
 class Fetcher:
     """The WAL fetcher of one recovery. The spool holds at most `prefetch` bytes.
 
-    `open_vault` is called in a thread at the first request. `own_system` is called at every request, and raises if the
-    archive no longer belongs to the local data directory.
+    `open_repository` is called in a thread at the first request. `own_system` is called at every request, and raises if
+    the archive no longer belongs to the local data directory.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class Fetcher:
         *,
         prefetch: int,
         parallel: int = 4,
-        patience: float = PATIENCE,
+        patience: float = OUTAGE_TIMEOUT,
     ) -> None:
         self._open_repository = open_repository
         self._own_system = own_system
@@ -67,7 +67,7 @@ class Fetcher:
         self._ahead = max(0, prefetch // SEGMENT_SIZE)
         self._patience = patience
         self._repository: WalRepository | None = None
-        self._under_way: dict[str, asyncio.Task[bool]] = {}
+        self._downloads: dict[str, asyncio.Task[bool]] = {}
         self._slots = asyncio.Semaphore(parallel)
         self._threads = ThreadPoolExecutor(parallel + 1, thread_name_prefix="fetch")
         self._ready = False
@@ -80,7 +80,7 @@ class Fetcher:
         pauses = backoffs(0.5, 10.0)
         while True:
             try:
-                found = await self._get(name)
+                result = await self._get(name)
             except Unavailable as error:
                 log.warning("%s: %s", name, error)
                 if time.monotonic() + (pause := next(pauses)) > end:
@@ -90,29 +90,29 @@ class Fetcher:
             except (Refused, Corrupt) as error:
                 log.error("%s: %s", name, error)
                 return FetchResult("no", str(error), error.reason)
-            if not found:
+            if not result:
                 return FetchResult("missing", f"{name} is not in the archive")
             if name.kind == "segment":
-                await self._look_ahead(name)
+                await self._start_prefetch(name)
             return FetchResult("ok", str(self._spool / name.text))
 
     async def _get(self, name: WalName) -> bool:
         await self._prepare()
         await self._in_thread(self._own_system)
-        if (self._spool / name.text).exists() and name.text not in self._under_way:
+        if (self._spool / name.text).exists() and name.text not in self._downloads:
             return True
         return await asyncio.shield(self._begin(name))
 
     def _begin(self, name: WalName) -> asyncio.Task[bool]:
-        task = self._under_way.get(name.text)
+        task = self._downloads.get(name.text)
         if task is None:
             task = asyncio.create_task(self._download(name))
-            self._under_way[name.text] = task
-            task.add_done_callback(lambda done: self._ended(name, done))
+            self._downloads[name.text] = task
+            task.add_done_callback(lambda done: self._on_download_done(name, done))
         return task
 
-    def _ended(self, name: WalName, done: asyncio.Task[bool]) -> None:
-        self._under_way.pop(name.text, None)
+    def _on_download_done(self, name: WalName, done: asyncio.Task[bool]) -> None:
+        self._downloads.pop(name.text, None)
         if not done.cancelled() and (error := done.exception()) is not None:
             # A waiting request gets the error too. A failed prefetch is retried on request.
             log.info("%s: %s", name, error)
@@ -144,7 +144,7 @@ class Fetcher:
             raise Unavailable(f"{name} cannot be written to {self._spool}: {error.strerror}") from None
         return True
 
-    async def _look_ahead(self, name: WalName) -> None:
+    async def _start_prefetch(self, name: WalName) -> None:
         """Start prefetching the segments after `name`, and delete other spooled files, which are no longer needed."""
         wanted = following(name, self._ahead)
         keep = {n.text for n in (name, *wanted)}
@@ -153,7 +153,7 @@ class Fetcher:
                 with contextlib.suppress(OSError):
                     file.unlink()
         for following_one in wanted:
-            if following_one.text not in self._under_way and not (self._spool / following_one.text).exists():
+            if following_one.text not in self._downloads and not (self._spool / following_one.text).exists():
                 self._begin(following_one)
 
     async def _prepare(self) -> None:

@@ -32,9 +32,10 @@ from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_h
 
 log = logging.getLogger(__name__)
 
-ANSWER = 15.0  # Seconds to answer a request. PostgreSQL is blocked meanwhile. The download continues afterwards.
-LINE_EVERY = 10.0  # Seconds between checks for new timelines.
-FIRST_PAUSE, LONGEST_PAUSE = 1.0, 10.0  # Seconds between requests to the store for a missing segment.
+# Seconds to answer a request. PostgreSQL is blocked meanwhile. The download continues afterwards.
+RESPONSE_TIMEOUT = 15.0
+HISTORY_INTERVAL = 10.0  # Seconds between checks for new timelines.
+FIRST_PAUSE, MAX_PAUSE = 1.0, 10.0  # Seconds between requests to the store for a missing segment.
 IDLE_RECORD_AGE = 35.0  # Seconds before the source may have replaced its idle record.
 GAP_AFTER = 60.0  # Seconds before a missing segment counts as a gap. Uploads can finish a few seconds out of order.
 
@@ -57,9 +58,9 @@ class ArchiveFollower(Fetcher):
         """If True, no more files are delivered, so PostgreSQL promotes with exactly the WAL that it has."""
         self._timeline = 0
         self._line = tuple[Switch, ...]()
-        self._looked = -LINE_EVERY
+        self._history_read_at = -HISTORY_INTERVAL
         self._line_of: float | None = None  # When the timeline history was last read from the store.
-        self._looking = asyncio.Lock()
+        self._history_lock = asyncio.Lock()
         self._given = ""
         self._absent: tuple[str, float, Backoff] | None = None  # The missing segment, since when, and when to retry.
         self._at_end: float | None = None
@@ -73,22 +74,22 @@ class ArchiveFollower(Fetcher):
         name = parse(text)
         if name is None:
             return FetchResult("no", f"{text} is not a valid WAL archive file name")
-        found = False
+        delivered = False
         try:
-            async with asyncio.timeout(ANSWER):
-                found = not self.closed and await self._offer(name)
+            async with asyncio.timeout(RESPONSE_TIMEOUT):
+                delivered = not self.closed and await self._offer(name)
         except TimeoutError:
             log.info("%s is still being fetched", name)
         except MatriarchError as error:
             self._fail("file", error)
-        if self.closed or not found:
+        if self.closed or not delivered:
             return FetchResult("missing", f"{name} is not currently in the source's archive")
         return FetchResult("ok", str(self._spool / name.text))
 
     async def report(self) -> FollowerReport:
         """Return the follower's status, first refreshing the timeline history if it is stale."""
         with contextlib.suppress(MatriarchError):
-            await self._know_line()
+            await self._ensure_history()
         now = time.monotonic()
         errors = [error for error, _ in self._errors.values()]
         refusals = [error for error in errors if not isinstance(error, Unavailable)]
@@ -109,7 +110,7 @@ class ArchiveFollower(Fetcher):
         )
 
     async def _offer(self, name: WalName) -> bool:
-        await self._know_line()
+        await self._ensure_history()
         if name.kind == "history":
             return await self._history(name)
         if name.kind != "segment":
@@ -127,15 +128,15 @@ class ArchiveFollower(Fetcher):
             self._gap = ""
             self._given = name.text
             self._errors.pop("file", None)
-            await self._look_ahead(name)
+            await self._start_prefetch(name)
             return True
-        if self._last != name.text and await self._beginning(name):
+        if self._last != name.text and await self._deliver_partial(name):
             self._last = self._given = name.text
             return True
-        if not await self._still_carries(name):
+        if not await self._is_still_in_history(name):
             return False
         since, pause = (absent[1], absent[2]) if absent is not None else (now, Backoff())
-        self._absent = (name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=LONGEST_PAUSE))
+        self._absent = (name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=MAX_PAUSE))
         self._at_end = time.monotonic()
         self._errors.pop("file", None)
         return False
@@ -150,7 +151,7 @@ class ArchiveFollower(Fetcher):
         await self._in_thread(lambda: (self._spool / name.text).write_text(TOMBSTONE))
         return True
 
-    async def _beginning(self, name: WalName) -> bool:
+    async def _deliver_partial(self, name: WalName) -> bool:
         """Deliver the partial segment that the source stored when it was demoted. Return whether it was delivered.
 
         It is delivered only once, because PostgreSQL keeps it in pg_wal and looks there next.
@@ -160,73 +161,73 @@ class ArchiveFollower(Fetcher):
         data = await self._in_thread(lambda: repository.get(WalName(f"{name.text}.partial", "partial")))
         if data is None:
             return False
-        if not await self._still_carries(name):  # A promotion also stores one, after the new timeline's history.
+        if not await self._is_still_in_history(name):  # A promotion also stores one, after the new timeline's history.
             return False
         await self._in_thread(lambda: (self._spool / name.text).write_bytes(data))
         return True
 
-    async def _still_carries(self, name: WalName) -> bool:
+    async def _is_still_in_history(self, name: WalName) -> bool:
         """Re-read the timeline history and return whether the segment is still on it.
 
         A new timeline may be the reason why the segment is missing.
         """
-        self._looked = -LINE_EVERY
-        await self._know_line()
+        self._history_read_at = -HISTORY_INTERVAL
+        await self._ensure_history()
         return is_in_history(name.timeline, name.end, self._timeline, self._line)
 
-    async def _know_line(self) -> None:
-        async with self._looking:
-            if time.monotonic() - self._looked < LINE_EVERY:
+    async def _ensure_history(self) -> None:
+        async with self._history_lock:
+            if time.monotonic() - self._history_read_at < HISTORY_INTERVAL:
                 return
-            began = self._looked = time.monotonic()
+            started = self._history_read_at = time.monotonic()
             try:
                 await self._prepare()
-                await self._in_thread(self._look)
+                await self._in_thread(self._refresh_history)
             except MatriarchError as error:
                 self._fail("line", error)
                 raise
-            self._line_of = began
+            self._line_of = started
             self._errors.pop("line", None)
 
-    def _look(self) -> None:
+    def _refresh_history(self) -> None:
         repository = self._repository
         assert repository is not None
         if not self._timeline:
             self._check_owner(repository)
         at = self._timeline
-        while (found := repository.timeline_after(at)) is not None:
-            at = found
-            history = repository.get(WalName(history_file(found), "history"))
+        while (next_timeline := repository.timeline_after(at)) is not None:
+            at = next_timeline
+            history = repository.get(WalName(history_file(next_timeline), "history"))
             if history is not None:
-                self._timeline, self._line = found, parse_history(found, history.decode())
+                self._timeline, self._line = next_timeline, parse_history(next_timeline, history.decode())
             elif not self._timeline:
-                self._timeline = found
+                self._timeline = next_timeline
         absent = self._absent
         if absent is not None and time.monotonic() - absent[1] > GAP_AFTER:
             name = parse(absent[0])
             assert name is not None
-            self._gap = name.text if self._goes_on_after(repository, name) else ""
+            self._gap = name.text if self._has_wal_after(repository, name) else ""
         if absent is not None and time.time() - (self._idle_until or 0.0) > IDLE_RECORD_AGE:
             idle = read_idle_record(repository)
             if idle is not None and idle.segment == absent[0]:
                 self._idle_until = idle.until.timestamp()
 
-    def _goes_on_after(self, repository: WalRepository, segment: WalName) -> bool:
+    def _has_wal_after(self, repository: WalRepository, segment: WalName) -> bool:
         """Return whether the archive has WAL after this segment, on its timeline or a later one."""
         later = (s.timeline for s in self._line if s.timeline > segment.timeline)
         names = (segment_name(timeline, segment.start) for timeline in (segment.timeline, *later))
-        return any(repository.goes_on_after(WalName(name, "segment")) for name in names)
+        return any(repository.has_wal_after(WalName(name, "segment")) for name in names)
 
     def _check_owner(self, repository: WalRepository) -> None:
         here = str(self._system())
-        there = repository.owner()
-        if there is None:
+        owner = repository.owner()
+        if owner is None:
             raise Refused(
                 f"{repository.address} is not a cluster's folder: correct replica.source.archive", reason="NoArchive"
             )
-        if there != here:
+        if owner != here:
             raise Refused(
-                f"{repository.address} belongs to database system {there}, but this cluster is a copy of {here}: "
+                f"{repository.address} belongs to database system {owner}, but this cluster is a copy of {here}: "
                 "correct replica.source.archive",
                 reason=ArchiveReason.OTHER_SYSTEM,
             )

@@ -27,7 +27,7 @@ from matriarch.repository.crypto.keys import Dek, Kek, has_slot, open_slots
 from matriarch.repository.manifest_reader import added_slots, has_added_slot, slot_key, with_store_salt
 from matriarch.repository.stores.base import PARALLEL_REQUESTS, ObjectExists, Store, read_head
 
-_BEGINNING = 2 << 20  # Bytes to read, enough for any header and its slots.
+_HEADER_READ_BYTES = 2 << 20  # Bytes to read, enough for any header and its slots.
 _WORKERS = PARALLEL_REQUESTS // 2  # Headers are read while slots are added.
 
 
@@ -50,7 +50,7 @@ def list_data_keys(store: Store) -> Iterator[DataKeyEntry]:
     """
     ownership.require_cluster(store)
     known = catalog.read_catalog(store)
-    yield from _broken(known)
+    yield from _unreadable_entries(known)
 
     def describe(data_key: Each) -> DataKeyEntry:
         what, dek_id, own, _ = data_key
@@ -60,11 +60,11 @@ def list_data_keys(store: Store) -> Iterator[DataKeyEntry]:
 
 
 def rotate(
-    store: Store, old: Iterable[Kek], new: Kek, progress: Callable[[], None] = lambda: None, *, look: bool = False
+    store: Store, old: Iterable[Kek], new: Kek, progress: Callable[[], None] = lambda: None, *, check_only: bool = False
 ) -> list[DataKeyEntry]:
     """Give `new` access to everything that `old` opens, and verify each slot by reading it back from the store.
 
-    With `look`, only verify and add nothing. A backup or data key that fails is returned with its error and does not
+    With `check_only`, no slot is added. A backup or data key that fails is returned with its error and does not
     stop the rotation.
 
     Raises Refused (BadKey) if `new` is one of the old keys, and Refused (BackupNotFound) if the prefix is not a
@@ -82,13 +82,13 @@ def rotate(
     ownership.require_cluster(store)
     known = catalog.read_catalog(store)  # Read it once, so that unreadable manifests are reported and not skipped.
     new = with_store_salt(store, new)
-    done = list(_broken(known))
+    done = list(_unreadable_entries(known))
 
     def rotate_one(data_key: Each) -> DataKeyEntry:
         what, dek_id, own, prove = data_key
         error = ""
         try:
-            if not look:
+            if not check_only:
                 add_slot(store, what, dek_id, own, old, new)
             prove(_open(store, what, dek_id, own, (new,)))
         except (Refused, Corrupt) as failure:
@@ -101,7 +101,7 @@ def rotate(
     return done
 
 
-def _broken(known: catalog.Catalog) -> Iterator[DataKeyEntry]:
+def _unreadable_entries(known: catalog.Catalog) -> Iterator[DataKeyEntry]:
     for broken in known.broken:
         yield DataKeyEntry(broken.key, "", (), str(broken.error))
 
@@ -131,7 +131,7 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
     system = 0
 
     def read_header(file: WalName) -> tuple[WalName, bytes]:
-        return file, read_head(store, file.key(encrypted=True), _BEGINNING)
+        return file, read_head(store, file.key(encrypted=True), _HEADER_READ_BYTES)
 
     for file, head in map_ahead(read_header, encrypted, _WORKERS):
         system = system or system_of(store)

@@ -80,9 +80,9 @@ class Keyring:
         with self._lock:
             if (known := self._known.get(dek_id)) is not None:
                 return known
-        found = list(slots)
-        found += added_slots(dek_id, found, self._keys, read, list_folder)
-        dek = open_slots(dek_id, found, self._keys, what="The WAL")
+        all_slots = list(slots)
+        all_slots += added_slots(dek_id, all_slots, self._keys, read, list_folder)
+        dek = open_slots(dek_id, all_slots, self._keys, what="The WAL")
         with self._lock:
             self._known[dek_id] = dek
         return dek

@@ -126,11 +126,11 @@ def histories(
     If `system` is None, it is taken from the prefix's owner marker. Raises Unavailable, or Corrupt if that marker is
     damaged. The keys in `skip` are not read.
     """
-    found: dict[int, tuple[Switch, ...]] = {}
+    histories: dict[int, tuple[Switch, ...]] = {}
     unread: dict[int, Refused | Corrupt] = {}
     files = [s for s in listing.others if s.name.kind == "history" and s.key not in skip]
     if not files:
-        return found, unread
+        return histories, unread
     system = system_of(store) if system is None else system
     for stored in files:
         try:
@@ -139,8 +139,8 @@ def histories(
             unread[stored.name.timeline] = error
             continue
         if data is not None:
-            found[stored.name.timeline] = parse_history(stored.name.timeline, data.decode())
-    return found, unread
+            histories[stored.name.timeline] = parse_history(stored.name.timeline, data.decode())
+    return histories, unread
 
 
 def read_file(store: Store, stored: ArchivedFile, keys: tuple[Kek, ...], system: int) -> bytes | None:

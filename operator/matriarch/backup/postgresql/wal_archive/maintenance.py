@@ -14,6 +14,7 @@ from matriarch.backup.postgresql.wal_archive.expire import ArchiveSnapshot
 from matriarch.backup.postgresql.wal_archive.point_records import expire_records
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable, base_of, restorable
 from matriarch.common.progress import size
+from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.jobs.result import MAX_DEFECTS, BaseResult, GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
@@ -26,7 +27,7 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store
 
-GAPS = 3
+MAX_REPORTED_GAPS = 3
 """Number of newest gaps to report, because the size of a Job's result is limited."""
 
 
@@ -60,17 +61,17 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         elsewhere=tuple(_lsn(text) for text in task.elsewhere),
         uid=uid,
     )
-    found = restorable(store, keys, listing=snapshot.listing, backups=snapshot.backups)
-    turn = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
+    contents = restorable(store, keys, listing=snapshot.listing, backups=snapshot.backups)
+    action = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
     if task.delete and snapshot.plan.frozen is None:
         expire_records(store, snapshot.known)
     return MaintenanceResult(
         backups=len(snapshot.known.manifests),
         head=integrity.head(store, snapshot.known, task.expected.head),
         lost=snapshot.archive.lost,
-        wal=_wal(snapshot, turn, task, found),
+        wal=_wal(snapshot, action, task, contents),
         other_keys=manifest_reader.count_missing_keys(store, snapshot.known, keys),
-        defects=_defects(found.backups, task.expected),
+        defects=_defects(contents.backups, task.expected),
     )
 
 
@@ -94,19 +95,19 @@ def _defects(backups: tuple[StoredBackup, ...], expected: ExpectedStore) -> dict
     return dict(islice(defects.items(), MAX_DEFECTS))
 
 
-def _gaps(found: Restorable) -> tuple[GapResult, ...] | str:
-    if isinstance(found.gaps, str):
-        return found.gaps
+def _gaps(contents: Restorable) -> tuple[GapResult, ...] | str:
+    if isinstance(contents.gaps, str):
+        return contents.gaps
     return tuple(
         GapResult(since=timestamp(h.since), until=timestamp(h.until) if h.until else None, lacking=h.lacking)
-        for h in found.gaps[-GAPS:]
+        for h in contents.gaps[-MAX_REPORTED_GAPS:]
     )
 
 
-def _bases(found: Restorable) -> tuple[BaseResult, ...]:
+def _bases(contents: Restorable) -> tuple[BaseResult, ...]:
     """Return the oldest and the two newest good physical backups after the last gap."""
-    bases = [base_of(backup.manifest.body) for backup in reversed(found.backups) if backup.id in found.good]
-    for gap in () if isinstance(found.gaps, str) else found.gaps:
+    bases = [base_of(backup.manifest.body) for backup in reversed(contents.backups) if backup.id in contents.good]
+    for gap in () if isinstance(contents.gaps, str) else contents.gaps:
         bases = [base for base in bases if gap.until is not None and base.finished >= gap.until]
     return tuple(
         BaseResult(id=base.id, finished=timestamp(base.finished), timeline=base.timeline, lsn=format_lsn(base.stop))
@@ -114,8 +115,8 @@ def _bases(found: Restorable) -> tuple[BaseResult, ...]:
     )
 
 
-def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, found: Restorable) -> WalResult:
-    gaps = _gaps(found)
+def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, contents: Restorable) -> WalResult:
+    gaps = _gaps(contents)
     oldest = next((m.body for m in reversed(snapshot.known.manifests) if m.body.physical is not None), None)
     plan = snapshot.plan
     listing = snapshot.listing
@@ -140,9 +141,9 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, f
         frozen=plan.frozen,
         newest=newest,
         gaps=None if isinstance(gaps, str) else gaps,
-        unsure=gaps[:256] if isinstance(gaps, str) else None,
-        windows=tuple((timestamp(since), timestamp(until)) for since, until in found.windows[-GAPS:]),
-        bases=_bases(found),
+        unsure=gaps[:MAX_SHORT_TEXT] if isinstance(gaps, str) else None,
+        windows=tuple((timestamp(since), timestamp(until)) for since, until in contents.windows[-MAX_REPORTED_GAPS:]),
+        bases=_bases(contents),
         oldest_backup=oldest.finished if oldest is not None else None,
         oldest_schedule=oldest.schedule if oldest is not None else None,
     )
@@ -179,7 +180,7 @@ def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
     system = job.spec.cluster.system_identifier
     if owner is not None and system is not None:
         ownership.check_owner(store, owner, system)
-    found = maintain_store(store, job.keys, task, job.spec.cluster.uid)
-    if task.sweep and owner is not None and not found.lost:
+    outcome = maintain_store(store, job.keys, task, job.spec.cluster.uid)
+    if task.sweep and owner is not None and not outcome.lost:
         catalog.sweep(store, integrity.make_loss_check(store, task.expected))
-    return job.completed(summarize_maintenance(found), tend=found, backups=found.backups)
+    return job.completed(summarize_maintenance(outcome), tend=outcome, backups=outcome.backups)

@@ -27,7 +27,7 @@ from matriarch.repository.crypto.format import MAGIC, TAG, Header, Opener, Seale
 from matriarch.repository.crypto.keys import Dek, derive
 
 CHUNK_LOG2 = 16  # 64 KiB, so that a nearly empty segment is one short chunk.
-LEVEL = 1  # See docs/decisions/wal-archive.md.
+COMPRESSION_LEVEL = 1  # See docs/decisions/wal-archive.md.
 _LENGTH_AT = 16  # Offset of the header's length field. See repository/crypto/format.py.
 _LIMIT = 1 << 20  # Maximum bytes of a header, and of its slots.
 
@@ -44,7 +44,7 @@ class ObjectHead:
 _compressors = threading.local()  # A compressor's tables are built once per thread and level.
 
 
-def compress(data: bytes | bytearray, level: int = LEVEL) -> bytes:
+def compress(data: bytes | bytearray, level: int = COMPRESSION_LEVEL) -> bytes:
     known: dict[int, zstandard.ZstdCompressor] | None = getattr(_compressors, "by_level", None)
     if known is None:
         known = _compressors.by_level = {}
@@ -78,7 +78,7 @@ def seal(
 ) -> bytes:
     """Encrypt `packed`, the compressed form of `data`. `cluster` is the writer's UID, which is only recorded."""
     context = {
-        **_bound(name, system),
+        **_encryption_context(name, system),
         "cluster": cluster,
         "digest": digest(dek, data),
         "packed": len(packed),
@@ -121,7 +121,7 @@ def authenticate_header(name: WalName, header: Header, dek: Dek, system: int) ->
     Raises Refused (WrongKey) or Corrupt (ObjectCorrupt).
     """
     header.cipher(dek)  # Checks the key commitment, which authenticates the context.
-    wanted = _bound(name, system)
+    wanted = _encryption_context(name, system)
     if any(header.context.get(field) != value for field, value in wanted.items()):
         raise _corrupt(
             name, f"it is {header.context.get('name')} of system {header.context.get('system')} under another name"
@@ -140,7 +140,7 @@ def unseal(name: WalName, raw: bytes, *, system: int, dek: Dek) -> bytes:
     return data
 
 
-def _bound(name: WalName, system: int) -> dict[str, Any]:
+def _encryption_context(name: WalName, system: int) -> dict[str, Any]:
     return {
         "format": 1,
         "role": "wal",
@@ -152,5 +152,5 @@ def _bound(name: WalName, system: int) -> dict[str, Any]:
     }
 
 
-def _corrupt(name: WalName, why: str) -> Corrupt:
-    return Corrupt(f"The archived file {name} is damaged: {why}.", reason=Reason.OBJECT_CORRUPT)
+def _corrupt(name: WalName, cause: str) -> Corrupt:
+    return Corrupt(f"The archived file {name} is damaged: {cause}.", reason=Reason.OBJECT_CORRUPT)

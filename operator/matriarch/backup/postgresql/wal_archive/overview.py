@@ -30,9 +30,9 @@ def read_recent(store: Store, keys: tuple[Kek, ...]) -> tuple[Catalog, Restorabl
     if len(index.keys) > RECENT_BACKUPS:
         known = Catalog.of(index, index.keys[:RECENT_BACKUPS])
         backups = tuple(Inspector(store, index, keys).inspect_many(known.manifests))
-        found = restorable_now(store, (), backups)
-        if any(backup.is_good for backup in backups) and not found.archive_problem:
-            return known, found
+        contents = restorable_now(store, (), backups)
+        if any(backup.is_good for backup in backups) and not contents.archive_problem:
+            return known, contents
     inventory = read_inventory(store, keys)
     return inventory.catalog, restorable_now(store, (), inventory.backups)
 
@@ -41,7 +41,7 @@ def restorable_now(store: Store, keys: tuple[Kek, ...], backups: tuple[StoredBac
     """Like `restorable`, but if the newest good physical backup reaches the archive's end, omit the earlier ranges."""
     newest = next((b for b in backups if b.is_good and b.manifest.body.physical is not None), None)
     if newest is not None:
-        found = restorable(store, keys, listing=read_listing(store, end_of(newest.manifest.body)), backups=(newest,))
-        if not found.archive_problem:
-            return replace(found, backups=backups)
+        contents = restorable(store, keys, listing=read_listing(store, end_of(newest.manifest.body)), backups=(newest,))
+        if not contents.archive_problem:
+            return replace(contents, backups=backups)
     return restorable(store, keys, backups=backups)

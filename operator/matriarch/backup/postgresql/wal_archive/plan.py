@@ -20,9 +20,9 @@ from matriarch.common.backoff import backoff
 from matriarch.postgres.timeline import Switch, WalPosition
 
 FIRST_PAUSE = 0.5
-LONGEST_PAUSE = 30.0  # Maximum seconds between attempts, half of PostgreSQL's own retry interval.
+MAX_PAUSE = 30.0  # Maximum seconds between attempts, half of PostgreSQL's own retry interval.
 WAIT_FOR_PRIMARY = 1.0
-LONGEST_WAIT_FOR_PRIMARY = 10.0
+MAX_WAIT_FOR_PRIMARY = 10.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +32,7 @@ class Backoff:
     failures: int = 0
     until: float = 0.0
 
-    def longer(self, now: float, *, first: float = FIRST_PAUSE, longest: float = LONGEST_PAUSE) -> Backoff:
+    def longer(self, now: float, *, first: float = FIRST_PAUSE, longest: float = MAX_PAUSE) -> Backoff:
         return Backoff(self.failures + 1, now + backoff(self.failures + 1, first, longest))
 
 
@@ -52,32 +52,32 @@ class ArchiverState:
     store: Backoff = field(default_factory=Backoff)
 
 
-def next_files(seen: ArchiverState, *, parallel: int, now: float) -> tuple[WalName, ...]:
+def next_files(state: ArchiverState, *, parallel: int, now: float) -> tuple[WalName, ...]:
     """Return the files to start now, in order."""
-    if now < seen.store.until:
+    if now < state.store.until:
         return ()
-    free = (1 if seen.store.failures else parallel) - len(seen.running)
+    free = (1 if state.store.failures else parallel) - len(state.running)
     if free <= 0:
         return ()
-    open_files = [n for n in sorted(seen.ready, key=lambda n: n.order) if n.text not in seen.stored]
-    due = [n for n in open_files if n.text not in seen.running and not _paused(seen, n, now)]
+    open_files = [n for n in sorted(state.ready, key=lambda n: n.order) if n.text not in state.stored]
+    due = [n for n in open_files if n.text not in state.running and not _is_backing_off(state, n, now)]
     histories = [n for n in due if n.kind == "history"]
     if histories:
         return tuple(histories[:free])
     # Keep this cheap. A backlog may have 100,000 files, and this runs after each of them.
     history = min((n.timeline for n in open_files if n.kind == "history"), default=None)
-    return tuple(islice((n for n in due if not _waits(seen, history, n)), free))
+    return tuple(islice((n for n in due if not _waits_for_history(state, history, n)), free))
 
 
-def wanted_histories(seen: ArchiverState) -> tuple[int, ...]:
+def wanted_histories(state: ArchiverState) -> tuple[int, ...]:
     """Return the timelines whose history must be stored first, although PostgreSQL has not marked it as ready.
 
     PostgreSQL archives a history only once, when the timeline begins. An archive that was enabled later would never get
     it.
     """
-    asked = {n.timeline for n in seen.ready if n.kind == "history"}
-    later = {n.timeline for n in seen.ready if n.kind != "history" and n.timeline > 1 and n.text not in seen.stored}
-    return tuple(sorted(later - asked - set(seen.histories)))
+    asked = {n.timeline for n in state.ready if n.kind == "history"}
+    later = {n.timeline for n in state.ready if n.kind != "history" and n.timeline > 1 and n.text not in state.stored}
+    return tuple(sorted(later - asked - set(state.histories)))
 
 
 def finished_segments(present: Iterable[WalName], flushed: WalPosition, history: Sequence[Switch]) -> list[WalName]:
@@ -89,16 +89,16 @@ def finished_segments(present: Iterable[WalName], flushed: WalPosition, history:
     return sorted((n for n in present if n.end <= flushed.lsn and n.timeline == timeline_of(n)), key=str)
 
 
-def _waits(seen: ArchiverState, history: int | None, name: WalName) -> bool:
+def _waits_for_history(state: ArchiverState, history: int | None, name: WalName) -> bool:
     """Return whether a file must wait for a pending or refused history, of its own timeline or an earlier one.
 
     `history` is the first timeline whose history is not stored yet.
     """
-    if name.timeline > 1 and name.timeline not in seen.histories:
+    if name.timeline > 1 and name.timeline not in state.histories:
         return True
     return history is not None and history <= name.timeline
 
 
-def _paused(seen: ArchiverState, name: WalName, now: float) -> bool:
-    pause = seen.pauses.get(name.text)
+def _is_backing_off(state: ArchiverState, name: WalName, now: float) -> bool:
+    pause = state.pauses.get(name.text)
     return pause is not None and now < pause.until

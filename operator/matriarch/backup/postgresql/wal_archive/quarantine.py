@@ -23,12 +23,12 @@ class Quarantine:
 
     def files(self) -> dict[WalName, float]:
         """Return the kept files, each with the Unix time at which it was added."""
-        found = {}
+        files = {}
         for path in sorted(self.path.glob("*")):
             if (name := parse(path.name)) is not None:
                 with contextlib.suppress(FileNotFoundError):
-                    found[name] = path.stat().st_mtime
-        return found
+                    files[name] = path.stat().st_mtime
+        return files
 
     def keep(self, name: WalName, data: bytes | bytearray) -> None:
         """Write a durable copy. Raises Refused (BadSegment) if that is not possible."""

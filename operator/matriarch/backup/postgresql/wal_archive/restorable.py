@@ -25,7 +25,7 @@ from matriarch.backup.postgresql.wal_archive.listing import (
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.segment import last_commit
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
-from matriarch.decide.restore.pitr import Archive, Route, Target, Written, route
+from matriarch.decide.restore.pitr import Archive, CoveringPosition, Route, Target, route
 from matriarch.decide.restore.recovery_window import (
     BaseBackup,
     RecoveryRange,
@@ -131,8 +131,8 @@ def read_archive(
     if system is None and (unread is None or unread):
         # One corrupt digit in the owner marker makes every history look foreign, so consult the backups too.
         lines, unread = histories(store, listing, keys, _system_of_backups(store))
-    why = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
-    return Archive(histories=lines, segments=listing.segments, unread=why, idle=idle)
+    cause = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
+    return Archive(histories=lines, segments=listing.segments, unread=cause, idle=idle)
 
 
 def _system_of_backups(store: Store) -> int:
@@ -148,13 +148,13 @@ def _unread(timeline: int, error: Refused | Corrupt) -> str:
 
 
 def require_route(
-    archive: Archive, body: Body, target: Target, written: Written | None = None, *, torn: bool = False
+    archive: Archive, body: Body, target: Target, written: CoveringPosition | None = None, *, torn: bool = False
 ) -> Route:
     """Return the WAL route from a physical backup to `target`. Raises Refused if the archive does not reach it."""
-    found = route(base_of(body), archive, target, written, torn=torn)
-    if isinstance(found, Verdict):
-        raise Refused(found.message, reason=found.reason)
-    return found
+    result = route(base_of(body), archive, target, written, torn=torn)
+    if isinstance(result, Verdict):
+        raise Refused(result.message, reason=result.reason)
+    return result
 
 
 def restorable(
@@ -188,14 +188,14 @@ def restorable(
         lines, unread = histories(store, listing, keys, system, skip=damaged)
     except Corrupt:  # the owner marker is damaged, but the backups name the system too
         lines, unread = histories(store, listing, keys, _system_of_backups(store), skip=damaged)
-    why = {name.timeline: "it is damaged" for name in bad_files if name.kind == "history"}
-    why |= {timeline: str(error) for timeline, error in unread.items()}
-    recoverable = recovery(bases, segments, lines, why, useless)
+    reason = {name.timeline: "it is damaged" for name in bad_files if name.kind == "history"}
+    reason |= {timeline: str(error) for timeline, error in unread.items()}
+    recoverable = recovery(bases, segments, lines, reason, useless)
     if physical:
         system = system or int(physical[0].manifest.body.origin.system_identifier)
         recoverable = replace(recoverable, reaches=_end_at_commits(recoverable.reaches, store, listing, keys, system))
     usable = [base for base in bases if base.id in (good if keys else intact)]  # finding a gap needs no key
-    gaps = find_gaps(usable, segments.without(useless), lines, store.now(), why)
+    gaps = find_gaps(usable, segments.without(useless), lines, store.now(), reason)
     return Restorable(recoverable, good, len(segments), tuple(listing.strange), backups, gaps)
 
 

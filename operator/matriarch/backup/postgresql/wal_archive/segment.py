@@ -23,12 +23,12 @@ TEXT_LIMIT = 1 << 20  # Maximum bytes of a history file or backup label.
 
 # magic, info, timeline, address, remaining length, padding, system identifier, segment size, page size
 _HEADER = struct.Struct("=HHIQI4xQII")
-_LONG = 0x0002
+_LONG_HEADER_FLAG = 0x0002
 _SHORT_HEADER = 24  # Bytes of XLogPageHeaderData.
-_LEAST_RECORD = 24  # Bytes of XLogRecord.
+_MIN_RECORD_BYTES = 24  # Bytes of XLogRecord.
 _PAGE = struct.Struct("=4xIQ")  # timeline, address
 _RECORD = struct.Struct("=I12xBB6x")  # length, info, resource manager
-_SWITCH = (_LEAST_RECORD, 0x40, 0)  # XLOG_SWITCH
+_SWITCH = (_MIN_RECORD_BYTES, 0x40, 0)  # XLOG_SWITCH
 _COMMITS = ((0x00, 1), (0x30, 1))  # XLOG_XACT_COMMIT and XLOG_XACT_COMMIT_PREPARED
 _FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
 _MESSAGE = (0x00, 21)  # XLOG_LOGICAL_MESSAGE
@@ -53,9 +53,9 @@ def check(name: WalName, data: bytes | bytearray, system: int) -> None:
         _check_history(name, data)
     elif name.kind == "record":
         if len(data) > TEXT_LIMIT:
-            raise _bad(name, "it is too large")
+            raise _bad_segment_error(name, "it is too large")
     elif len(data) > TEXT_LIMIT or not data.startswith(b"START WAL LOCATION: "):
-        raise _bad(name, "it is not a backup history file")
+        raise _bad_segment_error(name, "it is not a backup history file")
 
 
 def zero_after_record(name: WalName, data: bytes | bytearray, lsn: int) -> bytes:
@@ -68,8 +68,8 @@ def zero_after_record(name: WalName, data: bytes | bytearray, lsn: int) -> bytes
     end = at + length
     if end // PAGE_SIZE > at // PAGE_SIZE:
         end += _SHORT_HEADER
-    if not _LEAST_RECORD <= length <= PAGE_SIZE or end > SEGMENT_SIZE:
-        raise _bad(name, f"no shutdown record begins at {format_lsn(lsn)}")
+    if not _MIN_RECORD_BYTES <= length <= PAGE_SIZE or end > SEGMENT_SIZE:
+        raise _bad_segment_error(name, f"no shutdown record begins at {format_lsn(lsn)}")
     return bytes(data[:end]).ljust(SEGMENT_SIZE, b"\0")
 
 
@@ -85,8 +85,8 @@ def finished_length(name: WalName, data: bytes | bytearray) -> int | None:
     if (length := last + PAGE_SIZE) == SEGMENT_SIZE:
         return length
     # The last record may begin on the previous page. Records are aligned to 8 bytes.
-    records = bytes(data[max(0, last - _LEAST_RECORD) : last]) + data[last + _SHORT_HEADER : length]
-    start = -(-len(records.rstrip(b"\0")) // 8) * 8 - _LEAST_RECORD
+    records = bytes(data[max(0, last - _MIN_RECORD_BYTES) : last]) + data[last + _SHORT_HEADER : length]
+    start = -(-len(records.rstrip(b"\0")) // 8) * 8 - _MIN_RECORD_BYTES
     return length if start >= 0 and _RECORD.unpack_from(records, start) == _SWITCH else None
 
 
@@ -130,15 +130,15 @@ def _records(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     )
     records = b"".join(pages)
     end = _HEADER.unpack_from(data)[4]
-    while (start := -(-end // 8) * 8) + _LEAST_RECORD <= len(records):
+    while (start := -(-end // 8) * 8) + _MIN_RECORD_BYTES <= len(records):
         length, info, manager = header = _RECORD.unpack_from(records, start)
-        if header == _SWITCH or length < _LEAST_RECORD or (end := start + length) > len(records):
+        if header == _SWITCH or length < _MIN_RECORD_BYTES or (end := start + length) > len(records):
             return
         yield info, manager, records[start:end]
 
 
 def _commit_time(record: bytes) -> datetime:
-    at = _LEAST_RECORD
+    at = _MIN_RECORD_BYTES
     while record[at] < 254:
         at += _FIELD_SIZES[record[at]]
     (microseconds,) = struct.unpack_from("=q", record, at + _FIELD_SIZES[record[at]])
@@ -147,28 +147,30 @@ def _commit_time(record: bytes) -> datetime:
 
 def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:
     if len(data) != SEGMENT_SIZE:
-        raise _bad(name, f"it has {len(data)} bytes instead of {SEGMENT_SIZE}")
+        raise _bad_segment_error(name, f"it has {len(data)} bytes instead of {SEGMENT_SIZE}")
     magic, info, timeline, address, _, found, segment_size, page_size = _HEADER.unpack_from(data)
-    if magic not in _MAGICS or not info & _LONG:
-        raise _bad(name, f"it does not begin with a known WAL header (magic {magic:#06x}, info {info:#06x})")
+    if magic not in _MAGICS or not info & _LONG_HEADER_FLAG:
+        raise _bad_segment_error(
+            name, f"it does not begin with a known WAL header (magic {magic:#06x}, info {info:#06x})"
+        )
     if found != system:
-        raise _bad(name, f"it was written by database system {found}, but this is system {system}")
+        raise _bad_segment_error(name, f"it was written by database system {found}, but this is system {system}")
     if address != name.start:
-        raise _bad(name, f"it begins at {format_lsn(address)}, so it is a different or recycled segment")
+        raise _bad_segment_error(name, f"it begins at {format_lsn(address)}, so it is a different or recycled segment")
     # The first segment of a timeline starts as a copy of the parent's, so its header has the parent's timeline.
     if not 1 <= timeline <= name.timeline:
-        raise _bad(name, f"its first page belongs to timeline {timeline}")
+        raise _bad_segment_error(name, f"its first page belongs to timeline {timeline}")
     if (segment_size, page_size) != (SEGMENT_SIZE, PAGE_SIZE):
-        raise _bad(name, f"its segment size is {segment_size} bytes and its page size is {page_size}")
+        raise _bad_segment_error(name, f"its segment size is {segment_size} bytes and its page size is {page_size}")
 
 
 def _check_history(name: WalName, data: bytes | bytearray) -> None:
     try:
         if len(data) > TEXT_LIMIT or not parse_history(name.timeline, data.decode()):
-            raise _bad(name, "it names no parent timeline")
+            raise _bad_segment_error(name, "it names no parent timeline")
     except ValueError as error:
-        raise _bad(name, f"it cannot be read ({error})") from None
+        raise _bad_segment_error(name, f"it cannot be read ({error})") from None
 
 
-def _bad(name: WalName, why: str) -> Refused:
-    return Refused(f"The content of {name} does not match its name: {why}.", reason=ArchiveReason.BAD_SEGMENT)
+def _bad_segment_error(name: WalName, cause: str) -> Refused:
+    return Refused(f"The content of {name} does not match its name: {cause}.", reason=ArchiveReason.BAD_SEGMENT)

@@ -36,7 +36,7 @@ from matriarch.postgres.timeline import WalPosition
 
 log = logging.getLogger(__name__)
 
-_LINE = 1 << 16
+_MAX_LINE_BYTES = 1 << 16
 
 
 async def serve(
@@ -50,12 +50,12 @@ async def serve(
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError, ValueError), contextlib.closing(writer):
             line = (await reader.readline()).decode("ascii", "replace").strip()
-            answer = " ".join((await _answer(line, archiver, fetcher, watch)).split("\n"))
+            response = " ".join((await _answer(line, archiver, fetcher, watch)).split("\n"))
             whole = line.startswith(("status", "trail"))  # Other replies are capped for the compiled client.
-            writer.write((answer.encode() if whole else answer.encode()[:4000]) + b"\n")
+            writer.write((response.encode() if whole else response.encode()[:4000]) + b"\n")
             await writer.drain()
 
-    server = await asyncio.start_unix_server(handle, str(fresh), limit=_LINE, backlog=32)
+    server = await asyncio.start_unix_server(handle, str(fresh), limit=_MAX_LINE_BYTES, backlog=32)
     fresh.chmod(0o600)
     fresh.replace(path)  # Rename last, so that this socket is never visible before it listens.
     return server

@@ -27,7 +27,7 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store, read_head
 
 WORKERS = 4  # Each holds up to three copies of a file, or 48 MiB.
-_BEGINNING = 1 << 20  # Bytes to read, enough for any header and its slots.
+_HEADER_READ_BYTES = 1 << 20  # Bytes to read, enough for any header and its slots.
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,11 +106,11 @@ class _Reader:
         # Files with the same data key have the same slot. If others could be opened, this file's slot was altered.
         altered = {key for key, (_, dek) in self._unopened.items() if dek in self._opened}
         damaged = self._damaged | dict.fromkeys(altered, "Its key slot was altered.")
-        unopened = {key: why for key, (why, _) in self._unopened.items() if key not in altered}
+        unopened = {key: reason for key, (reason, _) in self._unopened.items() if key not in altered}
         return ArchiveVerification(listed - len(self._gone), damaged, unopened, len(self._unproven))
 
     def _read_sealed(self, stored: ArchivedFile) -> None:
-        body = self._store.get(stored.key) if self._keys else read_head(self._store, stored.key, _BEGINNING)
+        body = self._store.get(stored.key) if self._keys else read_head(self._store, stored.key, _HEADER_READ_BYTES)
         if body is None:  # Retention deleted it after it was listed.
             self._gone.append(stored.key)
             return

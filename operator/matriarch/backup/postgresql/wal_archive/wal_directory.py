@@ -65,19 +65,19 @@ class WalDirectory:
         Raises Unavailable while there is no data. Once a clone or Restore has brought another database system, it keeps
         raising Unavailable (OtherSystem), because that system's WAL belongs under another prefix.
         """
-        found = self.system_identifier()
+        identifier = self.system_identifier()
         with self._lock:
-            self._own = self._own or found
-            if found != self._own:
+            self._own = self._own or identifier
+            if identifier != self._own:
                 raise Unavailable(
-                    f"the data directory now holds database system {found} instead of {self._own}",
+                    f"the data directory now holds database system {identifier} instead of {self._own}",
                     reason=ArchiveReason.OTHER_SYSTEM,
                 )
-        return found
+        return identifier
 
     def ready(self) -> dict[WalName, float]:
         """Return the files that are ready for archiving, each with the Unix time at which it became ready."""
-        found: dict[WalName, float] = {}
+        ready_files: dict[WalName, float] = {}
         try:
             with os.scandir(self._wal / "archive_status") as entries:
                 for entry in entries:
@@ -86,12 +86,12 @@ class WalDirectory:
                     name = parse(entry.name.removesuffix(_READY))
                     if name is not None:
                         try:
-                            found[name] = entry.stat().st_mtime
+                            ready_files[name] = entry.stat().st_mtime
                         except FileNotFoundError:
                             continue  # Archived in the meantime.
         except FileNotFoundError:
             pass
-        return found
+        return ready_files
 
     def segments(self) -> set[WalName]:
         """Return all files that are named like a segment, including those that were recycled for future WAL."""
@@ -99,10 +99,10 @@ class WalDirectory:
 
     def identify(self, name: WalName) -> FileId | None:
         try:
-            found = (self._wal / name.text).stat()
+            stat = (self._wal / name.text).stat()
         except FileNotFoundError:
             return None
-        return FileId(found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns)
+        return FileId(stat.st_dev, stat.st_ino, stat.st_size, stat.st_mtime_ns)
 
     def read(self, name: WalName) -> bytes | bytearray:
         """Return a file's content. Raises Unavailable if the file is gone.
@@ -156,7 +156,7 @@ class WalDirectory:
         """Return whether the file is a tombstone history. A replica marks those as ready, like real ones."""
         return name.kind == "history" and self.history(name.timeline) == ()
 
-    def goes_on_in(self, name: WalName) -> tuple[WalName, int] | None:
+    def superseding_segment(self, name: WalName) -> tuple[WalName, int] | None:
         """If the timeline ended inside this segment, return the segment that supersedes it and the switch LSN.
 
         A replica that follows a timeline switch marks the old timeline's last segment as ready, as if it were full. The
@@ -187,7 +187,7 @@ class WalDirectory:
 
     def _histories(self) -> list[int]:
         with os.scandir(self._wal) as entries:
-            return [n for entry in entries if (n := history_number(entry.name)) is not None]
+            return [timeline for entry in entries if (timeline := history_number(entry.name)) is not None]
 
     def history(self, timeline: int) -> tuple[Switch, ...] | None:
         """Return the timeline's history, or None if its file is missing or invalid."""

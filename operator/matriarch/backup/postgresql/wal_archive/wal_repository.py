@@ -26,7 +26,7 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import ObjectExists, Store, read_head
 
-_BEGINNING = 1 << 20  # Bytes to read, enough for any header and its slots.
+_HEADER_READ_BYTES = 1 << 20  # Bytes to read, enough for any header and its slots.
 
 
 class WalRepository:
@@ -39,7 +39,7 @@ class WalRepository:
         *,
         system: int,
         cluster: ClusterIdentity,
-        level: int = objects.LEVEL,
+        level: int = objects.COMPRESSION_LEVEL,
         before_put: Callable[[int], None] = lambda _: None,
         after_get: Callable[[int], None] = lambda _: None,
     ) -> None:
@@ -88,10 +88,10 @@ class WalRepository:
     def confirm(self, name: WalName, data: bytes | bytearray) -> bool:
         """Return whether the file is already stored with the same content. Raises the same errors as `put`."""
         segment.check(name, data, self._system)
-        found = self._compare(name, data)
-        if found is False:
+        comparison = self._compare(name, data)
+        if comparison is False:
             raise self._split(name)
-        return bool(found)
+        return bool(comparison)
 
     def _compare(self, name: WalName, data: bytes | bytearray) -> Literal[True, False, None]:
         """Return whether the stored file equals `data`, or None if there is none.
@@ -103,9 +103,9 @@ class WalRepository:
         if size is None:
             return None
         if not self._keys.encrypts:
-            found = self._store.get(key)
-            return None if found is None else objects.expand(name, found) == data
-        peeked = objects.peek(name, read_head(self._store, key, _BEGINNING))
+            stored = self._store.get(key)
+            return None if stored is None else objects.expand(name, stored) == data
+        peeked = objects.peek(name, read_head(self._store, key, _HEADER_READ_BYTES))
         dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get, self._store.list)
         claimed = objects.authenticate_header(name, peeked.header, dek, self._system)
         if size != peeked.size:
@@ -147,7 +147,7 @@ class WalRepository:
                 return int(folder, 16)
         return None
 
-    def goes_on_after(self, segment: WalName) -> bool:
+    def has_wal_after(self, segment: WalName) -> bool:
         """Return whether the archive has a later segment on the same timeline."""
         return any(self._segments(f"wal/{segment.text[:8]}", after=f"wal/{segment.text[:8]}/{segment.text}~"))
 

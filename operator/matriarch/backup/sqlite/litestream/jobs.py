@@ -75,11 +75,13 @@ def _find_cluster_folder(store: Store) -> str:
     if next(iter(store.list(FOLDER)), None) is not None:
         return ""
     marker = f"/{FOLDER}/"
-    found = sorted({e.key.rpartition(marker)[0] for e in store.list("") if e.key.endswith(".ltx") and marker in e.key})
-    if len(found) > 1:
+    folders = sorted(
+        {e.key.rpartition(marker)[0] for e in store.list("") if e.key.endswith(".ltx") and marker in e.key}
+    )
+    if len(folders) > 1:
         raise Refused(
-            f"{store.address} holds the shipped changes of {len(found)} clusters ({', '.join(found[:5])}); set "
+            f"{store.address} holds the shipped changes of {len(folders)} clusters ({', '.join(folders[:5])}); set "
             "source.store.cluster to select one of them.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
-    return found[0] if found else ""
+    return folders[0] if folders else ""

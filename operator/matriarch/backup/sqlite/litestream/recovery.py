@@ -29,6 +29,7 @@ from matriarch.repository.spec import StoreSpec
 from matriarch.sql.sqlite.database import open_copy, row_counts, translate_errors
 from matriarch.sql.sqlite.integrity import require_intact
 
+_MAX_ERROR_LENGTH = 500  # characters
 LIST_TIMEOUT = 900.0  # seconds
 RESTORE_TIMEOUT = 24 * 3600.0
 _SNAPSHOT_LEVEL = 9
@@ -124,11 +125,11 @@ class ShippedDatabase:
         Raises MatriarchError, leaving no file.
         """
         self._run(["restore", "-txid", f"{point.transaction:016x}", "-o", str(output)], RESTORE_TIMEOUT)
-        what = f"The database as of {timestamp(point.time)}"
+        subject = f"The database as of {timestamp(point.time)}"
         try:
-            with translate_errors(what), contextlib.closing(open_copy(output, self.stop)) as connection:
+            with translate_errors(subject), contextlib.closing(open_copy(output, self.stop)) as connection:
                 connection.drop_modules(None)  # virtual tables may need the application's extensions
-                require_intact(connection, what)
+                require_intact(connection, subject)
                 return row_counts(connection)
         except BaseException:
             output.unlink()
@@ -148,7 +149,7 @@ class ShippedDatabase:
                 finally:
                     child.kill()
         if child.returncode:
-            raise _explain(errors.strip().rpartition("\n")[2][-500:] or f"exit code {child.returncode}")
+            raise _explain(errors.strip().rpartition("\n")[2][-_MAX_ERROR_LENGTH:] or f"exit code {child.returncode}")
         return json.loads(output)
 
     def _wait(self, child: subprocess.Popen[str], timeout: float) -> tuple[str, str]:

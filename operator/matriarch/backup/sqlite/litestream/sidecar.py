@@ -35,6 +35,7 @@ from matriarch.sql.sqlite.database import open_database
 
 log = logging.getLogger(__name__)
 
+_MAX_ERROR_LENGTH = 500  # characters
 POLL_SECONDS = 0.25
 RETRY_SECONDS = 2.0
 SYNC_TIMEOUT = 3600  # seconds; the first sync uploads the whole database
@@ -137,7 +138,7 @@ class Sidecar:
             state = read_state(self._folder)
             if state.error is None:
                 log.error("shipping failed: %s", message)
-            self._write_state(replace(state, error=message[:500]))
+            self._write_state(replace(state, error=message[:_MAX_ERROR_LENGTH]))
 
     def _write_state(self, state: ShippingState) -> None:
         partial = self._folder / f"{STATE_FILE}.partial"

@@ -88,13 +88,13 @@ def _read_bundle_info(store: Store, endpoint: str | None) -> BundleInfo:
         owner = json.loads(store.get(ownership.OWNER) or b"")
     except ValueError:
         raise Corrupt(f"{store.address}/{ownership.OWNER} is damaged.", reason=Reason.MANIFEST_CORRUPT) from None
-    found = catalog.read_catalog(store)
+    contents = catalog.read_catalog(store)
     return BundleInfo(
         created=timestamp(datetime.now(UTC)),
         address=store.address,
         endpoint=endpoint,
         owner=owner,
-        manifests=found.manifests,
+        manifests=contents.manifests,
         decryptor=DECRYPTOR.read_text(encoding="utf-8"),
     )
 

@@ -23,7 +23,7 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode
 from matriarch.common.reasons import Reason
-from matriarch.common.stalls import DAY, LONGEST, time_limit
+from matriarch.common.stalls import DAY, MAX_RUN_SECONDS, time_limit
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
@@ -61,12 +61,12 @@ async def _wait(kube: Kube, namespace: str, name: str, request_id: str, timeout:
     """Wait for the requested drill and return its record. Raises Unavailable after `timeout` seconds."""
     progress = ProgressNotes()
     is_default = timeout is None
-    timeout = LONGEST if timeout is None else timeout  # The operator ends a drill that stalls.
+    timeout = MAX_RUN_SECONDS if timeout is None else timeout  # The operator ends a drill that stalls.
     active_at = time.monotonic()
-    async for found in poll(kube, "BackupSchedule", namespace, name, timeout):
-        if (record := find_drill_record(found, request_id)) is not None:
+    async for schedule in poll(kube, "BackupSchedule", namespace, name, timeout):
+        if (record := find_drill_record(schedule, request_id)) is not None:
             return record
-        if active := ((found.get("status") or {}).get("drill") or {}).get("active"):
+        if active := ((schedule.get("status") or {}).get("drill") or {}).get("active"):
             progress.update(f"Job {active['job']} is restoring Backup {active['backup']}")
             active_at = time.monotonic()
         elif is_default and time.monotonic() - active_at > DAY:
@@ -93,30 +93,31 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
 
     async def work() -> tuple[DrillResult, str]:
         place = await asyncio.to_thread(access.open_cluster)
-        found = await asyncio.to_thread(find_trusted, place, options.backup_id, keys, options.allow_unencrypted, None)
-        names = [each.name for each in found.details.databases]
+        opened = await asyncio.to_thread(find_trusted, place, options.backup_id, keys, options.allow_unencrypted, None)
+        names = [each.name for each in opened.details.databases]
         database = names[0] if len(names) == 1 and not modes.given(context, "database") else options.database
         task = DrillTask(
-            backup=found.body.name,  # pin the name, because another backup may become the latest
-            method=found.body.kind,
+            backup=opened.body.name,  # pin the name, because another backup may become the latest
+            method=opened.body.kind,
             folder=str((options.folder or Path(tempfile.gettempdir())).absolute()),
-            manifest_sha256=found.manifest.sha256,
+            manifest_sha256=opened.manifest.sha256,
             archive=options.wal_archive,
             queries=tuple(
                 DrillQuery(name=str(number), sql=text, database=database)
                 for number, text in enumerate(options.query or (), 1)
             ),
             amcheck="heapallindexed" if options.heapallindexed else "structure",
-            timeout=LONGEST if options.timeout is None else options.timeout,
+            timeout=MAX_RUN_SECONDS if options.timeout is None else options.timeout,
             allow_unencrypted=options.allow_unencrypted,
         )
-        if found.body.sqlite is not None:
+        if opened.body.sqlite is not None:
             modes.refuse(context, modes.DRILL_SQLITE)
             done = await in_thread(lambda: sqlite_engine.drill(task, place, keys, clock, stop))
             return done, sqlite_engine.summarize_drill(done)
+        # A drill writes nothing to the store, so it needs no identity.
         whole = JobSpec(
             task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=access.cluster_spec, drill=task
-        )  # a drill writes nothing to the store, so it needs no identity
+        )
         done = await engine.drill(whole, task, place, keys, clock, stop)
         return done, summarize_drill(done, task.method)
 

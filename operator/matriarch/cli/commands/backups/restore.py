@@ -129,6 +129,16 @@ def _restore_from_store(context: typer.Context, options: RestoreOptions, *, is_p
         logical_restore.restore(to, options, is_project=is_project)
 
 
+def _parse_labels(application: str) -> dict[str, str]:
+    labels = {}
+    for part in application.split(","):
+        key, separator, value = part.partition("=")
+        if not key or not separator:
+            usage("--application must be one or more labels, such as app=shop,tier=web.")
+        labels[key] = value
+    return labels
+
+
 def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> None:
     name = options.name
     in_place = options.in_place
@@ -144,12 +154,10 @@ def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> N
         usage("--skip-safety-backup requires --in-place: a restore into a new cluster replaces nothing.")
     if application is not None and not in_place:
         usage("--application requires --in-place: a new cluster has no application to stop.")
-    labels = dict(part.partition("=")[::2] for part in (application or "").split(",") if part)
-    if application is not None and (not labels or not all(labels) or any("=" not in p for p in application.split(","))):
-        usage("--application must be one or more labels, such as app=shop,tier=web.")
+    labels = {} if application is None else _parse_labels(application)
     if in_place:
-        what = f"database {options.only_database}" if options.database else "all databases"
-        confirm(f"Replace {what} of {name}?", yes=options.yes or options.dry_run)
+        subject = f"database {options.only_database}" if options.database else "all databases"
+        confirm(f"Replace {subject} of {name}?", yes=options.yes or options.dry_run)
     from matriarch.cli.kubernetes import cluster, restore_source
 
     if source == "latest" and target is not None:

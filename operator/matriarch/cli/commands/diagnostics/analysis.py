@@ -59,13 +59,13 @@ def inspect(
     if target.name is not None:
         from matriarch.cli.kubernetes.monitor import read_monitor
 
-        found = read_monitor(target.name, target.namespace, lambda monitor: monitor.inspect(topic))
+        inspection = read_monitor(target.name, target.namespace, lambda monitor: monitor.inspect(topic))
     else:
         from matriarch.cli.standalone.insights import inspect_database
 
-        found = out.read(inspect_database(target.require_url(), topic), f"Inspecting {topic}")
-    text = out.format_inspection(found)
-    out.show_report(to_document(found), text, found.notes, ok=found.healthy, as_json=target.as_json)
+        inspection = out.read(inspect_database(target.require_url(), topic), f"Inspecting {topic}")
+    text = out.format_inspection(inspection)
+    out.show_report(to_document(inspection), text, inspection.notes, ok=inspection.healthy, as_json=target.as_json)
 
 
 def forecast(target: TargetOptions) -> None:

@@ -59,10 +59,10 @@ def _interpolate(value: object, variables: Mapping[str, str]) -> str:
     def substitute(match: re.Match[str]) -> str:
         if match[0] == "$$":
             return "$"
-        found = variables.get(match["bare"] or match["name"], "")
-        if (match["sign"] == "-" and not found) or (match["sign"] == "+" and found):
+        replacement = variables.get(match["bare"] or match["name"], "")
+        if (match["sign"] == "-" and not replacement) or (match["sign"] == "+" and replacement):
             return _interpolate(match["text"], variables)
-        return found
+        return replacement
 
     return _REFERENCE.sub(substitute, str(value))
 

@@ -50,8 +50,8 @@ class PrismaUrl:
 
 def prisma_urls(text: str) -> list[PrismaUrl]:
     """`directUrl` comes first, because `url` then leads to a pooler."""
-    found = _PRISMA_URL.finditer(re.sub(r"(?m)^\s*//.*", "", text))
-    ordered = sorted(found, key=lambda each: each["field"] != "directUrl")
+    matches = _PRISMA_URL.finditer(re.sub(r"(?m)^\s*//.*", "", text))
+    ordered = sorted(matches, key=lambda each: each["field"] != "directUrl")
     return [PrismaUrl(each["name"], each["url"]) for each in ordered]
 
 

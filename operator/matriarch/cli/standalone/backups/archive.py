@@ -55,8 +55,8 @@ def expire(access: StoreAccess, options: ExpireOptions) -> dict[str, object] | N
         for name in expired:
             show(name)
     show(f"{count} files, {size(expired_bytes)}, {_describe_step(action, dry_run=dry_run)}")
-    if not dry_run and count == engine.AT_ONCE < plan.count:
-        note(f"One run deletes at most {engine.AT_ONCE} files. Run the command again to continue.")
+    if not dry_run and count == engine.MAX_DELETIONS < plan.count:
+        note(f"One run deletes at most {engine.MAX_DELETIONS} files. Run the command again to continue.")
     if window is not None and not any(b.finished <= snapshot.archive.now - window for b in snapshot.archive.backups):
         note(
             f"warning: no physical backup is {window_days} days old, so the recovery window starts at the oldest backup"
@@ -91,12 +91,12 @@ def show_recovery(options: StoreOptions) -> None:
             )
         return read_everything(store, access.keys)[1]
 
-    found = access.call(work, "inspecting the WAL archive")
+    recovery = access.call(work, "inspecting the WAL archive")
     if options.as_json:
-        show_json(recovery_json(found))
+        show_json(recovery_json(recovery))
     else:
-        print_recovery(found)
-        if not found.recovery.reaches and not found.segments:
+        print_recovery(recovery)
+        if not recovery.recovery.reaches and not recovery.segments:
             note("The store has no physical backup and no WAL.")
-    if found.recovery.gaps:
+    if recovery.recovery.gaps:
         raise SystemExit(Exit.DEGRADED)

@@ -16,16 +16,16 @@ from matriarch.repository.crypto.keys import Kek, PassphraseKey
 def show_keys(options: StoreOptions) -> None:
     access = StoreAccess(options)
     stores = access.call(access.open_generations, "inspecting the store")
-    found = access.call(
+    data_keys = access.call(
         lambda: [key for store in stores for key in key_rotation.list_data_keys(store)], "reading headers"
     )
     if options.as_json:
         show_json(
-            [{"what": h.what, "dataKey": h.dek_id, "keys": list(h.keys), "error": h.error or None} for h in found]
+            [{"what": h.what, "dataKey": h.dek_id, "keys": list(h.keys), "error": h.error or None} for h in data_keys]
         )
     else:
-        show(terminal.table(("WHAT", "DATA KEY", "KEYS"), [(h.what, h.dek_id, ", ".join(h.keys)) for h in found]))
-    damaged = [h for h in found if h.error]
+        show(terminal.table(("WHAT", "DATA KEY", "KEYS"), [(h.what, h.dek_id, ", ".join(h.keys)) for h in data_keys]))
+    damaged = [h for h in data_keys if h.error]
     for entry in damaged:
         note(f"damaged: {entry.what}: {entry.error}")
     if damaged:
@@ -41,22 +41,24 @@ def rotate(options: StoreOptions, new_key: Path, *, retire: bool) -> None:
         nonlocal count
         count += 1
 
-    found = []
+    entries = []
     for store in access.call(access.open_generations, "inspecting the store"):
-        work = asyncio.to_thread(key_rotation.rotate, store, () if retire else access.keys, new, progress, look=retire)
-        found += terminal.run(work, line=lambda: f"{count} data keys")
-    left = [h for h in found if h.error]
+        work = asyncio.to_thread(
+            key_rotation.rotate, store, () if retire else access.keys, new, progress, check_only=retire
+        )
+        entries += terminal.run(work, line=lambda: f"{count} data keys")
+    left = [h for h in entries if h.error]
     if options.as_json:
         show_json(
             {
                 "newKey": new.label,
-                "opened": [h.what for h in found if not h.error],
+                "opened": [h.what for h in entries if not h.error],
                 "notOpened": [{"what": h.what, "keys": list(h.keys), "why": h.error} for h in left],
             }
         )
     else:
         name = "the new passphrase" if isinstance(new, PassphraseKey) else f"key {new.id}"
-        show(f"Verified that {name} opens {len(found) - len(left)} of {len(found)} data keys.")
+        show(f"Verified that {name} opens {len(entries) - len(left)} of {len(entries)} data keys.")
         for entry in left:
             note(
                 f"the new key cannot decrypt {entry.what} (needs {' or '.join(entry.keys) or 'unknown'}): {entry.error}"

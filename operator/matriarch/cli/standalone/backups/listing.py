@@ -94,7 +94,7 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
 
     folders, elsewhere = access.call(work, "reading manifests")
     damaged = [broken for folder in folders for broken in folder.known.broken]
-    found = folders[0].reach  # Only the operator archives WAL, and its folders have one generation.
+    restorable = folders[0].reach  # Only the operator archives WAL, and its folders have one generation.
     if as_json:
         listed = [
             {**describe(manifest), "state": folder.states[manifest.body.id].text, "folder": folder.address}
@@ -105,7 +105,7 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
             {
                 "backups": listed,
                 "damaged": [{"manifest": b.key, "error": str(b.error)} for b in damaged],
-                **({"recovery": recovery_json(found)} if found.segments else {}),
+                **({"recovery": recovery_json(restorable)} if restorable.segments else {}),
                 **({"folders": [_folder_json(*each) for each in elsewhere.items()]} if elsewhere else {}),
             }
         )
@@ -124,11 +124,16 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
         note("The store holds no complete backup.")
     for broken in damaged:
         note(f"damaged: {broken.error}")
-    for first, last in () if as_json or not found.segments else found.windows:
-        note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
-    if found.archive_problem:
-        note(f"warning: {found.archive_problem}")
-    if damaged or found.open_gap or not all(state.usable for folder in folders for state in folder.states.values()):
+    if restorable.segments and not as_json:
+        for first, last in restorable.windows:
+            note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
+    if restorable.archive_problem:
+        note(f"warning: {restorable.archive_problem}")
+    if (
+        damaged
+        or restorable.open_gap
+        or not all(state.usable for folder in folders for state in folder.states.values())
+    ):
         raise SystemExit(Exit.DEGRADED)
 
 
@@ -190,6 +195,22 @@ def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
     return _State("complete, authentic", usable=True)
 
 
+def _show_intact(opened: OpenedManifest, ancestors: list[str]) -> None:
+    body = opened.body
+    if body.sqlite:
+        content = "database"
+        unread = "No other backup"
+    else:
+        content = "SQL" if body.physical is None else "files"
+        unread = "No other backup and no WAL"
+    show(f"{body.name} is intact: verified every byte of {size(body.size)} of {content}.")
+    if ancestors:
+        note(f"the backups that it depends on are also intact: {', '.join(ancestors)}")
+    if body.suspect:
+        note("Suspect: pages failed their checksums during the backup, so it does not count as a good backup")
+    note(f"{unread} was read. Omit --backup and --quick to verify the whole store.")
+
+
 def verify(options: VerifyOptions) -> None:
     access = StoreAccess.for_reading(options, options.backup_id or "latest", options.max_rate, prefer_good=False)
     against = options.against
@@ -218,7 +239,7 @@ def verify(options: VerifyOptions) -> None:
     if against is None and opened.body.sqlite is None:
         reach = access.call(lambda: read_everything(store, keys)[1], "Checking the WAL")
     failure = access.call(lambda: _remaining_failure(store, opened))
-    found = {name: some for name, some in differences.items() if some}
+    mismatches = {name: some for name, some in differences.items() if some}
     if options.as_json:
         tables = [
             {"database": d.name, "schema": t.schema, "table": t.name, "rows": t.rows, "hash": t.hash}
@@ -228,29 +249,22 @@ def verify(options: VerifyOptions) -> None:
         tables += [{"table": t.name, "rows": t.rows} for t in opened.details.sqlite_tables]
         recovery = {} if reach is None else {"recovery": recovery_json(reach)}
         failed = {} if failure is None else {"failedCheck": str(failure)}
-        show_json({**describe(opened.manifest), "differences": found, "tables": tables, **recovery, **failed})
+        show_json({**describe(opened.manifest), "differences": mismatches, "tables": tables, **recovery, **failed})
     elif against is None:
-        what = "database" if opened.body.sqlite else "SQL" if opened.body.physical is None else "files"
-        show(f"{opened.body.name} is intact: verified every byte of {size(opened.body.size)} of {what}.")
-        if below:
-            note(f"the backups that it depends on are also intact: {', '.join(below)}")
-        if opened.body.suspect:
-            note("Suspect: pages failed their checksums during the backup, so it does not count as a good backup")
-        others = "No other backup" if opened.body.sqlite else "No other backup and no WAL"
-        note(f"{others} was read. Omit --backup and --quick to verify the whole store.")
+        _show_intact(opened, below)
         if reach is not None:
             print_recovery(reach)
-    elif not found:
+    elif not mismatches:
         show(
             f"The database matches {opened.body.name}: all row counts and hashes are equal in "
             f"{counted(opened.body.tables, 'table')} with {counted(opened.body.rows, 'row')}."
         )
-    for name, some in found.items():
+    for name, some in mismatches.items():
         for difference in some:
             note(terminal.printable(f"differs: database {name}, {difference}"))
     if failure is not None:
         note(f"warning: {opened.body.name} {failure}, and does not count as good until that check passes")
-    if found or failure is not None or (reach is not None and reach.recovery.gaps):
+    if mismatches or failure is not None or (reach is not None and reach.recovery.gaps):
         raise SystemExit(Exit.DEGRADED)
 
 
@@ -268,7 +282,7 @@ async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTrac
             reason=Reason.BAD_SPEC,
         )
     tracker.step("Comparing", tables_total=opened.details.tables)
-    found: dict[str, list[str]] = {}
+    differences: dict[str, list[str]] = {}
     names = [database.name for database in opened.details.databases]
     renamed = renamed_by_url(server.database, names) if len(names) == 1 else {}  # as `restore --to` does
     for database in opened.details.databases:
@@ -276,7 +290,9 @@ async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTrac
         try:
             with translate_errors():
                 async with session.transaction(isolation="repeatable_read", readonly=True):
-                    found[database.name] = [str(d) for d in await restore.compare_database(session, database, tracker)]
+                    differences[database.name] = [
+                        str(d) for d in await restore.compare_database(session, database, tracker)
+                    ]
         finally:
             await session.close(timeout=5)
-    return found
+    return differences

@@ -83,10 +83,10 @@ async def _plan(
 
 def _confirm(server: Server, names: list[str], task: RestoreTask, backup: str) -> None:
     noun = "database" if len(names) == 1 else "databases"
-    what = f"{noun} {', '.join(names)}" if names else "the roles"
+    subject = f"{noun} {', '.join(names)}" if names else "the roles"
     origin = f"{', '.join(task.renamed)} of {backup}" if task.renamed else backup
-    fate = "kept" if task.keep_old else "deleted"
-    question = f"Replace {what} at {server.address} with {origin}? The replaced data is {fate}."
+    outcome = "kept" if task.keep_old else "deleted"
+    question = f"Replace {subject} at {server.address} with {origin}? The replaced data is {outcome}."
     terminal.confirm(terminal.printable(question), yes=False)
 
 

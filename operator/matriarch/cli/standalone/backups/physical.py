@@ -105,12 +105,12 @@ def restore(directory: Path, options: RestoreOptions) -> None:
     show(f"{opened.body.name} is restored into {directory}: {size(opened.body.size)}; all digests match the backup.")
     if reuse is not None:
         note(f"{tracker.reused:,} bytes ({size(tracker.reused)}) were copied from {reuse}; the rest was downloaded")
-    what = (
+    wal_source = (
         "the backup's own WAL" if restore_command is None else f"WAL from `{restore_command}` up to the recovery target"
     )
     if restore_command is not None:
         note(f"first, run this in another terminal: matriarch wal --store {options.store} --directory {directory}")
-    note(f"start PostgreSQL (postgres -D {directory}): it replays {what} and starts a new timeline")
+    note(f"start PostgreSQL (postgres -D {directory}): it replays {wal_source} and starts a new timeline")
     note(f"only your user can connect, through the Unix socket: psql -h {directory} -U postgres")
     note("to keep the server, follow the instructions at the end of its postgresql.auto.conf")
 

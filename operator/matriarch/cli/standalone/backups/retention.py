@@ -41,8 +41,8 @@ def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: boo
     if len(access.call(access.open_generations, "inspecting the store")) > 1:
         access.spec = access.call(lambda: access.cluster_spec, "reading manifests")
     store = _open(access)
-    found = access.call(lambda: [catalog.find(store, name).light for name in names], "reading manifests")
-    chosen = {manifest.body.id: manifest.body for manifest in found}  # by ID, because another may become the latest
+    manifests = access.call(lambda: [catalog.find(store, name).light for name in names], "reading manifests")
+    chosen = {manifest.body.id: manifest.body for manifest in manifests}  # by ID, because another may become the latest
     if not yes:
         for body in chosen.values():
             note(f"{body.file}, {size(body.stored_size)}, finished {ago(body.finished)}")
@@ -123,7 +123,7 @@ def _good_backups_by_kind(store: Store, keys: tuple[Kek, ...]) -> dict[frozenset
             kinds.setdefault(None, []).append(backup.id)
         elif backup.is_good and backup.opens and backup.manifest.body.tables:
             databases = open_trusted(store, backup.manifest, keys, allow_unencrypted=True).details.databases
-            kinds.setdefault(frozenset(each.name for each in databases), []).append(backup.id)
+            kinds.setdefault(frozenset(database.name for database in databases), []).append(backup.id)
     return kinds
 
 

@@ -76,8 +76,8 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
         show_preview(opened.body.name, str(path), options, replaces=replaces)
         return
     if replaces:
-        fate = "deleted" if options.drop_old else "kept beside it"
-        terminal.confirm(f"Replace {path} with {opened.body.name}? The current file is {fate}.", yes=options.yes)
+        outcome = "deleted" if options.drop_old else "kept beside it"
+        terminal.confirm(f"Replace {path} with {opened.body.name}? The current file is {outcome}.", yes=options.yes)
     task = RestoreTask(
         backup=opened.body.name,  # pin the name, because another backup may become the latest
         mode="in-place" if replaces else "new",

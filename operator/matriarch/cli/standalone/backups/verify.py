@@ -43,8 +43,8 @@ class _Verifier:
         self.doing = f"{store.address}: "
         wal = self._wal(store, system)
         self.tracker.step("Checking the WAL")
-        spoilt = {one.manifest.body.id for one in backups if one.fault is not None}
-        reach = restorable(store, self.keys, damaged=wal.damaged.keys(), spoilt=spoilt, system=system or 0)
+        damaged_ids = {backup.manifest.body.id for backup in backups if backup.fault is not None}
+        reach = restorable(store, self.keys, damaged=wal.damaged.keys(), spoilt=damaged_ids, system=system or 0)
         failures = {b.id: b.failure for b in reach.backups if b.failure and b.failure.depth is not Depth.READ}
         return StoreVerification(
             address=store.address,
@@ -95,7 +95,7 @@ def _verify_store(access: StoreAccess, options: VerifyOptions) -> None:
             reading.found.append(await asyncio.to_thread(reading.cluster, where))
         return folders
 
-    async def as_far_as_it_goes() -> tuple[list[str], MatriarchError | None]:
+    async def verify_until_error() -> tuple[list[str], MatriarchError | None]:
         try:
             return await work(), None
         except MatriarchError as error:
@@ -104,7 +104,7 @@ def _verify_store(access: StoreAccess, options: VerifyOptions) -> None:
             # Report the partial results before the error, because they may have taken hours.
             return [one.address for one in reading.found], error
 
-    folders, broken_off = terminal.run(as_far_as_it_goes(), line=reading.progress, stop=access.stop.set)
+    folders, broken_off = terminal.run(verify_until_error(), line=reading.progress, stop=access.stop.set)
     if options.as_json:
         values = [report_json(one) for one in reading.found]
         show_json(values[0] if folders == [""] else {"clusters": values})
@@ -113,5 +113,5 @@ def _verify_store(access: StoreAccess, options: VerifyOptions) -> None:
             print_report(one, named=folders != [""])
     if broken_off is not None:
         terminal.fail(broken_off)
-    if not all(one.well for one in reading.found):
+    if not all(one.is_intact for one in reading.found):
         raise SystemExit(Exit.DEGRADED)

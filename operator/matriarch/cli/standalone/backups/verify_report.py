@@ -36,70 +36,72 @@ class StoreVerification:
     """By backup ID, the failed restores and drills, which reading a backup cannot refute."""
 
     @property
-    def well(self) -> bool:
+    def is_intact(self) -> bool:
         if self.broken or self.small or self.wal.damaged or self.wal.unopened or self.reach.recovery.gaps:
             return False
         return all(one.whole for one in self.backups) and all(backup.is_good for backup in self.reach.backups)
 
 
-def print_report(found: StoreVerification, *, named: bool) -> None:
+def print_report(verification: StoreVerification, *, named: bool) -> None:
     """Print the result. `named` adds the address as a heading, for a folder that was found under a prefix."""
     if named:
-        show(f"{found.address}:")
-    if found.backups:
+        show(f"{verification.address}:")
+    if verification.backups:
         rows = [
-            (b.name, "sqlite" if b.sqlite else b.kind, b.finished, size(b.stored_size), _state(one, found))
-            for one in found.backups
+            (b.name, "sqlite" if b.sqlite else b.kind, b.finished, size(b.stored_size), _state(one, verification))
+            for one in verification.backups
             for b in (one.manifest.body,)
         ]
         show(terminal.table(("BACKUP", "TYPE", "FINISHED", "STORED", "STATE"), rows))
-    if found.backups or found.broken:
-        whole = [one for one in found.backups if one.whole]
+    if verification.backups or verification.broken:
+        whole = [one for one in verification.backups if one.whole]
         read = size(sum(one.manifest.body.stored_size for one in whole))
-        total = len(found.backups) + len(found.broken)
+        total = len(verification.backups) + len(verification.broken)
         show(f"{len(whole)} of {total} backups are intact: verified every byte of them, {read}.")
-    if found.wal.files:
-        whole_files = found.wal.files - len(found.wal.damaged.keys() | found.wal.unopened.keys())
-        show(f"{whole_files} of {found.wal.files} WAL files are intact: verified every byte of them.")
-    _print_unchecked(found)
-    for key, why, means in _damaged(found):
-        note(f"damaged: {key}: {why} {means[0].upper()}{means[1:]}.")
-    print_recovery(found.reach)
+    if verification.wal.files:
+        whole_files = verification.wal.files - len(verification.wal.damaged.keys() | verification.wal.unopened.keys())
+        show(f"{whole_files} of {verification.wal.files} WAL files are intact: verified every byte of them.")
+    _print_unchecked(verification)
+    for key, reason, means in _damaged(verification):
+        note(f"damaged: {key}: {reason} {means[0].upper()}{means[1:]}.")
+    print_recovery(verification.reach)
 
 
-def _state(one: BackupVerification, found: StoreVerification) -> str:
+def _state(one: BackupVerification, verification: StoreVerification) -> str:
     if one.fault is not None:
         return f"damaged, cannot be restored: {one.fault}"
-    if (failure := found.failures.get(one.manifest.body.id)) is not None:
+    if (failure := verification.failures.get(one.manifest.body.id)) is not None:
         return str(failure)
     if one.unopened is not None:
         return f"not read: {one.unopened}"
     return "Suspect: pages failed their checksums during the backup" if one.manifest.body.suspect else "intact"
 
 
-def _print_unchecked(found: StoreVerification) -> None:
-    for why, count in Counter(one.unopened for one in found.backups if one.unopened).items():
+def _print_unchecked(verification: StoreVerification) -> None:
+    for reason, count in Counter(backup.unopened for backup in verification.backups if backup.unopened).items():
         note(
-            f"not checked: the content of {counted(count, 'backup')} is {why}. For each, the first object matches the "
-            "digest in the manifest, and the other objects have the expected sizes."
+            f"not checked: the content of {counted(count, 'backup')} is {reason}. For each, the first object matches "
+            "the digest in the manifest, and the other objects have the expected sizes."
         )
-    for why, count in Counter(found.wal.unopened.values()).items():
-        note(f"not checked: the content of {count} WAL files is {why}.")
-    if found.wal.unproven:
+    for reason, count in Counter(verification.wal.unopened.values()).items():
+        note(f"not checked: the content of {count} WAL files is {reason}.")
+    if verification.wal.unproven:
         note(
-            f"not checked in full: {found.wal.unproven} unencrypted WAL files were archived before checksums "
+            f"not checked in full: {verification.wal.unproven} unencrypted WAL files were archived before checksums "
             "were added. They decompress and have valid headers."
         )
 
 
-def _damaged(found: StoreVerification) -> list[tuple[str, str, str]]:
+def _damaged(verification: StoreVerification) -> list[tuple[str, str, str]]:
     """Return the key, error and impact of each damaged object, except the backups already in the table."""
-    all_of_it = [(one.key, str(one.error), "its backup cannot be restored") for one in found.broken]
-    all_of_it += [(key, _sentence(why), _describe_impact(key)) for key, why in sorted(found.small.items())]
-    for key, why in sorted(found.wal.damaged.items()):
+    needs_every_commit = [(one.key, str(one.error), "its backup cannot be restored") for one in verification.broken]
+    needs_every_commit += [
+        (key, _sentence(reason), _describe_impact(key)) for key, reason in sorted(verification.small.items())
+    ]
+    for key, reason in sorted(verification.wal.damaged.items()):
         name = _wal_name(key)
-        all_of_it.append((key, _sentence(why), describe_loss(name, found.reach)))
-    return all_of_it
+        needs_every_commit.append((key, _sentence(reason), describe_loss(name, verification.reach)))
+    return needs_every_commit
 
 
 def _wal_name(key: str) -> WalName:
@@ -119,26 +121,26 @@ def _describe_impact(key: str) -> str:
     return "it belongs to a deleted backup, so no restorable data is lost"
 
 
-def _sentence(why: str) -> str:
-    return why if why.endswith(".") else f"{why[0].upper()}{why[1:]}."
+def _sentence(reason: str) -> str:
+    return reason if reason.endswith(".") else f"{reason[0].upper()}{reason[1:]}."
 
 
-def report_json(found: StoreVerification) -> dict[str, Any]:
+def report_json(verification: StoreVerification) -> dict[str, Any]:
     return {
-        "store": found.address,
-        "whole": found.well,
+        "store": verification.address,
+        "whole": verification.is_intact,
         "backups": [
             {**describe(one.manifest), "whole": one.whole, "fault": one.fault, "notRead": one.unopened}
-            | ({"failedCheck": str(failure)} if (failure := found.failures.get(one.manifest.body.id)) else {})
-            for one in found.backups
+            | ({"failedCheck": str(failure)} if (failure := verification.failures.get(one.manifest.body.id)) else {})
+            for one in verification.backups
         ],
-        "damaged": [{"manifest": one.key, "error": str(one.error)} for one in found.broken],
-        "objects": [{"key": key, "error": why, "means": means} for key, why, means in _damaged(found)],
+        "damaged": [{"manifest": one.key, "error": str(one.error)} for one in verification.broken],
+        "objects": [{"key": key, "error": reason, "means": means} for key, reason, means in _damaged(verification)],
         "wal": {
-            "files": found.wal.files,
-            "damaged": sorted(found.wal.damaged),
-            "notRead": len(found.wal.unopened),
-            "withoutChecksum": found.wal.unproven,
+            "files": verification.wal.files,
+            "damaged": sorted(verification.wal.damaged),
+            "notRead": len(verification.wal.unopened),
+            "withoutChecksum": verification.wal.unproven,
         },
-        "recovery": recovery_json(found.reach),
+        "recovery": recovery_json(verification.reach),
     }

@@ -25,7 +25,7 @@ _PARTS = ("tls.crt", "tls.key", "ca.crt", "heartbeat.key", "next.crt", "next.key
 
 CHANGED_AT = "matriarch.dev/server-certificate-changed-at"
 """Annotation on an instance's Secret with the time of the last step towards or away from the user's certificate."""
-_NEW_CA = timedelta(minutes=30)
+_CA_PROPAGATION_TIME = timedelta(minutes=30)
 """Until a CA is this old, by its backdated start, an agent may not have received it yet."""
 
 
@@ -35,15 +35,15 @@ async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: 
     The leaves are written concurrently, so a rejected one does not block the others and an unresponsive webhook costs
     only one timeout. The first error is raised after all have been tried.
     """
-    b = view.blueprint
+    blueprint = view.blueprint
     if plan.authority is not None:
-        data = authority_after(plan.authority, view, view.now)
-        made = secrets.authority(b, data)
-        view.existing[Ref("Secret", names.authority(b.name))] = await _write(made, view, env)
+        data = next_ca_secret(plan.authority, view, view.now)
+        manifest = secrets.authority(blueprint, data)
+        view.existing[Ref("Secret", names.authority(blueprint.name))] = await _write(manifest, view, env)
         if plan.authority is CaRotationStep.MAKE and "previous.crt" in data:
             message = (
-                f"Secret {names.authority(b.name)} was deleted, and a new CA was created. Certificates are reissued in "
-                f"a day. Before then, give clients the new ca.crt from Secret {b.app_secret}."
+                f"Secret {names.authority(blueprint.name)} was deleted, and a new CA was created. Certificates are "
+                f"reissued in a day. Before then, give clients the new ca.crt from Secret {blueprint.app_secret}."
             )
             await env.recorder.record(view.resource, "AuthorityReplaced", message, kind="Warning")
     leaves = [_leaf(s, view, env, renew=True) for s in plan.issue]
@@ -53,22 +53,22 @@ async def apply_certificate_plan(plan: CertificatePlan, view: ClusterView, env: 
             raise result
 
 
-def authority_after(step: CaRotationStep, view: ClusterView, now: datetime) -> dict[str, str]:
+def next_ca_secret(step: CaRotationStep, view: ClusterView, now: datetime) -> dict[str, str]:
     """Return the contents of the CA Secret after one step of its creation or rotation."""
-    b = view.blueprint
+    blueprint = view.blueprint
     secret = view.authority
     data = {part: text for part in _PARTS if (text := pki.text(secret, part))}
     match step:
         case CaRotationStep.MAKE:
             data = _from_leaves(view)
-            made = pki.create_ca(b.name, b.namespace, now)
-            data |= {"tls.crt": made.certificate, "tls.key": made.key}
+            new_ca = pki.create_ca(blueprint.name, blueprint.namespace, now)
+            data |= {"tls.crt": new_ca.certificate, "tls.key": new_ca.key}
             data.setdefault("heartbeat.key", pki.new_heartbeat_key())
         case CaRotationStep.COMPLETE:
             data["heartbeat.key"] = _from_leaves(view).get("heartbeat.key") or pki.new_heartbeat_key()
         case CaRotationStep.PREPARE:
-            made = pki.create_ca(b.name, b.namespace, now)
-            data |= {"next.crt": made.certificate, "next.key": made.key}
+            new_ca = pki.create_ca(blueprint.name, blueprint.namespace, now)
+            data |= {"next.crt": new_ca.certificate, "next.key": new_ca.key}
         case CaRotationStep.SWITCH:
             data["previous.crt"] = data["tls.crt"]
             data |= {"tls.crt": data.pop("next.crt"), "tls.key": data.pop("next.key")}
@@ -93,19 +93,19 @@ def _from_leaves(view: ClusterView) -> dict[str, str]:
 
 
 async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> None:
-    b = view.blueprint
+    blueprint = view.blueprint
     authority = view.authority
-    instance = next((i for i in names.instances(b.name, 9) if names.instance_tls(i) == secret), None)
-    found = view.existing.get(Ref("Secret", secret))
-    if renew or not pki.text(found, "tls.key"):
+    instance = next((i for i in names.instances(blueprint.name, 9) if names.instance_tls(i) == secret), None)
+    existing = view.existing.get(Ref("Secret", secret))
+    if renew or not pki.text(existing, "tls.key"):
         signer = pki.pair_in(authority)
         if instance is not None:
             name = instance
-            hosts = secrets.hosts(b, instance)
-        elif secret == names.pooler_tls(b.name):
+            hosts = secrets.hosts(blueprint, instance)
+        elif secret == names.pooler_tls(blueprint.name):
             name = POOLER_ROLE
-            hosts = pooler_hosts(b)
-        elif secret == names.replica_tls(b.name):
+            hosts = pooler_hosts(blueprint)
+        elif secret == names.replica_tls(blueprint.name):
             name = SOURCE_ROLE
             hosts = frozenset()
         else:
@@ -113,14 +113,14 @@ async def _leaf(secret: str, view: ClusterView, env: Env, *, renew: bool) -> Non
             hosts = frozenset()
         pair = pki.issue(signer, name, sorted(hosts), view.now, server=bool(hosts))
     else:
-        pair = pki.pair_in(found)
+        pair = pki.pair_in(existing)
     data = {"tls.crt": pair.certificate, "tls.key": pair.key, **_trust_entries(secret, pair, view)}
     if instance is not None:
         data["heartbeat.key"] = pki.text(authority, "heartbeat.key")
-    made = secrets.certificate(b, secret, data, instance=instance)
-    if instance is not None and found is not None and server_certificate_in(found) != view.server_certificate:
-        made["metadata"].setdefault("annotations", {})[CHANGED_AT] = rfc3339(view.now)
-    view.existing[Ref("Secret", secret)] = await _write(made, view, env)
+    manifest = secrets.certificate(blueprint, secret, data, instance=instance)
+    if instance is not None and existing is not None and server_certificate_in(existing) != view.server_certificate:
+        manifest["metadata"].setdefault("annotations", {})[CHANGED_AT] = rfc3339(view.now)
+    view.existing[Ref("Secret", secret)] = await _write(manifest, view, env)
 
 
 def _trust_entries(secret: str, pair: pki.Pair, view: ClusterView) -> dict[str, str]:
@@ -144,10 +144,10 @@ def _trust_entries(secret: str, pair: pki.Pair, view: ClusterView) -> dict[str, 
     return entries
 
 
-def _has_trust_entries(secret: str, found: Object | None, view: ClusterView) -> bool:
-    wanted = _trust_entries(secret, pki.pair_in(found), view)
+def _has_trust_entries(secret: str, resource: Object | None, view: ClusterView) -> bool:
+    desired = _trust_entries(secret, pki.pair_in(resource), view)
     keys = ("ca.crt", "server.crt", "server.key", "server-ca.crt")
-    return all(pki.text(found, key) == wanted.get(key, "") for key in keys)
+    return all(pki.text(resource, key) == desired.get(key, "") for key in keys)
 
 
 def server_certificate_in(secret: Object) -> ServerCertificate:
@@ -162,51 +162,51 @@ def status_credentials(view: ClusterView) -> AgentCredentials | None:
     After the CA's Secret was deleted, agents reject the controller's certificate until the kubelet has delivered the
     new CA. They accept each other's, so the controller presents one of those and the status stays true.
     """
-    b = view.blueprint
+    blueprint = view.blueprint
     current = pki.describe(pki.text(view.authority, "tls.crt"))
-    if current is not None and view.now - current.not_before > _NEW_CA:
+    if current is not None and view.now - current.not_before > _CA_PROPAGATION_TIME:
         return view.agent_credentials
-    for instance in b.instances:
+    for instance in blueprint.instances:
         leaf = view.existing.get(Ref("Secret", names.instance_tls(instance)))
         issued = pki.describe(pki.text(leaf, "tls.crt"))
         if issued is not None and (current is None or issued.issuer_key_id != current.key_id):
             bundle = pki.text(leaf, "ca.crt")
             return AgentCredentials(
-                b.namespace, b.name, pki.pair_in(view.authority), bundle, borrowed=pki.pair_in(leaf)
+                blueprint.namespace, blueprint.name, pki.pair_in(view.authority), bundle, borrowed=pki.pair_in(leaf)
             )
     return view.agent_credentials
 
 
 async def _write(secret: Object, view: ClusterView, env: Env) -> Object:
     """Create the Secret, or replace exactly the version that was read, so two controllers never mix key pairs."""
-    found = view.existing.get(Ref("Secret", secret["metadata"]["name"]))
-    if found is None:
+    existing = view.existing.get(Ref("Secret", secret["metadata"]["name"]))
+    if existing is None:
         return await env.kube.create(with_metadata(view.blueprint.cluster, secret))
-    old = found["metadata"]
+    old = existing["metadata"]
     new = secret["metadata"]
     # Preserve labels and annotations that other clients added.
     kept = {key: {**(old.get(key) or {}), **(new.get(key) or {})} for key in ("labels", "annotations")}
     metadata = {**new, **kept, "resourceVersion": old["resourceVersion"]}
-    return await env.kube.replace({**secret, "type": found["type"], "metadata": metadata})  # the type is immutable
+    return await env.kube.replace({**secret, "type": existing["type"], "metadata": metadata})  # the type is immutable
 
 
 def leaf_secrets(view: ClusterView) -> list[str]:
     """Return the Secret names of all leaf certificates that the cluster needs."""
-    b = view.blueprint
-    found = [names.instance_tls(i) for i in sorted({*b.instances, *view.there})]
-    found.append(names.backup_tls(b.name))
+    blueprint = view.blueprint
+    secret_names = [names.instance_tls(i) for i in sorted({*blueprint.instances, *view.there})]
+    secret_names.append(names.backup_tls(blueprint.name))
     # If a replica cluster has its source's name, the copy of the source's Secret has the same name as this cluster's
     # own. The spec decides which of the two it is.
-    if b.defaults.replica is None or b.defaults.replica.secret != names.replica_tls(b.name):
-        found.append(names.replica_tls(b.name))
-    if b.defaults.pooler is not None:
-        found.append(names.pooler_tls(b.name))
-    return found
+    if blueprint.defaults.replica is None or blueprint.defaults.replica.secret != names.replica_tls(blueprint.name):
+        secret_names.append(names.replica_tls(blueprint.name))
+    if blueprint.defaults.pooler is not None:
+        secret_names.append(names.pooler_tls(blueprint.name))
+    return secret_names
 
 
 def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthority | None, list[Leaf]]:
     """Return the state of the CA and of every leaf certificate that the cluster needs."""
-    b = view.blueprint
+    blueprint = view.blueprint
     secret = view.authority
     heartbeat = pki.text(secret, "heartbeat.key")
     authority = None
@@ -219,13 +219,13 @@ def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthor
             previous=pki.describe(pki.text(secret, "previous.crt")),
             heartbeat=bool(heartbeat),
         )
-    instances = {names.instance_tls(i): i for i in names.instances(b.name, 9)}
+    instances = {names.instance_tls(i): i for i in names.instances(blueprint.name, 9)}
     users_cas = pki.fingerprints("".join(view.server_certificate.authorities))
     leaves = []
     for leaf in leaf_secrets(view):
-        hosts = secrets.hosts(b, instances[leaf]) if leaf in instances else frozenset()
-        if leaf == names.pooler_tls(b.name):
-            hosts = pooler_hosts(b)
+        hosts = secrets.hosts(blueprint, instances[leaf]) if leaf in instances else frozenset()
+        if leaf == names.pooler_tls(blueprint.name):
+            hosts = pooler_hosts(blueprint)
         wanted_heartbeat = heartbeat if leaf in instances else ""
         found = view.existing.get(Ref("Secret", leaf))
         owners = (found or {}).get("metadata", {}).get("ownerReferences") or ()
@@ -238,7 +238,7 @@ def certificates_of(view: ClusterView, now: datetime) -> tuple[CertificateAuthor
                 whole=pki.text(found, "heartbeat.key") == wanted_heartbeat
                 and bool(pki.text(found, "tls.key"))
                 and _has_trust_entries(leaf, found, view)
-                and any(o.get("uid") == b.cluster.metadata.uid for o in owners),
+                and any(o.get("uid") == blueprint.cluster.metadata.uid for o in owners),
             )
         )
     return authority, leaves

@@ -15,7 +15,7 @@ from matriarch.controller.cluster.credentials.certificates import CHANGED_AT, le
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.facts import Ref
-from matriarch.decide.cluster.server_certificate import DELIVERY, ServerCertificate, next_certificate
+from matriarch.decide.cluster.server_certificate import PROPAGATION_DELAY, ServerCertificate, next_certificate
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import annotations_of, parse_time
 from matriarch.kube.client import Object
@@ -29,27 +29,29 @@ EXPIRY_MARGIN = timedelta(minutes=10)
 async def plan_own_certificate(view: ClusterView, env: Env) -> None:
     """Set `view.server_certificate` and `view.certificate_condition`."""
     tls = view.blueprint.cluster.spec.tls
-    found = (view.existing.get(Ref("Secret", names.instance_tls(i))) for i in names.instances(view.blueprint.name, 9))
-    copies = [secret for secret in found if secret is not None]
+    instance_secrets = (
+        view.existing.get(Ref("Secret", names.instance_tls(i))) for i in names.instances(view.blueprint.name, 9)
+    )
+    copies = [secret for secret in instance_secrets if secret is not None]
     current = server_certificate_in(copies[0]) if copies else ServerCertificate()
-    wanted = ServerCertificate()
+    desired = ServerCertificate()
     secret = None
     problem = ""
     if tls is not None:
         secret = await env.kube.get("Secret", view.blueprint.namespace, tls.secret_name)
-        wanted, problem = await asyncio.to_thread(_choose, secret, current, view)
+        desired, problem = await asyncio.to_thread(_choose, secret, current, view)
     if any(ref.kind == "Pod" for ref in view.existing):
-        view.server_certificate = next_certificate(current, wanted, delivered=_is_delivered(current, copies, view))
+        view.server_certificate = next_certificate(current, desired, delivered=_is_delivered(current, copies, view))
     else:
-        view.server_certificate = wanted
+        view.server_certificate = desired
     if tls is None:
         return
     subject = f"Secret {tls.secret_name}"
     if problem:
-        in_use = "its last valid certificate" if wanted.certificate else "the operator's certificate"
+        in_use = "its last valid certificate" if desired.certificate else "the operator's certificate"
         reason = "SecretMissing" if secret is None else "SecretInvalid"
         condition = Condition(CONDITION, "False", reason, f"{subject} {problem}. For now, clients see {in_use}.")
-    elif view.server_certificate.certificate != wanted.certificate:
+    elif view.server_certificate.certificate != desired.certificate:
         message = f"{subject} is valid. It will be used in a few minutes, when all Pods trust its CA."
         condition = Condition(CONDITION, "False", "Distributing", message)
     else:
@@ -103,7 +105,9 @@ def _is_delivered(current: ServerCertificate, copies: list[Object], view: Cluste
     """Return whether every Secret has had `current` for long enough that its Pods use it."""
     for copy in copies:
         changed_at = parse_time(annotations_of(copy).get(CHANGED_AT))
-        if server_certificate_in(copy) != current or (changed_at is not None and view.now - changed_at < DELIVERY):
+        if server_certificate_in(copy) != current or (
+            changed_at is not None and view.now - changed_at < PROPAGATION_DELAY
+        ):
             return False
     leaves = (view.existing.get(Ref("Secret", name)) for name in leaf_secrets(view))
     bundles = [pki.text(leaf, "server-ca.crt") or pki.text(leaf, "ca.crt") for leaf in leaves if leaf is not None]

@@ -12,14 +12,14 @@ from matriarch.resources import names
 from matriarch.resources.blueprint import Blueprint
 
 
-async def read_given_passwords(b: Blueprint, kube: Kube, *, superuser_access: bool) -> GivenPasswords:
-    passwords = b.cluster.spec.passwords or Passwords()
+async def read_given_passwords(blueprint: Blueprint, kube: Kube, *, superuser_access: bool) -> GivenPasswords:
+    passwords = blueprint.cluster.spec.passwords or Passwords()
     references = []
     if passwords.owner is not None:
-        references.append(_reference("owner", passwords.owner, b.defaults.owner, b.app_secret))
+        references.append(_reference("owner", passwords.owner, blueprint.defaults.owner, blueprint.app_secret))
     if passwords.superuser is not None and superuser_access:
-        references.append(_reference("superuser", passwords.superuser, "postgres", b.superuser_secret))
-    secrets = {each.secret: await kube.get("Secret", b.namespace, each.secret) for each in references}
+        references.append(_reference("superuser", passwords.superuser, "postgres", blueprint.superuser_secret))
+    secrets = {each.secret: await kube.get("Secret", blueprint.namespace, each.secret) for each in references}
     return resolve(references, secrets)
 
 
@@ -28,11 +28,11 @@ def _reference(name: str, given: GivenPassword, role: str, target: str) -> Passw
     return PasswordReference(f"spec.passwords.{name}", source.name, source.key or "password", role, target)
 
 
-def ownership_conflicts(b: Blueprint, labelled: Collection[Ref]) -> list[str]:
+def ownership_conflicts(blueprint: Blueprint, labelled: Collection[Ref]) -> list[str]:
     """Return an error for each named Secret that has the cluster's label, and so may be deleted with the cluster."""
     return [
         f"spec.passwords: Secret {name} belongs to this cluster, which writes it and may delete it; name another, or "
         f"recreate it without the label {names.CLUSTER_LABEL}"
-        for name in sorted(b.cluster.password_sources)
+        for name in sorted(blueprint.cluster.password_sources)
         if Ref("Secret", name) in labelled
     ]

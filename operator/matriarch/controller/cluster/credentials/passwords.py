@@ -39,17 +39,17 @@ def pending_changes(view: ClusterView, taken: Collection[Ref]) -> dict[str, str 
     """
     if view.authority is None:
         return {}
-    wanted = credential_secrets(view.blueprint)
-    found: dict[str, str | None] = {}
+    desired = credential_secrets(view.blueprint)
+    changes: dict[str, str | None] = {}
     for secret, entry in _entries(view).items():
-        over = secret not in wanted or Ref("Secret", secret) in taken
+        over = secret not in desired or Ref("Secret", secret) in taken
         password = "" if over else password_of(view.existing.get(Ref("Secret", secret)))
         if password != saved_password(view, secret) and (password or over):
-            found[entry] = base64.b64encode(password.encode()).decode() if password else None
+            changes[entry] = base64.b64encode(password.encode()).decode() if password else None
     login = application_login(view)
     if login != (pki.text(view.authority, SAVED_USERNAME) or view.blueprint.defaults.owner):
-        found[SAVED_USERNAME] = base64.b64encode(login.encode()).decode()
-    return found
+        changes[SAVED_USERNAME] = base64.b64encode(login.encode()).decode()
+    return changes
 
 
 async def refresh_mounts(view: ClusterView, env: Env) -> None:

@@ -9,7 +9,7 @@ from secrets import token_urlsafe
 from typing import Any
 
 from matriarch.common import pki
-from matriarch.controller.cluster.objects.drift import comparable, is_there, with_running_probes
+from matriarch.controller.cluster.objects.drift import comparable, is_subset, with_running_probes
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.decide.cluster.facts import Instance, Ref
 from matriarch.decide.cluster.hibernation import CLOSED_BY
@@ -37,32 +37,45 @@ def desired_objects(view: ClusterView, instances: tuple[Instance, ...], *, valid
 
     `valid` is whether the spec is valid. Only then can its parameters be compared with the published ones.
     """
-    b = view.blueprint
-    every = tuple(i.name for i in instances)
+    blueprint = view.blueprint
+    instance_names = tuple(instance.name for instance in instances)
     objects = [
-        *access(b, every),
-        config(
-            _ready_to_archive(_staged(view, instances) if valid else b, view, instances),
-            _config_bootstrap(view),
-            _published(view),
-            closed_by=view.closed_by or (CLOSED_BY if view.hibernates else ""),
-            volume_bytes={i.name: i.claim.size if i.claim else view.facts.desired.storage for i in instances},
-        ),
-        *services(b),
-        *slices(b, every),
+        *access(blueprint, instance_names),
+        _config_map(view, instances, valid=valid),
+        *services(blueprint),
+        *slices(blueprint, instance_names),
     ]
+
     # An instance that is being removed and is not ready must not block a node drain.
-    there = sum(i.name in b.instances or (i.pod is not None and i.pod.ready) for i in instances)
-    if (budget := disruption_budget(b, there)) is not None:
+    protected = sum(i.name in blueprint.instances or (i.pod is not None and i.pod.ready) for i in instances)
+    if (budget := disruption_budget(blueprint, protected)) is not None:
         objects.append(budget)
-    objects += [_pooler_deployment(view, o) if o["kind"] == "Deployment" else o for o in pooler(b)]
-    objects += pooler_readiness_access(b, view.pooler_pods)
-    passwords = {s: desired_password(view, s) for s in credential_secrets(b)}
-    objects += [credentials(view, secret, password) for secret, password in passwords.items() if password]
+
+    objects += [_pooler_deployment(view, obj) if obj["kind"] == "Deployment" else obj for obj in pooler(blueprint)]
+    objects += pooler_readiness_access(blueprint, view.pooler_pods)
+
+    for secret in credential_secrets(blueprint):
+        if password := desired_password(view, secret):
+            objects.append(credentials(view, secret, password))
     objects.append(_insights_secret(view))
-    claims = [i.name for i in instances if i.claim is not None and i.name in b.instances]
-    objects += [claim_notes(b, name, view.architectures.get(name)) for name in claims]
-    return {Ref(o["kind"], o["metadata"]["name"]): with_metadata(b.cluster, o) for o in objects}
+
+    for instance in instances:
+        if instance.claim is not None and instance.name in blueprint.instances:
+            objects.append(claim_notes(blueprint, instance.name, view.architectures.get(instance.name)))
+    return {Ref(obj["kind"], obj["metadata"]["name"]): with_metadata(blueprint.cluster, obj) for obj in objects}
+
+
+def _config_map(view: ClusterView, instances: tuple[Instance, ...], *, valid: bool) -> Object:
+    """Build the ConfigMap from which the agents read their configuration."""
+    blueprint = _staged(view, instances) if valid else view.blueprint
+    default_size = view.facts.desired.storage
+    return config(
+        _ready_to_archive(blueprint, view, instances),
+        _config_bootstrap(view),
+        _published_config(view),
+        closed_by=view.closed_by or (CLOSED_BY if view.hibernates else ""),
+        volume_bytes={instance.name: instance.claim.size if instance.claim else default_size for instance in instances},
+    )
 
 
 def _pooler_deployment(view: ClusterView, deployment: Object) -> Object:
@@ -71,12 +84,12 @@ def _pooler_deployment(view: ClusterView, deployment: Object) -> Object:
     A changed template replaces the Pods. It therefore keeps its earlier custom metadata until the Pods are replaced for
     another reason, and `metadata.py` patches the Pods meanwhile.
     """
-    found = view.existing.get(Ref("Deployment", deployment["metadata"]["name"]))
-    deployment = with_running_probes(deployment, found)
+    existing = view.existing.get(Ref("Deployment", deployment["metadata"]["name"]))
+    deployment = with_running_probes(deployment, existing)
     spec = deployment["spec"]
     template = with_metadata(view.blueprint.cluster, spec["template"])
-    running = found["spec"]["template"] if found is not None and found["spec"]["replicas"] else None
-    if running is not None and is_there(comparable(deployment)["spec"]["template"], running):
+    running = existing["spec"]["template"] if existing is not None and existing["spec"]["replicas"] else None
+    if running is not None and is_subset(comparable(deployment)["spec"]["template"], running):
         template = with_recorded_metadata(template, running)
     return {
         **deployment,
@@ -84,11 +97,11 @@ def _pooler_deployment(view: ClusterView, deployment: Object) -> Object:
     }
 
 
-def credential_secrets(b: Blueprint) -> list[str]:
-    found = [b.app_secret]
-    if b.defaults.superuser_access:
-        found.append(b.superuser_secret)
-    return found
+def credential_secrets(blueprint: Blueprint) -> list[str]:
+    secret_names = [blueprint.app_secret]
+    if blueprint.defaults.superuser_access:
+        secret_names.append(blueprint.superuser_secret)
+    return secret_names
 
 
 def password_of(secret: Object | None) -> str:
@@ -105,32 +118,33 @@ def application_login(view: ClusterView) -> str:
     """Return the application's user name: the owner, or the login role to which a DatabaseRole has rotated it."""
     if view.blueprint.app_secret in view.given_passwords:
         return view.blueprint.defaults.owner
-    found = view.existing.get(Ref("Secret", view.blueprint.app_secret))
-    username = pki.text(found, "username") if password_of(found) else pki.text(view.authority, SAVED_USERNAME)
+    secret = view.existing.get(Ref("Secret", view.blueprint.app_secret))
+    username = pki.text(secret, "username") if password_of(secret) else pki.text(view.authority, SAVED_USERNAME)
     return login_of(view.blueprint.defaults.owner, username)
 
 
 def credentials(view: ClusterView, secret: str, password: str) -> Object:
     """Return the credentials Secret, with the password in all its formats."""
-    b = view.blueprint
-    superuser = secret == b.superuser_secret
-    made = secrets.credentials(
-        b,
+    blueprint = view.blueprint
+    superuser = secret == blueprint.superuser_secret
+    manifest = secrets.credentials(
+        blueprint,
         secret,
         user="postgres" if superuser else application_login(view),
-        database="postgres" if superuser else b.defaults.database,
+        database="postgres" if superuser else blueprint.defaults.database,
         password=password,
         authority=view.server_certificate.bundle(pki.text(view.authority, "ca.crt")),
     )
-    made = with_metadata(b.cluster, made)
-    found = view.existing.get(Ref("Secret", secret))
-    return {**made, "type": found["type"]} if found is not None else made  # a user's Secret may have another type
+    manifest = with_metadata(blueprint.cluster, manifest)
+    existing = view.existing.get(Ref("Secret", secret))
+    # A user's Secret may have another type.
+    return {**manifest, "type": existing["type"]} if existing is not None else manifest
 
 
 def _insights_secret(view: ClusterView) -> Object:
     """Return the Secret that guards query text. It keeps its token, so deleting it revokes that token."""
-    found = view.existing.get(Ref("Secret", names.insights_secret(view.blueprint.name)))
-    token = pki.text(found, TOKEN_KEY) or token_urlsafe(32)
+    existing = view.existing.get(Ref("Secret", names.insights_secret(view.blueprint.name)))
+    token = pki.text(existing, TOKEN_KEY) or token_urlsafe(32)
     return monitoring.insights_secret(view.blueprint, token, pki.text(view.authority, "ca.crt"))
 
 
@@ -138,26 +152,26 @@ def _config_bootstrap(view: ClusterView) -> str:
     return view.lease.state.bootstrap if view.lease is not None else bootstrap(view.facts.desired)
 
 
-def _published(view: ClusterView) -> Mapping[str, Any] | None:
-    found = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name)))
+def _published_config(view: ClusterView) -> Mapping[str, Any] | None:
+    config_map = view.existing.get(Ref("ConfigMap", names.config(view.blueprint.name)))
     try:
-        document = json.loads(((found or {}).get("data") or {}).get(KEY) or "null")
+        document = json.loads(((config_map or {}).get("data") or {}).get(KEY) or "null")
     except ValueError:
         return None
     return document if isinstance(document, dict) else None
 
 
-def _ready_to_archive(b: Blueprint, view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
+def _ready_to_archive(blueprint: Blueprint, view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
     """Postpone the automatic WAL archive until every Pod is up to date. Older Pods lack the archive's credentials."""
-    wal = b.defaults.wal_archive
-    spec = b.cluster.spec.backup
-    document = _published(view)
+    wal = blueprint.defaults.wal_archive
+    spec = blueprint.cluster.spec.backup
+    document = _published_config(view)
     asked = spec is not None and spec.wal_archive is not None
     if wal is None or wal.waits or asked or document is None or "archive" in document:
-        return b
+        return blueprint
     if all(i.pod is None or i.pod.terminating or i.pod.hash == i.wanted_hash for i in instances):
-        return b
-    return replace(b, defaults=replace(b.defaults, wal_archive=replace(wal, waits=True)))
+        return blueprint
+    return replace(blueprint, defaults=replace(blueprint.defaults, wal_archive=replace(wal, waits=True)))
 
 
 def _staged(view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
@@ -166,23 +180,26 @@ def _staged(view: ClusterView, instances: tuple[Instance, ...]) -> Blueprint:
     Raised values go to the replicas first and lowered values to the primary first, so one rolling restart cannot apply
     both.
     """
-    b = view.blueprint
-    document = _published(view)
+    blueprint = view.blueprint
+    document = _published_config(view)
     if document is None or not isinstance(document.get("parameters"), dict):
-        return b
+        return blueprint
     before: dict[str, str] = document["parameters"]
-    step = parameters.change(before, b.defaults.parameters, b.defaults.version)
+    step = parameters.change(before, blueprint.defaults.parameters, blueprint.defaults.version)
     raising = step.replicas_first or any(
-        i.agent is not None and _is_raising(i.agent.pending, i.agent.config_generation, document) for i in instances
+        i.agent is not None and _awaits_raised_setting(i.agent.pending, i.agent.config_generation, document)
+        for i in instances
     )
     if not step.primary_first or not raising:
-        return b
-    held = {k: v for k, v in b.defaults.parameters.items() if k not in step.primary_first}
+        return blueprint
+    held = {k: v for k, v in blueprint.defaults.parameters.items() if k not in step.primary_first}
     held |= {k: before[k] for k in step.primary_first if k in before}
-    return replace(b, defaults=replace(b.defaults, parameters=held))
+    return replace(blueprint, defaults=replace(blueprint.defaults, parameters=held))
 
 
-def _is_raising(pending: Mapping[str, tuple[str, str]], generation: int, published: Mapping[str, Any]) -> bool:
+def _awaits_raised_setting(
+    pending: Mapping[str, tuple[str, str]], generation: int, published: Mapping[str, Any]
+) -> bool:
     """Return whether the agent has yet to read the published configuration, or to restart for a raised value."""
     if generation < int(published.get("generation") or 0):
         return True
@@ -194,24 +211,24 @@ def _is_raising(pending: Mapping[str, tuple[str, str]], generation: int, publish
 
 
 def surplus_objects(view: ClusterView) -> list[Ref]:
-    b = view.blueprint
-    found = []
-    superuser_secrets = names.both_names(names.superuser_secret(b.name))
+    blueprint = view.blueprint
+    surplus = []
+    superuser_secrets = names.both_names(names.superuser_secret(blueprint.name))
     optional = {
-        Ref("PodDisruptionBudget", b.name): False,
-        **{Ref("Secret", name): b.defaults.superuser_access for name in superuser_secrets},
-        Ref("Secret", names.pooler_tls(b.name)): b.defaults.pooler is not None,
-        **{ref: False for ref, obj in view.existing.items() if _is_poolers(ref, obj)},
+        Ref("PodDisruptionBudget", blueprint.name): False,
+        **{Ref("Secret", name): blueprint.defaults.superuser_access for name in superuser_secrets},
+        Ref("Secret", names.pooler_tls(blueprint.name)): blueprint.defaults.pooler is not None,
+        **{ref: False for ref, obj in view.existing.items() if _is_pooler_object(ref, obj)},
     }
     for ref, kept_all_the_same in optional.items():
-        there = view.existing.get(ref)
+        existing = view.existing.get(ref)
         kept = ref in view.wanted or kept_all_the_same
-        if there is not None and not kept and "deletionTimestamp" not in there["metadata"]:
-            found.append(ref)
-    return [*found, *(ref for ref, obj in view.existing.items() if _is_left_over(ref, obj, view))]
+        if existing is not None and not kept and "deletionTimestamp" not in existing["metadata"]:
+            surplus.append(ref)
+    return [*surplus, *(ref for ref, obj in view.existing.items() if _is_left_over(ref, obj, view))]
 
 
-def _is_poolers(ref: Ref, obj: Object) -> bool:
+def _is_pooler_object(ref: Ref, obj: Object) -> bool:
     """Return whether the controller created this object for a pooler.
 
     The pooler's EndpointSlices inherit the Service's labels, but Kubernetes manages them.

@@ -9,79 +9,80 @@ from matriarch.kube.client import Object
 from matriarch.resources import names
 
 
-def has_stale_pooler_entries(wanted: Object, found: Object | None) -> bool:
+def has_stale_pooler_entries(desired: Object, existing: Object | None) -> bool:
     """Return whether a credentials Secret still has entries for a pooler that has been removed."""
-    if wanted["kind"] != "Secret" or found is None:
+    if desired["kind"] != "Secret" or existing is None:
         return False
-    return any(key.startswith("pooler") and key not in wanted["data"] for key in found.get("data") or {})
+    return any(key.startswith("pooler") and key not in desired["data"] for key in existing.get("data") or {})
 
 
-def has_stale_annotations(wanted: Object, found: Object | None) -> bool:
+def has_stale_annotations(desired: Object, existing: Object | None) -> bool:
     """Return whether a ServiceAccount still has annotations that were removed from the spec.
 
     Such annotations would let the account keep a role.
     """
-    if wanted["kind"] != "ServiceAccount" or found is None:
+    if desired["kind"] != "ServiceAccount" or existing is None:
         return False
-    before, now = ((obj["metadata"].get("annotations") or {}).get(names.GIVEN, "") for obj in (found, wanted))
+    before, now = ((obj["metadata"].get("annotations") or {}).get(names.GIVEN, "") for obj in (existing, desired))
     return not set(before.split()) <= set(now.split())
 
 
-def has_stale_source_ranges(wanted: Object, found: Object | None, manager: str) -> bool:
+def has_stale_source_ranges(desired: Object, existing: Object | None, manager: str) -> bool:
     """Return whether a Service still has source ranges that were removed from the spec, and that `manager` set."""
     key = "loadBalancerSourceRanges"
-    if wanted["kind"] != "Service" or found is None or key in wanted["spec"] or key not in found["spec"]:
+    if desired["kind"] != "Service" or existing is None or key in desired["spec"] or key not in existing["spec"]:
         return False
-    applied = (f for f in found["metadata"].get("managedFields") or () if f["manager"] == manager)
+    applied = (f for f in existing["metadata"].get("managedFields") or () if f["manager"] == manager)
     return any(f"f:{key}" in f.get("fieldsV1", {}).get("f:spec", {}) for f in applied)
 
 
-def comparable(wanted: Object) -> Object:
+def comparable(desired: Object) -> Object:
     """Return the desired object without the fields that cannot be compared directly.
 
     The API server normalizes the spelling of resource quantities. A change to them shows in the hash annotation of the
     Deployment instead.
     """
-    if wanted["kind"] != "Deployment":
-        return wanted
-    made = copy.deepcopy(wanted)
-    for container in made["spec"]["template"]["spec"]["containers"]:
+    if desired["kind"] != "Deployment":
+        return desired
+    manifest = copy.deepcopy(desired)
+    for container in manifest["spec"]["template"]["spec"]["containers"]:
         del container["resources"]
-    return made
+    return manifest
 
 
-def with_running_probes(wanted: Object, found: Object | None) -> Object:
+def with_running_probes(desired: Object, found: Object | None) -> Object:
     """Return the desired object. A Deployment keeps its existing probes until its image changes.
 
     Otherwise an operator with other probes would replace the Pods, which disconnects clients or empties a cache.
     """
-    if wanted["kind"] != "Deployment" or found is None:
-        return wanted
-    made = copy.deepcopy(wanted)
+    if desired["kind"] != "Deployment" or found is None:
+        return desired
+    manifest = copy.deepcopy(desired)
     running = {(c["name"], c["image"]): c for c in found["spec"]["template"]["spec"]["containers"]}
-    for container in made["spec"]["template"]["spec"]["containers"]:
+    for container in manifest["spec"]["template"]["spec"]["containers"]:
         if existing := running.get((container["name"], container["image"])):
             for probe in ("startupProbe", "readinessProbe", "livenessProbe"):
                 container.pop(probe, None)
                 if probe in existing:
                     container[probe] = existing[probe]
-    return made
+    return manifest
 
 
-def is_there(wanted: Any, found: Any) -> bool:
-    """Return whether `found` contains everything in `wanted`. Fields added by the API server or others are ignored."""
-    if isinstance(wanted, dict):
+def is_subset(desired: Any, found: Any) -> bool:
+    """Return whether `found` contains everything in `desired`. Fields added by the API server or others are ignored."""
+    if isinstance(desired, dict):
         return isinstance(found, dict) and all(
-            _some(v, found.get(k)) if k == "ownerReferences" else is_there(v, found.get(k)) for k, v in wanted.items()
+            _has_all_items(v, found.get(k)) if k == "ownerReferences" else is_subset(v, found.get(k))
+            for k, v in desired.items()
         )
-    if isinstance(wanted, list):
+    if isinstance(desired, list):
         return (
             isinstance(found, list)
-            and len(wanted) == len(found)
-            and all(is_there(w, f) for w, f in zip(wanted, found, strict=True))
+            and len(desired) == len(found)
+            and all(is_subset(w, f) for w, f in zip(desired, found, strict=True))
         )
-    return bool(wanted == found)
+    return bool(desired == found)
 
 
-def _some(wanted: list[Any], found: Any) -> bool:
-    return isinstance(found, list) and all(any(is_there(w, f) for f in found) for w in wanted)
+def _has_all_items(desired: list[Any], found: Any) -> bool:
+    return isinstance(found, list) and all(any(is_subset(w, f) for f in found) for w in desired)

@@ -28,13 +28,13 @@ async def sync_metadata(cluster: DatabaseCluster, existing: dict[Ref, Object], e
     labels = {"app.kubernetes.io/instance": cluster.name, "app.kubernetes.io/managed-by": "matriarch"}
     namespace = cluster.metadata.namespace
     lists = await asyncio.gather(*(env.kube.list(kind, namespace, labels) for kind in KINDS))
-    found = {Ref(obj["kind"], obj["metadata"]["name"]): obj for objects in lists for obj in objects}
+    by_ref = {Ref(obj["kind"], obj["metadata"]["name"]): obj for objects in lists for obj in objects}
     for name in cluster.password_sources:
-        found.pop(Ref("Secret", name), None)
+        by_ref.pop(Ref("Secret", name), None)
     refused = None
     # The objects in `existing` go last, because their records make the next reconcile finish an interrupted removal.
-    for ref in sorted(found, key=lambda ref: ref in existing):
-        obj = existing.get(ref, found[ref])
+    for ref in sorted(by_ref, key=lambda ref: ref in existing):
+        obj = existing.get(ref, by_ref[ref])
         if not (patch := metadata_patch(cluster, obj)):
             continue
         try:

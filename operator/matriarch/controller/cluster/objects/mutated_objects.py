@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any
 
-from matriarch.controller.cluster.objects.drift import comparable, is_there
+from matriarch.controller.cluster.objects.drift import comparable, is_subset
 from matriarch.kube.client import Object
 
-LASTS = timedelta(minutes=5)
+CACHE_TTL = timedelta(minutes=5)
 """How long the result of an apply is assumed to predict the result of the next one."""
 
 
@@ -27,29 +27,29 @@ class MutatedObjects:
     _made: dict[tuple[str, str, str], tuple[Object, Any, datetime]] = field(default_factory=dict)
     """For each object: the desired manifest, the API server's result, and the time of the apply."""
 
-    def applied(self, wanted: Object, made: Object, now: datetime) -> None:
-        """Record `made`, the API server's response to an apply of `wanted`."""
-        if is_there(comparable(wanted), made):
-            self._made.pop(_key(wanted), None)
+    def applied(self, desired: Object, manifest: Object, now: datetime) -> None:
+        """Record `manifest`, the API server's response to an apply of `desired`."""
+        if is_subset(comparable(desired), manifest):
+            self._made.pop(_key(desired), None)
         else:
-            self._made[_key(wanted)] = (wanted, _common(wanted, made), now)
+            self._made[_key(desired)] = (desired, _common(desired, manifest), now)
 
-    def expected(self, wanted: Object, found: Object | None, now: datetime) -> bool:
-        """Return whether `found` still matches the result of a recent apply of the same manifest."""
-        if (before := self._made.get(_key(wanted))) is None:
+    def expected(self, desired: Object, existing: Object | None, now: datetime) -> bool:
+        """Return whether `existing` still matches the result of a recent apply of the same manifest."""
+        if (before := self._made.get(_key(desired))) is None:
             return False
         asked, came, at = before
-        return now - at < LASTS and asked == wanted and is_there(came, found)
+        return now - at < CACHE_TTL and asked == desired and is_subset(came, existing)
 
 
 def _key(obj: Object) -> tuple[str, str, str]:
     return obj["metadata"].get("namespace", ""), obj["kind"], obj["metadata"]["name"]
 
 
-def _common(wanted: Any, made: Any) -> Any:
-    """Return the fields of `made` that also appear in `wanted`. The rest belong to other field managers."""
-    if isinstance(wanted, dict) and isinstance(made, dict):
-        return {k: _common(v, made[k]) for k, v in wanted.items() if k in made}
-    if isinstance(wanted, list) and isinstance(made, list) and len(wanted) == len(made):
-        return [_common(w, m) for w, m in zip(wanted, made, strict=True)]
+def _common(desired: Any, made: Any) -> Any:
+    """Return the fields of `made` that also appear in `desired`. The rest belong to other field managers."""
+    if isinstance(desired, dict) and isinstance(made, dict):
+        return {k: _common(v, made[k]) for k, v in desired.items() if k in made}
+    if isinstance(desired, list) and isinstance(made, list) and len(desired) == len(made):
+        return [_common(w, m) for w, m in zip(desired, made, strict=True)]
     return made

@@ -25,7 +25,7 @@ from matriarch.resources.services import services, slices
 _WITHOUT_OWNER = frozenset({"Pod", "PersistentVolumeClaim", "Secret"})
 
 
-def belongs(obj: Object, cluster: str, uid: str) -> bool:
+def belongs_to_cluster(obj: Object, cluster: str, uid: str) -> bool:
     """Return whether the object belongs to the cluster, by its owner reference or its label.
 
     Objects that outlive the resource have no owner reference. For those, the controller's entry in `managedFields` also
@@ -43,38 +43,41 @@ def belongs(obj: Object, cluster: str, uid: str) -> bool:
 
 def names_of(view: ClusterView) -> list[Ref]:
     """Return a reference to every object that the cluster has or should have, except its Lease."""
-    b = view.blueprint
-    instances = tuple(sorted({*b.instances, *view.there}))
-    drawn = [*access(b, ()), *services(b), *slices(b, instances), *pooler(b)]
-    drawn += pooler_readiness_access(b, view.pooler_pods)
-    if (budget := disruption_budget(b)) is not None:
+    blueprint = view.blueprint
+    instances = tuple(sorted({*blueprint.instances, *view.there}))
+    drawn = [*access(blueprint, ()), *services(blueprint), *slices(blueprint, instances), *pooler(blueprint)]
+    drawn += pooler_readiness_access(blueprint, view.pooler_pods)
+    if (budget := disruption_budget(blueprint)) is not None:
         drawn.append(budget)
     return [
         *(Ref(o["kind"], o["metadata"]["name"]) for o in drawn),
-        Ref("ConfigMap", names.config(b.name)),
-        Ref("Secret", names.insights_secret(b.name)),
-        *(Ref("Secret", s) for s in (names.authority(b.name), *credential_secrets(b), *leaf_secrets(view))),
-        *(Ref(kind, i) for kind in ("PersistentVolumeClaim", "Pod") for i in b.instances),
+        Ref("ConfigMap", names.config(blueprint.name)),
+        Ref("Secret", names.insights_secret(blueprint.name)),
+        *(
+            Ref("Secret", s)
+            for s in (names.authority(blueprint.name), *credential_secrets(blueprint), *leaf_secrets(view))
+        ),
+        *(Ref(kind, i) for kind in ("PersistentVolumeClaim", "Pod") for i in blueprint.instances),
     ]
 
 
 async def find_name_conflicts(view: ClusterView, env: Env) -> tuple[Ref, ...]:
     """Add the cluster's unlabelled objects to the view, and return the references that foreign objects occupy."""
-    b = view.blueprint
+    blueprint = view.blueprint
     unseen = [ref for ref in names_of(view) if ref not in view.existing]
-    found = await asyncio.gather(*(env.kube.get(kind, b.namespace, name) for kind, name in unseen))
+    objects = await asyncio.gather(*(env.kube.get(kind, blueprint.namespace, name) for kind, name in unseen))
     taken = []
-    for ref, obj in zip(unseen, found, strict=True):
-        if obj is not None and belongs(obj, b.name, b.cluster.metadata.uid):
+    for ref, obj in zip(unseen, objects, strict=True):
+        if obj is not None and belongs_to_cluster(obj, blueprint.name, blueprint.cluster.metadata.uid):
             view.existing[ref] = obj
         elif obj is not None:
             taken.append(ref)
-    if view.lease_object is not None and _is_strange(view.lease_object, b.name):
-        taken.append(Ref("Lease", b.name))
+    if view.lease_object is not None and _is_foreign_lease(view.lease_object, blueprint.name):
+        taken.append(Ref("Lease", blueprint.name))
     return tuple(taken)
 
 
-def _is_strange(lease: Object, cluster: str) -> bool:
+def _is_foreign_lease(lease: Object, cluster: str) -> bool:
     metadata = lease["metadata"]
     return (metadata.get("labels") or {}).get(names.CLUSTER_LABEL) != cluster and ANNOTATION not in (
         metadata.get("annotations") or {}
@@ -102,11 +105,13 @@ def unlabelled(view: ClusterView) -> tuple[Ref, ...]:
 
 def unowned(view: ClusterView) -> tuple[str, ...]:
     """Return the instances whose Pods have no owner, or are owned only by another DatabaseCluster."""
-    b = view.blueprint
+    blueprint = view.blueprint
     return tuple(
         ref.name
         for ref, obj in view.existing.items()
-        if ref.kind == "Pod" and names.is_instance(b.name, ref.name) and _lacks_owner(obj, b.cluster.metadata.uid)
+        if ref.kind == "Pod"
+        and names.is_instance(blueprint.name, ref.name)
+        and _lacks_owner(obj, blueprint.cluster.metadata.uid)
     )
 
 

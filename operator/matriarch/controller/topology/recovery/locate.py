@@ -17,7 +17,7 @@ from matriarch.controller.jobs.lifecycle import clean_up, create_job, read_job
 from matriarch.controller.jobs.template import image, job_template
 from matriarch.controller.restore.source import SOURCE_MEMBER, archive_elsewhere
 from matriarch.controller.topology.backups import child_name
-from matriarch.decide.backup.plan import START_WITHIN
+from matriarch.decide.backup.plan import START_TIMEOUT
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.objects import child_metadata
 from matriarch.decide.topology.members import COORDINATOR
@@ -58,7 +58,7 @@ async def parent_store(restore: Restore, backup: Object | None, env: Env) -> Par
             message = "With source.store.parent, the recoveryTarget selects the backups: remove backupId and method."
             raise Refused(message, reason="UnsupportedByMode")
         namespace, _, parent = given.parent.rpartition("/")
-        place: StoreLocation | None = StoreLocation(
+        location: StoreLocation | None = StoreLocation(
             store=source_store(given),
             folder=(given.cluster or "").strip("/"),
             key=given.key_secret,
@@ -70,20 +70,21 @@ async def parent_store(restore: Restore, backup: Object | None, env: Env) -> Par
         parent = backup["spec"]["cluster"]
         first = min(backup["status"]["members"], key=lambda entry: entry["name"])
         part = await env.kube.get("Backup", here, first["backup"])
-        place = store.location_of(Backup.model_validate(part)) if part is not None else None
+        location = store.location_of(Backup.model_validate(part)) if part is not None else None
     else:
-        place = None
-    if place is None:
+        location = None
+    if location is None:
         message = "Name a complete Backup or a BackupSchedule of the parent, or set source.store.parent."
         raise Refused(f"The source names no store of a cluster with members. {message}", reason="MissingBackup")
-    for member in (COORDINATOR, "w1") if namespace in ("", here) else ():
-        if live := await env.kube.get("DatabaseCluster", here, member_cluster(parent, member)):
-            cluster = DatabaseCluster.model_validate(live)
-            if part is not None and (moved := archive_elsewhere(restore, part, cluster)):
-                raise Refused(moved.message, reason=moved.reason)
-            place = store.with_archive_keys(place, cluster)
-            return ParentStore(place, here, parent, live["metadata"]["name"])
-    return ParentStore(place, namespace or here, parent, None)
+    if namespace in ("", here):
+        for member in (COORDINATOR, "w1"):
+            if live := await env.kube.get("DatabaseCluster", here, member_cluster(parent, member)):
+                cluster = DatabaseCluster.model_validate(live)
+                if part is not None and (moved := archive_elsewhere(restore, part, cluster)):
+                    raise Refused(moved.message, reason=moved.reason)
+                location = store.with_archive_keys(location, cluster)
+                return ParentStore(location, here, parent, live["metadata"]["name"])
+    return ParentStore(location, namespace or here, parent, None)
 
 
 async def locate(restore: Object, source: ParentStore, task: LocateTask, env: Env) -> Located | Verdict:
@@ -105,7 +106,7 @@ async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: 
     uid = restore["metadata"]["uid"]
     target = restore["spec"]["target"]["cluster"]
     name = job_name(target, "locate", uid, task.page + 1)
-    place = replace(source.place, folder="")
+    location = replace(source.place, folder="")
     status = await read_job(env, namespace, name, uid, env.now())
     await clean_up(env, status)
     if status.report is not None and status.report.located is not None:
@@ -113,16 +114,16 @@ async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: 
     job = status.outcome("search", env.now())
     if job.state in (WaitState.FAILED, WaitState.SUCCEEDED):
         return Verdict.stalled(job.reason, job.message)
-    is_late = env.now() - creation_time(restore) > START_WITHIN
+    is_late = env.now() - creation_time(restore) > START_TIMEOUT
     standing = Readiness.STALLED if is_late else Readiness.WORKING
     if job.message:
         return Verdict(standing, "SearchingStore", job.message)
     if job.state is WaitState.ABSENT:
-        if missing := check_dependencies(await store.needs(env.kube, namespace, place)):
+        if missing := check_dependencies(await store.needs(env.kube, namespace, location)):
             return replace(missing, standing=standing)
         context = await gather(namespace, source.live or target, env)
         parent = ClusterIdentity(namespace=source.namespace, name=source.parent, uid="")
-        template = job_template(env, context, place, task, name=name, owner=restore, source=parent)
+        template = job_template(env, context, location, task, name=name, owner=restore, source=parent)
         # `spec.image` may be older than this kind of Job. The Job is kept, because a second could choose differently.
         await create_job(env, replace(template, image=image(env, None), keep=True))
     return Verdict.working("SearchingStore", f"Job {name} is searching the store.")

@@ -32,13 +32,13 @@ class LostMembers:
 
 async def find_lost_members(view: TopologyView, journal: StoredJournal, env: Env) -> LostMembers:
     """Changes to the journal are saved with the members' states."""
-    b = view.blueprint
+    blueprint = view.blueprint
     lost = LostMembers()
     if view.mode != "sharded":
         return lost
     for member, name in list(journal.state.get(REPLACING, {}).items()):
-        restore = await env.kube.get("Restore", b.namespace, name)
-        child = await env.kube.get("Restore", b.namespace, child_name(name, member))
+        restore = await env.kube.get("Restore", blueprint.namespace, name)
+        child = await env.kube.get("Restore", blueprint.namespace, child_name(name, member))
         if restore is None or is_finished(restore):
             del journal.state[REPLACING][member]
         elif child is not None and child.get("status", {}).get("step") == RestoreStep.CREATE:
@@ -53,7 +53,7 @@ async def find_lost_members(view: TopologyView, journal: StoredJournal, env: Env
         journal.state["members"] = dict.fromkeys(journal.members, "Joining")
         return lost
     lost.withheld.update(member for member in gone if member not in view.members)
-    lost.problems += [_problem(b.name, member) for member in gone]
+    lost.problems += [_problem(blueprint.name, member) for member in gone]
     return lost
 
 

@@ -26,9 +26,9 @@ async def parent_facts(context: BackupContext, env: Env) -> ObjectiveFacts:
         points = status.get("restorePoints") or {}
         times = [b["status"].get("restorePoint", {}).get("createdAt") for b in context.own if is_good_backup(b)]
         covered = max(filter(None, map(parse_time, [points.get("coveredUntil"), *times])), default=None)
-        found = sharded_exposure(parts, covered, context.now, points.get("message", ""))
+        combined = sharded_exposure(parts, covered, context.now, points.get("message", ""))
     else:
         links = status.get("topology", {}).get("links") or ()
         lags = [link.get("lagMilliseconds", 0) // 1000 if link["up"] else None for link in links]
-        found = writers_exposure(parts, lags)
-    return replace(objective_facts(context), of_members=found)
+        combined = writers_exposure(parts, lags)
+    return replace(objective_facts(context), of_members=combined)

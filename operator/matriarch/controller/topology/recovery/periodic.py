@@ -7,12 +7,12 @@ records its spec and its active writers when they change. Both have their own qu
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import secrets
 
 import asyncpg
 
 from matriarch.api.cluster.restore_points import RestorePointsStatus
+from matriarch.common.digests import short_digest
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.backup.context import OF_CLUSTER, gather, is_base
@@ -34,6 +34,7 @@ from matriarch.resources.members import members as listed_members
 from matriarch.topology import restore_points
 from matriarch.topology.engine import Members, Operation
 
+_MAX_ERROR_LENGTH = 900  # characters; the whole message must fit in a status field
 KIND = "RestorePoints"  # the kind of a queue key; its name is the parent's
 MANAGER = "matriarch-restore-points"
 OPERATION = Operation("backup", "restore-point")
@@ -51,8 +52,8 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
     cluster = await env.kube.get("DatabaseCluster", key.namespace, key.name)
     if cluster is None or not listed_members(cluster) or cluster["spec"].get("hibernate"):
         return None
-    found = await env.kube.list("DatabaseCluster", key.namespace, {PARENT_LABEL: key.name})
-    statuses = {member["metadata"]["name"]: status_of(member) for member in found}
+    member_clusters = await env.kube.list("DatabaseCluster", key.namespace, {PARENT_LABEL: key.name})
+    statuses = {member["metadata"]["name"]: status_of(member) for member in member_clusters}
     if not any("walArchive" in status for status in statuses.values()):
         return None
     holders = {m["name"]: statuses.get(m["cluster"], {}) for m in listed_members(cluster) if m["state"] != "Joining"}
@@ -66,7 +67,7 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
     except (points.PointLostError, Refused) as error:
         state |= {"pending": None, "digest": None, "message": str(error)}
     except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
-        state["message"] = f"{(safe_error_text(error) or 'A member did not respond')[:900].rstrip('.')}."
+        state["message"] = f"{(safe_error_text(error) or 'A member did not respond')[:_MAX_ERROR_LENGTH].rstrip('.')}."
     state = without_none(state)
     if state != before:
         await apply_status(env, cluster, {"restorePoints": state}, manager=MANAGER, if_same="uid")
@@ -154,4 +155,4 @@ def _new_name(env: Env) -> str:
 
 
 def _digest(*parts: object) -> str:
-    return hashlib.sha256(repr(parts).encode()).hexdigest()[:16]
+    return short_digest(repr(parts))

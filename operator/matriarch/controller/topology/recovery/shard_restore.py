@@ -73,7 +73,7 @@ async def find_shard(restore: Restore, env: Env) -> Shard | None:
     return Shard(parent, match[2], await env.kube.get("DatabaseCluster", namespace, cluster))
 
 
-async def advance(found: Object, restore: Restore, shard: Shard, backup: Object | None, env: Env) -> Verdict:
+async def advance(resource: Object, restore: Restore, shard: Shard, backup: Object | None, env: Env) -> Verdict:
     """Take the next step. Raises Refused."""
     child = await env.kube.get("Restore", shard.namespace, child_name(restore.metadata.name, shard.name))
     if child is not None and not is_owned_by(child, restore.metadata.uid):
@@ -81,19 +81,21 @@ async def advance(found: Object, restore: Restore, shard: Shard, backup: Object 
     if child is not None and (verdict := combine("Restore", [part_of(child, child["metadata"]["name"])])):
         return verdict
     try:
-        verdict = await (_prepare(found, restore, shard, backup, env) if child is None else _rejoin(shard, child, env))
+        verdict = await (
+            _prepare(resource, restore, shard, backup, env) if child is None else _rejoin(shard, child, env)
+        )
     except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
         verdict = Verdict.working("MemberUnreachable", safe_error_text(error) or "A member is slow.")
-    since = datetime.fromisoformat(child["status"]["finishedAt"]) if child else creation_time(found)
+    since = datetime.fromisoformat(child["status"]["finishedAt"]) if child else creation_time(resource)
     if verdict.standing is Readiness.WORKING and env.now() - since > WAIT_LIMIT:
         raise Refused(f"The Restore gave up after an hour. {verdict.message}", reason=verdict.reason)
     return verdict
 
 
-async def _prepare(found: Object, restore: Restore, shard: Shard, backup: Object | None, env: Env) -> Verdict:
+async def _prepare(resource: Object, restore: Restore, shard: Shard, backup: Object | None, env: Env) -> Verdict:
     in_place = restore.spec.in_place
     assert in_place is not None
-    if found["spec"].get("recoveryTarget") not in (None, {"to": "latest"}) or in_place.application_selector:
+    if resource["spec"].get("recoveryTarget") not in (None, {"to": "latest"}) or in_place.application_selector:
         message = "A shard is restored only to the end of its archive: remove recoveryTarget and applicationSelector."
         raise Refused(message, reason="UnsupportedByMode")
     if condition_of(shard.resource, "Available").get("status") == "True" or shard.parent["spec"].get("hibernate"):
@@ -102,7 +104,7 @@ async def _prepare(found: Object, restore: Restore, shard: Shard, backup: Object
     source = await parent_store(restore, backup, env)
     if (source.namespace, source.parent) != (shard.namespace, shard.parent_name):
         raise Refused(f"The source must be a backup of {shard.parent_name}.", reason="UnsupportedByMode")
-    located = await locate(found, source, LocateTask(shard=await _last_position(shard, env)), env)
+    located = await locate(resource, source, LocateTask(shard=await _last_position(shard, env)), env)
     if isinstance(located, Verdict):
         return located
     if not in_place.accept_data_loss:
@@ -117,7 +119,7 @@ async def _prepare(found: Object, restore: Restore, shard: Shard, backup: Object
         return waiting
     part = source.source(located.sources[0])
     await create_if_absent(
-        env, member_restore(found, shard.parent_name, shard.name, part, {"to": "latest"}, source.live)
+        env, member_restore(resource, shard.parent_name, shard.name, part, {"to": "latest"}, source.live)
     )
     return Verdict.working("WaitingForMembers", f"Restoring {shard.cluster}.")
 

@@ -88,14 +88,14 @@ def filter_keys(conditions: Sequence[Comparison]) -> tuple[list[IndexKey], list[
 
 
 def candidates(plan: Plan) -> list[Candidate]:
-    found = []
+    result = []
     all_conditions = list(filter(is_btree_condition, comparisons(plan)))
     all_orders = list(orderings(plan))
     for alias, scan in plan.scans.items():
         conditions = [condition for condition in all_conditions if condition.alias == alias]
         orders = [_forward(keys) for owner, keys in all_orders if owner == alias]
-        found += _candidates_for_scan(scan.table, conditions, orders)
-    return list(dict.fromkeys(found))
+        result += _candidates_for_scan(scan.table, conditions, orders)
+    return list(dict.fromkeys(result))
 
 
 def _candidates_for_scan(table: Table, conditions: list[Comparison], orders: list[list[IndexKey]]) -> list[Candidate]:

@@ -41,13 +41,13 @@ class Probe:
 
     @cached_property
     def candidates(self) -> list[Candidate]:
-        found = candidates(self.plan)
+        plan_candidates = candidates(self.plan)
         if scan := self.plan.scans.get(self.guessed_alias):
             # Any of the scan's conditions may be the selective one, so the index must serve all that it can.
             equal, ranges = filter_keys([c for c in comparisons(self.plan) if c.alias == self.guessed_alias])
             width = min(len(equal) + bool(ranges), 3)
-            return [one for one in found if one.table != scan.table or len(one.keys) >= width]
-        return found
+            return [one for one in plan_candidates if one.table != scan.table or len(one.keys) >= width]
+        return plan_candidates
 
 
 def is_significant(statement: Statement) -> bool:
@@ -91,13 +91,14 @@ async def widest_probes(planner: Planner, probes: Sequence[Probe]) -> list[Probe
     widest = []
     for probe in probes:
         values: dict[str, str] = {}
-        for one in comparisons(probe.plan) if probe.plan.has("Limit") or any(orderings(probe.plan)) else ():
-            is_replaceable = _PARAMETER.fullmatch(one.operand) or _EXCLUDED_LIST.match(one.operand)
-            if is_replaceable and one.kind == "filter" and one.key.is_column:
-                planner.check_time()
-                distribution = await planner.distribution(probe.plan.scans[one.alias], unquote(one.key.expression))
-                if distribution and (value := widest_value(distribution, one.operator)) is not None:
-                    values |= dict.fromkeys(re.findall(r"\$\d+", one.operand), value)
+        if probe.plan.has("Limit") or any(orderings(probe.plan)):
+            for one in comparisons(probe.plan):
+                is_replaceable = _PARAMETER.fullmatch(one.operand) or _EXCLUDED_LIST.match(one.operand)
+                if is_replaceable and one.kind == "filter" and one.key.is_column:
+                    planner.check_time()
+                    distribution = await planner.distribution(probe.plan.scans[one.alias], unquote(one.key.expression))
+                    if distribution and (value := widest_value(distribution, one.operator)) is not None:
+                        values |= dict.fromkeys(re.findall(r"\$\d+", one.operand), value)
         if values and (plan := await planner.explain(text := with_values(probe.text, values), probe.plan.search_path)):
             widest.append(Probe(probe.statement, text, plan))
     return widest

@@ -123,7 +123,7 @@ def _choose_candidates(probes: Sequence[Probe], facts: _Facts, catalog: Catalog)
 def _unchecked_advice(
     untested: Sequence[Probe], estimated: Sequence[Advice], facts: _Facts, catalog: Catalog
 ) -> list[Advice]:
-    found = [
+    advice = [
         replace(one, index=index)
         for probe in untested
         for one in unchecked.filter_advice(probe, catalog)
@@ -134,5 +134,5 @@ def _unchecked_advice(
     solved = {gain.statement.id for one in estimated if not one.objection for gain in one.gains if gain.share >= 0.8}
     for probe in facts.probes:
         if probe.statement.id not in solved:
-            found += unchecked.search_advice(probe, catalog, facts.columns)
-    return unchecked.merge(found)
+            advice += unchecked.search_advice(probe, catalog, facts.columns)
+    return unchecked.merge(advice)

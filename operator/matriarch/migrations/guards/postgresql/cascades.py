@@ -167,12 +167,12 @@ class CascadeWatch:
         drops_others = drops_schema or statement.match(r"DROP (TYPE|DOMAIN|FUNCTION|PROCEDURE)\b")
         names = possible_names(statement.code) if drops_others else set()
         rows = await self._session.fetch(_NAMED_OBJECTS, relations, names, drops_schema)
-        found: set[tuple[int, int]] = set()
-        while added := {(catalog, oid) for catalog, oid in rows} - found:
-            found |= added
+        dependents: set[tuple[int, int]] = set()
+        while added := {(catalog, oid) for catalog, oid in rows} - dependents:
+            dependents |= added
             catalogs, oids = zip(*added, strict=True)
             rows = await self._session.fetch(_DIRECT_DEPENDENTS, catalogs, oids)
-        return [oid for _, oid in found]
+        return [oid for _, oid in dependents]
 
     async def _read_objects(self, among: list[int] | None = None) -> list[_SchemaObject]:
         return [_SchemaObject(*row) for row in await self._session.fetch(_OBJECTS, among)]

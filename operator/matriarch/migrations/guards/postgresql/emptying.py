@@ -151,7 +151,7 @@ class EmptyingCheck:
 
     def _deletes_without_condition(self, oid: int) -> bool:
         data = ExistingData([each.table for each in self._with_root(oid)], "postgresql")
-        return any(found.rule == "delete-without-where" for found in data.apply(self._statements[0], ()))
+        return any(suspicion.rule == "delete-without-where" for suspicion in data.apply(self._statements[0], ()))
 
     def _with_root(self, oid: int) -> list[TableDefinition]:
         table = self._tables[oid]

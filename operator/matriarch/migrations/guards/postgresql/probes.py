@@ -98,10 +98,10 @@ async def _attempt(session: Session) -> AsyncIterator[None]:
 
 async def has_rows(session: Session, oid: int, *, more_than: int = 0, may_lock: bool = False) -> bool:
     """Probe a table. If the role cannot see all of its rows, any page counts as a row."""
-    found = await probe_rows(session, oid, more_than=more_than, may_lock=may_lock)
-    if found is None:
+    result = await probe_rows(session, oid, more_than=more_than, may_lock=may_lock)
+    if result is None:
         return bool(await session.fetchval(f"{_HAS_PAGES} WHERE oid = $1", oid))
-    return found
+    return result
 
 
 async def probe_rows(session: Session, oid: int, *, more_than: int, may_lock: bool) -> bool | None:

@@ -82,7 +82,7 @@ class Reach:
 async def read_reach(session: Session, statements: Sequence[Statement]) -> Reach:
     """Follow one statement, or a run of INSERTs and UPDATEs."""
     first = statements[0]
-    code = ";".join(each.text if each.match(_HAS_BODY) else each.code for each in statements)
+    code = ";".join(statement.text if statement.match(_HAS_BODY) else statement.code for statement in statements)
     if first.match(r"ALTER TABLE\b"):  # It fires no triggers, and queries tables only to check foreign keys.
         reach = await follow_code(session, code, set())
         reach.relations |= await _tables_of_checked_keys(session, first)
@@ -110,12 +110,12 @@ async def follow_code(session: Session, code: str, relations: set[int]) -> Reach
 
 async def with_children(session: Session, oids: Collection[int]) -> set[int]:
     """Add the tables that a write can spread to: partitions, inheriting tables, and those with a foreign key."""
-    found = set(oids)
+    all_oids = set(oids)
     parents = set(oids)
     while parents:
-        parents = {oid for (oid,) in await session.fetch(_CHILDREN, parents)} - found
-        found |= parents
-    return found
+        parents = {oid for (oid,) in await session.fetch(_CHILDREN, parents)} - all_oids
+        all_oids |= parents
+    return all_oids
 
 
 async def _tables_of_checked_keys(session: Session, alter: Statement) -> set[int]:

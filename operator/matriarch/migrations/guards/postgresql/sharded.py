@@ -32,7 +32,7 @@ class ShardedStepGuard(StepGuard):
         oids = self._with_data(self._activity.touched())
         tables = await self._read_with_roots(oids)
         statements = self._step.statements
-        writes = [each for each in statements if not each.match(KEEPS_ROWS)]
+        writes = [statement for statement in statements if not statement.match(KEEPS_ROWS)]
         emptying = EmptyingCheck(self._session, writes or statements, self._activity, tables, transactional=True)
         for oid in oids:
             if oid not in tables:

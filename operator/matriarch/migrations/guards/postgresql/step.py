@@ -226,7 +226,7 @@ class StepGuard:
                 self._check_columns(oid, tables[oid])
                 self._record(oid, await emptying.judge(oid))
             else:
-                self._lose("Table", oid)
+                self._record_loss("Table", oid)
 
     def _with_data(self, oids: set[int]) -> list[int]:
         return sorted(oid for oid in oids if oid in self._existing)
@@ -257,7 +257,7 @@ class StepGuard:
     def _record(self, oid: int, verdict: RowsVerdict) -> None:
         match verdict:
             case RowsVerdict.LOST:
-                self._lose("Rows", oid)
+                self._record_loss("Rows", oid)
             case RowsVerdict.HARMLESSLY_EMPTY:
                 del self._existing[oid]
             case RowsVerdict.DELETED_BY_CONDITION:
@@ -265,7 +265,7 @@ class StepGuard:
                 rows = max(self._activity.change(oid).deleted_in_step, 0) or None
                 self._deploy.emptied[oid] = Loss("Rows", self._activity.original[oid].table.label, rows=rows)
 
-    def _lose(self, kind: LossKind, oid: int) -> None:
+    def _record_loss(self, kind: LossKind, oid: int) -> None:
         """The loss of a partition is one of rows of its table."""
         del self._existing[oid]
         own = self._activity.original[oid].table.label

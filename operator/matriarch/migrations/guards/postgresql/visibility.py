@@ -158,14 +158,15 @@ class RowVisibility:
             return set()
         if requested := await self._requested_rows():
             return set(reached) if requested == "tenant" else set()
-        found = set()
-        for oid, name in reached.items() if reach.has(r"\bLOOP\b") else ():
-            for setting in (await read_policies(self._session, oid)).settings:
-                loop = rf"(?is)\bLOOP\b[^;]*{_SETS_TENANT.format(re.escape(setting))}.*?\bEND\s+LOOP\b"
-                outside, count = re.subn(loop, "", reach.code)
-                if count and fold(name) not in possible_names(outside):
-                    found.add(oid)
-        return found
+        filtered = set()
+        if reach.has(r"\bLOOP\b"):
+            for oid, name in reached.items():
+                for setting in (await read_policies(self._session, oid)).settings:
+                    loop = rf"(?is)\bLOOP\b[^;]*{_SETS_TENANT.format(re.escape(setting))}.*?\bEND\s+LOOP\b"
+                    outside, count = re.subn(loop, "", reach.code)
+                    if count and fold(name) not in possible_names(outside):
+                        filtered.add(oid)
+        return filtered
 
     async def _limited_to_tenant(self, reach: Reach, statement: Statement, lifted: set[int]) -> set[int]:
         """Return the tables whose policies must apply, because the step has selected one of several tenants.
@@ -173,11 +174,11 @@ class RowVisibility:
         Raises StepError if the tenant may just be left over from a loop or an earlier step.
         """
         session = self._session
-        found = set[int]()
+        limited = set[int]()
         if not lifted or statement.match(r"ALTER\b|CREATE (OR REPLACE )?(FUNCTION|PROCEDURE)\b"):
-            return found
+            return limited
         if await self._requested_rows() == "all":
-            return found
+            return limited
         for oid, name in (await self._reached(reach, lifted)).items():
             policies = await read_policies(session, oid)
             if policies.allow_all or not _relies_on_policies(reach, name, policies.columns):
@@ -196,12 +197,12 @@ class RowVisibility:
                         "SET matriarch.rows = 'tenant' before it to apply the policies, or SET matriarch.rows = 'all'",
                         statement.line,
                     )
-                found.add(oid)
+                limited.add(oid)
                 self._warnings.append(
                     f"Line {statement.line}: {setting} is set, so the statement saw only that tenant's rows of {name}. "
                     "State what is meant with SET matriarch.rows = 'tenant' or 'all'."
                 )
-        return found
+        return limited
 
     async def _lift(self, tables: Sequence[FilteredTable]) -> None:
         if oids := {table.oid for table in tables}:

@@ -46,12 +46,12 @@ def name_read_as_string(connection: apsw.Connection, statement: Statement) -> st
     for option in _QUOTED_STRINGS:
         connection.config(option, 0)
     try:
-        found = _QUOTED_STRING_ERROR.search(_compile_error(connection, statement))
+        match = _QUOTED_STRING_ERROR.search(_compile_error(connection, statement))
     finally:
         for option in _QUOTED_STRINGS:
             connection.config(option, 1)
     # A name in an existing trigger or view is not the migration's mistake.
-    return found[1] if found and quote(found[1]) in statement.text else None
+    return match[1] if match and quote(match[1]) in statement.text else None
 
 
 def _compile_error(connection: apsw.Connection, statement: Statement) -> str:

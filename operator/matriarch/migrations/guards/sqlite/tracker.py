@@ -44,13 +44,13 @@ class LineageTracker:
     def watch(self, names: Iterable[str]) -> dict[str, Lineage]:
         """Follow these tables with all their present columns. Those that are followed already keep their IDs."""
         known = {lineage.current.location: lineage for lineage in self._lineages.by_id.values()}
-        found = {name: known.get(("main", fold(name))) or self._new_lineage(name) for name in names}
-        for name, lineage in found.items():
+        lineages = {name: known.get(("main", fold(name))) or self._new_lineage(name) for name in names}
+        for name, lineage in lineages.items():
             lineage.label = name
             lineage.copies = [lineage.current]
             self._add_present_columns(lineage)
-        self._lineages = Lineages(found.values())
-        return found
+        self._lineages = Lineages(lineages.values())
+        return lineages
 
     def _new_lineage(self, name: str) -> Lineage:
         original = TableCopy(("main", fold(name)), {})
@@ -70,8 +70,8 @@ class LineageTracker:
             copy = lineage.current
             labels = lineage.column_labels
             if fold(lineage.label) != copy.location[1]:
-                found = tables.read_spelling(self.connection, copy.location[1])
-                lineage.label = found or lineage.label
+                spelling = tables.read_spelling(self.connection, copy.location[1])
+                lineage.label = spelling or lineage.label
             if renamed := {name: n for n, name in copy.columns.items() if name and fold(labels.get(n)) != name}:
                 labels |= {renamed[fold(c)]: c for c in self._columns(copy.location) if fold(c) in renamed}
 
@@ -173,7 +173,7 @@ class LineageTracker:
     def _is_targeted(self, name: str, access: Access, statement: Statement) -> bool:
         triggers = [str(sql) for trigger, sql in self.connection.execute(_TRIGGERS) if trigger in access.triggers]
         used = {location[1].lower(): location for location in (*access.reads, *access.writes)}
-        columns = {table: found for table in used if (found := [c.lower() for c in self._columns(used[table])])}
+        columns = {table: names for table in used if (names := [c.lower() for c in self._columns(used[table])])}
         deletes = find_deletes("\n;".join([statement.text, *triggers]), "sqlite", columns)
         return bool(deletes) and all(
             table != name and table in used and self._has_rows(TableCopy(used[table], {}))

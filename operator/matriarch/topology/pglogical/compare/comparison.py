@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Literal
 
-from matriarch.jobs.comparison_spec import MOST_FINDINGS, Comparison, Finding
+from matriarch.jobs.comparison_spec import MAX_FINDINGS, Comparison, Finding
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.compare import rows
 from matriarch.topology.pglogical.compare.rows import Versions, await_delivery, differing_rows, differs, read_versions
@@ -20,8 +20,8 @@ from matriarch.topology.pglogical.compare.tables import ComparedTable, Key, Orph
 
 log = logging.getLogger(__name__)
 
-MOST_READS = 10
-MOST_MISSING_PARENTS = 10_000  # for each foreign key and writer
+MAX_READS = 10
+MAX_MISSING_PARENTS = 10_000  # for each foreign key and writer
 
 
 def judge(reads: Sequence[Versions]) -> Literal["equal", "divergent", "unknown"]:
@@ -30,7 +30,7 @@ def judge(reads: Sequence[Versions]) -> Literal["equal", "divergent", "unknown"]
         return "equal"
     if len(reads) >= 3 and reads[-1] == reads[-2] == reads[-3]:
         return "divergent"
-    if len(reads) < MOST_READS:
+    if len(reads) < MAX_READS:
         return "unknown"
     # The row keeps changing. Every update replaces it on the other writers, unless they lack it.
     absences = {tuple(version is None for version in read) for read in reads}
@@ -56,14 +56,15 @@ async def compare(sessions: Mapping[str, Connection]) -> Comparison:
             if lacking[name]
         ]
     divergent_tables = len({finding.table for finding in findings})
-    for key in await read_orphan_checks(next(iter(sessions.values()))) if not unlike else ():
-        counts = {name: await _count_orphans(sessions, name, key) for name in sessions}
-        orphaned += max(counts.values())
-        findings += [
-            Finding(table=key.table, type="Orphaned", writer=name, constraint=key.name, rows=count)
-            for name, count in counts.items()
-            if count
-        ]
+    if not unlike:
+        for key in await read_orphan_checks(next(iter(sessions.values()))):
+            counts = {name: await _count_orphans(sessions, name, key) for name in sessions}
+            orphaned += max(counts.values())
+            findings += [
+                Finding(table=key.table, type="Orphaned", writer=name, constraint=key.name, rows=count)
+                for name, count in counts.items()
+                if count
+            ]
     for finding in findings:
         log.warning("%s", finding)
     return Comparison(
@@ -71,7 +72,7 @@ async def compare(sessions: Mapping[str, Connection]) -> Comparison:
         divergent_tables=divergent_tables,
         divergent_rows=divergent,
         orphaned_rows=orphaned,
-        findings=tuple(findings[:MOST_FINDINGS]),
+        findings=tuple(findings[:MAX_FINDINGS]),
     )
 
 
@@ -95,15 +96,15 @@ async def _confirm(
         await await_delivery(sessions)
         for start in range(0, len(keys), rows.BATCH_ROWS):
             batch = keys[start : start + rows.BATCH_ROWS]
-            found = await read_versions(list(sessions.values()), table, table.among(batch))
+            current = await read_versions(list(sessions.values()), table, table.among(batch))
             for key in batch:
-                suspects[key].append(found.get(key, (None,) * len(sessions)))
+                suspects[key].append(current.get(key, (None,) * len(sessions)))
     return [reads[-1] for reads in suspects.values() if judge(reads) == "divergent"]
 
 
 async def _count_orphans(sessions: Mapping[str, Connection], name: str, key: OrphanCheck) -> int:
     """Count the rows whose parent is still missing after the links have delivered."""
-    query = f"{key.orphans} LIMIT {MOST_MISSING_PARENTS}"
+    query = f"{key.orphans} LIMIT {MAX_MISSING_PARENTS}"
     before = Counter({row[0]: row[1] for row in await sessions[name].fetch(query)})
     if not before:
         return 0

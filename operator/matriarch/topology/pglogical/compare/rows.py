@@ -47,9 +47,9 @@ async def differing_rows(sessions: Sequence[Connection], table: ComparedTable) -
         condition = table.between(after, last)
         query = f"SELECT count(*), sum({table.row_hash}) FROM {table.sql} WHERE {condition}"
         if len({tuple(rows[0]) for rows in await _fetch_all(sessions, query)}) > 1:
-            found = [item for item in (await read_versions(sessions, table, condition)).items() if differs(item[1])]
-            for start in range(0, len(found), BATCH_ROWS):
-                yield dict(found[start : start + BATCH_ROWS])
+            differing = [item for item in (await read_versions(sessions, table, condition)).items() if differs(item[1])]
+            for start in range(0, len(differing), BATCH_ROWS):
+                yield dict(differing[start : start + BATCH_ROWS])
         if last is None:
             return
         after = last

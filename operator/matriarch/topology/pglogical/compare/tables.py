@@ -84,20 +84,20 @@ def _row(key: Key) -> str:
 
 async def read_tables(sessions: Mapping[str, Connection]) -> tuple[list[ComparedTable], list[str]]:
     """Set the sessions up. Return the tables that are defined alike on all writers, and the labels of the others."""
-    found = []
+    compared = []
     for session in sessions.values():
         await session.execute(_SETTINGS)
         tables = await catalog.read_tables(session, _REPLICATED)
         keys = await read_keys(session, (table.oid for table in tables))
-        found.append(
+        compared.append(
             {
                 _describe(t, key)
                 for t in tables
                 if (key := replica_identity_key(t, keys[t.oid]) or primary_key(keys[t.oid]))
             }
         )
-    alike = set.intersection(*found)
-    return sorted(alike, key=lambda table: table.label), sorted({table.label for table in set.union(*found) - alike})
+    alike = set.intersection(*compared)
+    return sorted(alike, key=lambda table: table.label), sorted({table.label for table in set.union(*compared) - alike})
 
 
 def _describe(table: catalog.Table, key: UniqueKey) -> ComparedTable:

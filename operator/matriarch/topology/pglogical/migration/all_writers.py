@@ -290,7 +290,7 @@ class AllWriters(PostgresDatabase):
         settings = self._table_settings
         oid = await self._session.fetchval("SELECT $1::text::regclass::oid", table)
         query = "SELECT schema, name FROM matriarch.tables() WHERE id = $1::oid AND NOT has_setting"
-        if (found := await self._writers[0].admin.fetchrow(query, oid)) is None:
+        if (row := await self._writers[0].admin.fetchrow(query, oid)) is None:
             return settings
         if settings.default_home is None:
             message = (
@@ -298,7 +298,7 @@ class AllWriters(PostgresDatabase):
                 "spec.replication.multiPrimary.homeWriter, or give the table a setting in multiPrimary.tables"
             )
             raise StepError(MigrationReason.DATABASE_REFUSED, message, line)
-        return replace(settings, tables=(*settings.tables, {**dict(found), "home_writer": settings.default_home}))
+        return replace(settings, tables=(*settings.tables, {**dict(row), "home_writer": settings.default_home}))
 
 
 async def _gather(calls: Iterable[Awaitable[_T]]) -> list[_T]:

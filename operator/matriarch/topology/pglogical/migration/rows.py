@@ -44,8 +44,8 @@ SELECT format('%s %I', kind, name), CASE mode WHEN 'A' THEN 'ALWAYS' ELSE 'REPLI
 async def read_buckets(session: Session, table: str) -> Buckets:
     hashes = f"SELECT {_HASH} AS hash FROM ONLY {table} t OFFSET 0"
     async with all_rows_visible(session, [(await resolve_table(session, table)).oid]):
-        found = await session.fetch(f"SELECT hash & {_MASK}, (count(*), sum(hash))::text FROM ({hashes}) h GROUP BY 1")
-    return {row[0]: row[1] for row in found}
+        rows = await session.fetch(f"SELECT hash & {_MASK}, (count(*), sum(hash))::text FROM ({hashes}) h GROUP BY 1")
+    return {row[0]: row[1] for row in rows}
 
 
 def digest(buckets: Buckets) -> str:

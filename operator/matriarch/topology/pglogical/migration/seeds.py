@@ -27,8 +27,9 @@ _IS_UNUSED = "SELECT matriarch.is_unused(seqrelid, $2) FROM pg_sequence WHERE se
 async def find_seeds(admins: Sequence[Connection], step: StatementGroup) -> list[Seed]:
     text = " ".join(statement.text for statement in step.statements if not statement.match(_DRAWS_NOTHING))
     seeds = []
-    for name, increment, value in await admins[0].fetch(_NAMED, text) if text else ():
-        unused = [await admin.fetchval(_IS_UNUSED, name, value) for admin in admins]
-        if all(unused):
-            seeds.append((name, increment, int(value)))
+    if text:
+        for name, increment, value in await admins[0].fetch(_NAMED, text):
+            unused = [await admin.fetchval(_IS_UNUSED, name, value) for admin in admins]
+            if all(unused):
+                seeds.append((name, increment, int(value)))
     return seeds

@@ -48,7 +48,7 @@ def test_full_queue_blocks_the_producer() -> None:
     assert begun.wait(10)
     feeder.join(0.2)
     assert feeder.is_alive()
-    assert len(fed) <= background_writer._PIECES + 1
+    assert len(fed) <= background_writer._MAX_QUEUED_PIECES + 1
     go.set()
     feeder.join(10)
     writer.finish()

@@ -19,7 +19,7 @@ _PIECE = re.compile(rb"COPY (\w+) FROM stdin;\n((?:[^\\\n]*\n)*)\\\.\n\n\n")
 
 @pytest.fixture(autouse=True)
 def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(copy_interleave, "PIECE", 20)
+    monkeypatch.setattr(copy_interleave, "BUFFER_BYTES", 20)
 
 
 def read(text: bytes) -> dict[str, bytes]:

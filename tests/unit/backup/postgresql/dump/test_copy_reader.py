@@ -60,7 +60,7 @@ def read(raw: bytes, cuts: Sequence[int], take: Callable[[bytes], None], checksu
 
 @pytest.fixture(autouse=True)
 def no_sleep(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(copy_reader, "_NAP", 0)
+    monkeypatch.setattr(copy_reader, "_READ_DELAY", 0)
 
 
 def checksum_matches(checksum: RowChecksum, rows: Sequence[bytes]) -> bool:
@@ -89,17 +89,25 @@ def test_rows_survive_a_split_at_every_offset() -> None:
 
 
 def test_a_row_may_be_longer_than_the_buffer() -> None:
-    rows = [b"a\n", b"x" * (3 * copy_reader._BUFFER + 17) + b"\n", b"b\n"]
+    rows = [b"a\n", b"x" * (3 * copy_reader._BUFFER_BYTES + 17) + b"\n", b"b\n"]
     received: list[bytes] = []
     checksum = RowChecksum()
     read(copy_response(rows), [], received.append, checksum)
     assert b"".join(received) == b"".join(rows)
-    assert max(map(len, received)) <= copy_reader._BUFFER
+    assert max(map(len, received)) <= copy_reader._BUFFER_BYTES
     assert checksum_matches(checksum, rows)
 
 
 @pytest.mark.parametrize(
-    "size", [LONG - 1, LONG, LONG + 1, copy_reader._LARGE - 5, copy_reader._LARGE, copy_reader._BUFFER]
+    "size",
+    [
+        LONG - 1,
+        LONG,
+        LONG + 1,
+        copy_reader._LARGE_ROW_BYTES - 5,
+        copy_reader._LARGE_ROW_BYTES,
+        copy_reader._BUFFER_BYTES,
+    ],
 )
 def test_rows_of_every_size_are_checksummed(size: int) -> None:
     rows = [b"a\n", *[b"x" * (size - 1) + b"\n"] * 5, b"\n"]
@@ -118,14 +126,14 @@ def test_rows_that_resemble_copy_syntax_are_data() -> None:
     assert checksum_matches(checksum, rows)
 
 
-@pytest.mark.parametrize("row", [b"no end", b"two\nlines\n", b"x" * copy_reader._BUFFER])
+@pytest.mark.parametrize("row", [b"no end", b"two\nlines\n", b"x" * copy_reader._BUFFER_BYTES])
 def test_row_that_is_not_exactly_one_line_fails(row: bytes) -> None:
     with pytest.raises(ConnectionError, match="a row without a final newline"):
         read(copy_response([b"a\n", row, b"b\n"]), [], lambda _: None)
 
 
 def test_empty_data_message_and_large_notice_are_skipped() -> None:
-    raw = message(b"H") + message(b"d") + message(b"N", b"x" * (copy_reader._BUFFER // 2)) + message(b"d", b"r\n")
+    raw = message(b"H") + message(b"d") + message(b"N", b"x" * (copy_reader._BUFFER_BYTES // 2)) + message(b"d", b"r\n")
     received: list[bytes] = []
     read(raw + message(b"C", TAG) + message(b"Z", READY), [], received.append)
     assert received == [b"r\n"]

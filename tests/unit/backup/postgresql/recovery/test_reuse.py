@@ -21,7 +21,7 @@ from matriarch.backup.postgresql.basebackup.objects import Sealing
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
 from matriarch.backup.postgresql.recovery.file_writer import Writer
 from matriarch.backup.postgresql.recovery.merge import Destination, SourcePack, Span, spans
-from matriarch.backup.postgresql.recovery.reuse import CLONE, check_directories, copy_pack, opened, parts
+from matriarch.backup.postgresql.recovery.reuse import MIN_CLONE_BYTES, check_directories, copy_pack, opened, parts
 from matriarch.common.errors import Refused
 
 SEALING = Sealing(backup_id="x", origin=None, dek=None, encryption=None)  # type: ignore[arg-type]  # nothing is opened
@@ -285,7 +285,7 @@ def test_parts_cover_the_piece_in_order(drawn: set[int], gap: int, block: int, d
         assert span.offset == pages[first] * PAGE + span.at % PAGE
         at += span.size
         if part.clone:
-            assert span.size >= CLONE
+            assert span.size >= MIN_CLONE_BYTES
             assert span.offset % block == span.size % block == 0
     assert at == piece.size
     if any(part.clone for part in found):

@@ -29,7 +29,7 @@ from tests.unit.support.archive_world import KEY, SYSTEM, DataFolder, MemoryStor
 
 @pytest.fixture(autouse=True)
 def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "LOOK_EVERY", 0.05)
+    monkeypatch.setattr(module, "POLL_INTERVAL", 0.05)
     monkeypatch.setattr(module, "RESCAN_AFTER", 0.01)
     monkeypatch.setattr(Backoff, "longer", lambda self, now, **_: Backoff(self.failures + 1, now + 0.02))
 
@@ -307,7 +307,7 @@ async def test_replica_uploads_file_that_primary_never_stores(tmp_path: Path) ->
     store = MemoryStore()
     old = data.finish(1, 1)
     new = data.finish(1, 2)
-    before = time.time() - module.STORES_ITSELF - 10
+    before = time.time() - module.REPLICA_UPLOAD_DELAY - 10
     os.utime(data.status / f"{old}.ready", (before, before))
     async with running(data, store, leads=False) as archiver:
         assert await push(archiver, data, old) == "ok"
@@ -324,7 +324,7 @@ async def test_segment_with_timeline_switch_waits_for_its_continuation(
     The bytes after the switch are arbitrary: the old primary may have stored a full segment, and each replica has
     different leftovers.
     """
-    monkeypatch.setattr(module, "STORES_ITSELF", 0.0)
+    monkeypatch.setattr(module, "REPLICA_UPLOAD_DELAY", 0.0)
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     before = data.finish(1, 2, fill=b"same")
@@ -355,7 +355,7 @@ async def test_segment_whose_continuation_predates_archive_is_stored_as_partial(
     data.write("00000002.history", b"1\t0/3800000\tpromoted\n")
     async with running(data, store, patience=0.3) as archiver:
         assert await push(archiver, data, left) == "no"
-    before = time.time() - module.NEVER_COMES - 10
+    before = time.time() - module.NEXT_TIMELINE_TIMEOUT - 10
     os.utime(data.status / f"{left}.ready", (before, before))
     async with running(data, store) as archiver:
         assert await push(archiver, data, left) == "ok"

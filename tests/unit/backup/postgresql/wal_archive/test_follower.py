@@ -49,8 +49,8 @@ def source() -> Source:
 @pytest.fixture
 def follower(source: Source, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ArchiveFollower:
     """A follower that does not pause between polls."""
-    monkeypatch.setattr(module, "LINE_EVERY", 0.0)
-    monkeypatch.setattr(module, "LONGEST_PAUSE", 0.0)
+    monkeypatch.setattr(module, "HISTORY_INTERVAL", 0.0)
+    monkeypatch.setattr(module, "MAX_PAUSE", 0.0)
     return ArchiveFollower(lambda: source.repository, lambda: SYSTEM, tmp_path / "spool", prefetch=0)
 
 
@@ -177,7 +177,7 @@ async def test_refusal_is_distinguished_from_outage(
     assert (report.error, report.refused) == ("the key is wrong", True)
     since = follower._errors["file"][1]
     monkeypatch.undo()
-    follower._looked = -module.LINE_EVERY
+    follower._history_read_at = -module.HISTORY_INTERVAL
     source.store.faults = [True] * 3
     assert not await serves(follower, name_of(1, 5))
     report = await follower.report()
@@ -203,7 +203,7 @@ async def test_timeline_switch_is_not_reported_as_end_of_archive(source: Source,
 
 
 async def test_a_key_that_was_corrected_is_read_again(source: Source, tmp_path: Path, monkeypatch: Any) -> None:
-    monkeypatch.setattr(module, "LINE_EVERY", 0.0)
+    monkeypatch.setattr(module, "HISTORY_INTERVAL", 0.0)
     source.add_segments(1, 5)
     repositories = [wal_repository(source.store, keys=()), source.repository]
     follower = ArchiveFollower(lambda: repositories.pop(0), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
@@ -247,10 +247,11 @@ def test_history_of_first_timeline_contains_no_other_timeline() -> None:
         (FollowerProgress(streams=False, asked=61.0, failing=1e9), False),  # the archive was lost with the source
         (FollowerProgress(streams=False, asked=1e6, failing=1.0), True),  # the store may recover
         (FollowerProgress(streams=False, asked=1e6), True),  # a long backlog remains
+        # An archive that refuses access is not lost.
         (
             FollowerProgress(streams=False, asked=1e6, failing=1e6, refusal="wrong key"),
             True,
-        ),  # an archive that refuses access is not lost
+        ),
         (FollowerProgress(streams=True, asked=0.0, failing=1e6, refusal="wrong key"), False),
         (FollowerProgress(streams=False, asked=1e6, diverged=True), True),
         (FollowerProgress(streams=False, asked=1e6, failing=1e6, diverged=True), False),

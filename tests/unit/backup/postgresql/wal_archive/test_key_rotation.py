@@ -60,7 +60,7 @@ def test_parent_of_cluster_folder_is_refused(tmp_path: Path) -> None:
     above = LocalDirectory(LocalStore(path=str(tmp_path / "above")))
     for check_only in (False, True):
         with pytest.raises(Refused, match=r"not a cluster's directory.*orders-1"):
-            key_rotation.rotate(above, [] if check_only else [KEY], NEW, look=check_only)
+            key_rotation.rotate(above, [] if check_only else [KEY], NEW, check_only=check_only)
     with pytest.raises(Refused, match="not a cluster's directory"):
         list(key_rotation.list_data_keys(above))
 
@@ -71,7 +71,7 @@ def test_rotation_covers_all_objects_and_resumes_after_crashes(store: LocalDirec
     for n, one in enumerate(name, 1):
         wal_repository(store, KEY, day=n // 2).put(one, wal(1, n, system=int(SYSTEM)))
     before = {key: store.get(key) for key in files(store)}
-    assert all(h.error for h in key_rotation.rotate(store, [], NEW, look=True))
+    assert all(h.error for h in key_rotation.rotate(store, [], NEW, check_only=True))
     runs = 0
     while True:
         try:

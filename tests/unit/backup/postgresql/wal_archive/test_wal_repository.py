@@ -46,10 +46,11 @@ def test_files_round_trip(keys: tuple[Kek, ...]) -> None:
 
 def test_repeated_upload_succeeds_only_with_same_content(keys: tuple[Kek, ...]) -> None:
     store = MemoryStore()
+    # Another process, another data key.
     first, later = (
         wal_repository(store, keys=keys),
         wal_repository(store, keys=keys),
-    )  # another process, another data key
+    )
     first.put(NAME, DATA)
     before = dict(store.objects)
     assert later.put(NAME, DATA) == 0

@@ -94,7 +94,7 @@ async def test_ca_rotation_preserves_saved_passwords() -> None:
     world = World()
     world.put(APP, password="chosen")
     await world.do(KeepPasswords())
-    assert certificates.authority_after(CaRotationStep.PREPARE, world.view, NOW)["app.password"] == "chosen"
+    assert certificates.next_ca_secret(CaRotationStep.PREPARE, world.view, NOW)["app.password"] == "chosen"
 
 
 async def test_password_is_generated_but_not_saved_without_ca_secret() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.cluster.objects.drift import comparable, has_stale_pooler_entries, is_there
+from matriarch.controller.cluster.objects.drift import comparable, has_stale_pooler_entries, is_subset
 
 OWNER = {"uid": "1", "kind": "DatabaseCluster"}
 OTHER = {"uid": "2", "kind": "Restore"}
@@ -28,7 +28,7 @@ OTHER = {"uid": "2", "kind": "Restore"}
     ],
 )
 def test_only_desired_fields_are_compared(desired: Any, found: Any, same: bool) -> None:
-    assert is_there(desired, found) is same
+    assert is_subset(desired, found) is same
 
 
 def test_deployment_resources_are_compared_only_by_hash() -> None:

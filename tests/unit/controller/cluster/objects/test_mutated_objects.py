@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.controller.cluster.objects.mutated_objects import LASTS, MutatedObjects
+from matriarch.controller.cluster.objects.mutated_objects import CACHE_TTL, MutatedObjects
 
 
 def deployment(image: str, **more: Any) -> dict[str, Any]:
@@ -54,7 +54,7 @@ def test_expected_mutation_expires_in_case_webhook_was_removed() -> None:
     desired = deployment("postgres")
     mutated = deployment("mirror/postgres")
     rewritten.applied(desired, mutated, NOW)
-    assert rewritten.expected(desired, mutated, NOW + LASTS - timedelta(seconds=1))
-    assert not rewritten.expected(desired, mutated, NOW + LASTS)
-    rewritten.applied(desired, mutated, NOW + LASTS)
-    assert rewritten.expected(desired, mutated, NOW + LASTS)
+    assert rewritten.expected(desired, mutated, NOW + CACHE_TTL - timedelta(seconds=1))
+    assert not rewritten.expected(desired, mutated, NOW + CACHE_TTL)
+    rewritten.applied(desired, mutated, NOW + CACHE_TTL)
+    assert rewritten.expected(desired, mutated, NOW + CACHE_TTL)

@@ -9,12 +9,12 @@ from pathlib import Path
 
 from model.replay import Entry, entry_of, replay
 
-SHOWN = 3
+MAX_FINDINGS = 3
 """Maximum findings per report. Later violations usually follow from the first."""
 
 
 @dataclass(frozen=True, slots=True)
-class Replayed:
+class ReplayResult:
     """The result of a replay. `broken` lists violations, and `missing` the checks prevented by lost log lines."""
 
     transitions: int
@@ -22,30 +22,30 @@ class Replayed:
     missing: tuple[str, ...] = ()
 
 
-def replayed(logs: Path, since: datetime) -> Replayed:
+def replay_logs(logs: Path, since: datetime) -> ReplayResult:
     """Check the transitions logged after `since`, in a folder of container logs in the kubelet's format.
 
     Earlier lines only give each member's initial state, because older logs are incomplete.
     """
-    found: list[tuple[datetime, Entry]] = []
+    entries: list[tuple[datetime, Entry]] = []
     missing = []
     for path in sorted(logs.glob("*.log")):
         with path.open(errors="replace") as lines:
             for number, text in enumerate(lines, start=1):
                 try:
                     if entry := entry_of(path.name, number, text):
-                        found.append((_time(text), entry))
+                        entries.append((_time(text), entry))
                 except ValueError as e:
                     missing.append(f"a line that can't be read: {e}")
-    found.sort(key=lambda pair: pair[0])  # a single host clock, so the order holds across containers
-    fresh = {entry: None for time, entry in found if time >= since}
+    entries.sort(key=lambda pair: pair[0])  # a single host clock, so the order holds across containers
+    fresh = {entry: None for time, entry in entries if time >= since}
     active = {entry.line.member for entry in fresh}
-    before = {entry.line.member: entry for time, entry in found if time < since}
+    before = {entry.line.member: entry for time, entry in entries if time < since}
     findings = [f for f in replay([*(e for m, e in before.items() if m in active), *fresh]) if f.entry in fresh]
     missing += [str(f) for f in findings if f.missing]
     if not fresh:
         missing.append("no transition was logged at all")
-    return Replayed(len(fresh), _truncated(str(f) for f in findings if not f.missing), _truncated(missing))
+    return ReplayResult(len(fresh), _truncated(str(f) for f in findings if not f.missing), _truncated(missing))
 
 
 def _time(text: str) -> datetime:
@@ -55,5 +55,5 @@ def _time(text: str) -> datetime:
 
 def _truncated(texts: Iterable[str]) -> tuple[str, ...]:
     everything = list(texts)
-    more = (f"and {len(everything) - SHOWN} more",) if len(everything) > SHOWN else ()
-    return (*everything[:SHOWN], *more)
+    more = (f"and {len(everything) - MAX_FINDINGS} more",) if len(everything) > MAX_FINDINGS else ()
+    return (*everything[:MAX_FINDINGS], *more)

@@ -28,7 +28,7 @@ from dev.kubebox import cluster as lifecycle
 from dev.kubebox import slow_api, slowness
 
 FILL = "fault-fill"  # on a volume, beside what the instance keeps there
-Pick = Callable[[list[Process]], list[Process]]
+ProcessSelector = Callable[[list[Process]], list[Process]]
 _BACKEND = re.compile(r"postgres: \S+: (?!walsender)\S+ \S+ [0-9a-f.:]+\(\d+\)")
 
 
@@ -44,7 +44,7 @@ def postmaster(found: list[Process]) -> list[Process]:
     return [p for p in of_postgres if p.parent not in pids]
 
 
-def titled(*words: str) -> Pick:
+def by_title(*words: str) -> ProcessSelector:
     """Return a selector for processes whose title contains one of `words`."""
     return lambda found: [p for p in found if any(word in p.command for word in words)]
 
@@ -62,7 +62,7 @@ def send(targets: Iterable[Process], sign: signal.Signals) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class InstanceLocation:
     """One instance: its pod, its node, and the folder of its volume on this machine (None where it is elsewhere)."""
 
     instance: str
@@ -85,28 +85,28 @@ class Place:
         return self.volume
 
 
-def locate(cluster: Contender, instance: str) -> Place:
+def locate(cluster: Contender, instance: str) -> InstanceLocation:
     """Find an instance's Pod, node and data volume."""
     pod = cluster.pod(instance)
     claims = [v["persistentVolumeClaim"]["claimName"] for v in pod["spec"]["volumes"] if "persistentVolumeClaim" in v]
     name = cluster.kubectl.need("persistentvolumeclaim", claims[0], cluster.namespace)["spec"].get("volumeName")
     volume = cluster.kubectl.get("persistentvolume", name) if name else None
     path = (volume or {}).get("spec", {}).get("local", {}).get("path")
-    return Place(instance, pod["metadata"]["uid"], pod["spec"]["nodeName"], Path(path) if path else None)
+    return InstanceLocation(instance, pod["metadata"]["uid"], pod["spec"]["nodeName"], Path(path) if path else None)
 
 
 @dataclass(frozen=True, slots=True)
-class Scene:
+class ClusterSnapshot:
     """A snapshot of the cluster's topology."""
 
     cluster: Cluster
     nodes: Nodes
     primary: str
-    places: dict[str, Place]
+    places: dict[str, InstanceLocation]
     operators: tuple[str, ...]  # uids of the operator's pods
 
     @classmethod
-    def look(cls, cluster: Cluster, nodes: Nodes) -> Scene:
+    def take(cls, cluster: Cluster, nodes: Nodes) -> ClusterSnapshot:
         """Take a snapshot.
 
         The primary comes from the Lease, since the status may lag. Raises DevError if a Pod is missing.
@@ -116,7 +116,7 @@ class Scene:
         operators = tuple(p["metadata"]["uid"] for p in cluster.kubectl.list("pod", NAMESPACE, OPERATOR))
         return cls(cluster, nodes, primary, places, operators)
 
-    def named(self, role: str) -> list[Place]:
+    def named(self, role: str) -> list[InstanceLocation]:
         """The instances of a role, by name."""
         return [p for name, p in sorted(self.places.items()) if (name == self.primary) == (role == "primary")]
 
@@ -145,7 +145,7 @@ def heal_everything(kubectl: Kubectl, nodes: Nodes) -> None:
         nodes.heal(node.name)
     slow_api.reset(nodes.cluster)
     slowness.reset(nodes.cluster)
-    clock.right(nodes.cluster.run)
+    clock.reset_offsets(nodes.cluster.run)
     if (nodes.cluster.folder / "s3").is_dir():
         nodes.s3().thaw()
     for pod in kubectl.list("pod"):
@@ -156,9 +156,10 @@ def heal_everything(kubectl: Kubectl, nodes: Nodes) -> None:
             (volume / name).unlink(missing_ok=True)
 
 
-def revive(name: str) -> None:
+def clear_faults(name: str) -> None:
     """Remove faults from the named local Kubernetes, if it exists, so that it is not replaced or skipped as broken."""
-    with contextlib.suppress(DevError, OSError), lifecycle.whole(name) as cluster:  # what cannot be healed is broken
+    # What cannot be healed is broken.
+    with contextlib.suppress(DevError, OSError), lifecycle.running_cluster(name) as cluster:
         if cluster is not None:
             heal_everything(Kubectl(cluster.kubeconfig), Nodes(cluster))
             wait(f"Kubernetes `{name}` as it was", lambda: lifecycle.healthy(cluster) or None, timeout=60)

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.common.contender import Contender
-from bench.history.lawful import Replayed, replayed
+from bench.history.replay import ReplayResult, replay_logs
 from dev.clients.dump import dump
 from dev.clusters.install import NAMESPACE
 from dev.host import DevError
@@ -42,10 +42,10 @@ class PodLogs:
         self._stop.set()
         self._thread.join(timeout=10)
 
-    def replayed(self) -> Replayed:
+    def replayed(self) -> ReplayResult:
         """Check the transitions logged since this object was created against the protocol."""
         self._scan()
-        return replayed(self._folder, self._since)
+        return replay_logs(self._folder, self._since)
 
     def _run(self) -> None:
         while not self._stop.wait(1.0):
@@ -70,7 +70,7 @@ class PodLogs:
             shutil.copyfile(path, target)
 
 
-def evidence(cluster: Contender, folder: Path) -> None:
+def save_evidence(cluster: Contender, folder: Path) -> None:
     """Save the current resources, Lease, events and logs next to the history in `folder`."""
     try:
         dump(cluster.kubectl, [cluster.namespace, NAMESPACE], folder)

@@ -10,8 +10,8 @@ from typing import Any
 from bench.history import mutants
 from bench.history.archiving import Archive, archives, settings
 from bench.history.faults import STALL_TIMEOUT
-from bench.history.piece import WHOLE, whole
-from bench.history.scene import heal_everything, revive
+from bench.history.piece import RECOVERY_TIMEOUT, wait_until_healthy
+from bench.history.snapshot import clear_faults, heal_everything
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
 from dev.clusters import cluster, install
@@ -22,7 +22,7 @@ from dev.kubebox import nodeimages
 
 
 @dataclass(slots=True)
-class Ground:
+class ClusterUnderTest:
     """The cluster under test.
 
     `spec` holds extra DatabaseCluster fields. `image` is the required PostgreSQL image, or "" for any. `archive` is
@@ -42,22 +42,22 @@ class Ground:
         self.spec = {**self.spec, "backup": settings(self.nodes)}
 
     @classmethod
-    def up(cls, name: str, database: str) -> Ground:
+    def up(cls, name: str, database: str) -> ClusterUnderTest:
         """Start or reuse the named Kubernetes cluster, and install the operator from this tree.
 
         Faults left by an interrupted run are removed first.
         """
-        revive(name)
-        ground = cluster.up(name)
-        if ground.nodes is None:
+        clear_faults(name)
+        kube_cluster = cluster.up(name)
+        if kube_cluster.nodes is None:
             raise DevError("these faults need the local Kubernetes that dev/kubebox makes; CLUSTER=kubebox chooses it")
-        kubectl = Kubectl(ground.kubeconfig)
-        images = ground.load_images()
-        install.Helm(ground.kubeconfig).install(install.values(images))
-        return cls(kubectl, ground.nodes, Cluster(kubectl, database, database), image=images["postgres"])
+        kubectl = Kubectl(kube_cluster.kubeconfig)
+        images = kube_cluster.load_images()
+        install.Helm(kube_cluster.kubeconfig).install(install.values(images))
+        return cls(kubectl, kube_cluster.nodes, Cluster(kubectl, database, database), image=images["postgres"])
 
     @property
-    def loses(self) -> bool:
+    def is_asynchronous(self) -> bool:
         """Whether replication is asynchronous, so that writes can be lost and the Lease names no quorum."""
         return bool(self.spec.get("replication", {}).get("sync", {}).get("mode") == "async")
 
@@ -65,34 +65,36 @@ class Ground:
         """Remove leftover faults, create the DatabaseCluster if necessary, and wait until it is healthy."""
         heal_everything(self.kubectl, self.nodes)
         own_namespace(self.kubectl, self.cluster.namespace)
-        found = self.cluster.get()
-        other = found is not None and any(found["spec"].get(k) != self.spec.get(k) for k in ("replication", "image"))
-        if other or (found is not None and archives(self.cluster) != (self.archive is not None)):
+        resource = self.cluster.get()
+        other = resource is not None and any(
+            resource["spec"].get(k) != self.spec.get(k) for k in ("replication", "image")
+        )
+        if other or (resource is not None and archives(self.cluster) != (self.archive is not None)):
             self._remove()  # an interrupted run left another kind, such as one that may lose writes
-            found = None
+            resource = None
         if self.archive is not None:
             self.archive.provide()
-        if found is None:
+        if resource is None:
             self.cluster.apply(**self.spec)
         self.cluster.patch({"failover": {"stallTimeout": f"{STALL_TIMEOUT}s", "silenceTimeout": None}})
         # A cluster from an earlier version gets a rolling update, which must finish before the test.
-        wait(f"pods of {self.image}", self._of_this_version, timeout=WHOLE, show=self.cluster.describe)
-        self.whole()
+        wait(f"pods of {self.image}", self._runs_current_image, timeout=RECOVERY_TIMEOUT, show=self.cluster.describe)
+        self.wait_until_healthy()
         if self.archive is not None:
             self.archive.begin()
 
-    def _of_this_version(self) -> bool | None:
+    def _runs_current_image(self) -> bool | None:
         labels = f"matriarch.dev/cluster={self.cluster.name}"
         pods = self.kubectl.list("pod", self.cluster.namespace, labels)
         running = {p["spec"]["containers"][0]["image"] for p in pods}
         return (bool(running) and (not self.image or running == {self.image})) or None
 
-    def whole(self) -> None:
+    def wait_until_healthy(self) -> None:
         """Wait until all instances are ready and, with a quorum, all replicas vote. Raises DevError on timeout."""
-        if self.loses:
-            self.cluster.wait_ready(timeout=WHOLE)
+        if self.is_asynchronous:
+            self.cluster.wait_ready(timeout=RECOVERY_TIMEOUT)
         else:
-            whole(self.cluster)
+            wait_until_healthy(self.cluster)
 
     def renew(self) -> None:
         """Delete the DatabaseCluster with all its data and recreate it, when it is stuck or its spec has changed."""
