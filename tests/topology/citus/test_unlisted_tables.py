@@ -252,8 +252,8 @@ async def test_an_image_that_cannot_connect_to_itself_is_reported(empty):
 
 
 async def test_a_step_that_times_out_leaves_the_tables_to_a_migration(empty, tmp_path, monkeypatch):
+    await empty.migrate(tmp_path, SHOP)
     empty.declare(PURCHASE)
-    await empty.run(SHOP)
     monkeypatch.setattr(tables, "STEP_TIMEOUT", 0.05)
     (problem,) = (await empty.reconcile()).problems
     assert (problem.reason, problem.needs_user) == ("TableNotDistributed", True)

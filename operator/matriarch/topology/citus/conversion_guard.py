@@ -19,6 +19,7 @@ DECLARE
 BEGIN
     IF current_setting('matriarch.citus_migration', true) = 'on' THEN RETURN; END IF;
     IF tg_event = 'ddl_command_start' THEN
+        IF tg_tag <> 'ALTER TABLE' THEN RETURN; END IF;
         locked := ARRAY(
             SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock'
             EXCEPT SELECT logicalrelid FROM pg_dist_partition);
@@ -27,6 +28,7 @@ BEGIN
         FOR note IN
             SELECT attrelid AS relation, attrelid::regclass::text AS name, attname
             FROM pg_attribute WHERE attrelid = ANY (locked) AND attidentity <> '' AND NOT attisdropped
+             AND current_setting('citus.enable_ddl_propagation') = 'off'  -- as when Citus drops an identity
         LOOP
             EXECUTE 'SELECT * FROM ' || pg_get_serial_sequence(note.name, note.attname) INTO state;
             notes[concat(note.relation, ' ', note.attname)] := to_jsonb(note) || to_jsonb(state);

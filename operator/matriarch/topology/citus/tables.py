@@ -33,6 +33,7 @@ COPY_REFERENCE_TABLES = "SELECT replicate_reference_tables('block_writes')"
 
 LARGEST_BYTES = 32 << 20  # Copying blocks writes, and the controller's statements are short.
 RETRY_SECONDS = 30
+RETRY_SLOW_SECONDS = 600  # after a timeout, because each attempt blocks writes
 STEP_SECONDS = 3.0  # After this, a step commits once it has finished the tables that foreign keys connect.
 SPLIT_SECONDS = 15.0  # After this, it commits even in the midst of such tables.
 STEP_TIMEOUT = 30.0  # The controller allows 40 s.
@@ -151,10 +152,9 @@ async def distribute_new_tables(coordinator: Connection, members: Members, journ
         return Problem(NOT_SHARDABLE, str(refusal(plan.obstacles)), needs_user=True)
     failure = journal.data.get("distributionFailure") if tables else None
     slow = f"Distributing {names} blocks writes for long. To do it, deploy a migration; it can be empty."
-    if failure and failure["message"] == slow:  # Another attempt would only block them again.
-        return Problem("TableNotDistributed", slow, needs_user=True)
+    pause = RETRY_SLOW_SECONDS if failure and failure["message"] == slow else RETRY_SECONDS
     remaining = 0
-    if tables and (failure is None or not 0 <= time.time() - failure["at"] < RETRY_SECONDS):
+    if tables and (failure is None or not 0 <= time.time() - failure["at"] < pause):
         if await coordinator.fetchval(_SIZE, [quote(*name) for name in tables]) > LARGEST_BYTES:
             return Problem("TableNotDistributed", slow, needs_user=True)
         try:
