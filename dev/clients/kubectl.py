@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 
 class KubectlError(DevError):
-    """kubectl failed. `stderr` holds its stderr."""
+    """kubectl failed. `stderr` holds its error output."""
 
     def __init__(self, message: str, stderr: str) -> None:
         super().__init__(message)

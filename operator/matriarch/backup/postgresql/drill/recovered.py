@@ -143,13 +143,15 @@ async def explaining_wal_failures(start: Callable[[], Awaitable[T]], failures: l
         raise Corrupt(message, reason=Reason.OBJECT_CORRUPT) from error
 
 
-async def restore_files(source: RecoverySource, plan: RecoveryPlan, temporary: TemporaryServer, **options: Any) -> None:
+async def restore_files(
+    source: RecoverySource, plan: RecoveryPlan, destination: TemporaryServer, **options: Any
+) -> None:
     """Restore the backup and write the recovery settings. `options` are those of PhysicalRestoreRequest."""
     request = restore.PhysicalRestoreRequest(
         store=await in_thread(source.open),
         keys=source.keys,
         backup=plan.opened.body.name,
-        directory=temporary.data,
+        directory=destination.data,
         allow_unencrypted=source.allow_unencrypted,
         tracker=source.tracker,
         stop=source.stop,
@@ -157,11 +159,11 @@ async def restore_files(source: RecoverySource, plan: RecoveryPlan, temporary: T
     )
     await in_thread(lambda: restore.restore(request))
     if plan.route is None:
-        _configure(temporary.data, plan.target, None, None)
+        _configure(destination.data, plan.target, None, None)
     else:
         client = shutil.which(Path(CLIENT).name) or CLIENT
-        command = f"{client} --socket {temporary.sockets / 'wal'} --timeout {_FETCH_TIMEOUT} fetch %f %p"
-        _configure(temporary.data, plan.target, command, plan.route.timeline)
+        command = f"{client} --socket {destination.sockets / 'wal'} --timeout {_FETCH_TIMEOUT} fetch %f %p"
+        _configure(destination.data, plan.target, command, plan.route.timeline)
 
 
 @asynccontextmanager
