@@ -48,7 +48,10 @@ def migration_status(
     if plan.verdict.standing is Readiness.STALLED:
         desired.append(Condition("Failed", "True", plan.verdict.reason, plan.verdict.message))
     if indexes := status.get("invalidIndexes"):
-        message = f"Queries cannot use these indexes: {', '.join(indexes)}. Run REINDEX INDEX CONCURRENTLY on each."
+        message = (
+            f"Queries cannot use these indexes: {', '.join(indexes)}. Correct what made them fail, such as duplicate "
+            "values, and run REINDEX INDEX CONCURRENTLY on each."
+        )
         desired.append(Condition("IndexesValid", "False", "InvalidIndexes", message))
     status |= common_status(resource, _phase(plan), desired, facts.now)
     return {key: value for key, value in status.items() if value not in (None, [])}

@@ -49,8 +49,9 @@ def with_next_step(message: str, failed_migration: str | None) -> str:
         )
     if failed_migration is not None:  # A retry would only be refused.
         return (
-            f"{message} To run it again, set the annotation {RESOLVE}=rolled-back/{failed_migration}, after removing "
-            f"it if it has that value. If you finished the migration by hand, use applied/{failed_migration}."
+            f"{message} To run it again, undo any part of it that was applied, and set the annotation "
+            f"{RESOLVE}=rolled-back/{failed_migration}, after removing it if it has that value. "
+            f"If you finished the migration by hand, use applied/{failed_migration}."
         )
     if RESOLVE in message:
         return message

@@ -153,7 +153,8 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if facts.pending == 0:
         return _finish(facts, run)
     if run.check_only:
-        message = f"The database was restored, and has {counted(facts.pending, 'pending migration')} again."
+        pending = "pending migrations" if facts.pending is None else counted(facts.pending, "pending migration")
+        message = f"The database was restored, and has {pending} again."
         return _fail(facts, run, Failure("DatabaseRestored", message))
     if facts.selector is not None and not facts.workloads:
         message = f"applicationSelector matches no Deployment or StatefulSet in this namespace. {_UNCHANGED}"
