@@ -130,8 +130,8 @@ class DataDirectory:
         return list(await files.in_thread(timeout, wal_files.newest_history, self._handle.pg_wal))
 
     async def count_old_timeline_segments(self) -> int:
-        """Return the number of segments in pg_wal that belong to earlier timelines."""
-        return await files.in_thread(DISK_TIMEOUT, wal_files.former_segments, self._handle.pg_wal)
+        """Return the number of segments in pg_wal that a later timeline also has."""
+        return await files.in_thread(DISK_TIMEOUT, wal_files.count_segment_copies, self._handle.pg_wal)
 
     async def prune_tombstones(self, newest_real: int | None = None) -> None:
         """Remove tombstones above the newest real timeline, which would keep a server from becoming consistent.

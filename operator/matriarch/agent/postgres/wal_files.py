@@ -172,12 +172,16 @@ def newest_segment_timeline(pg_wal: Path) -> int:
     return max((int(name[:8], 16) for name in names), default=0)
 
 
-def former_segments(pg_wal: Path) -> int:
-    """Count the segments of earlier timelines whose segment number the newest timeline has reached or passed."""
-    files = [(int(n[:8], 16), int(n[8:], 16)) for n in os.listdir(pg_wal) if len(n) == 24]  # noqa: PTH208 - only the names are needed
-    newest = max((timeline for timeline, _ in files), default=0)
-    reached = max((number for timeline, number in files if timeline == newest), default=0)
-    return sum(timeline < newest and number <= reached for timeline, number in files)
+def count_segment_copies(pg_wal: Path) -> int:
+    """Count the extra files of segments that exist on several timelines, up to the newest timeline's last segment.
+
+    The other WAL of old timelines is not counted, because PostgreSQL would retain as much without any failover.
+    """
+    names = [path.name for path in pg_wal.iterdir() if len(path.name) == 24]
+    # A name has eight hexadecimal digits for the timeline, followed by the segment number.
+    last_number = max(names, default="")[8:]
+    numbers = [name[8:] for name in names if name[8:] <= last_number]
+    return len(numbers) - len(set(numbers))
 
 
 def remove_archived(pg_wal: Path, before: int) -> int:
