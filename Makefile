@@ -34,6 +34,7 @@ help: ## show this help
 	@echo "sets the type. Default: kind if Docker runs and kind is installed, otherwise kubebox (Linux, root). See dev/README.md."
 	@echo "make install POSTGRES_18=1 also builds and loads the PostgreSQL 18 image."
 	@echo 'make images, install and release take PACKAGE_SOURCE=pgdg, REFRESH=1, PACKAGES="a b" and PLATFORM=linux/amd64.'
+	@echo "make release CITUS=1 also publishes the image for sharded clusters."
 	@echo "docs/cluster/install.md explains these and the other options of make release."
 
 venv:
@@ -54,6 +55,7 @@ lock: ## resolve the dependencies of pyproject.toml into requirements/*.txt agai
 		$$compile requirements/api-fuzzer.txt --group api-fuzzer && \
 		$$compile requirements/wagtail.txt --group wagtail && \
 		$$compile requirements/wagtail-7.txt --group wagtail-7 && \
+		$$compile requirements/oscar.txt --group oscar && \
 		$$compile requirements/tpch.txt --group tpch && \
 		$$compile requirements/cli.txt pyproject.toml && \
 		$$compile requirements/dev.txt --extra dev pyproject.toml
@@ -71,7 +73,8 @@ release: ## push the images and the chart to REGISTRY=host/path, and write insta
 	@dev/setup.sh venv builder skopeo
 	@$(PYTHON_ENV) -m dev.publishing.release --registry="$(REGISTRY)" --rebuild="$(REBUILD)" $(if $(DIST),--out="$(DIST)") \
 		$(if $(filter 0,$(POSTGRES_18)),--without-18) $(if $(filter-out 0,$(PLAIN_HTTP)),--plain-http) \
-		$(if $(filter-out 0,$(STRICT)),--strict) $(if $(filter-out 0,$(PUSHED)),--pushed)
+		$(if $(filter-out 0,$(STRICT)),--strict) $(if $(filter-out 0,$(PUSHED)),--pushed) \
+		$(if $(filter-out 0,$(CITUS)),--citus)
 
 cluster: setup ## start a local three-node Kubernetes cluster, or reuse the running one
 	@path=$$($(PYTHON_ENV) -m dev.cluster up --name $(NAME)) && echo "export KUBECONFIG=$$path"

@@ -170,15 +170,20 @@ def package_source() -> str:
     return source
 
 
-def _pgdg_mirror() -> dict[str, str]:
-    """These are build arguments and not secrets, so that another mirror or key never reuses a cached layer."""
-    url, key_file = (os.environ.get(f"MATRIARCH_PGDG_{name}", "") for name in ("MIRROR", "KEY"))
+def mirror_arguments(source: str) -> dict[str, str]:
+    """Return the mirror and the key for the apt repository PGDG or CITUS.
+
+    These are build arguments and not secrets, so that another mirror or key never reuses a cached layer.
+    """
+    url, key_file = (os.environ.get(f"MATRIARCH_{source}_{name}", "") for name in ("MIRROR", "KEY"))
     if url and not re.fullmatch(r"https?://[^@\s]+", url):
-        raise DevError("MATRIARCH_PGDG_MIRROR must be an HTTP(S) URL without credentials, because the image records it")
+        raise DevError(
+            f"MATRIARCH_{source}_MIRROR must be an HTTP(S) URL without credentials, because the image records it"
+        )
     key = Path(key_file).read_bytes() if Path(key_file).is_file() else b""
     if key_file and (b"BEGIN PGP PUBLIC KEY" not in key or b"PRIVATE KEY" in key):
-        raise DevError(f"MATRIARCH_PGDG_KEY: {key_file} is not a file from `gpg --export --armor`")
-    return {"PGDG_MIRROR": url, "PGDG_KEY": base64.b64encode(key).decode()}
+        raise DevError(f"MATRIARCH_{source}_KEY: {key_file} is not a file from `gpg --export --armor`")
+    return {f"{source}_MIRROR": url, f"{source}_KEY": base64.b64encode(key).decode()}
 
 
 def requested_platform() -> str:
@@ -251,7 +256,7 @@ def _build_arguments(recipe: Recipe) -> dict[str, str]:
         "PACKAGES": " ".join(name for name in extra_packages() if _image_for_package(name) in installs_for),
     }
     if recipe.name != "operator" and package_source() == "pgdg":
-        arguments |= {"PACKAGE_SOURCE": "pgdg", "MAJOR": recipe.name.partition("-")[2], **_pgdg_mirror()}
+        arguments |= {"PACKAGE_SOURCE": "pgdg", "MAJOR": recipe.name.partition("-")[2], **mirror_arguments("PGDG")}
     elif recipe.name != "operator":
         arguments["TESTING_ARCHIVE"] = os.environ.get("MATRIARCH_TESTING_ARCHIVE", "")
     return {name: value for name, value in arguments.items() if value}
@@ -458,22 +463,22 @@ def build(recipe: Recipe) -> Image:
                     arguments |= {"RUNTIME": runtime_name, "PARENT": parent}
                 _build(copy.containerfile, copy.root, "image", image.name, copy.name, **arguments)
             export(image)
-            _prune(copy, keep=image)
+            _prune(copy.name, keep=image)
     return image
 
 
-def build_file(name: str, containerfile: Path) -> Image:
+def build_file(name: str, containerfile: Path, **arguments: str) -> Image:
     """Build an auxiliary image from a self-contained Containerfile, with an empty build context."""
-    tag = digest(
-        [("base", (base_image() + _foreign_platform()).encode()), ("Containerfile", containerfile.read_bytes())]
-    )
+    inputs = {"base": base_image() + _foreign_platform(), "Containerfile": containerfile.read_text(), **arguments}
+    tag = digest((key, value.encode()) for key, value in inputs.items())
     image = archived(f"localhost/matriarch/{name}:{tag}")
     with lock(CACHE / f"build-{name}.lock"):
         if not image.archive.exists():
             if not _exists(image.name):
                 with tempfile.TemporaryDirectory(prefix="matriarch-build-") as empty:
-                    _build(containerfile, Path(empty), "image", image.name, name)
+                    _build(containerfile, Path(empty), "image", image.name, name, **arguments)
             export(image)
+            _prune(name, keep=image)
     return image
 
 
@@ -495,11 +500,21 @@ def export(image: Image) -> None:
     staging.rename(image.archive)
 
 
-def _prune(recipe: Recipe, keep: Image) -> None:
-    archives = sorted(ARCHIVES.glob(f"{recipe.name}-????????????.tar"), key=lambda p: p.stat().st_mtime, reverse=True)
+def load(image: Image) -> None:
+    """Give the engine an image of which only the archive is left, so that a build can start from it."""
+    if _exists(image.name):
+        return
+    if engine() == "docker":
+        run("docker", "load", "--input", image.archive)
+    else:
+        run("buildah", "pull", "--quiet", f"docker-archive:{image.archive}")
+
+
+def _prune(repository: str, keep: Image) -> None:
+    archives = sorted(ARCHIVES.glob(f"{repository}-????????????.tar"), key=lambda p: p.stat().st_mtime, reverse=True)
     for old in archives[KEPT:]:
         if old != keep.archive:
-            name = f"localhost/matriarch/{recipe.name}:{old.stem.rsplit('-', 1)[1]}"
+            name = f"localhost/matriarch/{repository}:{old.stem.rsplit('-', 1)[1]}"
             succeeds("docker" if engine() == "docker" else "buildah", "rmi", name)
             old.unlink(missing_ok=True)
 

@@ -24,7 +24,7 @@ from pathlib import Path
 from dev.clients.kubectl import Kubectl
 from dev.clusters import existing
 from dev.clusters.install import CHART, NAMESPACE, RELEASE
-from dev.containers import images
+from dev.containers import citus, images
 from dev.containers.images import Recipe
 from dev.host import PROJECT, DevError, need_tools, run, say
 from dev.machine.privileges import is_privileged
@@ -41,6 +41,7 @@ POSTGRES_IMAGES = {"17": "postgres", "18": "postgres-18"}
 # Without a dot or a port, container tools would read the host as an account on Docker Hub.
 _REGISTRY = re.compile(r"(?=[^/]*[.:])[a-z0-9][-.a-z0-9]*(:\d+)?(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*")
 _REBUILD = re.compile(r"[1-9a-z][0-9a-z]{0,19}")  # valid in a tag, a label and a semantic version
+_CITUS_SETTING = re.compile(r'(?P<name>name: MATRIARCH_CITUS_IMAGE\s+value: )""')
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,17 +64,23 @@ class Release:
         return ["--plain-http"] if self.plain_http else []
 
 
-def plan(registry: str, *, rebuild: str = "", postgres_18: bool = True, plain_http: bool = False) -> Release:
+def plan(
+    registry: str, *, rebuild: str = "", postgres_18: bool = True, with_citus: bool = False, plain_http: bool = False
+) -> Release:
     """Validate the options, and return the release that they describe."""
     registry = registry.rstrip("/")
     if not _REGISTRY.fullmatch(registry):
         raise DevError("set REGISTRY to a host and a path in lower case, as in REGISTRY=registry.example.com/matriarch")
     if rebuild and not _REBUILD.fullmatch(rebuild):
         raise DevError(f"REBUILD is {rebuild!r}; use up to 20 digits and lower-case letters, without a leading zero")
+    names = [name for name in release_images.RECIPES if postgres_18 or name != POSTGRES_IMAGES["18"]]
+    if with_citus:
+        citus.options()  # Bad values are refused before the long builds.
+        names.insert(names.index("postgres") + 1, citus.NAME)
     return Release(
         registry,
         version=f"{__version__}-{rebuild}" if rebuild else __version__,
-        images=tuple(name for name in release_images.RECIPES if postgres_18 or name != POSTGRES_IMAGES["18"]),
+        images=tuple(names),
         plain_http=plain_http or registry.startswith(("localhost:", "127.0.0.1:")),
     )
 
@@ -117,9 +124,12 @@ def _build_images(release: Release, *, strict: bool) -> dict[str, images.Image]:
             existing.default_platform(Kubectl(existing.kubeconfig()))
         except DevError as error:
             say(f"WARNING: building for this machine's platform, because that of the nodes is unknown: {error}")
-    built = {}
+    built: dict[str, images.Image] = {}
     for name in release.images:
-        built[name] = release_images.build(release.recipe(name), strict=strict)
+        if name == citus.NAME:
+            built[name] = citus.build(built["postgres"])
+        else:
+            built[name] = release_images.build(release.recipe(name), strict=strict)
         if len(built) == 1:  # The user can still interrupt the run before it pushes anything.
             _report_platform(built[name])
     return built
@@ -145,6 +155,10 @@ def pin_manifests(manifests: str, pins: Mapping[str, str], version: str) -> str:
         if old not in manifests:
             raise DevError(f"manifests/base does not name {old}; set its images to the version {__version__}")
         manifests = manifests.replace(old, new)
+    if citus.NAME in pins:
+        manifests, count = _CITUS_SETTING.subn(rf"\g<name>{pins[citus.NAME]}", manifests)
+        if not count:
+            raise DevError("manifests/base must give the operator an empty MATRIARCH_CITUS_IMAGE")
     label = "app.kubernetes.io/version"
     return manifests.replace(f"{label}: {__version__}\n", f"{label}: {version}\n")
 
@@ -191,13 +205,20 @@ def main() -> None:
     parser.add_argument("--out", type=Path, default=PROJECT / "dist")
     parser.add_argument("--rebuild", default="", help="a suffix for the version of the images and the chart")
     parser.add_argument("--without-18", action="store_true", help="leave out the image for PostgreSQL 18")
+    parser.add_argument("--citus", action="store_true", help="add the image with Citus, whose licence is the AGPL")
     parser.add_argument("--plain-http", action="store_true", help="the registry has no TLS (default for localhost)")
     source = parser.add_mutually_exclusive_group()
     source.add_argument("--strict", action="store_true", help="fail if an image has an outdated package")
     source.add_argument("--pushed", action="store_true", help="use the images that the registry has for this version")
     args = parser.parse_args()
     try:
-        release = plan(args.registry, rebuild=args.rebuild, postgres_18=not args.without_18, plain_http=args.plain_http)
+        release = plan(
+            args.registry,
+            rebuild=args.rebuild,
+            postgres_18=not args.without_18,
+            with_citus=args.citus,
+            plain_http=args.plain_http,
+        )
         publish(release, args.out, strict=args.strict, pushed=args.pushed)
     except (DevError, OSError) as error:
         sys.exit(f"release: {error}")

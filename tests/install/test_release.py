@@ -12,7 +12,7 @@ import pytest
 
 from dev.clients.kubectl import Kubectl
 from dev.clusters.install import Helm
-from dev.containers import images, start_check
+from dev.containers import citus, images, start_check
 from dev.host import PROJECT, DevError, run
 from dev.kubebox import nodeimages
 from dev.machine.ports import free_port
@@ -41,6 +41,7 @@ def host(tmp_path_factory):
     programs.ensure_all(["kubebox", "helm"])
     with local_registry(tmp_path_factory.mktemp("registry")) as port, pytest.MonkeyPatch.context() as patch:
         patch.setattr(images, "build", build)
+        patch.setattr(citus, "build", lambda postgres: build(images.Recipe(citus.NAME, PROJECT)))
         patch.setattr(start_check, "check", lambda kind, image: "")
         patch.setattr(start_check, "outdated", lambda image: ["pgvector"] if "postgres-18" in image else [])
         yield f"localhost:{port}"
@@ -77,7 +78,7 @@ def in_registry(host, tag=__version__, names=("operator", "postgres", "postgres-
 
 
 def named_in(manifests):
-    return set(re.findall(r"[-.:\w/]+/(?:operator|postgres|postgres-18)[:@][-.:@\w]+", manifests))
+    return set(re.findall(r"[-.:\w/]+/(?:operator|postgres|postgres-18|postgres-citus)[:@][-.:@\w]+", manifests))
 
 
 def chart(host, version=__version__):
@@ -156,6 +157,33 @@ def test_own_images_do_not_get_the_digests_of_the_release(host, dist):
     postgres = f"registry.example.com/postgres:{__version__}"
     found = in_chart(*chart(host), "--set", f"image.tag=own,postgres.images.17={postgres}")
     assert found == {f"{host}/team/operator:own", postgres, *in_registry(host, names=["postgres-18"])}
+
+
+def test_a_release_with_citus_gives_the_operator_that_image(host, tmp_path):
+    planned = release.plan(f"{host}/team", rebuild="citus", with_citus=True)
+    release.publish(planned, tmp_path)
+    (pinned,) = in_registry(host, planned.version, [citus.NAME])
+
+    def setting(manifests):
+        return re.search(r'name: MATRIARCH_CITUS_IMAGE\s+value: "?([^"\s]*)', manifests)[1]
+
+    def rendered(*options):
+        return setting(run(programs.ensure("helm"), "template", *chart(host, planned.version), *options, timeout=60))
+
+    assert setting((tmp_path / "install.yaml").read_text()) == pinned
+    assert rendered() == pinned
+    assert rendered("--set", "citus=null") == pinned, "as with --reuse-values from an earlier release"
+    assert rendered("--set", "citus.image=localhost/own:1") == "localhost/own:1"
+    assert rendered("--set", "postgres.images.17=localhost/own:1") == ""
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("VERSION", "14.1.0"), ("MIRROR", "https://a:b@localhost"), ("KEY", "missing.asc")]
+)
+def test_an_invalid_citus_option_is_refused_before_the_build(name, value, monkeypatch):
+    monkeypatch.setenv(f"MATRIARCH_CITUS_{name}", value)
+    with pytest.raises(DevError, match=f"MATRIARCH_CITUS_{name}"):
+        release.plan("example.com", with_citus=True)
 
 
 def test_pushed_indexes_are_pinned_and_18_can_be_left_out(host, dist, tmp_path):

@@ -6,14 +6,13 @@ of the compiled image replace them. Empty packages of version 99 stand for later
 
 from __future__ import annotations
 
-import hashlib
 import re
 import shutil
-from email.utils import formatdate
 from pathlib import Path
 
 from dev.host import run
 from dev.toolchain import debian
+from tests.images.apt_repository import add_to_pool, sign
 
 CURRENT = "trixie-pgdg"
 ARCHIVE = "trixie-pgdg-archive"
@@ -34,7 +33,7 @@ def create(root: Path, compiled: Path) -> None:
     for release, names in (("trixie", for_17), ("forky", for_18)):
         for file in debian.download(names, root / release, suite=release):
             suite = ARCHIVE if "timescaledb" in file.name else CURRENT
-            indexes[suite] += _add_to_pool(root, _adapt(file, compiled))
+            indexes[suite] += add_to_pool(root, _adapt(file, compiled))
     for suite, names in UNWANTED.items():
         for name in names:
             tree = root / "empty" / suite / name
@@ -43,8 +42,8 @@ def create(root: Path, compiled: Path) -> None:
                 f"Package: {name}\nVersion: 99-1{SUFFIX}\nArchitecture: all\nMaintainer: none\nDescription: empty\n"
             )
             (tree / "DEBIAN/control").write_text(fields)
-            indexes[suite] += _add_to_pool(root, tree)
-    _sign(root, indexes)
+            indexes[suite] += add_to_pool(root, tree)
+    sign(root, indexes)
 
 
 def _adapt(file: Path, compiled: Path) -> Path:
@@ -75,36 +74,3 @@ def _adapt(file: Path, compiled: Path) -> Path:
         shutil.copy(compiled / "usr/lib/postgresql/18/lib/libpq.so.5", tree / "usr/lib/postgresql/18/lib")
     (tree / "DEBIAN/control").write_text(re.sub(r"(?m)^Version: .*", f"Version: {version}{SUFFIX}", control))
     return tree
-
-
-def _add_to_pool(root: Path, tree: Path) -> str:
-    """Build a package, and return its paragraph of the index."""
-    file = root / "pool/main" / tree.parent.name / f"{tree.name}.deb"
-    file.parent.mkdir(parents=True, exist_ok=True)
-    run("dpkg-deb", "--build", "-Znone", tree, file)
-    control = (tree / "DEBIAN/control").read_text()
-    digest = hashlib.sha256(file.read_bytes()).hexdigest()
-    return f"{control}Filename: {file.relative_to(root)}\nSize: {file.stat().st_size}\nSHA256: {digest}\n\n"
-
-
-def _sign(root: Path, indexes: dict[str, str]) -> None:
-    home = root / "gpg"
-    architecture = run("dpkg", "--print-architecture").strip()
-    home.mkdir(mode=0o700)
-    gpg = ("gpg", "--homedir", home, "--batch", "--passphrase", "")
-    try:
-        run(*gpg, "--quick-generate-key", "Test repository", "ed25519", "sign")
-        run(*gpg, "--armor", "--output", root / "key.asc", "--export")
-        for suite, text in indexes.items():
-            folder = root / "dists" / suite
-            name = f"main/binary-{architecture}/Packages"
-            index = text.encode()
-            (folder / name).parent.mkdir(parents=True)
-            (folder / name).write_bytes(index)
-            release = (
-                f"Suite: {suite}\nCodename: {suite}\nDate: {formatdate(usegmt=True)}\nComponents: main\n"
-                f"Architectures: {architecture}\nSHA256:\n {hashlib.sha256(index).hexdigest()} {len(index)} {name}\n"
-            )
-            run(*gpg, "--output", folder / "InRelease", "--clearsign", stdin=release)
-    finally:
-        run("gpgconf", "--homedir", home, "--kill", "gpg-agent")

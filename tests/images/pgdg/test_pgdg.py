@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from dev.containers import images, rootfs, start_check
-from dev.host import PROJECT, DevError, run, succeeds
+from dev.host import DevError, succeeds
 from tests.images.https import serving
 from tests.images.pgdg import repository
 from tests.postgres.backup.extensions.samples import COMMON, SAMPLES
@@ -30,8 +30,6 @@ def from_debian() -> rootfs.Rootfs:
 
 @pytest.fixture(scope="module")
 def mirror(from_debian: rootfs.Rootfs, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    if not shutil.which("gpg-agent"):
-        run(PROJECT / "dev/setup.sh", "gnupg")
     root = tmp_path_factory.mktemp("pgdg")
     repository.create(root, from_debian.path)
     handler = functools.partial(SimpleHTTPRequestHandler, directory=root)
