@@ -21,6 +21,7 @@ _ACCESS = """
 """
 _HAS_PAGES = "SELECT relkind = 'p' OR pg_relation_size(oid) > 0 FROM pg_class"
 # `has_rows` for many tables. A block has neither arguments nor a result, so a setting carries both.
+# On a sharded table, Citus fails a subquery that has no column.
 _KEEP_EMPTY_TABLES = f"""
     DO $$ DECLARE
         probed oid;
@@ -33,7 +34,7 @@ _KEEP_EMPTY_TABLES = f"""
             BEGIN
                 {_ACCESS} WHERE oid = probed INTO access;
                 IF access.readable AND NOT access.filtered THEN
-                    EXECUTE format('SELECT EXISTS (SELECT FROM %s)', access.name) INTO has_rows;
+                    EXECUTE format('SELECT EXISTS (SELECT 1 FROM %s)', access.name) INTO has_rows;
                 ELSE
                     {_HAS_PAGES} WHERE oid = probed INTO has_rows;
                 END IF;
