@@ -110,7 +110,10 @@ async def survey_database(session: Connection, options: PlanOptions, *, whole_se
         obstacles.append("No table has a key to shard by. Name the tables with --table TABLE=COLUMN.")
     elif is_sharded and not options.tables:
         root = topology.tables[0]
-        notes.append(f"The proposed tables follow the foreign keys to {root.name}.{root.key}. --table replaces them.")
+        notes.append(
+            f"The proposed tables follow the foreign keys to {root.name}.{root.key}. --table replaces them. Use it on "
+            "a database with few rows, because the proposal depends on the tables' sizes."
+        )
     locale = {"encoding": database["encoding"]} if database["encoding"] != "UTF8" else {}
     if database["provider"] == "i":
         locale |= {"localeProvider": "icu", "locale": database["locale"]}

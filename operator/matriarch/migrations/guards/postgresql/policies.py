@@ -58,4 +58,4 @@ async def was_set(session: Session, setting: str) -> bool:
 
 async def has_rows_outside(session: Session, oid: int, condition: str) -> bool:
     name = await session.fetchval("SELECT $1::oid::regclass::text", oid)
-    return bool(await session.fetchval(f"SELECT EXISTS (SELECT FROM {name} WHERE ({condition}) IS NOT TRUE)"))
+    return bool(await session.fetchval(f"SELECT EXISTS (SELECT 1 FROM {name} WHERE ({condition}) IS NOT TRUE)"))

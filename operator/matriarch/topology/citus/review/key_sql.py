@@ -14,7 +14,7 @@ from matriarch.topology.citus.review.facts import SchemaFacts
 from matriarch.topology.citus.review.tenant_keys import TenantKey
 from matriarch.topology.citus.schema import Name
 
-_LONGEST_NAME = 63  # bytes
+_MAX_NAME = 63  # bytes
 
 _REPLACE_KEY = """\
 ALTER TABLE {table} DROP CONSTRAINT IF EXISTS {name};
@@ -113,7 +113,7 @@ def _clear_trigger(key: TenantKey) -> str:
 def _object_name(*parts: str) -> str:
     """Join the parts. A long name ends with a hash, because PostgreSQL would cut two of them to the same."""
     name = "_".join(parts).encode()
-    if len(name) <= _LONGEST_NAME:
+    if len(name) <= _MAX_NAME:
         return name.decode()
     suffix = "_" + hashlib.sha256(name).hexdigest()[:8]
-    return name[: _LONGEST_NAME - len(suffix)].decode(errors="ignore") + suffix
+    return name[: _MAX_NAME - len(suffix)].decode(errors="ignore") + suffix

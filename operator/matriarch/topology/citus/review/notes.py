@@ -12,7 +12,7 @@ from matriarch.topology.citus.review.tenant_keys import TenantKey, lossless_tabl
 from matriarch.topology.citus.schema import crosses_shards, label
 from matriarch.topology.citus.settings import describe_readers
 
-_MOST_NAMED = 12
+_MAX_NAMED = 12
 
 _TIME_ZONE = (
     "A session's time zone does not reach the shards. If the application sets one, use "
@@ -101,5 +101,5 @@ def _key_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> Iterator[str]:
 
 def _names(names: Iterable[str]) -> str:
     listed = list(names)
-    more = f" and {len(listed) - _MOST_NAMED} more" if len(listed) > _MOST_NAMED else ""
-    return ", ".join(listed[:_MOST_NAMED]) + more
+    more = f" and {len(listed) - _MAX_NAMED} more" if len(listed) > _MOST_NAMED else ""
+    return ", ".join(listed[:_MAX_NAMED]) + more
