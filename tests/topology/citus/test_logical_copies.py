@@ -34,10 +34,11 @@ async def test_all_rows_are_copied(servers, tmp_path, monkeypatch):
         (folder := tmp_path / str(number)).mkdir()
         opened = await back_up(servers, url, folder, monkeypatch, form=form, compression=False)
         rows = {table.name: table.rows for table in opened.details.databases[0].tables}
-        assert rows.keys() == {"item", "kind", "offer", "_prisma_migrations"}
+        assert rows.keys() == {"item", "kind", "offer", "_matriarch_migrations"}
         assert (rows["item"], rows["kind"], rows["offer"]) == (5000, 1, 2)
         files = [file for file in (folder / "store").rglob("*") if file.is_file()]
         assert sum(file.read_bytes().count(b"\tsharded row\n") for file in files) == 5000
+        assert not any(b"offer_102" in file.read_bytes() for file in files), "a hidden shard is in the backup"
 
     target = await ordinary_database(servers, SCHEMA)
     await export([Server.from_url(owner)], Server.from_url(target), ProgressTracker(), replace=True)

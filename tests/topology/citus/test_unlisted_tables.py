@@ -113,6 +113,25 @@ async def test_migrations_change_a_tables_kind_and_guard_its_rows(empty, tmp_pat
     assert await empty.value("co", "SELECT count(DISTINCT state) FROM basket") == 2
 
 
+async def test_forced_row_security_hides_no_row_from_a_change_of_kind(empty, tmp_path):
+    await open_shop(empty, tmp_path)
+    await empty.run_each("""
+        CREATE TABLE draft (id int PRIMARY KEY);
+        INSERT INTO draft VALUES (1), (2);
+        CREATE POLICY first ON draft USING (id = 1);
+        ALTER TABLE draft ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY
+    """)
+    for referrer, kind in (("basket", "managed"), ("purchase", "reference")):
+        script = (
+            f"ALTER TABLE {referrer} ADD draft int; ALTER TABLE {referrer} ADD FOREIGN KEY (draft) REFERENCES draft"
+        )
+        await empty.migrate(tmp_path, script)
+        assert (await empty.kinds())["draft"] == kind
+        assert await empty.value("co", "SELECT count(*) FROM draft") == 2
+        assert await empty.value("co", "SELECT count(*) FROM draft", as_owner=True) == 1
+    assert await empty.unequal_copies() == []
+
+
 async def test_tables_can_be_listed_later(empty):
     await empty.run(SHOP)
     await empty.settle()
@@ -138,7 +157,7 @@ async def test_a_recreated_table_keeps_its_properties(empty, tmp_path):
         INSERT INTO "Note" DEFAULT VALUES;
         COMMENT ON COLUMN "Note"."Id" IS 'it''s kept';
         CREATE VIEW notes AS TABLE "Note";
-        GRANT SELECT ON notes TO pg_monitor;
+        GRANT SELECT ON notes, "Note_Id_seq" TO pg_monitor;
         CREATE MATERIALIZED VIEW cached AS TABLE notes;
         CREATE UNIQUE INDEX ON cached ("Id");
         ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT DELETE ON TABLES TO pg_monitor;

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from matriarch.postgres.sql import quote
+from matriarch.sql.grants import ON_RELATIONS, read_grants, revoke_grants
 from matriarch.sql.sequences import read_positions, read_sequences, set_positions_sql
 from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.schema import Rebuild
@@ -22,8 +23,8 @@ _IDENTITIES = """
     FROM pg_attribute JOIN pg_sequence ON seqrelid = pg_get_serial_sequence($1, attname)::regclass
     WHERE attrelid = $1::text::regclass AND attidentity <> '' AND NOT attisdropped
 """
-# The statement that creates each property of the table and its dependent relations, and for a grant its opposite.
-_PROPERTIES = """
+# The table with its partitions, sequences and dependent views, and the indexes of all these.
+_FAMILY = """
     WITH RECURSIVE family (oid) AS (
         SELECT $1::text::regclass::oid
         UNION
@@ -33,44 +34,38 @@ _PROPERTIES = """
             LEFT JOIN pg_constraint k ON classid = 'pg_constraint'::regclass AND k.oid = objid AND contype <> 'f'
             WHERE refclassid = 'pg_class'::regclass AND refobjid = family.oid
               AND (classid = 'pg_class'::regclass OR r.oid IS NOT NULL OR k.conindid <> 0) OFFSET 0) d
-    ), relations AS (
-        SELECT oid, relkind, relowner, relacl FROM pg_class WHERE oid = ANY (ARRAY(TABLE family))
-    ), privileges AS (
-        SELECT oid, relowner, relacl AS acl, '' AS columns FROM relations
-        UNION ALL
-        SELECT oid, relowner, attacl, format('(%I)', attname)
-        FROM relations JOIN pg_attribute ON attrelid = oid WHERE NOT attisdropped
     )
-    SELECT 1 AS position, pg_get_indexdef(indexrelid) AS add, NULL AS drop
+    SELECT array_agg(oid) FROM family
+"""
+# The statement that creates each property of those relations.
+_PROPERTIES = """
+    WITH relations AS (SELECT oid, relkind FROM pg_class WHERE oid = ANY ($1::oid[]))
+    SELECT 1 AS position, pg_get_indexdef(indexrelid) AS statement
     FROM relations JOIN pg_index ON indrelid = oid WHERE relkind = 'm'
     UNION ALL
-    SELECT 1, pg_get_triggerdef(t.oid), NULL FROM relations r JOIN pg_trigger t ON tgrelid = r.oid WHERE relkind = 'v'
+    SELECT 1, pg_get_triggerdef(t.oid) FROM relations r JOIN pg_trigger t ON tgrelid = r.oid WHERE relkind = 'v'
     UNION ALL
-    SELECT 1, pg_get_ruledef(w.oid), NULL FROM relations r JOIN pg_rewrite w ON ev_class = r.oid WHERE ev_type <> '1'
+    SELECT 1, pg_get_ruledef(w.oid) FROM relations r JOIN pg_rewrite w ON ev_class = r.oid WHERE ev_type <> '1'
     UNION ALL
-    SELECT 1, format('ALTER VIEW %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, r.oid)), NULL
+    SELECT 1, format('ALTER VIEW %s ALTER %I SET DEFAULT %s', r.oid::regclass, attname, pg_get_expr(adbin, r.oid))
     FROM relations r JOIN pg_attrdef ON adrelid = r.oid JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
     WHERE relkind = 'v'
     UNION ALL
-    SELECT 2, format('COMMENT ON %s %s IS %L', CASE objsubid WHEN 0 THEN type ELSE 'COLUMN' END, identity, description),
-           NULL
+    SELECT 2, format('COMMENT ON %s %s IS %L', CASE objsubid WHEN 0 THEN type ELSE 'COLUMN' END, identity, description)
     FROM relations JOIN pg_description ON objoid = oid AND classoid = 'pg_class'::regclass,
          pg_identify_object(classoid, objoid, objsubid)
-    UNION ALL
-    SELECT 2, format('GRANT %s TO %s %s', privilege, recipient, CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END),
-           format('REVOKE %s FROM %s', privilege, recipient)
-    FROM privileges, aclexplode(acl), format('%s %s ON %s', privilege_type, columns, oid::regclass) privilege,
-         coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') recipient
-    WHERE grantee <> relowner
     ORDER BY 1
 """
+_IN_FAMILY = "c.oid = ANY ($1::oid[])"
 
 
 async def rebuild(session: Connection, statement: Rebuild) -> None:
     """Run the statement in the caller's transaction."""
     table = quote(*statement.table)
     await _on_coordinator(session, [f"LOCK {table}"])  # No insert may use the sequences from here on.
-    properties = await session.fetch(_PROPERTIES, table)
+    family = await session.fetchval(_FAMILY, table)
+    properties = await session.fetch(_PROPERTIES, family)
+    grants = await read_grants(session, ON_RELATIONS, f"grantee <> owner AND {_IN_FAMILY}", family)
     identities = await session.fetch(_IDENTITIES, table)
     sequences = await read_sequences(session, "c.oid = ANY ($1::oid[])", [row["seqrelid"] for row in identities])
     positions = await read_positions(session, sequences)
@@ -80,12 +75,14 @@ async def rebuild(session: Connection, statement: Rebuild) -> None:
     await _on_coordinator(session, (row["add"] for row in identities))
     await session.execute(set_positions_sql(positions))
 
+    family = await session.fetchval(_FAMILY, table)
+    kept = await session.fetch(_PROPERTIES, family)
+    await _on_coordinator(session, (row["statement"] for row in properties if row not in kept))
     # Default privileges can also have given the new relations more than the old ones had.
-    for row in await session.fetch(_PROPERTIES, table):
-        if row["drop"] and row not in properties:
-            await session.execute(row["drop"])
-    kept = await session.fetch(_PROPERTIES, table) if properties else []
-    await _on_coordinator(session, (row["add"] for row in properties if row not in kept))
+    if grants != await read_grants(session, ON_RELATIONS, f"grantee <> owner AND {_IN_FAMILY}", family):
+        await revoke_grants(session, ON_RELATIONS, _IN_FAMILY, family)
+        for grant in grants:
+            await session.execute(grant.grant_sql())
 
 
 async def _on_coordinator(session: Connection, statements: Iterable[str]) -> None:
