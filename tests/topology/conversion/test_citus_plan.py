@@ -1,5 +1,6 @@
 """What the plan and the advice say about Citus. These tests need only PostgreSQL."""
 
+import ast
 import asyncio
 import itertools
 import re
@@ -149,6 +150,22 @@ async def test_suggested_tables_lose_no_foreign_key(url):
     plan = await read_plan(url, "--mode=sharded", *shlex.split(options))
     assert [table.name for table in planned_tables(plan)] == ["page"]
     assert not any("foreign key" in obstacle for obstacle in plan["obstacles"])
+
+
+async def test_unlisted_table_with_the_tenant_column_is_suggested(url):
+    await execute(url, FOLDERS + 'CREATE TABLE "my star" (folder int NOT NULL REFERENCES folder)')
+    note = note_with(await read_plan(url, "--mode=sharded", "--table=folder=id"), "also shard")
+    assert shlex.split(note.partition(": ")[2]) == ["--table", "my star=folder"]
+
+
+async def test_django_module_is_the_same_before_and_after_the_sql(url):
+    await execute(url, FOLDERS + "CREATE TABLE django_migrations (id int)")
+    changes = (await read_plan(url, *BY_TEAM))["changes"]
+    keys, relations, *_ = (node.value for node in ast.parse(changes["django"]).body if isinstance(node, ast.Assign))
+    assert ast.literal_eval(keys) == {"folder": "team", "page": "team"}
+    assert ast.literal_eval(relations) == [("page", "folder")]
+    await execute(url, changes["sql"])
+    assert (await read_plan(url, *BY_TEAM))["changes"] == changes | {"sql": ""}
 
 
 async def test_triggers_and_identity_columns_matter_only_on_citus_tables(url, session):

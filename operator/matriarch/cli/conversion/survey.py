@@ -26,7 +26,7 @@ _ENGINE_NOTES = {
     "pglogical": "Give the application the key home-uri of the new Secret. Only the home writer may change tables with "
     "a second unique key, and only a Migration may change the schema. See docs/advanced/writers.md.",
     "fdw": "With fdw, a transaction writes to one shard, and some statements fail. The application's queries were not "
-    "checked: read docs/advanced/shards.md, and test it on a converted copy.",
+    "checked: read docs/advanced/fdw.md, and test it on a converted copy.",
     "citus": f"The application's queries were not checked: read {GUIDE}, and test it on a converted copy.",
 }
 

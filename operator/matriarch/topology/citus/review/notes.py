@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from matriarch.common.plural import counted
 from matriarch.topology.citus.hints import GUIDE
 from matriarch.topology.citus.review.facts import SchemaFacts
 from matriarch.topology.citus.review.tenant_keys import TenantKey, lossless_tables, parse_options
-from matriarch.topology.citus.schema import crosses_shards, label
+from matriarch.topology.citus.schema import Name, crosses_shards, label
 from matriarch.topology.citus.settings import describe_readers
 
 _MAX_NAMED = 12
@@ -29,7 +29,8 @@ _PRISMA = (
 )
 _DJANGO = (
     "Django: add the printed module, and put any printed SQL into a RunSQL migration. For a new installation, create "
-    "the cluster without `tables`, run `manage.py migrate`, and then add `tables`."
+    "the cluster without `tables`, run `manage.py migrate`, and then add `tables`. Write an exclude() across two "
+    f"sharded tables as Exists() with both shard keys. For later migrations, see {GUIDE}#django."
 )
 
 
@@ -42,7 +43,7 @@ def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
         notes.append(_PRISMA)
     if facts.uses_django:
         notes.append(_DJANGO)
-    return [*notes, *_key_notes(facts, keys)]
+    return [*notes, *_key_notes(facts, keys), *_other_table_lists(facts, keys)]
 
 
 def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
@@ -93,13 +94,29 @@ def _key_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> Iterator[str]:
         )
     if any(key.options.cleared for key in keys):
         yield "The printed SQL replaces ON DELETE SET NULL or SET DEFAULT by a trigger, which needs --allow-triggers."
-    lossless = lossless_tables(facts, kept)
+
+
+def _other_table_lists(facts: SchemaFacts, keys: Sequence[TenantKey]) -> Iterator[str]:
+    with_tenant = {
+        key.table: column
+        for key in facts.foreign_keys
+        if key.table in facts.tables and key.table not in facts.sharded and key.target in facts.sharded
+        for column, target_column in zip(key.columns, key.target_columns, strict=True)
+        if target_column == facts.shard_key(key.target) and column in facts.tables[key.table].not_null
+    }
+    if with_tenant:
+        yield f"To keep more foreign keys, also shard the tables that have the tenant: {_table_options(with_tenant)}"
+    lossless = lossless_tables(facts, {key.original for key in keys})
     if lossless and len(lossless) < len(facts.sharded):
-        options = " ".join("--table " + shlex.quote(f"{label(name)}={facts.shard_key(name)}") for name in lossless)
+        options = _table_options({name: facts.shard_key(name) for name in lossless})
         yield f"To keep every foreign key, and every unique key except the rows' ids, shard fewer tables: {options}"
+
+
+def _table_options(shard_keys: Mapping[Name, str]) -> str:
+    return " ".join("--table " + shlex.quote(f"{label(name)}={key}") for name, key in shard_keys.items())
 
 
 def _names(names: Iterable[str]) -> str:
     listed = list(names)
-    more = f" and {len(listed) - _MAX_NAMED} more" if len(listed) > _MOST_NAMED else ""
+    more = f" and {len(listed) - _MAX_NAMED} more" if len(listed) > _MAX_NAMED else ""
     return ", ".join(listed[:_MAX_NAMED]) + more
