@@ -129,7 +129,8 @@ async def test_wrong_archive_folder_and_missing_key_are_reported(far: RemoteSite
     alone(away)
     good = away.replica.archive
     assert good is not None
-    away.replica = replace(away.replica, archive=replace(good, prefix=f"{good.prefix}0"))
+    other_folder = replace(good.bucket, prefix=f"{good.prefix}0")
+    away.replica = replace(away.replica, archive=replace(good, bucket=other_folder))
     await away.start()
     await eventually(lambda: "is not a cluster's folder" in away.instance.report.reason, "another folder", within=60)
     away.configure_replica(archive=good)
