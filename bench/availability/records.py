@@ -36,6 +36,7 @@ class Record:
     revision: str = ""
     load: float = 0.0  # the host's one-minute load average
     new_connection_outage_s: float | None = None  # of a client that connects for every write, if there was one
+    timed_out: bool = False  # the fault was undone before writes resumed, so the outage depends on that time limit
 
     @property
     def contender(self) -> str:
@@ -53,6 +54,7 @@ def record(
     at: str,
     revision: str,
     load: float,
+    timed_out: bool = False,
 ) -> Record:
     """Build the stored record from a run's metrics."""
     return Record(
@@ -74,6 +76,7 @@ def record(
         revision=revision,
         load=round(load, 1),
         new_connection_outage_s=None if seen.new_connection_gap is None else round(seen.new_connection_gap, 4),
+        timed_out=timed_out,
     )
 
 
@@ -186,4 +189,5 @@ def _cell(runs: Sequence[Record]) -> str:
     if stats["new_connection_p50_s"] is not None:
         text += f", new connections {stats['new_connection_p50_s']:.2f}"
     notes = {"never came back": stats["not_back"], "by hand": stats["not_healed"], "lost": stats["lost"]}
+    notes["timed out"] = sum(run.timed_out for run in runs)
     return text + "".join(f", {count} {what}" for what, count in notes.items() if count)

@@ -54,12 +54,13 @@ class Bench:
     results: dict[str, list[Figures]] = field(default_factory=dict)
     healed: bool = True
     read: bool = True
+    timed_out: bool = False
 
     def run(self, fault: Fault, *, place: str | None = None) -> Figures:
         """One fault on the present primary, or on the primary after it was moved to the node `place`.
 
         Sets `healed` to whether the cluster recovered automatically, and `read` to whether it could be checked for lost
-        writes.
+        writes. `timed_out` means that the fault was undone before writes resumed.
         """
         self.prepare(place)
         primary = self.cluster.primary
@@ -80,7 +81,7 @@ class Bench:
                 if self.idle:
                     load.go_on()
                     fault_at = time.monotonic_ns()  # noqa: PLW2901 - no client was waiting until now
-                self._flows(load, LIMIT)
+                self.timed_out = not self._flows(load, LIMIT)
             self.healed = self._flows(load, LIMIT) and self._whole(fault.settle)
             if probe is not None:
                 # After a late shutdown, the cluster can report ready before the clients have reconnected.

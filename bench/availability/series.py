@@ -47,6 +47,7 @@ class Series:
             fault=fault,
             healed=self.bench.healed,
             read=self.bench.read,
+            timed_out=self.bench.timed_out,
             at=dt.datetime.now(dt.UTC).isoformat(timespec="seconds"),
             revision=self.revision,
             load=os.getloadavg()[0],

@@ -18,12 +18,12 @@ _UID = 999  # of `postgres` in Matriarch's image
 SETTINGS: Mapping[str, Object] = {
     "default": {},
     # The shortest lease that its webhook admits, probes every second, and no long wait for clients or for a shutdown.
+    # The liveness probe keeps its default: every second, it restarted a new primary on a busy machine.
     "fastest": {
         "primaryLease": {"leaseDurationSeconds": 3, "renewDeadlineSeconds": 2, "retryPeriodSeconds": 1},
         "probes": {
             "startup": {"periodSeconds": 1},
             "readiness": {"periodSeconds": 1, "timeoutSeconds": 1, "failureThreshold": 1},
-            "liveness": {"periodSeconds": 1},
         },
         "smartShutdownTimeout": 0,
         "switchoverDelay": 5,

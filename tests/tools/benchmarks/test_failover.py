@@ -127,6 +127,7 @@ class FailingBench:
     def __init__(self, cluster: Any, *_: object, **__: object) -> None:
         self.cluster = cluster
         self.healed = self.read = True
+        self.timed_out = False
         self.runs = 0
 
     def say(self, text: str) -> None:

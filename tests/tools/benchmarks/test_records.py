@@ -104,3 +104,7 @@ def test_new_connections_have_their_own_outage_and_their_losses_count() -> None:
     records = [RUN, replace(RUN, new_connection_outage_s=180.0)]
     assert summary(RUN.fault, records)["new_connection_p50_s"] == 180.0
     assert "new connections 180.00" in markdown(records, [RUN.fault])
+
+
+def test_table_counts_the_runs_whose_fault_was_undone_before_writes_resumed() -> None:
+    assert "1 timed out" in markdown([RUN, replace(RUN, timed_out=True)], [RUN.fault])
