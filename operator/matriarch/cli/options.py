@@ -128,7 +128,7 @@ def wants_json(output: str) -> bool:
     return output == "json"
 
 
-_MIN_RATE = 1 << 20  # same as api.backup.options.LEAST; importing it would load pydantic for every command
+_MIN_RATE = 1 << 20  # same as api.backup.options.MIN_BYTES_PER_SECOND, whose import would load pydantic
 
 
 def parse_rate(text: str | None) -> int | None:

@@ -119,7 +119,7 @@ def retain(
     *,
     deleted: list[str] | None = None,
 ) -> Expired:
-    """Mark expired backups, and delete up to AT_ONCE of those whose grace period has passed.
+    """Mark expired backups, and delete up to MAX_DELETIONS of those whose grace period has passed.
 
     `uid` is the cluster's UID, or empty for a manual run. Each deleted ID is appended to `deleted` immediately, so the
     caller has it even after an error. Raises Refused (PrefixOwnedByAnother) if another cluster owns the prefix.

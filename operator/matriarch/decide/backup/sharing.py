@@ -16,7 +16,7 @@ from matriarch.decide.backup.store_maintenance import MAX_PAUSE, OVERDUE_AFTER
 GONE_AFTER: timedelta = OVERDUE_AFTER + 2 * MAX_PAUSE
 """A cluster that has not visited the folder for this long is gone, because a live cluster's Jobs run more often.
 
-This must be less than FROZEN_LONG, or a cluster that was merely recreated would raise an alert.
+This must be less than MAX_FROZEN_TIME, or a cluster that was merely recreated would raise an alert.
 """
 
 
