@@ -47,7 +47,7 @@ REFUSED = (
     "CREATE TABLE a (k int UNIQUE); CREATE TABLE b (k bigint REFERENCES a (k))",
     "CREATE TABLE c (k int UNIQUE); CREATE TABLE a (k int REFERENCES c (k) ON DELETE SET NULL)",
     "CREATE TABLE c (k int UNIQUE) PARTITION BY LIST (k); CREATE TABLE d (k int REFERENCES c (k))",
-    HALF_ENFORCED,  # The DDL guard refuses it, because Citus would let a referenced row be deleted.
+    HALF_ENFORCED,  # Citus accepts it, but would let a referenced row be deleted.
     "CREATE TABLE c (k int); CREATE POLICY p ON c USING (k = (SELECT 1)); ALTER TABLE c ENABLE ROW LEVEL SECURITY",
     "CREATE TABLE c (k int); CREATE TRIGGER t BEFORE UPDATE ON c EXECUTE FUNCTION suppress_redundant_updates_trigger()",
 )
@@ -90,6 +90,17 @@ async def test_existing_tables_are_distributed_with_their_rows(servers: CitusSer
     await assert_citus_refuses_what_is_predicted(servers)
 
 
+async def test_unlisted_tables_stay_on_the_coordinator(servers: CitusServers) -> None:
+    declared = (Table(name="secret", key="tenant"),)
+    await servers.start("citus", "co", "s1", tables=declared, buckets=2, converting=True, unlisted_tables="coordinator")
+    await servers.run(DATABASE)
+    await servers.settle()
+    await distribute_existing(servers.members, print)
+    assert await servers.kinds() == {"tenant": "reference", "event": "managed", "rest": "managed", "secret": "sharded"}
+    assert await servers.value("co", "TABLE totals") == 30000
+    assert await servers.value("co", 'INSERT INTO "Other".event (tenant) VALUES (1) RETURNING id') == 30001
+
+
 async def assert_citus_refuses_what_is_predicted(servers: CitusServers) -> None:
     topology = replace(servers.topology, tables=(Table(name="a", key="k"), Table(name="b", key="k")))
     accepted = []
@@ -103,4 +114,4 @@ async def assert_citus_refuses_what_is_predicted(servers: CitusServers) -> None:
                 await tables.distribute(session, replace(plan, obstacles=()))
                 accepted.append(script)
             await session.execute("ROLLBACK")
-    assert accepted == []
+    assert accepted == [HALF_ENFORCED]

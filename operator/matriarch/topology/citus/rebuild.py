@@ -5,7 +5,8 @@ Citus restarts or refuses identity columns, drops comments, and recreates depend
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import contextlib
+from collections.abc import AsyncIterator, Iterable
 
 from matriarch.postgres.sql import quote
 from matriarch.sql.grants import ON_RELATIONS, read_grants, revoke_grants
@@ -57,6 +58,20 @@ _PROPERTIES = """
     ORDER BY 1
 """
 _IN_FAMILY = "c.oid = ANY ($1::oid[])"
+# Citus recreates views in the order of their dependencies.
+_MATERIALIZED = "SELECT oid::regclass::text AS name, oid, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY oid"
+
+
+@contextlib.asynccontextmanager
+async def refreshing_views(session: Connection) -> AsyncIterator[None]:
+    """Refresh the materialized views that were recreated in this block. Citus fills them from a still empty table."""
+    before = {view["name"]: view for view in await session.fetch(_MATERIALIZED)}
+    yield
+    for view in await session.fetch(_MATERIALIZED):
+        old = before.get(view["name"], view)
+        if old["oid"] != view["oid"]:
+            data = "DATA" if old["relispopulated"] else "NO DATA"
+            await session.execute(f"REFRESH MATERIALIZED VIEW {view['name']} WITH {data}")
 
 
 async def rebuild(session: Connection, statement: Rebuild) -> None:

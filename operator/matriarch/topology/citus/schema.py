@@ -81,7 +81,9 @@ def plan_statements(
     for number, relation in enumerate(chosen, 1):
         message = f"Distributing {label(relation.name)}, table {number} of {len(chosen)}."
         parts[message] = _convert(relation, tables[relation.name], sharded.get(relation.name), topology.buckets)
-    parts["Checking foreign keys."] = [_add_foreign_key(key, sharded) for key in affected]
+    # With each new constraint, Citus checks the table's unique keys again.
+    allow_keys = f"SET LOCAL citus.allow_unsafe_constraints = {any(t.unenforced for t in sharded.values())}"
+    parts["Checking foreign keys."] = [allow_keys, *(_add_foreign_key(key, sharded) for key in affected)]
     return parts
 
 

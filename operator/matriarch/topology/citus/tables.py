@@ -21,7 +21,7 @@ from matriarch.topology.citus.catalog import read_foreign_keys, read_relations
 from matriarch.topology.citus.ddl_guard import EXEMPT_SESSION
 from matriarch.topology.citus.hints import way_out
 from matriarch.topology.citus.layout import distribution_order, linked_tables, pending_tables
-from matriarch.topology.citus.rebuild import rebuild
+from matriarch.topology.citus.rebuild import rebuild, refreshing_views
 from matriarch.topology.citus.rules import NOT_SHARDABLE, coordinator_key_obstacles, find_obstacles, refusal
 from matriarch.topology.citus.schema import ForeignKey, Name, Rebuild, label, plan_statements
 from matriarch.topology.engine import Journal, Members, Obstacle, Problem
@@ -107,7 +107,7 @@ async def distribute(session: Connection, plan: Distribution, progress: Callable
         return
     await session.execute(EXEMPT_SESSION)
     await session.execute("SET CONSTRAINTS ALL IMMEDIATE")  # A table with pending checks cannot be altered.
-    async with without_row_security(session, plan.tables):
+    async with refreshing_views(session), without_row_security(session, plan.tables):
         for message, statements in plan.statements.items():
             progress(message)
             for statement in statements:
