@@ -25,9 +25,10 @@ STAMP = "ALTER TABLE events DROP note, ADD created timestamptz DEFAULT now()"
 RANDOM = "ALTER TABLE events ADD secret uuid DEFAULT gen_random_uuid()"
 
 
-def sample_tables() -> tuple[Table, ...]:
-    entries = next(yaml.safe_load_all(SAMPLE.read_text()))["spec"]["replication"]["multiPrimary"]["tables"]
-    return tuple(Table(name=e["name"], home_writer=e.get("homeWriter"), random_keys="uniqueKeys" in e) for e in entries)
+async def start_sample(servers: Servers) -> None:
+    settings = next(yaml.safe_load_all(SAMPLE.read_text()))["spec"]["replication"]["multiPrimary"]
+    tables = tuple(Table(name=entry["name"], random_keys="uniqueKeys" in entry) for entry in settings["tables"])
+    await start(servers, tables=tables, home_writer=settings["homeWriter"])
 
 
 async def test_codepal_migrates_and_a_writer_joins_under_load(servers: Servers, tmp_path: Path) -> None:
@@ -35,7 +36,7 @@ async def test_codepal_migrates_and_a_writer_joins_under_load(servers: Servers, 
         (tmp_path / name).mkdir()
         (tmp_path / name / "migration.sql").write_text(script)
 
-    await start(servers, tables=sample_tables())
+    await start_sample(servers)
     add("0_events", EVENTS)
     await migrate_folder(servers, tmp_path, "prisma")
     async with writing(servers, "w1", "w2") as load:
