@@ -75,7 +75,9 @@ async def run_workload(url):
         for statement in _WORKLOAD:
             try:
                 await session.execute(f"BEGIN; {statement}; COMMIT")
-            except asyncpg.IntegrityConstraintViolationError:
+            except asyncpg.PostgresError as error:
+                # Citus has its own error for a deferred key that fails on a single shard.
+                assert error.sqlstate.startswith("23") or "could not commit" in str(error), error  # noqa: PT017
                 await session.execute("ROLLBACK")
                 seen.append(statement)
             for table in _TABLES:

@@ -24,8 +24,8 @@ _QUERIES = (
     f"and WITH RECURSIVE must filter each sharded table by one value of its key. See {GUIDE}#orms."
 )
 _PRISMA = (
-    "Prisma: leave the shard key out of an update's `data`. To change a relation that includes the shard key, set its "
-    "other field, because `connect` and `disconnect` assign both."
+    "Prisma: leave the shard key out of the `data` of updates and nested creates. To change a relation that includes "
+    "the shard key, set its other field, because `connect` and `disconnect` assign both."
 )
 _DJANGO = (
     "Django: add the printed module, and put any printed SQL into a RunSQL migration. For a new installation, create "
@@ -87,6 +87,9 @@ def _key_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> Iterator[str]:
     if names := _names(changed):
         prisma = " In schema.prisma, that is `onUpdate: NoAction`." if facts.uses_prisma else ""
         yield f"These keys become ON UPDATE NO ACTION, so changing a value that they refer to fails: {names}.{prisma}"
+    of_sharded = (key for key in facts.foreign_keys if key.table in facts.sharded)
+    if any("DEFERRED" in parse_options(key).attributes for key in of_sharded):
+        yield "A violated deferred key can fail the commit with SQLSTATE XX000, instead of an integrity error."
     if keys:
         yield (
             f"The printed SQL keeps {counted(len(keys), 'foreign key')} and the ON DELETE actions. A row can then "
