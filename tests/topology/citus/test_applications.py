@@ -51,7 +51,7 @@ async def test_only_the_result_of_a_history_is_judged(empty: CitusServers, tmp_p
     assert await empty.kinds() == {"team": "reference", "document": "sharded", "page": "sharded"}
     assert await empty.unequal_copies() == []
     assert await empty.value("co", "SELECT count(token) FROM document JOIN team t ON t.id = team") == 1
-    assert (await empty.settle()).warnings == ()
+    assert [warning.reason for warning in (await empty.settle()).warnings] == ["UniqueKeysNotEnforced"]
 
 
 async def test_a_later_table_gets_its_key_in_another_migration(empty: CitusServers, tmp_path: Path) -> None:
