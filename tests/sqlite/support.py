@@ -129,6 +129,7 @@ def exercise_every_command(project: Project) -> None:
     new_key.write_text(secrets.token_hex(32))
     assert len(project.json("keys", "rotate", "--new-key", str(new_key))["opened"]) == 3
     project.key_file = new_key
+    assert project.run("keys", "list", key=False).stdout.count(Kek.read(new_key).id) >= 3
 
     restored = project.json("restore", "--to", url, "--backup", backups[0]["name"], "--yes")
     assert query(project.database, "SELECT body FROM note") == ["first", "second"]

@@ -100,13 +100,14 @@ async def search(world, box, monkeypatch):
 async def test_the_life_of_an_index(search):
     world = search.world
     mappings = {"properties": {"note": {"type": "text", "fields": {"raw": {"type": "keyword"}}}}}
-    await search.create(
-        maxRetainedWal="64Mi", target={**TARGET, "mappings": mappings, "credentials": {"secretName": "s"}}
-    )
+    definition = {"mappings": mappings, "settings": {"number_of_shards": 3}}
+    await search.create(maxRetainedWal="64Mi", target={**TARGET, **definition, "credentials": {"secretName": "s"}})
     assert await search.reconcile() == "SecretMissing"
     await world.make("Secret", "s", stringData={"apiKey": "k"})
     assert await search.reconcile() == "WorkerUnavailable"
-    assert '"raw"' in pki.text(await search.get("Secret", "items-search"), "config.json")
+    config = pki.text(await search.get("Secret", "items-search"), "config.json")
+    assert '"raw"' in config
+    assert '"number_of_shards"' in config
     await search.create_slot()
 
     await search.patch({"spec": {"suspend": True}})
