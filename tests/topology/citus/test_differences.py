@@ -121,6 +121,29 @@ async def test_refused_queries_work_in_the_advised_form(empty, client, tmp_path)
         assert await client.fetchval(accepted) == "f"
 
 
+async def test_outer_join_keeps_all_reference_rows_and_replaces_subqueries(empty, client, tmp_path):
+    empty.declare(Table(name="page", key="team"))
+    tables = """
+        CREATE TABLE team (id int PRIMARY KEY);
+        CREATE TABLE page (id int, team int REFERENCES team);
+        INSERT INTO team SELECT generate_series(1, 8);
+        INSERT INTO page SELECT id, id FROM team WHERE id < 8
+    """
+    await empty.migrate(tmp_path, tables)
+    join = "FROM team t LEFT JOIN page p ON p.team = t.id"
+    for condition in ("p.team IN (4, 5)", "p.team = ANY ('{4, 5}')"):
+        counts = dict(await client.fetch(f"SELECT t.id, count(p.id) {join} AND {condition} GROUP BY t.id"))
+        assert counts == dict.fromkeys(range(1, 9), 0) | {4: 1, 5: 1}
+    for refused in (
+        "SELECT id FROM team t WHERE NOT EXISTS (SELECT 1 FROM page WHERE team = t.id)",
+        "SELECT (SELECT count(*) FROM page WHERE team = t.id) FROM team t",
+    ):
+        with pytest.raises(asyncpg.PostgresError) as raised:
+            await client.execute(refused)
+        assert way_out(raised.value)
+    assert await client.fetchval(f"SELECT array_agg(t.id) {join} WHERE p.id IS NULL") == [8]
+
+
 async def test_refused_trigger_names_the_parameter_that_allows_it(empty, tmp_path):
     await set_parameters(empty, {TRIGGER_PARAMETER: "off"})
     empty.declare(*BY_TEAM)

@@ -158,6 +158,17 @@ async def test_unlisted_table_with_the_tenant_column_is_suggested(url):
     assert shlex.split(note.partition(": ")[2]) == ["--table", "my star=folder"]
 
 
+async def test_copied_table_with_the_tenant_column_is_suggested(url):
+    teams = """
+        CREATE TABLE team (id int PRIMARY KEY);
+        ALTER TABLE folder ADD FOREIGN KEY (team) REFERENCES team;
+        ALTER TABLE page ADD FOREIGN KEY (team) REFERENCES team
+    """
+    await execute(url, FOLDERS + teams)
+    note = note_with(await read_plan(url, "--mode=sharded", "--table=page=team"), "sharded instead")
+    assert note.partition(": ")[2] == "--table folder=team"
+
+
 async def test_django_module_is_the_same_before_and_after_the_sql(url):
     await execute(url, FOLDERS + "CREATE TABLE django_migrations (id int)")
     changes = (await read_plan(url, *BY_TEAM))["changes"]

@@ -77,12 +77,15 @@ def parameters(role: Role) -> Mapping[str, str]:
 
 
 def coordinator_defaults(unlisted_tables: str | None) -> dict[str, str]:
-    """Return the coordinator's parameters that `spec.parameters` can override.
-
-    Citus forwards the whole query that contains a SET LOCAL, so one that also uses a table fails. Clusters with the
-    older layout may depend on such queries.
-    """
-    return {"citus.propagate_set_commands": "local"} if unlisted_tables == "coordinator" else {}
+    """Return the coordinator's parameters that `spec.parameters` can override."""
+    # Citus 14.0 skips the buckets that an outer join's ON clause excludes, and loses their unmatched reference rows.
+    # A series without this optimization logs the unknown name, and applies the other parameters.
+    defaults = {"citus.enable_recurring_outer_join_pushdown": "off"}
+    # Citus forwards the whole query that contains a SET LOCAL, so one that also uses a table fails. Clusters with the
+    # older layout may depend on such queries.
+    if unlisted_tables == "coordinator":
+        defaults["citus.propagate_set_commands"] = "local"
+    return defaults
 
 
 def node_conninfo(ca_file: str) -> str:

@@ -27,6 +27,7 @@ _WAYS_OUT = {
         f"again. See {GUIDE}#orms"
     ),
     r"complex joins are only supported|requires repartitioning": "Join the sharded tables on their shard keys too",
+    r"correlated subqueries are not supported": "Write the subquery as a join, or as IN without a correlation",
     r"recursive CTEs": "Filter each sharded table in the query by the same value of its shard key",
     r"distributed query with FOR UPDATE": "Filter by one value of the shard key",
 }

@@ -23,6 +23,10 @@ _QUERIES = (
     "Leave it out of SET. A join of two sharded tables must also compare their shard keys, and SELECT FOR UPDATE "
     f"and WITH RECURSIVE must filter each sharded table by one value of its key. See {GUIDE}#orms."
 )
+_ACROSS_TENANTS = (
+    "Citus refuses a correlated subquery from an unsharded table into a sharded one, such as NOT EXISTS: write a "
+    "LEFT JOIN. A queue that is read with SKIP LOCKED across tenants must stay on the coordinator."
+)
 _PRISMA = (
     "Prisma: leave the shard key out of the `data` of updates and nested creates. To change a relation that includes "
     "the shard key, set its other field, because `connect` and `disconnect` assign both."
@@ -38,7 +42,7 @@ def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
     notes = [*_layout_notes(facts), *_column_notes(facts), _TIME_ZONE]
     if facts.setting_readers:
         notes.append(describe_readers(facts.setting_readers, limit=None))
-    notes.append(_QUERIES)
+    notes += [_QUERIES, _ACROSS_TENANTS]
     if facts.uses_prisma:
         notes.append(_PRISMA)
     if facts.uses_django:
@@ -48,7 +52,12 @@ def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
 
 def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
     if copied := _names(label(name) for name, table in facts.tables.items() if table.kind == "reference"):
-        yield f"These tables are copied to every shard, and each takes one writer at a time: {copied}."
+        yield (
+            f"These tables are copied to every shard: {copied}. An update of one blocks other writers until it "
+            "commits, also on the copied tables that foreign keys link with it."
+        )
+    if with_tenant := _copied_tables_with_tenant(facts):
+        yield f"Copied tables that have the tenant can be sharded instead: {_table_options(with_tenant)}"
     managed = _names(label(name) for name, table in facts.tables.items() if table.kind == "managed")
     if managed:
         yield f"These tables stay on the coordinator, but Citus manages them for their foreign keys: {managed}."
@@ -56,6 +65,20 @@ def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
         "On sharded, copied and managed tables, Citus refuses some functions in updates, as in "
         "`SET at = coalesce(at, now())` and `DO UPDATE SET at = now()`. Pass such values as parameters."
     )
+
+
+def _copied_tables_with_tenant(facts: SchemaFacts) -> dict[Name, str]:
+    """Return each such table with its column that refers to what a shard key refers to."""
+    keys = [key for key in facts.foreign_keys if len(key.columns) == 1 and key.table in facts.tables]
+    of_shard_keys = (key for key in keys if key.table in facts.sharded and facts.shard_key(key.table) in key.columns)
+    tenants = {(key.target, key.target_columns) for key in of_shard_keys}
+    found = {}
+    for key in keys:
+        table = facts.tables[key.table]
+        has_tenant = (key.target, key.target_columns) in tenants and key.columns[0] in table.not_null
+        if table.kind == "reference" and has_tenant:
+            found[key.table] = key.columns[0]
+    return found
 
 
 def _column_notes(facts: SchemaFacts) -> Iterator[str]:
