@@ -131,9 +131,9 @@ async def test_outer_join_keeps_all_reference_rows_and_replaces_subqueries(empty
     """
     await empty.migrate(tmp_path, tables)
     join = "FROM team t LEFT JOIN page p ON p.team = t.id"
-    for condition in ("p.team IN (4, 5)", "p.team = ANY ('{4, 5}')"):
-        counts = dict(await client.fetch(f"SELECT t.id, count(p.id) {join} AND {condition} GROUP BY t.id"))
-        assert counts == dict.fromkeys(range(1, 9), 0) | {4: 1, 5: 1}
+    for pair in ((1, 2), (1, 3), (2, 3)):  # With two buckets, at least one pair excludes a bucket.
+        counts = dict(await client.fetch(f"SELECT t.id, count(p.id) {join} AND p.team IN {pair} GROUP BY t.id"))
+        assert counts == dict.fromkeys(range(1, 9), 0) | dict.fromkeys(pair, 1)
     for refused in (
         "SELECT id FROM team t WHERE NOT EXISTS (SELECT 1 FROM page WHERE team = t.id)",
         "SELECT (SELECT count(*) FROM page WHERE team = t.id) FROM team t",
