@@ -1,6 +1,7 @@
 """Where Citus differs from one PostgreSQL, the way out that the plan, the advice or the guide names works."""
 
 import re
+from dataclasses import replace
 
 import asyncpg
 import pytest
@@ -121,7 +122,9 @@ async def test_refused_queries_work_in_the_advised_form(empty, client, tmp_path)
         assert await client.fetchval(accepted) == "f"
 
 
-async def test_outer_join_keeps_all_reference_rows_and_replaces_subqueries(empty, client, tmp_path):
+async def test_outer_join_keeps_all_reference_rows_and_replaces_subqueries(empty, client, tmp_path, monkeypatch):
+    # Citus loses rows only if the query reads several buckets, but not all.
+    monkeypatch.setattr(empty, "topology", replace(empty.topology, buckets=6))
     empty.declare(Table(name="page", key="team"))
     tables = """
         CREATE TABLE team (id int PRIMARY KEY);
@@ -131,7 +134,7 @@ async def test_outer_join_keeps_all_reference_rows_and_replaces_subqueries(empty
     """
     await empty.migrate(tmp_path, tables)
     join = "FROM team t LEFT JOIN page p ON p.team = t.id"
-    for pair in ((1, 2), (1, 3), (2, 3)):  # With two buckets, at least one pair excludes a bucket.
+    for pair in ((1, 2), (1, 3), (2, 3)):
         counts = dict(await client.fetch(f"SELECT t.id, count(p.id) {join} AND p.team IN {pair} GROUP BY t.id"))
         assert counts == dict.fromkeys(range(1, 9), 0) | dict.fromkeys(pair, 1)
     for refused in (
