@@ -19,10 +19,13 @@
 #include "postgres.h"
 
 #include <sys/socket.h>
+#include <unistd.h>
 
+#include "access/xact.h"
 #include "fmgr.h"
 #include "libpq/libpq-be.h"
 #include "miscadmin.h"
+#include "storage/pmsignal.h"
 #include "utils/elog.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
@@ -49,6 +52,17 @@ end_connection(ErrorData *edata)
 	}
 	if (next_hook != NULL)
 		next_hook(edata);
+}
+
+/*
+ * The wait also ends when the postmaster dies. Citus would then commit on its shards what a failover can undo on the
+ * coordinator. Exiting leaves their transactions prepared, for the next primary to decide.
+ */
+static void
+exit_without_postmaster(XactEvent event, void *argument)
+{
+	if (event == XACT_EVENT_COMMIT && ProcDiePending && IsUnderPostmaster && !PostmasterIsAliveInternal())
+		_exit(2);
 }
 
 /* The hook sees only messages that are logged. For the server log, LOG ranks between ERROR and FATAL. */
@@ -79,6 +93,9 @@ _PG_init(void)
 		return;
 	next_hook = emit_log_hook;
 	emit_log_hook = end_connection;
+	/* Citus is loaded first, and the newest callback runs first. */
+	if (GetConfigOption("citus.version", true, false) != NULL)
+		RegisterXactCallback(exit_without_postmaster, NULL);
 
 	if (hides_warnings(log_min_messages))
 	{

@@ -53,7 +53,9 @@ class Transfers:
         committed = {row[0] for row in await session.fetch("SELECT id FROM transfer")}
         assert self.acknowledged <= committed
         for table in ("receipt", "audit"):
-            assert {row[0] for row in await session.fetch(f"SELECT id FROM {table}")} == committed
+            found = {row[0] for row in await session.fetch(f"SELECT id FROM {table}")}
+            assert self.acknowledged <= found, f"{table} has lost acknowledged rows"
+            assert found == committed, f"{table} lacks {committed - found}, and the shards {found - committed}"
 
 
 @contextlib.asynccontextmanager
