@@ -132,6 +132,44 @@ async def test_forced_row_security_hides_no_row_from_a_change_of_kind(empty, tmp
     assert await empty.unequal_copies() == []
 
 
+async def test_no_update_changes_only_one_copy_of_a_reference_table(empty, tmp_path):
+    await open_shop(empty, tmp_path)
+    script = """
+        CREATE TYPE mood AS ENUM ('good');
+        ALTER TABLE customer ADD baskets int, ADD data json DEFAULT '{}', ADD mood mood DEFAULT 'good';
+        ALTER TABLE customer ADD token uuid DEFAULT gen_random_uuid(), ADD at timestamptz DEFAULT now();
+        UPDATE customer SET token = gen_random_uuid();
+    """
+    await empty.migrate(tmp_path, script)
+    for statement in (
+        "UPDATE customer c SET baskets = (SELECT count(*) FROM basket WHERE customer = c.id)",
+        "WITH b AS MATERIALIZED (TABLE basket) DELETE FROM customer c USING b WHERE b.customer = c.id",
+        "WITH c AS (UPDATE customer SET baskets = 0 RETURNING id) UPDATE basket SET state = 'x' FROM c",
+    ):
+        with pytest.raises(asyncpg.FeatureNotSupportedError, match="only one copy"):
+            await empty.run(statement)
+    await empty.run_each("""
+        UPDATE customer SET baskets = baskets;
+        UPDATE customer c SET baskets = 1 FROM basket WHERE customer = c.id;
+        WITH j AS (SELECT *, random() FROM job) UPDATE customer c SET baskets = baskets + 1 FROM j WHERE j.id = c.id;
+        INSERT INTO customer VALUES (1) ON CONFLICT (id) DO UPDATE SET baskets = 3
+    """)
+    assert await empty.value("co", "SELECT sum(baskets) FROM customer") == 5
+    assert await empty.unequal_copies() == []
+
+
+async def test_plain_ddl_can_extend_only_an_unenforced_table(empty):
+    empty.declare(Table(name="loose", key="tenant", unenforced=True), Table(name="exact", key="tenant"))
+    await empty.run("CREATE TABLE loose (id int PRIMARY KEY, tenant int); CREATE TABLE exact (id int, tenant int)")
+    await empty.settle()
+    extend = "ALTER TABLE loose ADD note text NOT NULL DEFAULT ''"
+    for key in ("ALTER TABLE exact ADD UNIQUE (id)", "CREATE UNIQUE INDEX ON exact (id)"):
+        with pytest.raises(asyncpg.FeatureNotSupportedError, match="exact"):
+            await empty.run_each(f"{extend}; {key}")
+    await empty.run_each(f"{extend}; CREATE UNIQUE INDEX ON exact (id, tenant)")
+    assert await empty.value("co", "INSERT INTO loose VALUES (1, 1) RETURNING note") == ""
+
+
 async def test_tables_can_be_listed_later(empty):
     await empty.run(SHOP)
     await empty.settle()

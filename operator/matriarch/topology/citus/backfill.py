@@ -44,9 +44,10 @@ _CREATE_COPY = """
 """
 _UPDATE_COPY = "UPDATE pg_temp.matriarch_backfill AS {alias} {clauses}"
 _READ_CHANGES = "SELECT {flags} FROM pg_temp.matriarch_backfill"
+# The volatile function makes Citus send the rows to all copies of a reference table.
 _WRITE_BACK = """
     WITH matriarch_changes AS MATERIALIZED (
-        SELECT {new_values}, {old_keys}
+        SELECT {new_values}, {old_keys}, random() AS matriarch_volatile
         FROM pg_temp.matriarch_backfill
         WHERE {row_has_changed}
     )

@@ -84,7 +84,9 @@ async def install(coordinator: Connection, topology: Topology) -> None:
     await install_triggers(coordinator, "matriarch_citus", source)
 
 
-async def install_triggers(coordinator: Connection, prefix: str, source: str) -> None:
+async def install_triggers(
+    coordinator: Connection, prefix: str, source: str, tags: tuple[str, ...] = ("CREATE TABLE", "ALTER TABLE")
+) -> None:
     """Create or update a guard. Its objects belong to the extension, so that logical backups leave them out."""
     function = f"pg_catalog.{prefix}_guard()"
     installed = await coordinator.fetchval("SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure($1)", function)
@@ -100,7 +102,7 @@ async def install_triggers(coordinator: Connection, prefix: str, source: str) ->
         for event in ("start", "end"):
             trigger = f"EVENT TRIGGER {prefix}_{event}"
             statements += [
-                f"""CREATE {trigger} ON ddl_command_{event} WHEN TAG IN ('CREATE TABLE', 'ALTER TABLE')
+                f"""CREATE {trigger} ON ddl_command_{event} WHEN TAG IN ({", ".join(map(literal, tags))})
                     EXECUTE FUNCTION {function}""",
                 f"ALTER {trigger} ENABLE ALWAYS",
                 f"ALTER EXTENSION citus ADD {trigger}",

@@ -91,7 +91,9 @@ async def _overwrite(
         columns = ", ".join(map(quote, [*key, *changed]))
         values = ", ".join(f"{name} = c.{name}" for name in map(quote, changed))
         same_row = " AND ".join(f"t.{name} = c.{name}" for name in map(quote, key))
-        write = f"WITH c AS MATERIALIZED (TABLE {_COPY}) UPDATE {table} t SET {values} FROM c WHERE {same_row}"  # noqa: S608
+        # The volatile function makes Citus send the rows to all copies.
+        rows = f"SELECT *, random() AS matriarch_volatile FROM {_COPY}"  # noqa: S608
+        write = f"WITH c AS MATERIALIZED ({rows}) UPDATE {table} t SET {values} FROM c WHERE {same_row}"  # noqa: S608
     elif not is_referenced:
         columns = ", ".join(map(quote, every))
         write = f"DELETE FROM {table}; INSERT INTO {table} ({columns}) OVERRIDING SYSTEM VALUE TABLE {_COPY}"  # noqa: S608

@@ -13,7 +13,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Member, Role, Topology
 from matriarch.sql.sessions import Connection
 from matriarch.topology import stalls
-from matriarch.topology.citus import advice, conversion_guard, ddl_guard, rebalance, roles
+from matriarch.topology.citus import advice, conversion_guard, copy_guard, ddl_guard, key_guard, rebalance, roles
 from matriarch.topology.citus.nodes import (
     Node,
     ShardFacts,
@@ -113,6 +113,7 @@ async def _reconcile(coordinator: Connection, members: Members, journal: Journal
     await _install(coordinator, topology.members[0])
     if not topology.converting:
         await ddl_guard.install(coordinator, topology)
+        await key_guard.install(coordinator, topology)
     for (statement,) in await coordinator.fetch(f"{_ENUM_CASTS} UNION ALL {_SHARD_FILTER_COST}"):
         await coordinator.execute(statement)
     facts, problems = await _visit_shards(coordinator, members)
@@ -122,6 +123,7 @@ async def _reconcile(coordinator: Connection, members: Members, journal: Journal
     if topology.unlisted_tables == "coordinator":
         await register_coordinator(coordinator, topology.members[0])
         await conversion_guard.install(coordinator)
+        await copy_guard.install(coordinator)
         participants[topology.members[0].name] = await read_shard(coordinator)
     problems += await _recover(coordinator, members, nodes, participants)
     was_idle = journal.operation is None

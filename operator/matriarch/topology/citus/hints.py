@@ -28,6 +28,9 @@ _WAYS_OUT = {
     ),
     r"complex joins are only supported|requires repartitioning": "Join the sharded tables on their shard keys too",
     r"correlated subqueries are not supported": "Write the subquery as a join, or as IN without a correlation",
+    r"relation \S+ is not distributed|local table \S+ cannot be joined|change only one copy": (
+        f"Read the coordinator's table in a WITH query that also selects random(), as in {GUIDE}#reference-tables"
+    ),
     r"recursive CTEs": "Filter each sharded table in the query by the same value of its shard key",
     r"distributed query with FOR UPDATE": "Filter by one value of the shard key",
 }

@@ -18,6 +18,7 @@ from matriarch.jobs.topology_spec import Topology
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.catalog import read_foreign_keys, read_relations
+from matriarch.topology.citus.copy_guard import guard_new_copies
 from matriarch.topology.citus.ddl_guard import EXEMPT_SESSION
 from matriarch.topology.citus.hints import way_out
 from matriarch.topology.citus.layout import distribution_order, linked_tables, pending_tables
@@ -115,6 +116,7 @@ async def distribute(session: Connection, plan: Distribution, progress: Callable
                     await rebuild(session, statement)
                 else:
                     await session.execute(statement)
+    await guard_new_copies(session)
 
 
 @contextlib.asynccontextmanager
