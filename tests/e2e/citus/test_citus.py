@@ -1,4 +1,4 @@
-"""A sharded cluster on Citus keeps the sum of its accounts through failovers and rebalances."""
+"""A sharded cluster on Citus keeps the sum of its accounts through rebalances, failovers and a restore."""
 
 import asyncio
 import contextlib
@@ -11,9 +11,11 @@ from bench.availability.faults import FAULTS, Victim, struck
 from bench.common.client import Resolver
 from dev.clients.kubectl import holds, wait
 from dev.clients.product import Cluster, Database, resource
-from dev.containers import images
 from matriarch.sql.sessions import DRIVER_ERRORS
-from tests.topology.citus.bank import ACCOUNTS, BALANCE, IMAGE_VARIABLE, SCHEMA, transferring
+from tests.e2e.topology.members import make_cluster, migrate, run
+from tests.topology.citus.bank import ACCOUNTS, BALANCE, IMAGE_VARIABLE, SCHEMA, Transfers, transferring
+
+__all__ = ["make_cluster"]
 
 pytestmark = [
     pytest.mark.timeout(1500),
@@ -21,7 +23,7 @@ pytestmark = [
 ]
 
 TIMEOUT = 300
-INSTANCES = 2
+INSTANCES = 3
 TABLES = [{"name": "account", "key": "id"}, {"name": "transfer", "key": "account"}]
 
 
@@ -35,8 +37,8 @@ def wait_for_shards(bank, buckets):
 
 
 def kill_primary(bank, name):
-    """Kill a member's PostgreSQL, and wait until all shards can be queried again."""
-    member = Cluster(bank.kubectl, bank.namespace, f"bank-{name}")
+    """Kill a member's PostgreSQL, and wait until a standby has taken over and all shards can be queried again."""
+    member = Cluster(bank.kubectl, bank.namespace, f"{bank.name}-{name}")
     database = bank.database()
     member.wait_ready(timeout=TIMEOUT)
 
@@ -44,54 +46,83 @@ def kill_primary(bank, name):
         with contextlib.suppress(*DRIVER_ERRORS):
             return database.value("SELECT count(*) FROM account", timeout=10)
 
-    with struck(FAULTS["postmaster-kill"], Victim(member, member.primary, None)):
+    former = member.primary
+    with struck(FAULTS["postmaster-kill"], Victim(member, former, None)):
+        wait("another primary", lambda: member.status().get("primary") not in (None, former) or None, timeout=TIMEOUT)
         wait(f"{name} after the kill", responds, timeout=TIMEOUT)
 
 
-def test_transfers_keep_their_sum(kube_cluster, kubectl, namespace):
-    image = images.archived(os.environ[IMAGE_VARIABLE])
-    images.export(image)
-    bank = Cluster(kubectl, namespace, "bank")
-    replication = {"mode": "sharded", "sharded": {"buckets": 6, "tables": TABLES}}
-    bank.apply(instances=INSTANCES, image=kube_cluster.load(image), replication=replication, deletionPolicy="Delete")
-    wait_for_shards(bank, [0, 0])
-    assert bank.status()["topology"]["engine"] == "citus"
+def check(bank, transfers):
+    database = bank.database()
+    prepared = "SELECT sum(result::int) FROM run_command_on_workers('SELECT count(*) FROM pg_prepared_xacts')"
+    wait("recovery", lambda: database.value(prepared) == 0 or None, timeout=60)
+    database.run(transfers.check)
+
+
+@pytest.mark.usefixtures("citus")
+def test_transfers_keep_their_sum(make_cluster, kubectl, namespace):
+    sharded = {
+        "engine": "citus",
+        "shards": 1,
+        "buckets": 4,
+        "tables": TABLES,
+        "unlistedTables": "coordinator",
+        "referenceTables": ["public.currency"],
+    }
+    bank = make_cluster({"mode": "sharded", "sharded": sharded}, instances=INSTANCES)
     files = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "files"}, "data": {"1_init.sql": SCHEMA}}
-    source = {"configMap": {"name": "files"}}
-    spec = {"cluster": "bank", "tool": "sql", "source": source, "backup": {"enabled": False}}
-    kubectl.apply(files, resource("Migration", "bank", spec), namespace=namespace)
-    wait("the migration", lambda: holds(kubectl.need("migration", "bank", namespace), "Ready") or None, timeout=TIMEOUT)
-    role = {"cluster": "bank", "name": "auditor", "preset": "read-only", "deletionPolicy": "Delete"}
+    kubectl.apply(files, namespace=namespace)
+    migrate(bank, backup={"enabled": False})
+    role = {"cluster": bank.name, "name": "auditor", "preset": "read-only", "deletionPolicy": "Delete"}
     kubectl.apply(resource("DatabaseRole", "auditor", role), namespace=namespace)
     database = bank.database()
+    kinds = dict(database.rows("SELECT table_name::text, citus_table_type FROM citus_tables"))
+    assert [kinds.get(name) for name in ("currency", "branch", "receipt", "audit")] == [
+        "reference",
+        "reference",
+        "local",
+        None,
+    ]
 
     def connect():
         return asyncpg.connect(database.uri, timeout=10)
 
     async def disturb():
         async with transferring(connect) as transfers:
-            for shards in (3, 2):
-                await asyncio.to_thread(bank.patch, {"replication": {"sharded": {"shards": shards}}})
-                await asyncio.to_thread(wait_for_shards, bank, [6 // shards] * shards)
+            await asyncio.to_thread(bank.patch, {"replication": {"sharded": {"shards": 2}}})
+            await asyncio.to_thread(wait_for_shards, bank, [2, 2])
             print(
                 f"rebalanced during {len(transfers.acknowledged)} transfers; longest {transfers.longest_seconds:.2f} s"
             )
-            for name in ("s1", "co", "s2", "co", "s1"):
+            for name in ("s1", "co"):
                 await asyncio.to_thread(kill_primary, bank, name)
                 await transfers.more(50)
+            await asyncio.to_thread(bank.wait_ready, timeout=TIMEOUT)
+            before_backup = Transfers(set(transfers.acknowledged))
+            await asyncio.to_thread(run, bank, "Backup", "first", {"cluster": bank.name})
         print(f"{len(transfers.acknowledged)} transfers, {len(transfers.errors)} errors")
         assert transfers.errors, "no kill interrupted a transfer"
-        prepared = "SELECT sum(result::int) FROM run_command_on_workers('SELECT count(*) FROM pg_prepared_xacts')"
-        await asyncio.to_thread(wait, "recovery", lambda: database.value(prepared) == 0 or None, timeout=30)
-        session = await connect()
-        try:
-            await transfers.check(session)
-        finally:
-            await session.close()
+        return transfers, before_backup
 
     with asyncio.Runner(loop_factory=lambda: Resolver(database.names)) as runner:
-        runner.run(disturb())
+        transfers, before_backup = runner.run(disturb())
+    check(bank, transfers)
     auditor = Database(kubectl.secret("auditor-credentials", namespace)["uri"], database.names)
     assert auditor.value("SELECT sum(balance) FROM account") == ACCOUNTS * BALANCE
+    auditor.run(lambda session: session.copy_from_table("receipt", output=os.devnull))  # connects to the coordinator
     kubectl.delete("databaserole", "auditor", namespace)
     assert database.value("SELECT to_regrole('auditor')") is None
+
+    target = {"cluster": "copy", "overrides": {"instances": 1}}
+    run(bank, "Restore", "copy", {"source": {"backup": {"name": "first"}}, "target": target})
+    copy = Cluster(kubectl, namespace, "copy")
+    check(copy, before_backup)
+    hosts = "SELECT result FROM run_command_on_all_nodes($$SELECT bool_and(nodename ~ '^copy-') FROM pg_dist_node$$)"
+    assert [row[0] for row in copy.database().rows(hosts)] == ["t"] * 3
+    changes = "UPDATE account SET balance = 0; DELETE FROM receipt; INSERT INTO branch VALUES (2)"
+    copy.database().run(lambda session: session.execute(changes))
+    check(bank, transfers)
+    assert database.value("SELECT count(*) FROM branch") == 1
+    bank.patch({"replication": {"sharded": {"shards": 1}}})
+    wait_for_shards(bank, [4])
+    check(bank, transfers)
