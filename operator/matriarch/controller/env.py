@@ -30,10 +30,10 @@ class Env:
     recorder: Recorder
     queue: WorkQueue
     settings: Settings
-    trials: ImageCanary = field(default_factory=ImageCanary)
+    image_canary: ImageCanary = field(default_factory=ImageCanary)
     upgrades: Upgrades = field(default_factory=Upgrades)
-    rewritten: MutatedObjects = field(default_factory=MutatedObjects)
-    places: WorkerSlots = field(default_factory=WorkerSlots)
+    mutated_objects: MutatedObjects = field(default_factory=MutatedObjects)
+    worker_slots: WorkerSlots = field(default_factory=WorkerSlots)
     health_checks: WorkQueue = field(default_factory=WorkQueue)
     """Health checks have their own queue and need no worker, so that a slow API server cannot delay them."""
     settled: dict[Key, SettledCluster | None] = field(default_factory=dict)

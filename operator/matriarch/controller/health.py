@@ -26,15 +26,15 @@ MAX_LOOP_LAG = 10.0  # seconds that the event loop may lag
 class Health:
     """The state behind `/healthz` and `/readyz`.
 
-    `echo` returns the seconds since the controller's own Lease last appeared on the watch. `trouble` returns the reason
-    why this process could not become the leader.
+    `echo` returns the seconds since the controller's own Lease last appeared on the watch. `lease_error` returns the
+    reason why this process could not become the leader.
     """
 
     queue: WorkQueue
     active: bool = False
     active_since: float = 0.0  # Unix time
     echo: Callable[[], float] | None = None
-    trouble: Callable[[], str] | None = None
+    lease_error: Callable[[], str] | None = None
     _beat: float = field(default_factory=time.monotonic)
     _runner: web.AppRunner | None = None
     _pulse: asyncio.Task[None] | None = None
@@ -83,7 +83,7 @@ class Health:
         """Report readiness. A standby controller is also ready, provided that it could become the leader."""
         if self.active:
             return web.Response(text="active")
-        problem = self.trouble() if self.trouble is not None else ""
+        problem = self.lease_error() if self.lease_error is not None else ""
         return web.Response(status=503 if problem else 200, text=problem or "standing by")
 
     async def _metrics(self, _: web.Request) -> web.Response:

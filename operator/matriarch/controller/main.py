@@ -81,7 +81,7 @@ async def run(
         labels={**_LABELS, WATCHES_LABEL: env.settings.watch_namespace},
         give_up=give_up,
     )
-    health.trouble = lambda: leadership.trouble
+    health.lease_error = lambda: leadership.last_error
     acting = asyncio.create_task(_run_as_leader(env, leadership, stop, health), name="acting")
     stopping = asyncio.create_task(stop.wait(), name="stopping")
     try:
@@ -136,7 +136,7 @@ async def _run_as_leader(env: Env, leadership: Leadership, stop: asyncio.Event, 
 def _echo(leadership: Leadership, watched: LeaseWatchState) -> Callable[[], float]:
     def seconds() -> float:
         """Return for how long the controller's latest Lease renewal has been missing from the watch."""
-        if watched.own_renewal >= leadership.written:
+        if watched.own_renewal >= leadership.renew_time:
             return 0.0
         return time.monotonic() - watched.seen_at
 

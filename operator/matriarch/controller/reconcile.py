@@ -55,7 +55,7 @@ async def work(env: Env) -> None:
     """Reconcile queued keys forever, with at most `settings.workers` of them running at a time."""
     async with asyncio.TaskGroup() as runs:
         while True:
-            await env.places.take(env.settings.workers)
+            await env.worker_slots.take(env.settings.workers)
             runs.create_task(_run(await env.queue.get(), env))
 
 
@@ -70,7 +70,7 @@ async def _run(key: Key, env: Env) -> None:
     try:
         await run_one(key, env)
     finally:
-        env.places.leave()
+        env.worker_slots.leave()
 
 
 async def run_one(key: Key, env: Env, queue: WorkQueue | None = None) -> None:

@@ -21,7 +21,7 @@ async def audit_cluster(env: Env, cluster: Object) -> Audit:
     """Audit a cluster of either engine that has instances of its own. What cannot be read is in `not_checked`."""
     version = ((cluster.get("status") or {}).get("effective") or {}).get("version")
     image = default_image(env.settings, cluster, str(version)) or None
-    with env.places.waiting():
+    with env.worker_slots.waiting():
         return audit_objects(await gather_security_facts(env.kube, cluster, _read_metrics, operator_image=image))
 
 

@@ -58,7 +58,7 @@ async def connect(
     signer = pki.pair_in(authority)
     host = names.write_host(name, namespace)
     context = await asyncio.to_thread(_tls_context, signer, pki.text(job_tls, "ca.crt"), user, host)
-    with env.places.waiting():
+    with env.worker_slots.waiting():
         async with open_session(
             f"cluster {name}", address or service["spec"]["clusterIP"], database, user, password or "", context
         ) as connection:

@@ -71,7 +71,7 @@ async def set_finalizer(env: Env, resource: Object, finalizer: str, *, present: 
 
 async def record_verdict(env: Env, resource: Object, verdict: Verdict) -> None:
     """Record an Event, which is a warning if the resource is stalled."""
-    is_stalled = verdict.standing is Readiness.STALLED
+    is_stalled = verdict.readiness is Readiness.STALLED
     await env.recorder.record(resource, verdict.reason, verdict.message, kind="Warning" if is_stalled else "Normal")
 
 

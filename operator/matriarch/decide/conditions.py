@@ -49,11 +49,11 @@ class Condition:
 def readiness_conditions(verdict: Verdict) -> list[Condition]:
     """Return the Ready, Reconciling, Stalled and Waiting conditions for a verdict."""
     conditions = [
-        Condition("Ready", "True" if verdict.standing is Readiness.READY else "False", verdict.reason, verdict.message)
+        Condition("Ready", "True" if verdict.readiness is Readiness.READY else "False", verdict.reason, verdict.message)
     ]
-    if verdict.standing is Readiness.WORKING:
+    if verdict.readiness is Readiness.WORKING:
         conditions.append(Condition("Reconciling", "True", verdict.reason, verdict.message))
-    elif verdict.standing is Readiness.STALLED:
+    elif verdict.readiness is Readiness.STALLED:
         conditions.append(Condition("Stalled", "True", verdict.reason, verdict.message))
     if verdict.queued:
         conditions.append(Condition("Waiting", "True", "OperationInProgress", verdict.message))

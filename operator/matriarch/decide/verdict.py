@@ -27,7 +27,7 @@ class Readiness(StrEnum):
 class Verdict:
     """A readiness state, a CamelCase reason, and a message that explains what happened, why, and what to do."""
 
-    standing: Readiness
+    readiness: Readiness
     reason: str
     message: str
     queued: bool = False

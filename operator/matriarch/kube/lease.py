@@ -62,8 +62,8 @@ class Leadership:
         self._lease: Object | None = None
         self._renewed = float("-inf")  # monotonic time just before the last successful renewal was sent
         self._may_hold = False  # a request to take the Lease was sent, even if its response never arrived
-        self.written = ""  # spec.renewTime of the last successful renewal
-        self.trouble = ""
+        self.renew_time = ""  # spec.renewTime of the last successful renewal
+        self.last_error = ""
         """While waiting for leadership: why the last attempt to read or acquire the Lease failed."""
 
     @asynccontextmanager
@@ -113,16 +113,17 @@ class Leadership:
                     version = lease["metadata"]["resourceVersion"]
                     if seen is None or seen[0] != version:
                         seen = (version, now)
-                    length = float(spec.get("leaseDurationSeconds") or self._duration)
+                    duration = float(spec.get("leaseDurationSeconds") or self._duration)
+                    is_expired = now - seen[1] > duration
                     holder = spec.get("holderIdentity")
                     # If the holder is this identity, it was an earlier run of this container, which has exited.
-                    if (not holder or holder == self.identity or now - seen[1] > length) and await self._take(lease):
+                    if (not holder or holder == self.identity or is_expired) and await self._take(lease):
                         return
                 except (ApiError, Unavailable) as e:
-                    self.trouble = f"cannot read or take the Lease {self._namespace}/{self._name}: {e}"
-                    log.warning("%s", self.trouble)
+                    self.last_error = f"cannot read or take the Lease {self._namespace}/{self._name}: {e}"
+                    log.warning("%s", self.last_error)
                 else:
-                    self.trouble = ""
+                    self.last_error = ""
                 with suppress(TimeoutError):
                     await asyncio.wait_for(wake.wait(), random.uniform(0.7, 1.0))  # noqa: S311 - jitter, not security
                 await asyncio.sleep(0.05)  # avoid a busy loop if the Lease changes constantly
@@ -157,7 +158,7 @@ class Leadership:
         except Conflict:
             return False
         self._renewed = started
-        self.written = now
+        self.renew_time = now
         return True
 
     async def _renew_forever(self) -> None:
@@ -169,10 +170,10 @@ class Leadership:
             assert lease is not None
             try:
                 now = _timestamp()
-                wanted = {**lease, "spec": {**lease["spec"], "renewTime": now}}
-                self._lease = await self._kube.replace(wanted, timeout=self._timeout)
+                renewed = {**lease, "spec": {**lease["spec"], "renewTime": now}}
+                self._lease = await self._kube.replace(renewed, timeout=self._timeout)
                 self._renewed = started
-                self.written = now
+                self.renew_time = now
             except Conflict:
                 with suppress(ApiError, Unavailable):
                     await self._after_conflict()
@@ -215,8 +216,8 @@ class Leadership:
     async def _clear_holder(self, lease: Object | None) -> None:
         """Release the Lease if this process holds it. Raises Conflict if it has changed since `lease` was read."""
         if lease is not None and (lease.get("spec") or {}).get("holderIdentity") == self.identity:
-            wanted = {**lease, "spec": {**lease["spec"], "holderIdentity": "", "renewTime": _timestamp()}}
-            await self._kube.replace(wanted)
+            released = {**lease, "spec": {**lease["spec"], "holderIdentity": "", "renewTime": _timestamp()}}
+            await self._kube.replace(released)
 
 
 def _timestamp() -> str:

@@ -300,10 +300,10 @@ class TestLeadership:
         gave_up = asyncio.Event()
         leader = Leadership(kube, namespace, "lock", "me", duration=9.0, give_up=gave_up.set)
         async with leader.held():
-            written = leader.written
+            written = leader.renew_time
             await kube.patch("Lease", namespace, "lock", {"metadata": {"labels": {"x": "y"}}})
             async with asyncio.timeout(30):
-                while leader.written == written:  # noqa: ASYNC110 - there is no event for a renewal
+                while leader.renew_time == written:  # noqa: ASYNC110 - there is no event for a renewal
                     await asyncio.sleep(0.1)
         assert not gave_up.is_set()
 

@@ -123,7 +123,7 @@ async def test_health_checks_continue_while_no_worker_is_free(world: ClusterWorl
     await world.change(replication={"healthCheck": {"intervalMilliseconds": 1000, "timeoutMilliseconds": 1000}})
     await world.reconcile(3)
     for _ in range(world.env.settings.workers):
-        await world.env.places.take(world.env.settings.workers)
+        await world.env.worker_slots.take(world.env.settings.workers)
     polls = len(agents.polls)
     checking = asyncio.create_task(run_health_checks(world.env))
     try:

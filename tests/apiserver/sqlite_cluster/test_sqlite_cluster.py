@@ -134,7 +134,8 @@ async def test_a_foreign_secret_is_left_alone(world: World) -> None:
 async def test_a_sqlite_cluster_is_not_the_canary_of_an_image(world: World) -> None:
     await create(world)
     env = world.env
-    await env.trials.choose_successor(IMAGE, env.now(), env.kube, env.settings)
+    await env.image_canary.choose_successor(IMAGE, env.now(), env.kube, env.settings)
     assert (
-        env.trials.tried_by(Key("DatabaseCluster", "other", "orders"), IMAGE, env.now()) != f"{world.namespace}/notes"
+        env.image_canary.tried_by(Key("DatabaseCluster", "other", "orders"), IMAGE, env.now())
+        != f"{world.namespace}/notes"
     )

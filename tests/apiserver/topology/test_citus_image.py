@@ -73,9 +73,9 @@ async def test_members_follow_the_operators_image_without_a_change_of_their_spec
 
     upgrade_operator(world, citus_image=NEXT_IMAGE)
     await settle(world)
-    await world.env.trials.choose_successor(NEXT_IMAGE, world.env.now(), world.kube, world.env.settings)
+    await world.env.image_canary.choose_successor(NEXT_IMAGE, world.env.now(), world.kube, world.env.settings)
     other = Key("DatabaseCluster", world.namespace, "other")
-    assert world.env.trials.tried_by(other, NEXT_IMAGE, world.env.now()) != f"{world.namespace}/orders"
+    assert world.env.image_canary.tried_by(other, NEXT_IMAGE, world.env.now()) != f"{world.namespace}/orders"
     assert await images_in_use(world) == {NEXT_IMAGE}
     assert [member["spec"] for member in (await members(world)).values()] == specs
 

@@ -82,7 +82,7 @@ async def test_clusters_with_hung_agent_do_not_block_others(monkeypatch: pytest.
     async with asyncio.timeout(10):
         await done.wait()
     await asyncio.sleep(0)  # let the last reconcile release its slot
-    assert env.places == WorkerSlots(_taken=1, _left=env.places._left), "one slot is held for the next key"
+    assert env.worker_slots == WorkerSlots(_taken=1, _left=env.worker_slots._left), "one slot is held for the next key"
     working.cancel()
     with suppress(asyncio.CancelledError):
         await working

@@ -22,7 +22,7 @@ from tests.unit.support.cluster_world import START, World, names, world
 
 def ready(count: int = 3, **desired: object) -> World:
     cluster = world(count, **desired)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     return cluster
 
 
@@ -76,7 +76,7 @@ def test_unready_replica_leaves_the_cluster_available_but_not_ready() -> None:
     cluster.unready.add("orders-3")
     cluster.tick()
     verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
-    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "InstancesNotReady")
+    assert (verdict.readiness, verdict.reason) == (Readiness.WORKING, "InstancesNotReady")
     assert "orders-3" in verdict.message
     assert {c.type: c.status for c in cluster_conditions(cluster.facts(), verdict, cluster.now)}["Available"] == "True"
 
@@ -84,14 +84,14 @@ def test_unready_replica_leaves_the_cluster_available_but_not_ready() -> None:
 def test_cluster_is_not_ready_until_agents_apply_the_configuration() -> None:
     facts = replace(ready(3).facts(), config_generation=2)
     verdict = assess(facts, SavedState(), None, START)
-    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "ApplyingConfiguration")
+    assert (verdict.readiness, verdict.reason) == (Readiness.WORKING, "ApplyingConfiguration")
 
 
 def test_failover_in_progress_is_not_stalled() -> None:
     cluster = ready(3)
     del cluster.pods["orders-1"]
     verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
-    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "FailingOver")
+    assert (verdict.readiness, verdict.reason) == (Readiness.WORKING, "FailingOver")
 
 
 def test_lost_quorum_eventually_becomes_stalled() -> None:
@@ -101,8 +101,8 @@ def test_lost_quorum_eventually_becomes_stalled() -> None:
     memory = replace(cluster.memory, down_since=now)
     soon = assess(cluster.facts(), memory, None, now + timedelta(minutes=2))
     late = assess(cluster.facts(), memory, None, now + STALLED_AFTER)
-    assert (soon.standing, soon.reason) == (Readiness.WORKING, "QuorumLost")
-    assert (late.standing, late.reason) == (Readiness.STALLED, "QuorumLost")
+    assert (soon.readiness, soon.reason) == (Readiness.WORKING, "QuorumLost")
+    assert (late.readiness, late.reason) == (Readiness.STALLED, "QuorumLost")
     assert "0 of 2 voters" in late.message
 
 
@@ -123,11 +123,11 @@ def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
         return assess(seen(lost=lost), replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
 
     soon = verdict({"orders-2", "orders-3"}, timedelta(minutes=1))
-    assert (soon.standing, soon.reason) == (Readiness.WORKING, "DoorClosed")
+    assert (soon.readiness, soon.reason) == (Readiness.WORKING, "DoorClosed")
     late = verdict({"orders-2", "orders-3"}, LOST_AFTER)
-    assert (late.standing, late.reason) == (Readiness.STALLED, "DoorClosed")
+    assert (late.readiness, late.reason) == (Readiness.STALLED, "DoorClosed")
     assert "`kubectl delete pvc/orders-2 pod/orders-2 pvc/orders-3 pod/orders-3`" in late.message
-    assert verdict({"orders-3"}, STALLED_AFTER).standing is Readiness.WORKING, (
+    assert verdict({"orders-3"}, STALLED_AFTER).readiness is Readiness.WORKING, (
         "cloning the other replica may take hours"
     )
     five = seen(lost={"orders-3"})  # mode alone after a forced takeover, until enough replicas catch up
@@ -136,7 +136,7 @@ def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
         five, lease=replace(five.lease, mode="alone", k=0, voters=()), desired=replace(five.desired, number=2)
     )
     waits = assess(alone, replace(cluster.memory, down_since=cluster.now - LOST_AFTER), None, cluster.now)
-    assert (waits.standing, waits.reason) == (Readiness.STALLED, "DoorClosed")
+    assert (waits.readiness, waits.reason) == (Readiness.STALLED, "DoorClosed")
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -145,7 +145,7 @@ def test_unreachable_agents_are_not_reported_as_a_lost_primary(count: int) -> No
     silent = replace(cluster.facts(), instances=tuple(replace(i, agent=None) for i in cluster.facts().instances))
     memory = replace(cluster.memory, not_ready_since=cluster.now)
     found = assess(silent, memory, None, cluster.now + STALLED_AFTER)
-    assert (found.standing, found.reason) == (Readiness.WORKING, "AgentsUnreachable")
+    assert (found.readiness, found.reason) == (Readiness.WORKING, "AgentsUnreachable")
     assert "7443" in found.message
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready=False)
     lost = replace(silent, instances=tuple(replace(i, pod=cluster.pods[i.name]) for i in silent.instances))
@@ -255,14 +255,14 @@ def test_full_volume_is_stalled_until_its_size_is_raised() -> None:
         cluster, "orders-1", volume="full", writes_stopped=True, free_bytes=20 << 20, total_bytes=300 << 20
     )
     verdict = assess(facts, cluster.memory, None, cluster.now)
-    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "VolumeFull")
+    assert (verdict.readiness, verdict.reason) == (Readiness.STALLED, "VolumeFull")
     assert "spec.storage.size" in verdict.message
     assert "20 of 300 MiB" in verdict.message
     by_type = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}
     assert (by_type["Available"].status, by_type["VolumePressure"].status) == ("False", "True")
     larger = replace(facts, desired=replace(facts.desired, storage=2 * facts.desired.storage))
     grows = assess(larger, cluster.memory, None, cluster.now)
-    assert (grows.standing, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
+    assert (grows.readiness, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
     # The PVC requests the new size, but the volume has not been expanded yet.
     claim = cluster_facts.claim(
         {
@@ -276,7 +276,7 @@ def test_full_volume_is_stalled_until_its_size_is_raised() -> None:
     )  # fmt: skip
     asked = replace(larger, instances=tuple(replace(i, claim=claim) for i in larger.instances))
     still = assess(asked, cluster.memory, None, cluster.now)
-    assert (still.standing, still.reason) == (Readiness.WORKING, "VolumeGrowing")
+    assert (still.readiness, still.reason) == (Readiness.WORKING, "VolumeGrowing")
     assert "FileSystemResizePending: Waiting for a Pod" in still.message
 
 
@@ -296,7 +296,7 @@ def test_a_primary_that_commits_nothing_is_not_available() -> None:
     facts = _with_agent_status(cluster, "orders-1", stuck=cluster_facts.agent({"stuck": "its disk hangs"}).stuck)
     assert facts.serving
     verdict = assess(facts, cluster.memory, None, cluster.now)
-    assert (verdict.standing, verdict.reason) == (Readiness.WORKING, "NotCommitting")
+    assert (verdict.readiness, verdict.reason) == (Readiness.WORKING, "NotCommitting")
     available = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}["Available"]
     assert (available.status, available.reason) == ("False", "NotCommitting")
     assert available.message == "orders-1 cannot commit writes: its disk hangs."
@@ -310,7 +310,7 @@ def test_refused_expansion_explains_the_fix_and_masks_no_other_problem() -> None
     assessed = assess(facts, cluster.memory, None, cluster.now)
     error = "only dynamically provisioned pvc can be resized and the storageclass ... must support resize"
     reported = with_rejected_expansion(facts, assessed, "orders-1", "slow", error)
-    assert (reported.standing, reported.reason) == (Readiness.STALLED, "VolumeNotGrown")
+    assert (reported.readiness, reported.reason) == (Readiness.STALLED, "VolumeNotGrown")
     assert "class slow does not allow volume expansion" in reported.message
     assert f"Set it back to {size_text(claimed)}" in reported.message
     assert {c.type: c.status for c in cluster_conditions(facts, reported, cluster.now)}["Available"] == "True"
@@ -334,7 +334,7 @@ def test_refused_expansion_explains_the_fix_and_masks_no_other_problem() -> None
     )
     full = replace(full, desired=facts.desired)
     reported = with_rejected_expansion(full, assess(full, cluster.memory, None, cluster.now), "orders-1", "slow", error)
-    assert (reported.standing, reported.reason) == (Readiness.STALLED, "VolumeFull")
+    assert (reported.readiness, reported.reason) == (Readiness.STALLED, "VolumeFull")
     for verdict in (reported, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
         available = {c.type: c for c in cluster_conditions(full, verdict, cluster.now)}["Available"]
         assert available.status == "False"
@@ -484,4 +484,4 @@ def test_primary_lost_in_mode_alone_is_reported_missing_then_stalled() -> None:
         (STALLED_AFTER, Readiness.STALLED, "PrimaryMissing"),
     ):
         verdict = assess(gone, replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
-        assert (verdict.standing, verdict.reason) == (readiness, reason)
+        assert (verdict.readiness, verdict.reason) == (readiness, reason)

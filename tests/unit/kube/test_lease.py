@@ -43,7 +43,7 @@ async def readiness(health: Health) -> web.Response:
 async def test_standby_without_api_server_is_unready_and_reports_why() -> None:
     server = Server()
     leadership = Leadership(server, "system", "lock", "me")
-    health = Health(WorkQueue(), trouble=lambda: leadership.trouble)
+    health = Health(WorkQueue(), lease_error=lambda: leadership.last_error)
     waiting = asyncio.create_task(leadership._acquire())
     try:
         await asyncio.sleep(0.1)

@@ -283,7 +283,7 @@ class World:
         for _ in range(rounds):
             plan = self.reconcile()
             self.tick()
-            if not plan.actions and plan.verdict.standing == "Ready":
+            if not plan.actions and plan.verdict.readiness == "Ready":
                 return plan
         return plan
 
@@ -297,6 +297,6 @@ def world(count: int = 3, **desired: object) -> World:
 def ready(count: int = 3, **desired: object) -> World:
     cluster = world(count, **desired)
     plan = cluster.settle()
-    assert plan.verdict.standing is Readiness.READY, plan.verdict
+    assert plan.verdict.readiness is Readiness.READY, plan.verdict
     cluster.log.clear()
     return cluster

@@ -98,7 +98,7 @@ def _effective_decisions(resource: Object, effective: DatabaseCluster) -> Object
 
 async def _decide(state: _Round, settings: Autoscaling, monitor: Monitor, env: Env) -> None:
     minutes = (settings.replicas and settings.replicas.scale_down_minutes) or 15
-    with env.places.waiting():
+    with env.worker_slots.waiting():
         history = await monitor.read(History, f"/v1/history?seconds={minutes * 60 + 300}")
         if settings.storage is not None:
             _grow_volumes(state, settings.storage, history, await _forecast(monitor), await _claims(state.cluster, env))

@@ -92,7 +92,7 @@ def _hold(view: ClusterView, plan: Plan, verdict: Verdict) -> Plan:
     account = names.backup_account(view.blueprint.name)
     allowed = [Apply(Ref(kind, account)) for kind in ("ServiceAccount", "Role", "RoleBinding")]
     actions = tuple(action for action in plan.actions if action in allowed)
-    return Plan(actions, verdict, view.facts.memory, STALLED_POLL if verdict.standing is Readiness.STALLED else POLL)
+    return Plan(actions, verdict, view.facts.memory, STALLED_POLL if verdict.readiness is Readiness.STALLED else POLL)
 
 
 def _is_unused(view: ClusterView) -> bool:
@@ -133,7 +133,7 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
     choice = searched.obstacle or choose(searched.results, request)
     if isinstance(choice, Verdict):
         stalled = next((c for c in cluster.status.conditions if c.type == "Stalled"), None)
-        if choice.standing is Readiness.STALLED:
+        if choice.readiness is Readiness.STALLED:
             await search.repeat_old_searches(env, context)
             if stalled is None or stalled.reason != choice.reason:
                 await env.recorder.record(view.resource, choice.reason, choice.message, kind="Warning")
@@ -265,5 +265,5 @@ async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, 
 
 
 def _not_ready(plan: Plan, reason: str, message: str) -> Plan:
-    verdict = Verdict.working(reason, message) if plan.verdict.standing is Readiness.READY else plan.verdict
+    verdict = Verdict.working(reason, message) if plan.verdict.readiness is Readiness.READY else plan.verdict
     return replace(plan, verdict=verdict, requeue=min(plan.requeue, POLL))

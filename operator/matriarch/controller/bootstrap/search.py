@@ -57,7 +57,7 @@ async def run_jobs(env: Env, context: BackupContext, action: Action) -> Search:
     for job in await _jobs(env, context, action):
         if job["metadata"]["name"] not in current:
             await _delete(env, job)
-    obstacle = min(obstacles, key=lambda verdict: verdict.standing is not Readiness.STALLED, default=None)
+    obstacle = min(obstacles, key=lambda verdict: verdict.readiness is not Readiness.STALLED, default=None)
     return Search(results, obstacle, running)
 
 

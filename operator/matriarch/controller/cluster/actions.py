@@ -185,11 +185,11 @@ async def _try_start_replacement(view: ClusterView, env: Env, *, upgrade: bool) 
     upgrade slot, or become the canary for the image.
     """
     if len(view.blueprint.instances) == 1 and view.facts.serving:  # an instance that is down risks nothing
-        await env.trials.choose_successor(view.blueprint.image, view.now, env.kube, env.settings)
+        await env.image_canary.choose_successor(view.blueprint.image, view.now, env.kube, env.settings)
     key = Key("DatabaseCluster", view.blueprint.namespace, view.blueprint.name)
     if upgrade and env.upgrades.crowded(key, view.now, env.settings.updates_at_once):
         return False
-    if not env.trials.begin(key, view.blueprint.image, view.now):
+    if not env.image_canary.begin(key, view.blueprint.image, view.now):
         return False
     if upgrade:
         env.upgrades.begin(key, view.now)
@@ -226,7 +226,7 @@ async def _apply(obj: Object, ref: Ref, view: ClusterView, env: Env) -> None:
     if has_stale_pooler_entries(obj, view.existing[ref]):
         stale = {k: None for k in view.existing[ref]["data"] if k.startswith("pooler") and k not in obj["data"]}
         view.existing[ref] = await env.kube.patch(ref.kind, view.blueprint.namespace, ref.name, {"data": stale})
-    env.rewritten.applied(obj, view.existing[ref], view.now)
+    env.mutated_objects.applied(obj, view.existing[ref], view.now)
 
 
 async def _create_lease(begun: LeaseState, view: ClusterView, env: Env) -> None:

@@ -186,7 +186,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     view.answers = await _query_agents(view, env)
     instances = _instances(view, taken)
     pods = (obj for ref, obj in view.existing.items() if ref.kind == "Pod")
-    env.trials.seen(pods, {i.name for i in instances if i.pod is not None and i.pod.ready})
+    env.image_canary.seen(pods, {i.name for i in instances if i.pod is not None and i.pod.ready})
     if is_behind(view.lease.state if view.lease is not None else None, instances):
         # Usually the Lease just changed while the agents were being queried.
         lease = await env.kube.get("Lease", key.namespace, key.name)
@@ -214,7 +214,8 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
             ref
             for ref, obj in desired.items()
             if not (
-                is_subset(comparable(obj), existing.get(ref)) or env.rewritten.expected(obj, existing.get(ref), now)
+                is_subset(comparable(obj), existing.get(ref))
+                or env.mutated_objects.expected(obj, existing.get(ref), now)
             )
             or has_stale_pooler_entries(obj, existing.get(ref))
             or has_stale_annotations(obj, existing.get(ref))
@@ -233,7 +234,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         zones=env.zones,
         generation=metadata["generation"],
         crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),
-        tried_by=env.trials.tried_by(key, view.blueprint.image, view.now),
+        tried_by=env.image_canary.tried_by(key, view.blueprint.image, view.now),
         policy_noted=lease is None
         or annotations_of(lease).items() >= lease_notes(view.blueprint, lease["metadata"]["uid"]).items(),
         passwords=without,
@@ -293,7 +294,7 @@ async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, A
         except MatriarchError:
             return None  # the missing response is itself a fact for the plan
 
-    with env.places.waiting():
+    with env.worker_slots.waiting():
         answers = await asyncio.gather(*(one(i, ip) for i, ip in targets.items()))
     return {i: a for i, a in zip(targets, answers, strict=True) if a is not None}
 

@@ -152,7 +152,7 @@ async def report_progress(report: Key, env: Env) -> None:
     key = report._replace(kind="DatabaseCluster")
     if (settled := env.settled.get(key)) is None:
         return
-    with env.places.waiting():
+    with env.worker_slots.waiting():
         answers = await _poll_agents(settled, env)
     if env.settled.get(key) is not settled or (unchanged := _decide_again(key, settled, answers, env)) is None:
         return
@@ -185,7 +185,7 @@ def _decide_again(
 
 def _is_settled(view: ClusterView, plan: Plan) -> bool:
     """Return whether the cluster is ready and waits for nothing, so that the same answers lead to the same plan."""
-    is_ready = plan.verdict.standing is Readiness.READY and plan.requeue == view.facts.desired.health_interval
+    is_ready = plan.verdict.readiness is Readiness.READY and plan.requeue == view.facts.desired.health_interval
     return is_ready and not upgrade.unfinished(view.facts)
 
 
@@ -225,7 +225,7 @@ def _updated_view(key: Key, settled: SettledCluster, answers: dict[str, Mapping[
             for i in view.facts.instances
         ),
         crowded=env.upgrades.crowded(key, now, env.settings.updates_at_once),
-        tried_by=env.trials.tried_by(key, view.blueprint.image, now),
+        tried_by=env.image_canary.tried_by(key, view.blueprint.image, now),
     )
     return replace(view, resource=json.loads(settled.resource), now=now, facts=facts, answers=answers)
 

@@ -140,7 +140,7 @@ async def _execute_plan(key: Key, resource: Object, view: ClusterView, plan: Pla
         )
     if await report(view, plan, memory, env, failed=failed):
         env.enqueue(OF_CLUSTER, key.namespace, key.name)  # update the backup conditions as well
-    if isinstance(refused, ExpansionRejected) and plan.verdict.standing is Readiness.WORKING:
+    if isinstance(refused, ExpansionRejected) and plan.verdict.readiness is Readiness.WORKING:
         return SHORT_RETRY_DELAY  # the volume may never grow, and other work is in progress
     if isinstance(refused, WebhookUnavailable):
         return SHORT_RETRY_DELAY  # the webhook is usually just restarting

@@ -191,7 +191,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
 
 
 def phase(verdict: Verdict) -> str:
-    return "Ready" if verdict.standing is Readiness.READY and verdict.reason != "Hibernated" else verdict.reason
+    return "Ready" if verdict.readiness is Readiness.READY and verdict.reason != "Hibernated" else verdict.reason
 
 
 def _storage(memory: SavedState) -> Object | None:

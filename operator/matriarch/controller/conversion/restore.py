@@ -252,7 +252,7 @@ async def _admit_clients(run: _Conversion, parent: Object) -> Verdict:
     await _remove_annotation(run, parent, CONVERTING)
     await journal.release(run.env, run.namespace, run.cluster, run.operation)
     ready = _readiness(parent)
-    if ready.standing is not Readiness.READY:
+    if ready.readiness is not Readiness.READY:
         return _working(f"The data is converted. Waiting for DatabaseCluster {run.cluster}: {ready.reason}.")
     elapsed = run.env.now() - datetime.fromisoformat(run.found["metadata"]["creationTimestamp"])
     run.status["rtoSeconds"] = round(elapsed.total_seconds())

@@ -56,7 +56,7 @@ async def reconcile_database(key: Key, env: Env) -> float | None:
         outcome = await _apply(env, resource, cluster)
     await report(env, resource, outcome)
     verdict = overall_verdict(outcome)
-    is_slow = verdict.standing is Readiness.STALLED or verdict.reason in _SLOW_REASONS
+    is_slow = verdict.readiness is Readiness.STALLED or verdict.reason in _SLOW_REASONS
     return WAITING_POLL if outcome.expiry_unfinished or (outcome.pending and not is_slow) else IDLE_POLL
 
 
@@ -117,7 +117,7 @@ async def _delete(env: Env, resource: Object, stored_cluster: Object | None) -> 
             failure = None if obstacle else await drop_database(desired.name, _connector(env, stored_cluster))
             if verdict := obstacle or (failure.verdict if failure else None):
                 message = f"{verdict.message} To keep the database instead, set deletionPolicy to Retain."
-                await report(env, resource, _blocked(Verdict(verdict.standing, verdict.reason, message)))
+                await report(env, resource, _blocked(Verdict(verdict.readiness, verdict.reason, message)))
                 return WAITING_POLL
             await record_extensions(env, cluster, desired.name, "", ())
             await env.recorder.record(resource, "Dropped", f"Dropped the database {desired.name}.", kind="Normal")

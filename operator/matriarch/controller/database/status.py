@@ -26,7 +26,7 @@ async def report(env: Env, found: Object, outcome: Outcome) -> None:
     verdict = overall_verdict(outcome)
     protects_tables = bool(spec.row_security or (spec.audit and spec.audit.tables))
     desired = readiness_conditions(verdict) + extra_conditions(outcome, protects_tables=protects_tables)
-    status = previous | common_status(found, verdict.standing, desired, env.now())
+    status = previous | common_status(found, verdict.readiness, desired, env.now())
     status |= {"name": database.database_name, "owner": outcome.owner or database.status.owner}
     if outcome.complete:
         status["appliedGeneration"] = generation
@@ -47,7 +47,7 @@ async def report(env: Env, found: Object, outcome: Outcome) -> None:
     if status != previous:
         await apply_status(env, found, status, if_same="resourceVersion")
     dependants.notify(env, found, status)
-    if verdict.standing is Readiness.STALLED and status["conditions"] != previous.get("conditions"):
+    if verdict.readiness is Readiness.STALLED and status["conditions"] != previous.get("conditions"):
         await env.recorder.record(found, verdict.reason, verdict.message, kind="Warning")
     known = [(each["type"], each.get("message")) for each in previous.get("conditions") or ()]
     for warning in outcome.warnings:

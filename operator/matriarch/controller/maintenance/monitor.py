@@ -18,7 +18,7 @@ _ERRORS = re.compile(rb'^matriarch_query_errors_total\{[^}]*class="(\w+)"[^}]*\}
 async def read_insights(env: Env, cluster: Object) -> Insights:
     """Raises Unavailable."""
     monitor = await find_monitor(env, cluster)
-    with env.places.waiting():
+    with env.worker_slots.waiting():
         return Insights(
             report=await monitor.read(Report, "/v1/report", REPORT_TIMEOUT),
             history=await monitor.read(History, f"/v1/history?seconds={HISTORY_SECONDS}"),
@@ -31,7 +31,7 @@ async def read_free_bytes(env: Env, cluster: Object) -> int | None:
     """Return the least free space that any instance has had lately, or None if that is not known."""
     try:
         monitor = await find_monitor(env, cluster)
-        with env.places.waiting():
+        with env.worker_slots.waiting():
             points = (await monitor.read(History, "/v1/history?seconds=600")).points
     except Unavailable:
         return None

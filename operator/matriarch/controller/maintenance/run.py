@@ -117,7 +117,7 @@ async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Dri
         logs = asyncio.create_task(review_logs(env.kube, cluster.cluster_object, periods, env.now()))
         try:  # One after the other, the two could exceed the time of a reconcile.
             parts += await _review(env, cluster.cluster_object, run.tasks)
-            with env.places.waiting():
+            with env.worker_slots.waiting():
                 parts = with_log_reviews(parts, await logs)
         finally:
             logs.cancel()

@@ -62,7 +62,7 @@ async def gather(view: ClusterView, spec_version: str, verdict: Verdict, env: En
         retry=blueprint.cluster.metadata.annotations.get(RETRY_ANNOTATION, "")[:MAX_SHORT_TEXT] or None,
         refusal=_refusal(view, spec_version, env) or await _awaited_import(view, spec_version, step, env),
         cluster=verdict,
-        healthy=verdict.standing is Readiness.READY and cluster.serving and not cluster.desired.hibernate,
+        healthy=verdict.readiness is Readiness.READY and cluster.serving and not cluster.desired.hibernate,
         held_epoch=hold.epoch if hold is not None and upgrade is not None and hold.restore == upgrade.id else None,
         primary_has_pod=primary is not None and primary.pod is not None,
         primary_runs=primary is not None and primary.agent is not None and primary.agent.role == "primary",

@@ -65,7 +65,7 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
         return 0.0
     if plan.run is not None and plan.run.step is not None:
         return RUNNING_POLL
-    return WAITING_POLL if plan.verdict.standing is Readiness.WORKING else IDLE_POLL
+    return WAITING_POLL if plan.verdict.readiness is Readiness.WORKING else IDLE_POLL
 
 
 async def _execute_action(

@@ -45,7 +45,7 @@ def migration_status(
     if resolve is None:  # so that the same value can be set again later
         status.pop("resolved", None)
     desired = readiness_conditions(plan.verdict)
-    if plan.verdict.standing is Readiness.STALLED:
+    if plan.verdict.readiness is Readiness.STALLED:
         desired.append(Condition("Failed", "True", plan.verdict.reason, plan.verdict.message))
     if indexes := status.get("invalidIndexes"):
         message = (
@@ -65,9 +65,9 @@ def migration_gauges(status: Object) -> dict[str, float]:
 
 
 def _phase(plan: MigrationPlan) -> Phase:
-    if plan.verdict.standing is Readiness.WORKING:
+    if plan.verdict.readiness is Readiness.WORKING:
         return Phase.RUNNING if plan.run is not None and plan.run.step is not None else Phase.PENDING
-    return Phase.COMPLETE if plan.verdict.standing is Readiness.READY else Phase.FAILED
+    return Phase.COMPLETE if plan.verdict.readiness is Readiness.READY else Phase.FAILED
 
 
 def _step_results(facts: MigrationFacts, run: Run, report: MigrationResult | None) -> Object:

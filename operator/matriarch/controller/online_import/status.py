@@ -50,7 +50,7 @@ async def write_status(env: Env, manifest: Object, verdict: Verdict, fields: Obj
     if status["conditions"] != previous.get("conditions"):
         notify_clusters(env, resource)
     is_new = verdict.reason not in {condition.reason for condition in resource.status.conditions}
-    if is_new and verdict.standing is not Readiness.WORKING:
+    if is_new and verdict.readiness is not Readiness.WORKING:
         await record_verdict(env, manifest, verdict)
 
 
@@ -62,7 +62,7 @@ def notify_clusters(env: Env, resource: Import) -> None:
 def import_gauges(status: Object, verdict: Verdict, wal_cap: str | None) -> dict[str, float]:
     if status["phase"] == "Finished":
         return {}
-    is_blocked = verdict.standing is not Readiness.READY and verdict.reason not in PROGRESSING
+    is_blocked = verdict.readiness is not Readiness.READY and verdict.reason not in PROGRESSING
     limit = status.get("retainedWalLimitBytes") or quantity(wal_cap or DEFAULT_WAL_CAP)
     gauges = {
         "matriarch_import_blocked": is_blocked,

@@ -53,12 +53,12 @@ async def report(env: Env, view: RoleView, now: datetime) -> None:
     if view.rivals:
         message = f"The same role is also claimed by DatabaseRole {', '.join(view.rivals)}. Keep only one."
         desired.append(Condition("Conflict", "True", "Conflict", message))
-    status |= common_status(view.resource, verdict.standing, desired, now)
+    status |= common_status(view.resource, verdict.readiness, desired, now)
     status = {key: value for key, value in status.items() if value not in (None, [])}
     if status == previous:
         return
     await apply_status(env, view.resource, status, if_same="uid")
-    if verdict.standing is Readiness.STALLED and previous.get("phase") != Readiness.STALLED:
+    if verdict.readiness is Readiness.STALLED and previous.get("phase") != Readiness.STALLED:
         await env.recorder.record(view.resource, verdict.reason, verdict.message, kind="Warning")
 
 
@@ -78,7 +78,7 @@ def _applied_fields(view: RoleView, verdict: Verdict) -> Object:
     schemas = view.desired.schemas if view.outcome.failure else {grant.schema for grant in view.desired.grants}
     fields = {
         "managed": True,
-        "appliedGeneration": view.role.metadata.generation if verdict.standing is Readiness.READY else None,
+        "appliedGeneration": view.role.metadata.generation if verdict.readiness is Readiness.READY else None,
         "schemas": sorted(schemas),
     }
     if view.verdict is not None:

@@ -152,7 +152,7 @@ def _publish_gauges(schedule: BackupSchedule, plan: SchedulePlan, drills: Mappin
     METRICS.forget_schedule(namespace, name)  # the schedule may have pointed at another cluster
     METRICS.schedules[namespace, schedule.spec.cluster, name] = {
         **drill_status.drill_gauges(drills, asked=schedule.spec.drill is not None, overdue=overdue),
-        "matriarch_backup_schedule_stalled": float(plan.verdict.standing is Readiness.STALLED),
+        "matriarch_backup_schedule_stalled": float(plan.verdict.readiness is Readiness.STALLED),
     }
 
 
@@ -330,7 +330,7 @@ async def _report(
     if drill_hold:
         retained |= {"frozen": drill_hold[:MAX_STATUS_TEXT], "frozenReason": DRILL_FAILED}
     phase = "Suspended" if schedule.spec.suspend else "Active"
-    if plan.verdict.standing is Readiness.STALLED:
+    if plan.verdict.readiness is Readiness.STALLED:
         phase = "Stalled"
     status = {
         **common_status(resource, phase, desired, context.now),
@@ -350,5 +350,5 @@ async def _report(
         return
     # A drill must begin and end only once.
     await apply_status(env, resource, status, if_same="resourceVersion" if exclusive else None)
-    if plan.verdict.standing is Readiness.STALLED:
+    if plan.verdict.readiness is Readiness.STALLED:
         await env.recorder.record(resource, plan.verdict.reason, plan.verdict.message, kind="Warning")

@@ -75,7 +75,7 @@ async def reconcile_search_index(key: Key, env: Env) -> float | None:
     if observed.is_blocked and not index.metadata.deletion_timestamp:
         await worker.stop(env, index)
     verdict = await report(env, resource, observed)
-    return WAITING_POLL if verdict.standing is Readiness.WORKING and not observed.is_blocked else IDLE_POLL
+    return WAITING_POLL if verdict.readiness is Readiness.WORKING and not observed.is_blocked else IDLE_POLL
 
 
 async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: Observed) -> None:

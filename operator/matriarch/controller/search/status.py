@@ -69,7 +69,7 @@ def next_status(resource: Object, observed: Observed, now: datetime) -> Object:
     progress = {"rows": worker.copied_rows} | (
         {"estimatedRows": worker.estimated_rows} if worker.estimated_rows else {}
     )
-    phase = verdict.reason if verdict.reason in ("Streaming", "Copying", "Suspended") else verdict.standing
+    phase = verdict.reason if verdict.reason in ("Streaming", "Copying", "Suspended") else verdict.readiness
     status = {
         **common_status(resource, phase, desired, now),
         "slot": observed.slot_name or index.status.slot,

@@ -104,7 +104,7 @@ async def read_report(env: Env, index: SearchIndex) -> Report:
             and template
             and _annotations(template) <= _annotations(metadata)
         ):
-            with suppress(Unavailable), env.places.waiting():
+            with suppress(Unavailable), env.worker_slots.waiting():
                 return await Monitor(metadata["name"], address).read(Report, "/status")
     message = (
         f"No worker responds yet. If this lasts, see `kubectl describe pod -l {search.SEARCH_OF}={name}`, and let the "

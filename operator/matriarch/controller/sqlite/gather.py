@@ -128,7 +128,7 @@ async def _read_report(pod: Pod | None, blueprint: Blueprint, env: Env) -> Repor
         return None
     url = f"http://{f'[{pod.ip}]' if ':' in pod.ip else pod.ip}:{PORT}{STATUS_PATH}"
     try:
-        with env.places.waiting():
+        with env.worker_slots.waiting():
             async with (
                 asyncio.timeout(blueprint.defaults.health_timeout_milliseconds / 1000),
                 aiohttp.ClientSession(auto_decompress=False, raise_for_status=True) as session,

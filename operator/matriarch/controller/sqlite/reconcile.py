@@ -56,7 +56,7 @@ async def _execute_plan(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
         await report(view, write_refused(error), env)
         return interval
     await report(view, verdict, env)
-    working = verdict.standing is Readiness.WORKING or (view.shipping is not None and view.shipping.facts.is_starting)
+    working = verdict.readiness is Readiness.WORKING or (view.shipping is not None and view.shipping.facts.is_starting)
     return min(WORKING_POLL, interval) if working else interval
 
 
@@ -101,9 +101,9 @@ async def _apply(desired: Object, view: SqliteView, env: Env) -> None:
     """Apply an object that is missing or differs. A foreign object that has appeared meanwhile is not overwritten."""
     existing = view.existing.get(Ref(desired["kind"], desired["metadata"]["name"]))
     now = env.now()
-    if (is_subset(desired, existing) or env.rewritten.expected(desired, existing, now)) and not has_stale_annotations(
-        desired, existing
-    ):
+    if (
+        is_subset(desired, existing) or env.mutated_objects.expected(desired, existing, now)
+    ) and not has_stale_annotations(desired, existing):
         return
     write = env.kube.apply_new if existing is None else env.kube.apply
-    env.rewritten.applied(desired, await write(desired, manager=MANAGER), now)
+    env.mutated_objects.applied(desired, await write(desired, manager=MANAGER), now)

@@ -35,7 +35,7 @@ def describe(view: TopologyView, journal: StoredJournal) -> Topology:
             name=name,
             role=role_of(name),
             host=names.write_host(member_cluster(blueprint.name, name), blueprint.namespace),
-            ready=view.member_facts(name, state).verdict.standing is Readiness.READY,
+            ready=view.member_facts(name, state).verdict.readiness is Readiness.READY,
             leaving=name not in view.wanted,
         )
         for name, state in journal.members.items()

@@ -164,7 +164,7 @@ async def _record(backup: Object, status: Object, verdict: Verdict | None, env: 
         taken = ", ".join(entry["backup"] for entry in status["members"])
         phase = Phase.COMPLETE
         verdict = Verdict.ready("Complete", f"The members' Backups are {taken}.")
-    elif verdict.standing is Readiness.STALLED:
+    elif verdict.readiness is Readiness.STALLED:
         phase = Phase.FAILED
     status |= one_shot_status(backup, phase, verdict, env.now())
     if status != status_of(backup):

@@ -44,7 +44,7 @@ async def choose_engine(view: TopologyView, journal: StoredJournal, env: Env) ->
             raise Refused(message, reason="InvalidSpec")
         return None
     if requested in (None, "citus") and RESTORED_BY not in view.blueprint.cluster.metadata.annotations:
-        if view.member_facts(COORDINATOR, "Joining").verdict.standing is not Readiness.READY:
+        if view.member_facts(COORDINATOR, "Joining").verdict.readiness is not Readiness.READY:
             return None
         has_citus = await _has_citus(view.members[COORDINATOR], env)
         if requested == "citus" and not has_citus:

@@ -84,7 +84,7 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
     advice = (Problem("ReviewSpec", text) for text in (*given.advice, *module_advice(view.blueprint)))
     outcome = replace(outcome, warnings=(*outcome.warnings, *advice, *engine_advice(view, journal, env.settings)))
     verdict = await report(view, journal, outcome, env)
-    return min(outcome.requeue, WORKING_POLL) if verdict.standing is Readiness.WORKING else outcome.requeue
+    return min(outcome.requeue, WORKING_POLL) if verdict.readiness is Readiness.WORKING else outcome.requeue
 
 
 async def _write_members(
@@ -136,7 +136,7 @@ async def _run_engine(view: TopologyView, journal: StoredJournal, env: Env) -> O
         return Outcome(members={})
     members = members_of(view, journal)
     try:
-        with env.places.waiting():
+        with env.worker_slots.waiting():
             async with asyncio.timeout(STEP_LIMIT):
                 return await load_engine(members.topology.engine).reconcile(members, journal)
     except (Unavailable, TimeoutError, asyncpg.PostgresError) as error:

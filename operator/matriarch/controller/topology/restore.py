@@ -182,7 +182,7 @@ def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
 
 async def record_status(resource: Object, status: Object, verdict: Verdict, env: Env) -> float | None:
     """Write the status and the final Event, and return the seconds until the next reconcile."""
-    phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.standing, Phase.RUNNING)
+    phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.readiness, Phase.RUNNING)
     status = {"startedAt": rfc3339(env.now()), **status, **one_shot_status(resource, phase, verdict, env.now())}
     if phase.over:
         event = replace(verdict, reason="RestoreComplete") if phase is Phase.COMPLETE else verdict

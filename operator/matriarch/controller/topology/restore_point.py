@@ -39,7 +39,7 @@ async def advance(backup: Object, status: Object, context: BackupContext, env: E
     assert context.cluster_object is not None
     try:
         members = await read_members(context.cluster_object, env)
-        with env.places.waiting():
+        with env.worker_slots.waiting():
             if "restorePoint" in status:
                 verdict = await _confirm(status, members, context.cluster_object, env)
             else:

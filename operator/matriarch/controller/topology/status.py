@@ -133,7 +133,7 @@ def _member(view: TopologyView, member: MemberFacts, outcome: Outcome) -> Object
             "cluster": member.cluster,
             "role": role_of(member.name),
             "state": "Leaving" if member.state == "Removed" else member.state,
-            "ready": member.verdict.standing is Readiness.READY,
+            "ready": member.verdict.readiness is Readiness.READY,
             "primary": (view.members.get(member.name, {}).get("status") or {}).get("primary"),
             "buckets": reported and reported.buckets,
             "conflicts": reported and reported.conflicts,

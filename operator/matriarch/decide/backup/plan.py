@@ -115,7 +115,7 @@ def _waiting(facts: BackupFacts) -> BackupPlan:
     if obstacle is not None:
         # A clock that ran ahead may have saved a future time.
         since = None if obstacle.queued else min(facts.lacks_since or facts.now, facts.now)
-        if obstacle.standing is Readiness.STALLED or (since is not None and facts.now - since > START_TIMEOUT):
+        if obstacle.readiness is Readiness.STALLED or (since is not None and facts.now - since > START_TIMEOUT):
             return _failed(facts, obstacle.reason, obstacle.message)
         return BackupPlan(phase=Phase.PENDING, verdict=obstacle, lacks_since=since, requeue=REQUEUE_DELAY)
     return BackupPlan(

@@ -58,7 +58,7 @@ def _is_being_created(facts: ClusterSnapshot, lease: LeaseState) -> bool:
 def _outage(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
     """Explain why no primary serves. A full volume is reported instead of the restarts that it causes."""
     outage = _not_serving(facts, memory, now)
-    if outage.standing is Readiness.WORKING and outage.reason in ("Starting", "DoorClosed", "FailingOver"):
+    if outage.readiness is Readiness.WORKING and outage.reason in ("Starting", "DoorClosed", "FailingOver"):
         return writes_stopped(facts) or outage
     return outage
 

@@ -71,7 +71,7 @@ def stop(facts: ClusterSnapshot, memory: SavedState, actions: Iterable[Action], 
 def postpone(verdict: Verdict, waits_for: str) -> Verdict:
     """Amend the ordinary verdict of a cluster that cannot hibernate yet."""
     message = f"Hibernation waits for {waits_for}."
-    if verdict.standing is Readiness.READY:
+    if verdict.readiness is Readiness.READY:
         return Verdict(Readiness.WORKING, "HibernationPending", message, queued=True)
     return replace(verdict, message=f"{verdict.message.rstrip('.')}. {message}", queued=True)
 

@@ -81,7 +81,7 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
     actions = tuple(a for a in plan.actions if possible(a))
     message = _sentence(facts, "the cluster runs with objects missing")
     verdict = plan.verdict
-    if verdict.standing is Readiness.READY or verdict.reason in WAITING:
+    if verdict.readiness is Readiness.READY or verdict.reason in WAITING:
         verdict = Verdict.stalled("NameTaken", message)
     else:
         verdict = replace(verdict, message=f"{verdict.message} {message}")

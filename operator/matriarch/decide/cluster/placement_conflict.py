@@ -113,12 +113,12 @@ def _discard(plan: Plan, blockers: list[Instance], problem: str) -> Plan:
 
 def _advise_restart(plan: Plan, blocked: Instance, blockers: list[Instance], problem: str) -> Plan:
     may_be_empty = any(i.agent is None for i in blockers)  # an agent that is starting has not reported yet
-    standing = Readiness.WORKING if may_be_empty else Readiness.STALLED
+    readiness = Readiness.WORKING if may_be_empty else Readiness.STALLED
     message = (
         f"{problem} No other instance can become primary. Run `kubectl delete pod "
         f"{' '.join(i.name for i in blockers)}`, which deletes no data; {blocked.name} is then placed first."
     )
-    return replace(plan, verdict=Verdict(standing, "PlacementBlocked", message))
+    return replace(plan, verdict=Verdict(readiness, "PlacementBlocked", message))
 
 
 def _advise_reclone(plan: Plan, facts: ClusterSnapshot, blocked: Instance, problem: str) -> Plan:

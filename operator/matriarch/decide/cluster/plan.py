@@ -77,7 +77,7 @@ def decide(facts: ClusterSnapshot, now: datetime) -> Plan:
         wrong += "" if wrong.endswith((".", "?")) else "."
         problem = f"{wrong} Until that is corrected, the cluster runs with its previous spec."
         verdict = Verdict.stalled("InvalidSpec", problem)
-        if plan.verdict.standing is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING:
+        if plan.verdict.readiness is not Readiness.READY and plan.verdict.reason not in name_conflicts.WAITING:
             # The plan's own verdict is more urgent.
             verdict = replace(plan.verdict, message=f"{plan.verdict.message} spec: {problem}")
     return plan if verdict is None else replace(plan, verdict=verdict)
@@ -190,9 +190,9 @@ def _running(facts: ClusterSnapshot, memory: SavedState, actions: list[Action], 
     if storage_class.has_no_volumes(facts):
         verdict = next(filter(None, (storage_class.diagnose(i.claim, i.pod, now) for i in facts.instances)), verdict)
     memory = upgrade.update_saved_state(facts, memory, verdict)
-    if verdict.standing is Readiness.READY and not actions:
+    if verdict.readiness is Readiness.READY and not actions:
         return Plan((), verdict, memory, facts.desired.health_interval)
-    again = SHORT_POLL if verdict.standing is Readiness.WORKING else SHORT_POLL * 2
+    again = SHORT_POLL if verdict.readiness is Readiness.WORKING else SHORT_POLL * 2
     return Plan(tuple(actions), verdict, memory, again if actions else _idle_requeue_delay(facts, memory, now, again))
 
 
@@ -333,10 +333,12 @@ def _without_lease(facts: ClusterSnapshot, now: datetime) -> Plan:
         "delete the volumes (and the resource) to start with an empty database."
     )
     since = now - facts.memory.not_ready_since if facts.memory.not_ready_since is not None else timedelta(0)
-    standing = Readiness.STALLED if since >= STARTUP_GRACE else Readiness.WORKING
+    readiness = Readiness.STALLED if since >= STARTUP_GRACE else Readiness.WORKING
     pods = [CreatePod(i.name) for i in claims if i.pod is None and i.claim is not None and not i.claim.terminating]
     steps = () if facts.refusals or facts.certificates.broken else (*_children(facts), *pods)
-    plan = Plan(tuple(steps), Verdict(standing, reason, message), replace(facts.memory, placing_since=None), SHORT_POLL)
+    plan = Plan(
+        tuple(steps), Verdict(readiness, reason, message), replace(facts.memory, placing_since=None), SHORT_POLL
+    )
     return scheduling_order.place_in_order(plan, facts, now)
 
 

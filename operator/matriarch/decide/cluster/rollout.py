@@ -200,7 +200,7 @@ def is_held(facts: ClusterSnapshot) -> bool:
 
 def note_hold(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
     """Return the verdict, with a note if restarts wait for the maintenance window. The cluster stays Ready."""
-    if verdict.standing is not Readiness.READY or not is_held(facts):
+    if verdict.readiness is not Readiness.READY or not is_held(facts):
         return verdict
     note = f"Restarts wait for the maintenance window at {facts.restarts_held_until:%Y-%m-%d %H:%M} UTC."
     return replace(verdict, message=f"{verdict.message} {note}")

@@ -147,7 +147,7 @@ def note_retry_delay(memory: SavedState, note: Verdict, now: datetime) -> Verdic
     if last is None or not is_backing_off(memory, now):
         return note
     failed = f"The last attempt failed ({last.message.rstrip('.')}); retrying after {RETRY_DELAY.seconds} s."
-    return Verdict(note.standing, note.reason, f"{note.message} {failed}")
+    return Verdict(note.readiness, note.reason, f"{note.message} {failed}")
 
 
 def best_target(facts: ClusterSnapshot, *, among: frozenset[str]) -> str | None:

@@ -43,7 +43,7 @@ def update_saved_state(facts: ClusterSnapshot, memory: SavedState, verdict: Verd
     if unfinished(facts):
         return memory
     memory = replace(memory, current_generation=facts.generation)
-    return replace(memory, updating_since=None) if verdict.standing is Readiness.READY else memory
+    return replace(memory, updating_since=None) if verdict.readiness is Readiness.READY else memory
 
 
 def unfinished(facts: ClusterSnapshot) -> bool:
@@ -53,7 +53,7 @@ def unfinished(facts: ClusterSnapshot) -> bool:
 
 def note_pending_upgrade(facts: ClusterSnapshot, verdict: Verdict) -> Verdict:
     """Return the verdict, with a note if the cluster is waiting for its upgrade."""
-    if verdict.standing is not Readiness.READY or not awaits_turn(facts):
+    if verdict.readiness is not Readiness.READY or not awaits_turn(facts):
         return verdict
     # Keep the message constant. Hundreds of clusters may be waiting, and each change would be written to all of them.
     message = f"{verdict.message} Its Pods are waiting for their turn to be upgraded to the operator's new version."

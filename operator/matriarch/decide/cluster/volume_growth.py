@@ -90,7 +90,7 @@ def with_rejected_expansion(
     # With the refused size in the spec, a full volume would be reported as growing.
     without_growth = replace(facts, desired=replace(facts.desired, storage=0))
     verdict = writes_stopped(without_growth) or verdict
-    if verdict.standing is Readiness.READY:
+    if verdict.readiness is Readiness.READY:
         return Verdict.stalled("VolumeNotGrown", message)
     return replace(verdict, message=f"{verdict.message} {message}")
 

@@ -37,12 +37,12 @@ def overall_verdict(outcome: Outcome) -> Verdict:
 
 
 def _most_severe(pending: Sequence[Pending]) -> Verdict | None:
-    verdicts = sorted((item.verdict for item in pending), key=lambda verdict: _SEVERITY.index(verdict.standing))
+    verdicts = sorted((item.verdict for item in pending), key=lambda verdict: _SEVERITY.index(verdict.readiness))
     if not verdicts:
         return None
     messages = list(dict.fromkeys(verdict.message for verdict in verdicts))
     more = f" And {len(messages) - _MESSAGES_SHOWN} more." if len(messages) > _MESSAGES_SHOWN else ""
-    return Verdict(verdicts[0].standing, verdicts[0].reason, " ".join(messages[:_MESSAGES_SHOWN]) + more)
+    return Verdict(verdicts[0].readiness, verdicts[0].reason, " ".join(messages[:_MESSAGES_SHOWN]) + more)
 
 
 def extra_conditions(outcome: Outcome, *, protects_tables: bool) -> list[Condition]:

@@ -96,7 +96,7 @@ def _idle(facts: UpgradeFacts, last: Upgrade | None) -> UpgradePlan:
 
 
 def _stalled(facts: UpgradeFacts, reason: str, cause: str) -> Verdict:
-    if facts.cluster.standing is not Readiness.READY:  # The cluster's own trouble is more urgent.
+    if facts.cluster.readiness is not Readiness.READY:  # The cluster's own trouble is more urgent.
         return facts.cluster
     return Verdict.stalled(reason, f"The cluster stays on PostgreSQL {facts.data_version}. {cause}")
 
@@ -135,7 +135,7 @@ def _backup_step(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
 def _wait(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
     if facts.window_opens is not None:
         plan = _working(facts, upgrade, f"The maintenance window opens at {facts.window_opens:%Y-%m-%d %H:%M %Z}.")
-        return replace(plan, verdict=replace(plan.verdict, standing=facts.cluster.standing))  # Deployments can go on.
+        return replace(plan, verdict=replace(plan.verdict, readiness=facts.cluster.readiness))  # Deployments can go on.
     if facts.busy or not facts.healthy:
         plan = _working(facts, upgrade, f"Waiting for {facts.busy or 'all instances to be ready'}.")
         return replace(plan, verdict=replace(plan.verdict, queued=True)) if facts.healthy else plan
@@ -181,7 +181,7 @@ def _working(facts: UpgradeFacts, upgrade: Upgrade, detail: str = "", *, action:
     starting = upgrade.step is UpgradeStep.START and facts.now - upgrade.step_started_at < START_TIMEOUT
     if starting and facts.cluster.reason != "StartingRestored":
         verdict = replace(verdict, message=f"{message} {facts.cluster.message}")
-    elif not starting and upgrade.step not in STOPPED_STEPS and facts.cluster.standing is not Readiness.READY:
+    elif not starting and upgrade.step not in STOPPED_STEPS and facts.cluster.readiness is not Readiness.READY:
         verdict = facts.cluster
     return UpgradePlan(replace(upgrade, message=message[:MAX_STATUS_TEXT]), verdict, action)
 

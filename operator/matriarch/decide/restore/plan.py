@@ -126,7 +126,7 @@ def _check(facts: RestoreFacts) -> RestorePlan:
     # Restore either.
     if verdict.reason in ("BackupInProgress", "BackupNotComplete", "ClusterNotReady") and facts.busy_heard is not None:
         since = max(since, min(facts.busy_heard, facts.now))
-    if verdict.standing is Readiness.STALLED or facts.now - since > START_TIMEOUT:
+    if verdict.readiness is Readiness.STALLED or facts.now - since > START_TIMEOUT:
         return failed(facts, RestoreStep.CHECK, verdict.reason, verdict.message)
     return in_progress(facts, RestoreStep.CHECK, verdict, phase=Phase.PENDING)
 

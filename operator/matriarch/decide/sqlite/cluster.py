@@ -92,7 +92,7 @@ def plan_cluster(facts: SqliteFacts) -> SqlitePlan:
         )
     replace_pod = pod is not None and not pod.terminating and (pod.finished or pod.hash != facts.pod_hash)
     verdict = availability(facts)
-    if verdict.standing is Readiness.READY:
+    if verdict.readiness is Readiness.READY:
         if replace_pod:
             verdict = Verdict.working("RollingUpdate", f"Pod {facts.instance} is being replaced.")
         elif facts.awaits_restore:
@@ -187,7 +187,7 @@ def cluster_conditions(facts: SqliteFacts, verdict: Verdict) -> list[Condition]:
     conditions = readiness_conditions(verdict)
     report = facts.report
     available = availability(facts)
-    if available.standing is Readiness.READY:
+    if available.readiness is Readiness.READY:
         conditions.append(Condition("Available", "True", "PrimaryServes", f"{facts.instance} accepts writes."))
     else:
         cause = _obstacle(facts) or available

@@ -54,12 +54,12 @@ def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]
 def _verdict(facts: TopologyFacts) -> Verdict:
     """What needs the user comes first, then an operation, then what resolves by itself."""
     unready = [
-        Verdict(m.verdict.standing, m.verdict.reason, f"Member {m.cluster}: {m.verdict.message}")
+        Verdict(m.verdict.readiness, m.verdict.reason, f"Member {m.cluster}: {m.verdict.message}")
         for m in facts.members
-        if m.verdict.standing is not Readiness.READY and m.state != "Removed"
+        if m.verdict.readiness is not Readiness.READY and m.state != "Removed"
     ]
     issues = [*unready, *facts.problems]
-    if stalled := next((issue for issue in issues if issue.standing is Readiness.STALLED), None):
+    if stalled := next((issue for issue in issues if issue.readiness is Readiness.STALLED), None):
         return stalled
     if facts.operation in _CHANGES:
         details = [facts.progress or "An operation is in progress.", *(issue.message for issue in issues[:1])]

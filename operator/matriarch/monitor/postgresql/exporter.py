@@ -43,7 +43,7 @@ _TABLE_DATABASES = f"""SELECT datname FROM pg_database
       AND datname <> '{STATISTICS_DATABASE}' ORDER BY datname <> $1, oid LIMIT {MAX_TABLE_DATABASES}"""  # noqa: S608
 
 
-class _Step(NamedTuple):
+class _CollectorRun(NamedTuple):
     collector: str
     database: str = ""
 
@@ -60,7 +60,7 @@ class Exporter:
         self._sizes = Cached(self._collect_sizes, SIZES_MAX_AGE)
         self._custom = Cached(self._collect_custom, CUSTOM_MAX_AGE)
         self._last_settings = Metrics()  # alerts divide by these, so they stay when a scrape times out
-        self._failures: dict[_Step, _Failure] = {}
+        self._failures: dict[_CollectorRun, _Failure] = {}
         """The error of each step that failed at its last attempt."""
 
     async def collect(self) -> Metrics:
@@ -80,7 +80,9 @@ class Exporter:
         if counts := read_error_counts(self._settings.config.socket_directory):
             counts.add_to(metrics)
         add_certificate_expiry(metrics, self._settings.config.tls_directory)
-        failed = {step: each for step, each in self._failures.items() if not step.collector.startswith("the query ")}
+        failed = {
+            step: failure for step, failure in self._failures.items() if not step.collector.startswith("the query ")
+        }
         for step, failure in failed.items():
             labels = {"collector": step.collector, "datname": step.database, "cause": failure.cause}
             metrics.add("matriarch_collector_skipped", "A built-in collector that could not run.", 1, labels)
@@ -120,7 +122,9 @@ class Exporter:
             async with asyncio.timeout(SIZES_TIMEOUT), session(config) as connection:
                 databases = [name for (name,) in await connection.fetch(_TABLE_DATABASES, config.database)]
                 collectors.DATABASE_SIZES.add_rows(metrics, await connection.fetch(collectors.DATABASE_SIZES.sql))
-        self._failures = {step: each for step, each in self._failures.items() if step.database in ("", *databases)}
+        self._failures = {
+            step: failure for step, failure in self._failures.items() if step.database in ("", *databases)
+        }
         for database in databases:
             with self._attempt(collectors.TABLES.prefix, database):
                 async with asyncio.timeout(SIZES_TIMEOUT), session(config, database) as connection:
@@ -148,10 +152,9 @@ class Exporter:
         is_added = False
         if result is not None:
             with self._attempt(f"the query {name} under its name"):
-                if taken := [
-                    each for each in result.families if each in metrics.families or each.startswith("matriarch_")
-                ]:
-                    raise ValueError(f"the name {taken[0]} is reserved or already in use; rename the query")
+                for family in result.families:
+                    if family in metrics.families or family.startswith("matriarch_"):
+                        raise ValueError(f"the name {family} is reserved or already in use; rename the query")
                 metrics.include(result)
                 is_added = True
         metrics.add("matriarch_custom_query_failed", "Whether a user's query failed.", not is_added, {"query": name})
@@ -159,7 +162,7 @@ class Exporter:
     @contextlib.contextmanager
     def _attempt(self, collector: str, database: str = "") -> Iterator[None]:
         """Continue after a step that fails, and log its error unless it is the same as last time."""
-        step = _Step(collector, database)
+        step = _CollectorRun(collector, database)
         try:
             yield
         except (*DATABASE_ERRORS, ValueError, OverflowError) as error:

@@ -112,7 +112,7 @@ class Worker:
         if isinstance(step, Verdict):
             if NO_IDENTITY in facts.problems:
                 await self._steps.repair_identities()
-            has_problem = step.standing is Readiness.READY and facts.problems
+            has_problem = step.readiness is Readiness.READY and facts.problems
             return reports.problem_verdict(status.problems[0], facts.phase) if status and has_problem else step
         failure = self._failures.get(step)
         if failure is not None and time.monotonic() < failure.retry_at:
@@ -188,11 +188,11 @@ class Worker:
         trace = "" if isinstance(error, MatriarchError) else "".join(traceback.format_tb(error.__traceback__))
         log.warning("step %s failed: %s%s", step, verdict.message, trace)
         if step == "start" and verdict.reason == STALLED:  # After a failover, the old connection can hold the slot.
-            verdict = replace(verdict, standing=Readiness.WORKING)
+            verdict = replace(verdict, readiness=Readiness.WORKING)
         self._needs_recovery |= step in ("cutover", "rollback")
         # Repeating these steps would load the source, or pause the clients at an unexpected time.
         is_costly = step in ("start", "cutover", "rollback") and self._phase != Phase.NOT_STARTED
-        if verdict.standing is Readiness.STALLED and is_costly:
+        if verdict.readiness is Readiness.STALLED and is_costly:
             self._report.refusal = Refusal(request.id, verdict.reason, f"{verdict.message} {reports.TRY_AGAIN}")
             self._report.handled_retry = request.retry
         elif request == self._request:
@@ -214,7 +214,7 @@ class Worker:
         if verdict.reason != report.reason:
             log.info("%s: %s", verdict.reason, verdict.message)
         report.request = request.id
-        report.readiness = verdict.standing
+        report.readiness = verdict.readiness
         report.reason = verdict.reason
         report.message = verdict.message
         try:

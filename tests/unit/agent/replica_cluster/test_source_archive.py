@@ -149,7 +149,7 @@ AT = datetime(2026, 3, 1, 14, 5, 59, tzinfo=UTC)
 
 def test_condition_reports_replay_position_and_streaming_problem() -> None:
     replays = Site(replays=True, last_commit=AT)
-    assert decide(facts(site=replays), NOW).verdict.standing == Readiness.READY
+    assert decide(facts(site=replays), NOW).verdict.readiness == Readiness.READY
     (_, condition) = replica_cluster_status.conditions(facts(site=replays))
     assert (condition.type, condition.status, condition.reason) == ("FollowsSource", "True", "ReplayingArchive")
     assert (

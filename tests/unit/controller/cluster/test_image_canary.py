@@ -27,36 +27,36 @@ def pod(image: str, *, ready: bool) -> Object:
 
 
 def test_other_clusters_wait_until_a_pod_is_ready_with_new_image() -> None:
-    trials = ImageCanary()
-    assert trials.tried_by(TWO, "new", NOW) == ""
-    assert trials.begin(ONE, "new", NOW)
-    assert trials.begin(ONE, "new", NOW), "the canary cluster continues"
-    assert trials.tried_by(TWO, "new", NOW) == "prod/orders"
-    assert not trials.begin(TWO, "new", NOW)
-    assert trials.begin(TWO, "another", NOW)
-    trials.seen([pod("new", ready=False), pod("old", ready=True)])
-    assert not trials.begin(TWO, "new", NOW)
-    assert trials.begin(TWO, "old", NOW)
-    trials.seen([pod("new", ready=True)])
-    assert trials.tried_by(TWO, "new", NOW) == ""
-    assert trials.begin(TWO, "new", NOW)
+    image_canary = ImageCanary()
+    assert image_canary.tried_by(TWO, "new", NOW) == ""
+    assert image_canary.begin(ONE, "new", NOW)
+    assert image_canary.begin(ONE, "new", NOW), "the canary cluster continues"
+    assert image_canary.tried_by(TWO, "new", NOW) == "prod/orders"
+    assert not image_canary.begin(TWO, "new", NOW)
+    assert image_canary.begin(TWO, "another", NOW)
+    image_canary.seen([pod("new", ready=False), pod("old", ready=True)])
+    assert not image_canary.begin(TWO, "new", NOW)
+    assert image_canary.begin(TWO, "old", NOW)
+    image_canary.seen([pod("new", ready=True)])
+    assert image_canary.tried_by(TWO, "new", NOW) == ""
+    assert image_canary.begin(TWO, "new", NOW)
 
 
 def test_a_replica_that_serves_while_it_catches_up_proves_its_image() -> None:
-    trials = ImageCanary()
-    assert trials.begin(ONE, "new", NOW)
-    trials.seen([pod("new", ready=False)], {"old-1"})
-    assert not trials.begin(TWO, "new", NOW)
-    trials.seen([pod("new", ready=False)], {"new-1"})
-    assert trials.begin(TWO, "new", NOW)
+    image_canary = ImageCanary()
+    assert image_canary.begin(ONE, "new", NOW)
+    image_canary.seen([pod("new", ready=False)], {"old-1"})
+    assert not image_canary.begin(TWO, "new", NOW)
+    image_canary.seen([pod("new", ready=False)], {"new-1"})
+    assert image_canary.begin(TWO, "new", NOW)
 
 
 def test_stuck_canary_times_out() -> None:
-    trials = ImageCanary()
-    assert trials.begin(ONE, "new", NOW)
-    assert not trials.begin(TWO, "new", NOW + MAX_SLOT_TIME - timedelta(seconds=1))
-    assert trials.begin(TWO, "new", NOW + MAX_SLOT_TIME)
-    assert trials.tried_by(ONE, "new", NOW + MAX_SLOT_TIME) == "test/orders", "there is still only one canary"
+    image_canary = ImageCanary()
+    assert image_canary.begin(ONE, "new", NOW)
+    assert not image_canary.begin(TWO, "new", NOW + MAX_SLOT_TIME - timedelta(seconds=1))
+    assert image_canary.begin(TWO, "new", NOW + MAX_SLOT_TIME)
+    assert image_canary.tried_by(ONE, "new", NOW + MAX_SLOT_TIME) == "test/orders", "there is still only one canary"
 
 
 class Kube:
@@ -74,12 +74,14 @@ def cluster(name: str, phase: str = "Ready", **spec: object) -> Object:
 
 
 async def begins(
-    trials: ImageCanary, key: Key, instances: int, now: datetime, *others: Object, serving: bool = True
+    image_canary: ImageCanary, key: Key, instances: int, now: datetime, *others: Object, serving: bool = True
 ) -> bool:
     """Return whether the cluster may start replacing Pods with the operator's new image."""
     names = tuple(f"{key.name}-{i}" for i in range(instances))
     blueprint = SimpleNamespace(name=key.name, namespace=key.namespace, image="new", instances=names)
-    env: Any = SimpleNamespace(trials=trials, kube=Kube(*others), settings=Settings(postgres_images={"17": "new"}))
+    env: Any = SimpleNamespace(
+        image_canary=image_canary, kube=Kube(*others), settings=Settings(postgres_images={"17": "new"})
+    )
     view: Any = SimpleNamespace(blueprint=blueprint, now=now, facts=SimpleNamespace(serving=serving))
     return await actions._try_start_replacement(view, env, upgrade=False)
 
@@ -92,12 +94,12 @@ async def test_single_instance_defers_to_cluster_with_replica() -> None:
         cluster("unhealthy", "QuorumLost"),
     )
     others = (*unfit, cluster("shop"))
-    trials = ImageCanary()
-    assert not await begins(trials, TWO, 1, NOW, *others)
-    assert trials.tried_by(TWO, "new", NOW) == "prod/shop"
-    assert await begins(trials, Key("DatabaseCluster", "prod", "shop"), 3, NOW, *others)
-    assert not await begins(trials, TWO, 1, NOW, *others)
-    assert await begins(trials, TWO, 1, NOW + MAX_SLOT_TIME, *others)
+    image_canary = ImageCanary()
+    assert not await begins(image_canary, TWO, 1, NOW, *others)
+    assert image_canary.tried_by(TWO, "new", NOW) == "prod/shop"
+    assert await begins(image_canary, Key("DatabaseCluster", "prod", "shop"), 3, NOW, *others)
+    assert not await begins(image_canary, TWO, 1, NOW, *others)
+    assert await begins(image_canary, TWO, 1, NOW + MAX_SLOT_TIME, *others)
     assert await begins(ImageCanary(), TWO, 1, NOW, *unfit), "no other cluster is eligible"
     assert await begins(ImageCanary(), TWO, 1, NOW, *others, serving=False), "a cluster that is down risks nothing"
 
@@ -105,8 +107,8 @@ async def test_single_instance_defers_to_cluster_with_replica() -> None:
 async def test_a_cluster_whose_restarts_wait_for_a_window_is_not_chosen() -> None:
     spec = {"cluster": "bank", "holdRestarts": True, "window": {"start": "03:00", "hours": 2}}
     held = (cluster("bank"), {"kind": "MaintenanceSchedule", "spec": spec})
-    trials = ImageCanary()
-    assert not await begins(trials, TWO, 1, NOW, *held, cluster("shop"))
-    assert trials.tried_by(TWO, "new", NOW) == "prod/shop"
+    image_canary = ImageCanary()
+    assert not await begins(image_canary, TWO, 1, NOW, *held, cluster("shop"))
+    assert image_canary.tried_by(TWO, "new", NOW) == "prod/shop"
     assert await begins(ImageCanary(), TWO, 1, NOW, *held)
     assert not await begins(ImageCanary(), TWO, 1, NOW + timedelta(hours=4), *held), "the window is open"

@@ -23,7 +23,7 @@ DEPLOYMENT = Ref("Deployment", "orders-pooler-rw")
 
 def upgraded(count: int = 3) -> World:
     cluster = world(count)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.image = "v2"
     return cluster
 
@@ -39,7 +39,7 @@ def test_cluster_stays_ready_while_waiting_for_its_turn(others: dict[str, object
     facts = replace(cluster.facts(), missing=(DEPLOYMENT, Ref("Service", "orders-rw")), poolers=(pooler,))
     plan = decide(replace(facts, **others), cluster.now)  # type: ignore[arg-type]  # fields by name
     assert plan.actions == (Apply(Ref("Service", "orders-rw")),)
-    assert plan.verdict.standing is Readiness.READY
+    assert plan.verdict.readiness is Readiness.READY
     assert "waiting for their turn" in plan.verdict.message
     absent = decide(replace(facts, poolers=(), **others), cluster.now)  # type: ignore[arg-type]
     assert Apply(DEPLOYMENT) in absent.actions, "a missing Deployment is created immediately"

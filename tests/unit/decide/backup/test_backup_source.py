@@ -48,7 +48,7 @@ def test_backup_source_preference(
     found = choose(members, number=number, primary=primary)
     assert (found.reason if isinstance(found, Verdict) else found) == expected
     if isinstance(found, Verdict):
-        assert found.standing is (Readiness.STALLED if expected == "VolumeNotShared" else Readiness.WORKING)
+        assert found.readiness is (Readiness.STALLED if expected == "VolumeNotShared" else Readiness.WORKING)
 
 
 def test_another_attempt_takes_another_member_and_the_primary_last() -> None:

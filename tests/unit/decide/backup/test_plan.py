@@ -69,7 +69,7 @@ def test_backup_id_is_recorded_before_the_job_is_created() -> None:
 )
 def test_missing_dependency_is_reported_and_awaited_until_a_timeout(given: Any, reason: str, fragment: str) -> None:
     plan = plan_backup(facts(**given))
-    assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.PENDING, Readiness.WORKING, reason)
+    assert (plan.phase, plan.verdict.readiness, plan.verdict.reason) == (Phase.PENDING, Readiness.WORKING, reason)
     assert fragment in plan.verdict.message
     assert plan.requeue
     assert not plan.begin
@@ -77,7 +77,7 @@ def test_missing_dependency_is_reported_and_awaited_until_a_timeout(given: Any, 
     start_field, timeout = ("created", 24 * HOUR) if reason == "RestoreInProgress" else ("lacks_since", HOUR)
     assert plan_backup(facts(**given, **{start_field: NOW - timeout})).phase is Phase.PENDING
     late = plan_backup(facts(**given, **{start_field: NOW - timeout - MINUTE}))
-    assert (late.phase, late.verdict.standing, late.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
+    assert (late.phase, late.verdict.readiness, late.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_refused_job_blocks_the_queue_for_at_most_an_hour() -> None:
     gone = {"physical": True, "job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)}
     assert plan_backup(running(**gone)).lacks_since == NOW
     assert plan_backup(running(**gone, lacks_since=NOW - 2 * HOUR)).verdict == replace(
-        NO_MEMBER, standing=Readiness.STALLED
+        NO_MEMBER, readiness=Readiness.STALLED
     )
 
 

@@ -99,7 +99,7 @@ def test_minutely_schedule_runs_only_the_latest_time_after_downtime() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "standing", "reason"),
+    ("given", "readiness", "reason"),
     [
         (facts(TWO), Readiness.READY, "Scheduled"),
         (facts(TWO, suspended=True), Readiness.READY, "Suspended"),
@@ -113,9 +113,9 @@ def test_minutely_schedule_runs_only_the_latest_time_after_downtime() -> None:
         (facts(TWO, missing=MINUTE, refusal="The cron line cannot be read."), Readiness.STALLED, "InvalidSchedule"),
     ],
 )
-def test_schedule_readiness_and_reason(given: ScheduleFacts, standing: Readiness, reason: str) -> None:
+def test_schedule_readiness_and_reason(given: ScheduleFacts, readiness: Readiness, reason: str) -> None:
     verdict = plan_schedule(given).verdict
-    assert (verdict.standing, verdict.reason) == (standing, reason)
+    assert (verdict.readiness, verdict.reason) == (readiness, reason)
     assert verdict.message.endswith(".")
 
 

@@ -8,6 +8,6 @@ from tests.unit.support.cluster_world import World, world
 
 def ready(count: int = 3, **desired: object) -> World:
     cluster = world(count, **desired)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.log.clear()
     return cluster

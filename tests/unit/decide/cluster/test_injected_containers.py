@@ -61,7 +61,7 @@ def test_unready_since_is_unknown_while_a_sidecar_fails_too(sidecar: Any, since:
 def test_rollout_keeps_its_order_when_serving_pods_are_never_ready() -> None:
     """Relying on Pod readiness alone would delete all three in a row, the primary without a switchover."""
     cluster = world(3)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.log.clear()
     cluster.image = "v2"
     cluster.now += rollout.UNREADY_TIMEOUT + timedelta(minutes=1)
@@ -77,4 +77,4 @@ def test_rollout_keeps_its_order_when_serving_pods_are_never_ready() -> None:
     steps = [a for a in cluster.log if isinstance(a, DeletePod | BeginSwitchover)]
     gone = [a.instance if isinstance(a, DeletePod) else "to" for a in steps]
     assert gone == ["orders-2", "orders-3", "to", "orders-1"]
-    assert decide(cluster.facts(), cluster.now).verdict.standing is Readiness.READY
+    assert decide(cluster.facts(), cluster.now).verdict.readiness is Readiness.READY

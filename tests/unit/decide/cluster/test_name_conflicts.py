@@ -33,7 +33,7 @@ BUDGET = Ref("PodDisruptionBudget", "orders")
 
 def running(count: int = 3) -> World:
     cluster = world(count)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     return cluster
 
 
@@ -46,7 +46,7 @@ def with_foreign_certificate(facts: ClusterSnapshot, instance: str) -> ClusterSn
 def test_new_cluster_creates_nothing_while_a_name_is_taken() -> None:
     plan = decide(replace(world(3).facts(), taken=(ACCOUNT,), missing=(ACCOUNT, BUDGET)), START)
     assert plan.actions == ()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert plan.verdict.message == (
         "ServiceAccount orders already exists and does not belong to cluster orders, so nothing is created: delete or "
         "rename it, or give the cluster another name."
@@ -92,7 +92,7 @@ def test_running_cluster_reconciles_all_objects_without_a_conflict() -> None:
         CreateClaim("orders-3"),
         CreatePod("orders-3"),
     ]
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert "runs with objects missing" in plan.verdict.message
     assert "another name" not in plan.verdict.message
     assert any(

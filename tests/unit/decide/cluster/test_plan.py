@@ -52,10 +52,10 @@ def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
         CreateLease("orders-1", restore="r1"),
         CreateClaim("orders-1"),
     ]
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
     assert cluster.reconcile().actions == ()
     gone = decide(replace(cluster.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
-    assert (gone.verdict.standing, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
+    assert (gone.verdict.readiness, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
     # The annotation matters only at Lease creation.
     cluster.desired = replace(cluster.desired, restore="", restore_name="")
     assert cluster.reconcile().actions == ()
@@ -73,7 +73,7 @@ def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
     plan = cluster.reconcile()
     assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
     assert {type(a) for a in plan.actions} == {DeletePod}, "no other action starts"
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
     cluster.tick()
     assert {a.instance for a in cluster.reconcile().actions if isinstance(a, DeletePod)} == {"orders-2", "orders-3"}
     cluster.tick()
@@ -83,7 +83,7 @@ def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
     assert [a for a in given_up.actions if not isinstance(a, RecordEvent)] == [Resume("r1")]
     assert "keeps its existing data" in given_up.verdict.message
     cluster.lease = resumed(cluster.lease, "r1")
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.lease is not None
     assert (cluster.lease.epoch, cluster.lease.system_identifier) == (before.epoch, before.system_identifier)
 
@@ -102,7 +102,7 @@ def test_in_place_restore_replaces_the_data_of_every_instance(stop: int) -> None
     cluster.lease = mark_restored(cluster.lease, "r1")
     assert {type(a) for a in decide(cluster.facts(), cluster.now).actions} == {CreatePod}
     cluster.reconcile(stop)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.lease is not None
     assert cluster.lease.replaced == ("sysid",)
     assert len(cluster.lease.voters) == 2
@@ -117,10 +117,10 @@ def test_restored_volume_lost_before_first_start_is_reported_and_not_recreated()
     kept = cluster.claims.pop("orders-1")
     plan = decide(cluster.facts(), cluster.now)
     assert not any(isinstance(a, CreateClaim | CreatePod) for a in plan.actions)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "RestoredDataMissing")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "RestoredDataMissing")
     cluster.claims["orders-1"] = kept
     plan = decide(cluster.facts(), cluster.now)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "StartingRestored")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.WORKING, "StartingRestored")
     assert "elect" not in plan.verdict.message
 
 
@@ -162,7 +162,7 @@ def test_an_invalid_spec_changes_nothing() -> None:
     facts = replace(ready(3).facts(), refusals=("spec.version: unknown",))
     plan = decide(facts, START)
     assert plan.actions == ()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
     assert "spec.version: unknown" in plan.verdict.message
 
 
@@ -170,7 +170,7 @@ def test_cluster_is_maintained_with_the_last_accepted_spec() -> None:
     cluster = ready(3)
     rejected = replace(cluster.facts(), rejected=("spec.parameters: work_men is not known",))
     plan = decide(rejected, START)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
     assert "work_men" in plan.verdict.message
     lost = replace(
         rejected, instances=tuple(replace(i, pod=None) if i.name == "orders-3" else i for i in rejected.instances)
@@ -194,7 +194,7 @@ def test_nothing_is_initialised_while_anything_shows_that_data_existed(trace: st
     later = decide(
         replace(cluster.facts(), memory=replace(cluster.memory, not_ready_since=START)), START + timedelta(minutes=2)
     )
-    assert (later.verdict.standing, later.verdict.reason) == (Readiness.STALLED, "LeaseLost")
+    assert (later.verdict.readiness, later.verdict.reason) == (Readiness.STALLED, "LeaseLost")
 
 
 def test_a_lease_that_cannot_be_read_stops_everything() -> None:
@@ -218,7 +218,7 @@ def test_single_lost_volume_is_recreated() -> None:
     actions = decide(cluster.facts(), cluster.now).actions
     assert CreateClaim("orders-3") in actions
     assert CreatePod("orders-3") in actions
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_new_volume_matches_manually_expanded_volumes() -> None:
@@ -243,7 +243,7 @@ def test_a_finished_pod_is_replaced() -> None:
     cluster.pods["orders-2"] = replace(cluster.pods["orders-2"], finished=True, ready=False, running=False)
     uid = cluster.pods["orders-2"].uid
     assert any(isinstance(a, DeletePod) and a.uid == uid for a in decide(cluster.facts(), cluster.now).actions)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_volumes_grow() -> None:

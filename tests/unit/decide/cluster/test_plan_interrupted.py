@@ -101,9 +101,9 @@ def test_cluster_converges_to_the_spec_after_any_interruptions(count: int, steps
         _checked_reconcile(cluster, None)
         cluster.tick()
         plan = decide(cluster.facts(), cluster.now)
-        if plan.verdict.standing is Readiness.READY and not plan.actions:
+        if plan.verdict.readiness is Readiness.READY and not plan.actions:
             break
-    assert plan.verdict.standing is Readiness.READY, (plan, cluster.lease)
+    assert plan.verdict.readiness is Readiness.READY, (plan, cluster.lease)
     assert sorted(cluster.pods) == list(cluster.desired.instances)
     assert sorted(cluster.claims) == list(cluster.desired.instances)
     assert {p.hash for p in cluster.pods.values()} == {cluster.image}
@@ -118,5 +118,5 @@ def test_cluster_converges_to_the_spec_after_any_interruptions(count: int, steps
 def test_creation_may_stop_after_any_step(stop: int) -> None:
     cluster = world(3)
     cluster.reconcile(stop)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.holder == "orders-1"

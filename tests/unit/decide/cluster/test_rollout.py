@@ -127,7 +127,7 @@ def test_a_primary_that_cannot_renew_its_lease_keeps_the_voters_that_it_needs(co
 
 def test_single_instance_waits_for_a_new_token() -> None:
     cluster = locked_out(ready(1))
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster) == []
 
 
@@ -165,21 +165,21 @@ def test_two_instances_are_updated_despite_the_write_pause() -> None:
 def test_rollout_proceeds_when_commits_need_every_replica() -> None:
     cluster = ready(3, number=2)
     cluster.image = "v2"
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
 def test_delayed_replica_does_not_block_the_rollout() -> None:
     cluster = ready(3, nonvoting=("orders-3",))
     cluster.image = "v2"
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
 def test_primary_with_only_a_delayed_replica_restarts_without_a_switchover() -> None:
     cluster = ready(2, nonvoting=("orders-2",))
     cluster.image = "v2"
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster)[:2] == ["pod orders-2", "pod orders-1"]
 
 
@@ -263,7 +263,7 @@ def test_rollout_recovers_from_a_bad_image_with_the_next_one() -> None:
         cluster.tick()
     assert rollout_steps(cluster) == ["pod orders-2"], "one instance is lost to a bad image, not all"
     cluster.image = "good"
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert {p.hash for p in cluster.pods.values()} == {"good"}
 
 
@@ -385,7 +385,7 @@ def test_corrected_spec_lets_a_new_cluster_start(count: int) -> None:
         cluster.reconcile()
         cluster.tick()
     cluster.image = "v1"
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_restarting_container_keeps_its_image_while_another_cluster_tests_the_new_one() -> None:

@@ -36,7 +36,7 @@ def test_scale_down_waits_until_replaced_data_is_released() -> None:
         "it may hold replaced data"
     )
     cluster.kept = set()  # the user released the data, and the agent removed it
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert "orders-3" not in cluster.claims
 
 
@@ -53,7 +53,7 @@ def test_replaced_data_survives_pod_deletion_during_scale_down() -> None:
     assert "orders-3" in cluster.claims
     assert "orders-3" in cluster.pods, "only a running agent can report replaced data"
     cluster.kept = set()
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert "orders-3" not in cluster.claims
 
 
@@ -77,7 +77,7 @@ def test_scale_down_switches_over_before_removing_the_primary() -> None:
     cluster.log.clear()
     cluster.desired = replace(cluster.desired, instances=names(1), number=0)
     plan = cluster.settle()
-    assert plan.verdict.standing is Readiness.READY
+    assert plan.verdict.readiness is Readiness.READY
     assert cluster.holder == "orders-1"
     begun = next(i for i, a in enumerate(cluster.log) if isinstance(a, BeginSwitchover))
     deleted = next(
@@ -127,11 +127,11 @@ def test_scale_down_keeps_the_only_streaming_replica_in_mode_alone() -> None:
         cluster.tick()
     assert cluster.pods["orders-3"].running
     assert "orders-3" in cluster.claims
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.WORKING, "Scaling")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.WORKING, "Scaling")
     assert "orders-3 stays" in plan.verdict.message
     assert "orders-2: starting" in plan.verdict.message, "the message names the blocker"
     cluster.unready.clear()
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert sorted(cluster.claims) == list(names(2))
 
 
@@ -141,7 +141,7 @@ def test_scale_down_to_one_does_not_wait_for_unready_replicas() -> None:
     cluster.unready |= {"orders-2", "orders-3"}
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
     cluster.desired = replace(cluster.desired, instances=names(1), number=0)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert sorted(cluster.claims) == ["orders-1"]
 
 
@@ -151,7 +151,7 @@ def test_scaling_back_up_clears_the_leaving_mark() -> None:
     cluster.reconcile()
     cluster.desired = replace(cluster.desired, instances=names(3))
     assert SetLeaving(()) in decide(cluster.facts(), cluster.now).actions
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_surplus_primary_runs_until_the_switchover() -> None:
@@ -162,7 +162,7 @@ def test_surplus_primary_runs_until_the_switchover() -> None:
     cluster.pods.clear()
     cluster.desired = replace(cluster.desired, instances=names(1), number=0)
     assert CreatePod("orders-3") in decide(cluster.facts(), cluster.now).actions
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.holder == "orders-1"
 
 

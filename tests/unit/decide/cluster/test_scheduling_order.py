@@ -93,7 +93,7 @@ def deadlocked(refusal=SPREAD):
 
 def assert_ready(w):
     verdict = w.settle(30).verdict
-    assert verdict.standing is Readiness.READY, verdict
+    assert verdict.readiness is Readiness.READY, verdict
     assert w.memory.placing_since is None
 
 
@@ -202,7 +202,7 @@ def test_commands_in_the_status_end_a_deadlock_on_static_volumes():
     cluster = deadlocked()
     cluster.change_claim("orders-3", has_provisioner=False)
     verdict = cluster.settle(5).verdict
-    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "PlacementBlocked")
+    assert (verdict.readiness, verdict.reason) == (Readiness.STALLED, "PlacementBlocked")
     assert "`kubectl delete pod orders-3`" in verdict.message
 
     del cluster.pods["orders-3"]

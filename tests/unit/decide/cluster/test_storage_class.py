@@ -43,7 +43,7 @@ def test_a_cluster_with_data_keeps_every_claim() -> None:
 
 
 def test_the_class_is_blamed_only_while_no_provisioner_works() -> None:
-    assert diagnose(MISTYPED, WAITING, START).standing is Readiness.WORKING
-    assert diagnose(MISTYPED, WAITING, START + timedelta(minutes=2)).standing is Readiness.STALLED
+    assert diagnose(MISTYPED, WAITING, START).readiness is Readiness.WORKING
+    assert diagnose(MISTYPED, WAITING, START + timedelta(minutes=2)).readiness is Readiness.STALLED
     assert diagnose(replace(MISTYPED, has_provisioner=True), WAITING, START) is None
     assert diagnose(MISTYPED, replace(WAITING, waiting="Insufficient cpu"), START) is None

@@ -19,7 +19,7 @@ from tests.unit.support.cluster_world import World, names, world
 def ready(count: int, *terminating: str, **desired: object) -> World:
     """Return a ready cluster in which the PVCs of the given instances are terminating."""
     cluster = world(count, **desired)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.log.clear()
     for name in terminating:
         cluster.claims[name] = replace(cluster.claims[name], terminating=True)
@@ -38,7 +38,7 @@ def test_healthy_single_instance_reports_its_terminating_pvc() -> None:
     cluster = ready(1, "orders-1")
     plan = cluster.reconcile()
     assert plan.actions == ()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
     assert "raise spec.instances to 2 (one more with durability: required)" in plan.verdict.message
     statuses = {c.type: c.status for c in cluster_conditions(cluster.facts(), plan.verdict, cluster.now)}
     assert (statuses["Ready"], statuses["Available"]) == ("False", "True")
@@ -67,7 +67,7 @@ def test_the_only_copy_is_never_deleted(trigger: str, delayed: tuple[str, ...]) 
         plan = cluster.reconcile()
         cluster.tick()
     assert "orders-1" not in deleted_pods(cluster.log)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "VolumeBeingDeleted")
 
 
 def test_pod_is_kept_after_its_pvc_finalizer_was_removed() -> None:
@@ -91,11 +91,11 @@ def test_temporary_scale_up_replaces_all_terminating_pvcs(count: int) -> None:
     assert cluster.settle(rounds=10).verdict.reason == "VolumeBeingDeleted"
     assert deleted_pods(cluster.log) == []
     scale(cluster, max(3, count + 1))
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert not any(c.terminating for c in cluster.claims.values())
     assert sorted(deleted_pods(cluster.log)) == list(names(count)), "each Pod is deleted once"
     scale(cluster, count)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert set(cluster.claims) == set(names(count))
 
 
@@ -111,7 +111,7 @@ def test_early_scale_down_removes_no_copy() -> None:
     assert "orders-2" in cluster.claims
     assert "orders-1" not in deleted_pods(cluster.log)
     scale(cluster, 3)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_primary_on_the_last_intact_pvc_is_not_scaled_away() -> None:
@@ -128,7 +128,7 @@ def test_replica_with_a_terminating_pvc_is_rebuilt_automatically() -> None:
     cluster = ready(3, "orders-2")
     before = cluster.claims["orders-2"].uid
     assert "whose PVCs were deleted: orders-2" in decide(cluster.facts(), cluster.now).verdict.message
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert deleted_pods(cluster.log) == ["orders-2"]
     assert cluster.claims["orders-2"].uid != before
 
@@ -139,7 +139,7 @@ def test_replica_keeps_replaced_data_until_it_is_released() -> None:
     cluster.settle(rounds=20)
     assert deleted_pods(cluster.log) == []
     cluster.kept.clear()
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert deleted_pods(cluster.log) == ["orders-2"]
 
 
@@ -171,7 +171,7 @@ def test_replica_required_for_commits_is_not_rebuilt_before_a_scale_up() -> None
     assert deleted_pods(cluster.log) == []
     assert "Raise spec.instances" in plan.verdict.message
     scale(cluster, 3)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert deleted_pods(cluster.log) == ["orders-2"]
 
 
@@ -189,7 +189,7 @@ def test_switchover_target_has_an_intact_pvc() -> None:
     cluster.claims["orders-1"] = replace(cluster.claims["orders-1"], terminating=True)
     cluster.log.clear()
     scale(cluster, 2)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert [a.to for a in cluster.log if isinstance(a, BeginSwitchover)] == ["orders-2"]
 
 
@@ -217,7 +217,7 @@ def test_leaving_primary_in_mode_alone_gets_time_to_regain_voters(outdated: bool
 
 def test_primary_switches_over_before_its_pod_is_deleted() -> None:
     cluster = ready(3, "orders-1")
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert [type(a) for a in cluster.log if isinstance(a, BeginSwitchover | DeletePod)] == [BeginSwitchover, DeletePod]
     assert deleted_pods(cluster.log) == ["orders-1"]
 
@@ -229,12 +229,12 @@ def test_primary_in_mode_alone_waits_for_a_replica_to_catch_up() -> None:
     cluster.image = "v2"
     plan = decide(cluster.facts(), cluster.now)
     assert deleted_pods(plan.actions) == []
-    assert plan.verdict.standing is Readiness.WORKING
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert plan.verdict.readiness is Readiness.WORKING
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_scale_down_removes_an_instance_with_a_terminating_pvc() -> None:
     cluster = ready(3, "orders-3")
     scale(cluster, 2)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert set(cluster.claims) == set(names(2))

@@ -74,7 +74,7 @@ class StorageWorld(World):
 
 def running(count=3, **spec):
     cluster = StorageWorld(world(count, **spec).desired, count=count)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.log.clear()
     return cluster
 
@@ -84,7 +84,7 @@ def running(count=3, **spec):
 def test_each_volume_is_replaced_once_with_one_switchover(count, name, size):
     cluster = running(count)
     cluster.edit(storage_class=name, storage=size)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.volumes() == [(name or "standard", size)] * count
     assert [len(cluster.done(kind)) for kind in (ReplaceClaim, BeginSwitchover, GrowClaim)] == [count, 1, 0]
 
@@ -106,7 +106,7 @@ def test_further_edits_and_operator_restarts_end_in_the_last_spec(count, edits, 
             cluster.reconcile(stop_after=n % 3 if n in crashes else None)
             cluster.tick()
     cluster.edit(storage_class=last, storage=SIZE)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.volumes() == [(last or "standard", SIZE)] * count
 
 
@@ -130,9 +130,9 @@ def test_an_impossible_edit_touches_nothing_and_can_be_reverted(count, edit, rep
     cluster.settle(10)
     cluster.now += SCHEDULING_TIMEOUT
     verdict = cluster.settle(2).verdict
-    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, reason)
+    assert (verdict.readiness, verdict.reason) == (Readiness.STALLED, reason)
     cluster.edit(storage_class=None, storage=SIZE)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert (cluster.claims, cluster.pods) == before
 
 
@@ -155,7 +155,7 @@ def test_old_volumes_stay_while_they_hold_more_than_the_new_ones(reports):
     assert cluster.settle(30).verdict.reason == "ReplacingVolumes"
     assert not cluster.done(ReplaceClaim)
     cluster.reports = healthy
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_a_step_waits_for_a_backup_and_for_the_maintenance_window():
@@ -186,7 +186,7 @@ def test_nothing_else_starts_a_replacement(cause):
             cluster.claims["orders-2"] = replace(cluster.claims["orders-2"], requested=SIZE * 2)
         case "autoscaling off":
             cluster.edit(autoscales_storage=False, storage=SIZE // 2)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert not cluster.done(CreateClaim | ReplaceClaim)
 
 

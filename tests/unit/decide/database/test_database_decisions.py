@@ -66,7 +66,7 @@ def test_a_name_that_would_break_the_configuration_file_is_left_out():
 
 
 @pytest.mark.parametrize(
-    ("pending", "standing", "protected"),
+    ("pending", "readiness", "protected"),
     [
         ([], Readiness.READY, "True"),
         ([missing_table("row security of t", "table t")], Readiness.READY, "False"),
@@ -74,9 +74,9 @@ def test_a_name_that_would_break_the_configuration_file_is_left_out():
         ([missing_role("schema s", "r"), stalled("extension e", "ExtensionRefused", "")], Readiness.STALLED, "True"),
     ],
 )
-def test_the_most_severe_subject_decides(pending, standing, protected):
+def test_the_most_severe_subject_decides(pending, readiness, protected):
     outcome = Outcome(pending=pending, complete=True)
-    assert overall_verdict(outcome).standing is standing
+    assert overall_verdict(outcome).readiness is readiness
     assert [condition.status for condition in extra_conditions(outcome, protects_tables=True)] == [protected]
 
 

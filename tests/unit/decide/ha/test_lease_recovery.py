@@ -235,7 +235,7 @@ def test_controller_restores_the_lease_and_the_cluster_becomes_ready(loss: str) 
     assert plan.verdict.reason in ("LeaseLost", "LeaseRolledBack")
     assert cluster.lease is not None
     assert (cluster.lease.holder, cluster.lease.voters) == (before.holder, before.voters)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_pods_are_created_without_a_lease_so_agents_can_report_their_copies() -> None:
@@ -245,7 +245,7 @@ def test_pods_are_created_without_a_lease_so_agents_can_report_their_copies() ->
     cluster.lease = None
     plan = cluster.settle(rounds=20)
     assert cluster.lease is not None
-    assert plan.verdict.standing is Readiness.READY
+    assert plan.verdict.readiness is Readiness.READY
 
 
 def test_recovered_lease_keeps_a_completed_in_place_restore() -> None:

@@ -129,7 +129,7 @@ def test_renewal_records_the_wal_position_of_the_primary(state: LeaseState) -> N
 def lost_primary() -> World:
     """Return a two-instance cluster whose primary continued alone and was then lost with its volume."""
     cluster = world(2, number=1, required=False)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.lease is not None
     cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
     del cluster.pods["orders-1"], cluster.claims["orders-1"], cluster.members["orders-1"]
@@ -150,7 +150,7 @@ def test_status_suggests_takeover_and_the_lost_pvc_is_not_recreated() -> None:
     cluster.tick()
     cluster.tick()
     verdict = cluster.reconcile().verdict
-    assert (verdict.standing, verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
+    assert (verdict.readiness, verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
     assert "`matriarch promote orders orders-2 --force`" in verdict.message
 
 
@@ -175,7 +175,7 @@ def test_request_is_forwarded_once_and_the_cluster_recovers() -> None:
         cluster.lease, Member("orders-2", cluster.members["orders-2"]), epoch + 1, AT, "n"
     )
     plan = cluster.settle()
-    assert plan.verdict.standing is Readiness.READY, plan.verdict
+    assert plan.verdict.readiness is Readiness.READY, plan.verdict
     assert CreateClaim("orders-1") in cluster.log
     assert cluster.memory.switchover is not None
     assert cluster.memory.switchover.state == "done"
@@ -222,7 +222,7 @@ def test_request_refused_by_a_serving_cluster_is_not_applied_in_a_later_outage()
 @pytest.mark.parametrize("count", [1, 2])
 def test_primary_volume_under_a_new_pvc_becomes_primary_again_on_request(count: int) -> None:
     cluster = world(count, required=False)
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.lease is not None
     cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
     cluster.claims["orders-1"] = replace(cluster.claims["orders-1"], uid="new")
@@ -230,7 +230,7 @@ def test_primary_volume_under_a_new_pvc_becomes_primary_again_on_request(count: 
     for _ in range(3):
         plan = cluster.reconcile()
         cluster.tick()
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
     assert "PVC orders-1, UID new" in plan.verdict.message
     assert "`matriarch promote orders orders-1 --force`" in plan.verdict.message
     epoch = cluster.lease.epoch
@@ -240,7 +240,7 @@ def test_primary_volume_under_a_new_pvc_becomes_primary_again_on_request(count: 
     assert cluster.memory.switchover is not None
     assert cluster.memory.switchover.state == "running", "the Lease still names the lost volume"
     cluster.lease = lease_changes.force_takeover(cluster.lease, REBOUND, epoch + 1, AT, "n")
-    assert cluster.settle().verdict.standing is Readiness.READY
+    assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.memory.switchover.state == "done"
     request_takeover(cluster, f"orders-1@{epoch + 1}")
     assert not any(isinstance(a, TakeOver) for a in cluster.reconcile().actions)

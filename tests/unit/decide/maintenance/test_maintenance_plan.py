@@ -114,7 +114,7 @@ def disruptions(world):
 def test_an_update_and_a_restart_wait_for_the_window_while_the_cluster_stays_ready(held, monkeypatch):
     held.pending["orders-2"] = {"shared_buffers": ("1", "2")}
     verdict = held.settle().verdict
-    assert (verdict.standing, disruptions(held)) == (Readiness.READY, [])
+    assert (verdict.readiness, disruptions(held)) == (Readiness.READY, [])
     assert rollout.note_hold(held.facts(), verdict) != verdict
     monkeypatch.undo()
     held.settle()
@@ -123,7 +123,7 @@ def test_an_update_and_a_restart_wait_for_the_window_while_the_cluster_stays_rea
 
 def test_a_lost_primary_is_replaced_at_once(held):
     del held.pods["orders-1"]
-    assert held.settle().verdict.standing is Readiness.READY
+    assert held.settle().verdict.readiness is Readiness.READY
     assert {name: pod.hash for name, pod in held.pods.items()} == {"orders-1": "v2", "orders-2": "v1", "orders-3": "v1"}
     assert disruptions(held) == []
 

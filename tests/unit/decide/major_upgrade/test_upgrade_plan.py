@@ -110,7 +110,7 @@ def test_nothing_starts(changes, reason):
 def test_a_failure_ends_the_upgrade_without_a_commit(state, reason):
     plan = plan_upgrade(state)
     assert (plan.upgrade.phase, plan.upgrade.reason, plan.action) == (Phase.FAILED, reason, None)
-    assert (plan.verdict.standing, plan.verdict.reason) == (Readiness.STALLED, "UpgradeFailed")
+    assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "UpgradeFailed")
 
 
 @pytest.mark.parametrize("step", BEFORE_COMMIT)
@@ -142,7 +142,7 @@ def test_the_instances_keep_running_while_the_cluster_is_busy_or_degraded(step, 
 
 def test_the_cluster_is_ready_while_the_upgrade_waits_for_the_window():
     plan = plan_upgrade(facts(UpgradeStep.WAIT, window_opens=NOW + timedelta(hours=9)))
-    assert (plan.upgrade.step, plan.verdict.standing) == (UpgradeStep.WAIT, Readiness.READY)
+    assert (plan.upgrade.step, plan.verdict.readiness) == (UpgradeStep.WAIT, Readiness.READY)
 
 
 def test_the_old_data_is_released_only_after_a_backup_of_the_new_version():

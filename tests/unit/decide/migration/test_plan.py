@@ -104,7 +104,7 @@ class Model:
     def finish(self):
         for _ in range(200):
             verdict = self.step().verdict
-            if verdict.standing is not Readiness.WORKING:
+            if verdict.readiness is not Readiness.WORKING:
                 return verdict.reason
         raise AssertionError("the run never ended")
 

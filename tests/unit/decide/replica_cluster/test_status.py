@@ -40,7 +40,7 @@ def test_new_replica_cluster_gets_a_lease_in_follow_mode() -> None:
 
 def test_streaming_replica_cluster_is_ready_but_accepts_no_writes() -> None:
     plan = decide(facts(), NOW)
-    assert (plan.verdict.standing, plan.verdict.message) == (
+    assert (plan.verdict.readiness, plan.verdict.message) == (
         Readiness.READY,
         "dr-1 follows orders-rw, 1 replica is ready.",
     )
@@ -56,7 +56,7 @@ def test_streaming_replica_cluster_is_ready_but_accepts_no_writes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("snapshot", "standing", "reason", "fragment"),
+    ("snapshot", "readiness", "reason", "fragment"),
     [
         (facts(initial("dr-1")), Readiness.WORKING, "Creating", "Cloning orders-rw"),
         (facts(site=Site(problem="no route")), Readiness.WORKING, "SourceAway", "from orders-rw: no route."),
@@ -85,10 +85,10 @@ def test_streaming_replica_cluster_is_ready_but_accepts_no_writes() -> None:
     ],
 )
 def test_verdict_explains_why_a_replica_cluster_is_not_ready(
-    snapshot: ClusterSnapshot, standing: Readiness, reason: str, fragment: str
+    snapshot: ClusterSnapshot, readiness: Readiness, reason: str, fragment: str
 ) -> None:
     verdict = decide(snapshot, NOW).verdict
-    assert (verdict.standing, verdict.reason) == (standing, reason)
+    assert (verdict.readiness, verdict.reason) == (readiness, reason)
     assert fragment in verdict.message
 
 

@@ -63,7 +63,7 @@ from tests.unit.support.restore_world import (
 )
 def test_refusal_happens_before_any_action(given: RestoreFacts, reason: str) -> None:
     plan = plan_restore(given)
-    assert (plan.phase, plan.verdict.standing, plan.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
+    assert (plan.phase, plan.verdict.readiness, plan.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
     assert plan.finished
     assert not acts(plan)
     assert plan.steps == {RestoreStep.CHECK: StepState.FAILED}

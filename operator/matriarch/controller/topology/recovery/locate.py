@@ -115,12 +115,12 @@ async def _run_job(restore: Object, source: ParentStore, task: LocateTask, env: 
     if job.state in (WaitState.FAILED, WaitState.SUCCEEDED):
         return Verdict.stalled(job.reason, job.message)
     is_late = env.now() - creation_time(restore) > START_TIMEOUT
-    standing = Readiness.STALLED if is_late else Readiness.WORKING
+    readiness = Readiness.STALLED if is_late else Readiness.WORKING
     if job.message:
-        return Verdict(standing, "SearchingStore", job.message)
+        return Verdict(readiness, "SearchingStore", job.message)
     if job.state is WaitState.ABSENT:
         if missing := check_dependencies(await store.needs(env.kube, namespace, location)):
-            return replace(missing, standing=standing)
+            return replace(missing, readiness=readiness)
         context = await gather(namespace, source.live or target, env)
         parent = ClusterIdentity(namespace=source.namespace, name=source.parent, uid="")
         template = job_template(env, context, location, task, name=name, owner=restore, source=parent)

@@ -60,7 +60,7 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
     before = cluster["status"].get("restorePoints") or {}
     state = dict(before)
     try:
-        with env.places.waiting():
+        with env.worker_slots.waiting():
             async with asyncio.timeout(STEP_LIMIT):
                 advance = _advance_points if COORDINATOR in holders else _record_writers
                 await advance(cluster, holders, state, env)

@@ -87,7 +87,7 @@ async def advance(resource: Object, restore: Restore, shard: Shard, backup: Obje
     except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
         verdict = Verdict.working("MemberUnreachable", safe_error_text(error) or "A member is slow.")
     since = datetime.fromisoformat(child["status"]["finishedAt"]) if child else creation_time(resource)
-    if verdict.standing is Readiness.WORKING and env.now() - since > WAIT_LIMIT:
+    if verdict.readiness is Readiness.WORKING and env.now() - since > WAIT_LIMIT:
         raise Refused(f"The Restore gave up after an hour. {verdict.message}", reason=verdict.reason)
     return verdict
 
@@ -187,7 +187,7 @@ async def _remove_member(shard: Shard, env: Env) -> Verdict | None:
 async def _rejoin(shard: Shard, child: Object, env: Env) -> Verdict:
     members = await read_members(shard.parent, env)
     if repair := getattr(load_engine(members.topology.engine), "repair_restored_shard", None):
-        with env.places.waiting():
+        with env.worker_slots.waiting():
             async with asyncio.timeout(45):
                 await repair(members, shard.name)
     ready = condition_of(shard.parent, "Ready")

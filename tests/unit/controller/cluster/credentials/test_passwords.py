@@ -48,7 +48,7 @@ class World:
         return obj
 
     async def do(self, action: Action) -> None:
-        env: Any = SimpleNamespace(kube=self, rewritten=MutatedObjects())
+        env: Any = SimpleNamespace(kube=self, mutated_objects=MutatedObjects())
         await actions.execute_action(action, self.view, env, SavedState())
 
     def password(self, ref: Ref) -> str:
