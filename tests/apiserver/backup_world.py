@@ -226,7 +226,7 @@ async def start_backup(world: World, name: str = "by-hand", **spec: object) -> t
     return backup, next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
 
 
-def task(job: Object) -> job_spec.JobSpec:
+def task_of(job: Object) -> job_spec.JobSpec:
     """Return the task that is passed to the Job."""
     env = job["spec"]["template"]["spec"]["containers"][0]["env"]
     return job_spec.JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
@@ -263,17 +263,17 @@ def backup_result(name: str, **more: Any) -> job_result.Result:
     })  # fmt: skip
 
 
-def failure(task: job_spec.Task, reason: reasons.Reason, message: str) -> job_result.Result:
+def failed_result(task: job_spec.Task, reason: reasons.Reason, message: str) -> job_result.Result:
     return job_result.Result(ok=False, task=task, reason=reason, message=message)
 
 
-def condition(obj: Object, kind: str) -> tuple[str, str] | None:
+def status_and_reason(obj: Object, kind: str) -> tuple[str, str] | None:
     """Status and reason of one condition."""
     found = next((c for c in obj["status"].get("conditions") or () if c["type"] == kind), None)
     return (found["status"], found["reason"]) if found else None
 
 
-def events(found: Iterable[Object]) -> set[str]:
+def event_reasons(found: Iterable[Object]) -> set[str]:
     return {event["reason"] for event in found}
 
 

@@ -138,7 +138,7 @@ class ClusterWorld:
                 await self.kube.delete(kind, self.namespace, name)
 
 
-def install(kubectl: Kubectl) -> None:
+def install_crds(kubectl: Kubectl) -> None:
     """Apply the CRDs and wait until they are served."""
     kubectl.run("apply", "--server-side", "--force-conflicts", "-f", PROJECT / "crds")
     deadline = time.monotonic() + 30
@@ -156,7 +156,7 @@ def install(kubectl: Kubectl) -> None:
 @pytest.fixture(scope="session")
 def definitions(kubectl: Kubectl) -> None:
     """Install the project's CRDs."""
-    install(kubectl)
+    install_crds(kubectl)
 
 
 @pytest.fixture

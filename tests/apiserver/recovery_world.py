@@ -15,11 +15,11 @@ from tests.apiserver.backup_world import KEY_TEXT, S3, SHA, SYSTEM, World, backu
 NEW_SYSTEM = "7499999999999999999"
 
 
-def file_of(hour: int) -> str:
+def backup_file(hour: int) -> str:
     return f"backup-2026-03-01T{hour:02}:00:00.000Z-abcdef2{hour:02}5.physical.enc"
 
 
-async def physical(
+async def create_physical_backup(
     world: World, name: str, hour: int, *, schedule: str | None = None, method: str = "physical", **status: Any
 ) -> None:
     """A complete physical Backup, as its reconciler leaves it."""
@@ -27,7 +27,7 @@ async def physical(
     await world.make("Backup", name, {"cluster": "orders", "method": method}, metadata=labels)
     wanted = {
         "phase": "Complete",
-        "backupName": file_of(hour),
+        "backupName": backup_file(hour),
         "finishedAt": f"2026-03-01T{hour:02}:10:00Z",
         "lsn": f"0/{hour}000148",
         "manifestSha256": SHA,
@@ -43,17 +43,17 @@ async def physical(
     await world.kube.apply_status(obj, manager="matriarch-controller")
 
 
-async def source(world: World, **spec: Any) -> None:
+async def create_source_cluster(world: World, **spec: Any) -> None:
     await world.credentials()
     await world.cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1", **spec)
     await world.make("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
 
 
-def restore_of(source: Object, target: str = "again", **more: Any) -> Object:
+def restore_spec(source: Object, target: str = "again", **more: Any) -> Object:
     return {"source": source, "target": {"cluster": target}, **more}
 
 
-async def hold(world: World, name: str, uid: str, *, policy: str = "Delete") -> None:
+async def create_restore_hold(world: World, name: str, uid: str, *, policy: str = "Delete") -> None:
     """Act as the new cluster's reconciler: create the Lease with a restore hold, and the volume that it names."""
     lease = lease_codec.to_manifest(
         lease_changes.initial(f"{name}-1", uid),
@@ -76,7 +76,7 @@ async def hold(world: World, name: str, uid: str, *, policy: str = "Delete") -> 
     )
 
 
-async def serve(world: World, name: str, system: str = NEW_SYSTEM) -> None:
+async def mark_recovered_cluster_available(world: World, name: str, system: str = NEW_SYSTEM) -> None:
     available = {
         "type": "Available", "status": "True", "reason": "PrimaryServes", "lastTransitionTime": "2026-03-01T02:00:00Z",
     }  # fmt: skip
@@ -85,7 +85,7 @@ async def serve(world: World, name: str, system: str = NEW_SYSTEM) -> None:
     await world.kube.apply_status(obj, manager="matriarch-controller")
 
 
-def recovered(file: str, *warnings: str) -> Result:
+def recover_result(file: str, *warnings: str) -> Result:
     done = RecoverResult(
         backup_name=file,
         system_identifier=NEW_SYSTEM,
@@ -99,7 +99,7 @@ def recovered(file: str, *warnings: str) -> Result:
     return Result(ok=True, task="recover", reason=Reason.COMPLETED, message="ok", recover=done, warnings=warnings)
 
 
-def checked(file: str) -> Result:
+def verify_result(file: str) -> Result:
     return backup_result(file, task="verify")
 
 

@@ -169,7 +169,7 @@ async def apply_gate_config(world: World) -> None:
         answer["lets_in"] = not answer["closed_by"]
 
 
-async def orders_of(world: World, **spec: Any) -> Orders:
+async def create_orders_cluster(world: World, **spec: Any) -> Orders:
     """Create a cluster with a backup store and key, and reconcile it until it is available."""
     agents = FakeAgents()
     world.env = OffsetClockEnv(world.kube, agents, world.env.recorder, world.env.queue, world.env.settings)

@@ -10,7 +10,7 @@ from tests.apiserver.backup_world import IMAGE, S3, World
 SPEC: Object = {"engine": "sqlite", "storage": {"size": "1Gi"}, "backup": {"stores": [S3]}}
 
 
-async def get(world: World, kind: str, name: str) -> Object:
+async def require_object(world: World, kind: str, name: str) -> Object:
     found = await world.kube.get(kind, world.namespace, name)
     assert found is not None, f"{kind} {name} does not exist"
     return found
@@ -24,7 +24,7 @@ async def reconcile(world: World, name: str = "notes") -> Object:
 
 async def start_pod(world: World, name: str = "notes", *, ip: str = "") -> None:
     """Bind the PVC and make the Pod ready. Without `ip`, the controller has no address to poll."""
-    claim = await get(world, "PersistentVolumeClaim", f"{name}-1")
+    claim = await require_object(world, "PersistentVolumeClaim", f"{name}-1")
     bound = {"status": {"phase": "Bound", "capacity": claim["spec"]["resources"]["requests"]}}
     await world.kube.patch("PersistentVolumeClaim", world.namespace, f"{name}-1", bound, subresource="status")
     container = {"name": "sqlite", "image": IMAGE, "imageID": "", "ready": True, "restartCount": 0}
@@ -38,7 +38,7 @@ async def start_pod(world: World, name: str = "notes", *, ip: str = "") -> None:
         await world.kube.patch("Pod", world.namespace, f"{name}-1", {"status": status}, subresource="status")
 
 
-async def create(world: World, **spec: object) -> Object:
+async def create_sqlite_cluster(world: World, **spec: object) -> Object:
     """Create the cluster `notes`, and return it once it is ready."""
     await world.make("DatabaseCluster", "notes", SPEC | spec)
     await reconcile(world)

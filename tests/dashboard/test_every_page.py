@@ -7,7 +7,7 @@ import yaml
 
 from dev.host import PROJECT
 from matriarch.kube.kinds import GROUP, KINDS
-from tests.apiserver.web.routes import INSIGHTS, QUERY, Api, api, bind, instances
+from tests.apiserver.web.routes import INSIGHTS, QUERY, Api, api, bind_role, instance_statuses
 from tests.dashboard.tab import visit_every_page
 
 __all__ = ["api"]
@@ -20,7 +20,7 @@ async def visit(api: Api, label: str) -> dict[str, str]:
 
 async def test_every_page_opens_beside_all_samples_and_their_events(api: Api) -> None:
     world = api.world
-    await bind(world, {"name": "reader", "namespace": world.namespace}, "ClusterRole", "cluster-admin")
+    await bind_role(world, {"name": "reader", "namespace": world.namespace}, "ClusterRole", "cluster-admin")
     files = sorted((PROJECT / "manifests/samples").glob("*.yaml"))
     samples = [each for file in files for each in yaml.safe_load_all(file.read_text()) if each]
     specs = [(each["kind"], each["spec"]) for each in samples if each["apiVersion"].startswith(GROUP)]
@@ -51,7 +51,7 @@ async def test_an_application_is_led_to_the_home_writer(api: Api) -> None:
 
 async def test_without_a_primary_every_page_is_read_from_a_replica(api: Api) -> None:
     # orders-3 is asked first, but has lost its Pod. Only orders-1 has a certificate for query text.
-    survivor = {**instances()[0], "role": "replica", "ready": False}
+    survivor = {**instance_statuses()[0], "role": "replica", "ready": False}
     gone = [{"name": "orders-3", "state": "running", "lsn": "0/1"}, {"name": "orders-2", "state": "unreachable"}]
     since = "2026-03-01T02:00:09Z"
     until = "2026-03-03T05:00:09Z"

@@ -18,8 +18,8 @@ from dev.clients.kubectl import wait
 from matriarch.common.reasons import Reason
 from matriarch.kube.client import Object
 from tests.apiserver import sqlite_world
-from tests.apiserver.backup_world import SYSTEM, World, backup_result, failure
-from tests.apiserver.jobs.restores import FILE, restored, source, verified
+from tests.apiserver.backup_world import SYSTEM, World, backup_result, failed_result
+from tests.apiserver.jobs.restores import FILE, complete_verify_job, create_cluster_with_backup, restore_result
 from tests.apiserver.web.replicas import Replicas, web, write_lease
 from tests.dashboard.tab import MARKUP, Tab, open_tab
 
@@ -107,7 +107,7 @@ async def only(world: World, kind: str) -> Object:
 
 
 async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, tab: Tab) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     await world.make("DatabaseCluster", "notes", sqlite_world.SPEC)
     await world.serve("notes", ready=1)
     await report_primary(world, "orders-1", lost="orders-3", endpoints={"write": MARKUP, "secret": "orders-app"})
@@ -207,7 +207,7 @@ async def test_signing_in_and_out(world: World, tab: Tab) -> None:
 
 
 async def test_permissions_are_the_users_own(world: World, tab: Tab) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     await report_primary(world, "orders-1")
     await open_orders(tab, world, verbs="get,list")
     for action in ("Back up", "Switch over", "Restore to a copy"):
@@ -292,7 +292,7 @@ async def test_polling_pauses_when_hidden_and_backs_off(world: World, tab: Tab) 
 
 
 async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     await tab.sign_in(token_for(world, "user", "get,list,create"))
     keyboard = tab.page.keyboard
     await tab.tab_to(tab.page.get_by_role("link", name="orders"))
@@ -317,7 +317,7 @@ async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
         if succeeds:
             await world.finish(job, backup_result(file))
         else:
-            await world.refuse(job, failure("backup", Reason.STORE_REFUSED, MARKUP))
+            await world.refuse(job, failed_result("backup", Reason.STORE_REFUSED, MARKUP))
         await world.reconcile("Backup", name)
         await expect(tab.dialog.locator(".good" if succeeds else ".critical")).to_contain_text(
             file if succeeds else MARKUP
@@ -348,7 +348,7 @@ async def test_switch_over(world: World, tab: Tab) -> None:
 
 
 async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: Tab) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     await open_orders(tab, world, "backups")
     await tab.button("Restore good to a copy").click()
     for name in (" ", "orders", MARKUP):
@@ -365,13 +365,13 @@ async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: T
     restore = await only(world, "Restore")
     assert restore["spec"] == {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}}
     name = restore["metadata"]["name"]
-    await verified(world, name)
+    await complete_verify_job(world, name)
     await expect(tab.dialog.get_by_role("listitem").filter(has_text="Verify")).to_contain_text("Done")
     await tab.audit("restore-progress")
     await world.serve("again")
     await world.serve_authority("again")
     file = (await world.reconcile("Restore", name))["status"]["backupName"]
-    await world.finish(*await world.jobs("restore"), restored(file))
+    await world.finish(*await world.jobs("restore"), restore_result(file))
     await world.reconcile("Restore", name)
     await tab.dialog.get_by_role("link", name="again").click()
     await expect(tab.page.locator("h1")).to_have_text("again: overview")
@@ -408,7 +408,7 @@ async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
 
 
 async def test_the_overview_lists_the_members_and_a_link_that_is_down(world: World, tab: Tab) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     members = [
         {"name": name, "cluster": f"orders-{name}", "role": "writer", "state": "Active", "ready": True, "conflicts": 3}
         for name in ("w1", "w2")

@@ -1,6 +1,6 @@
 """Give a new cluster the history of an old one.
 
-Many faults need a history. After `age`, a cluster has an earlier in-place restore, recycled WAL files on every
+Many faults need a history. After `age_cluster`, a cluster has an earlier in-place restore, recycled WAL files on every
 instance, several timelines, an expired backup and a rotated key. It needs two or more instances, and a WAL archive in
 its first store.
 """
@@ -62,7 +62,7 @@ class _Folder:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
-def age(cluster: Cluster, server: S3Server) -> AgedCluster:
+def age_cluster(cluster: Cluster, server: S3Server) -> AgedCluster:
     cluster.wait_ready(timeout=TIMEOUT)
     _switch_over(cluster)
     expired = _run(cluster, "Backup", "expired", {"cluster": cluster.name, "target": "primary"})

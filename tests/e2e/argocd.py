@@ -24,7 +24,7 @@ PACKAGES = conda.PinnedPrograms(
 )
 
 
-def programs():
+def ensure_programs():
     """Return the folder with both programs, downloading them on first use."""
     if not conda.at_hand():
         pytest.skip("Argo CD comes from conda-forge, which needs micromamba on Linux x86-64")
@@ -79,7 +79,7 @@ def _configure(kubectl):
 @contextlib.contextmanager
 def running(kubectl, network_namespace, folder):
     """Run Argo CD in a network namespace, because its controller listens on all addresses. Logs go to `folder`."""
-    binaries = programs()
+    binaries = ensure_programs()
     _configure(kubectl)
     redis = ("--redis", "127.0.0.1:6379")
     commands = {

@@ -109,7 +109,7 @@ def wait_archived(cluster: Cluster, *, timeout: float = 240, poll: float = 1.0) 
     wait("all WAL until now in the archive", stored, timeout=timeout, poll=poll, show=cluster.describe)
 
 
-def events(cluster: Cluster, reason: str) -> list[str]:
+def event_messages(cluster: Cluster, reason: str) -> list[str]:
     """Return the messages of the cluster's Events with this reason."""
     uid = (cluster.get() or {})["metadata"]["uid"]
     found = cluster.kubectl.list("event", cluster.namespace)

@@ -19,7 +19,7 @@ def pick_replica(orders: Cluster) -> str:
     return next(str(i["name"]) for i in orders.status()["instanceStatuses"] if i["name"] != primary)
 
 
-def application(replicas: int) -> Object:
+def idle_deployment(replicas: int) -> Object:
     """Return a Deployment of idle Pods, with the label that a Restore selects."""
     secure = {
         "runAsNonRoot": True, "runAsUser": 1000, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]},
@@ -39,11 +39,11 @@ def application(replicas: int) -> Object:
     }
 
 
-def window(*, is_open):
+def maintenance_window(*, is_open):
     return {"start": f"{datetime.now(UTC) + timedelta(hours=-1 if is_open else 6):%H:%M}", "hours": 3}
 
 
-def maintain(cluster, *arguments):
+def run_maintain(cluster, *arguments):
     command = [sys.executable, "-m", "matriarch.cli.main", "maintain", cluster.name, "-n", cluster.namespace]
     done = subprocess.run(
         [*command, "-o", "json", "--timeout", "180", *arguments],
@@ -56,7 +56,7 @@ def maintain(cluster, *arguments):
     return json.loads(done.stdout)
 
 
-def drill(kubectl: Kubectl, namespace: str, schedule: str) -> Object:
+def run_drill(kubectl: Kubectl, namespace: str, schedule: str) -> Object:
     """Request a drill, wait until it has finished, and return the schedule."""
     request_id = uuid.uuid4().hex[:8]
     kubectl.patch(

@@ -12,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from dev.machine.hostconfig import write_secrets
-from tests.support.own_certificates import company_ca, issue
+from tests.support.own_certificates import company_ca, issue_certificate
 
 
 @contextlib.contextmanager
 def serving(handler: Callable[..., BaseHTTPRequestHandler], folder: Path) -> Iterator[str]:
     """Yield the server's URL."""
-    issued = issue(company_ca(), ["localhost"])
+    issued = issue_certificate(company_ca(), ["localhost"])
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     (folder / "server.pem").write_text(issued["tls.crt"] + issued["tls.key"])
     (folder / "ca.pem").write_text(issued["ca.crt"] + write_secrets(folder / "secrets")["ca"].read_text())

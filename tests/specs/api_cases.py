@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from matriarch.postgres.config.reserved_parameters import IN_FORCE
-from tests.specs.api_manifests import AZURE, DEMOTION_TOKEN, GCS, S3, Bad, Object
+from tests.specs.api_manifests import AZURE, DEMOTION_TOKEN, GCS, S3, InvalidManifest, Object
 from tests.specs.refused_backups import BACKUPS
 from tests.specs.refused_clusters import CLUSTERS
 from tests.specs.refused_customization import CUSTOMIZATION
@@ -17,7 +17,7 @@ from tests.specs.refused_scaling import SCALING
 from tests.specs.refused_search import SEARCH
 from tests.specs.refused_topology import TOPOLOGY
 
-BAD: tuple[Bad, ...] = (
+BAD: tuple[InvalidManifest, ...] = (
     *CLUSTERS,
     *CUSTOMIZATION,
     *REPLICATION,

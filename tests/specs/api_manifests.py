@@ -44,25 +44,25 @@ def manifest(kind: str, change: Object | None = None, name: str = "orders") -> O
         "apiVersion": API_VERSION,
         "kind": kind,
         "metadata": {"name": name},
-        "spec": merged(MINIMAL[kind], change or {}),
+        "spec": merge_patch(MINIMAL[kind], change or {}),
     }
 
 
-def merged(base: Object, change: Object) -> Object:
+def merge_patch(base: Object, change: Object) -> Object:
     """JSON merge patch."""
     result = copy.deepcopy(base)
     for key, value in change.items():
         if value is None:
             result.pop(key, None)
         elif isinstance(value, dict) and isinstance(result.get(key), dict):
-            result[key] = merged(result[key], value)
+            result[key] = merge_patch(result[key], value)
         else:
             result[key] = copy.deepcopy(value)
     return result
 
 
 @dataclass(frozen=True)
-class Bad:
+class InvalidManifest:
     """A rejected spec.
 
     `field` and `message` are what the API server reports. `twin` is false if the rule has no Python equivalent.
@@ -79,5 +79,5 @@ class Bad:
     removed: tuple[str, ...] = ()  # fields that the update removes from the existing spec
 
 
-def cluster(what: str, change: Object, where: str, message: str, **more: Any) -> Bad:
-    return Bad(what, "DatabaseCluster", change, where, message, **more)
+def invalid_cluster(what: str, change: Object, where: str, message: str, **more: Any) -> InvalidManifest:
+    return InvalidManifest(what, "DatabaseCluster", change, where, message, **more)

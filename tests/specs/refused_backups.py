@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.specs.api_manifests import GCS, S3, Bad
+from tests.specs.api_manifests import GCS, S3, InvalidManifest
 
-BACKUPS: tuple[Bad, ...] = (
-    Bad(
+BACKUPS: tuple[InvalidManifest, ...] = (
+    InvalidManifest(
         "a changed backup spec",
         "Backup",
         {"store": "other"},
@@ -15,7 +15,7 @@ BACKUPS: tuple[Bad, ...] = (
         twin=False,
     ),
     *(
-        Bad(
+        InvalidManifest(
             f"increments of a {how.get('method', 'logical')} {kind}",
             kind,
             {"incremental": {}, **how},
@@ -26,7 +26,7 @@ BACKUPS: tuple[Bad, ...] = (
         for how in ({}, {"method": "logical"})
     ),
     *(
-        Bad(f"{what} of a {kind} with {how}", kind, how, f"spec.{what}", message)
+        InvalidManifest(f"{what} of a {kind} with {how}", kind, how, f"spec.{what}", message)
         for kind in ("Backup", "BackupSchedule")
         for what, how, message in (
             (
@@ -45,7 +45,7 @@ BACKUPS: tuple[Bad, ...] = (
         )
     ),
     *(
-        Bad(
+        InvalidManifest(
             f"{kind} with {field} {rate}",
             kind,
             {"drill": {"cron": "0 5 * * 0", "maxRate": rate}} if "drill" in field else {"maxRate": rate},
@@ -62,7 +62,7 @@ BACKUPS: tuple[Bad, ...] = (
         for rate in ("1023Ki", "20", "0")
     ),
     *(
-        Bad(
+        InvalidManifest(
             f"cron {line!r}",
             "BackupSchedule",
             {"cron": line},
@@ -72,7 +72,7 @@ BACKUPS: tuple[Bad, ...] = (
         )
         for line in ("0 2 * *", "@reboot", "every night", "0 0 2 * * *")
     ),
-    Bad(
+    InvalidManifest(
         "cron with a question mark",
         "BackupSchedule",
         {"cron": "0 2 ? * *"},
@@ -80,7 +80,7 @@ BACKUPS: tuple[Bad, ...] = (
         "cron does not support ?: write * in its place, and use five fields, such as 0 2 * * *",
     ),
     *(
-        Bad(
+        InvalidManifest(
             f"cron {line!r}",
             "BackupSchedule",
             {"cron": line},
@@ -90,7 +90,7 @@ BACKUPS: tuple[Bad, ...] = (
         )
         for line in ("0 0 30 2 *", "0 0 31 feb *", "15 3 30,31 02 *", "0 0 31 4,6,9,11 *", "0 0 31 NOV *")
     ),
-    Bad(
+    InvalidManifest(
         "restore without a source",
         "Restore",
         {"source": {"backup": None}},
@@ -98,7 +98,7 @@ BACKUPS: tuple[Bad, ...] = (
         "set exactly one of backup (a Backup in this namespace), schedule (the newest good Backup of a BackupSchedule)"
         " and store (a backup in a store)",
     ),
-    Bad(
+    InvalidManifest(
         "restore with two sources",
         "Restore",
         {"source": {"store": {"s3": S3}}},
@@ -106,35 +106,35 @@ BACKUPS: tuple[Bad, ...] = (
         "set exactly one of backup (a Backup in this namespace), schedule (the newest good Backup of a BackupSchedule)"
         " and store (a backup in a store)",
     ),
-    Bad(
+    InvalidManifest(
         "restore from a store without a type",
         "Restore",
         {"source": {"backup": None, "store": {}}},
         "spec.source.store",
         "set exactly one of s3, gcs, azure and local",
     ),
-    Bad(
+    InvalidManifest(
         "restore from a store without an existing claim",
         "Restore",
         {"source": {"backup": None, "store": {"local": {"size": "1Gi"}}}},
         "spec.source.store",
         "a restore reads an existing volume: set local.claimName",
     ),
-    Bad(
+    InvalidManifest(
         "restore from a past state of a Google bucket",
         "Restore",
         {"source": {"backup": None, "store": {"gcs": GCS, "asOf": "2026-03-01T14:05:00Z"}}},
         "spec.source.store.asOf",
         "asOf requires s3: other kinds of store can be read only in their current state",
     ),
-    Bad(
+    InvalidManifest(
         "restore from a past state of a volume",
         "Restore",
         {"source": {"backup": None, "store": {"local": {"claimName": "x"}, "asOf": "2026-03-01T14:05:00Z"}}},
         "spec.source.store.asOf",
         "asOf requires s3: other kinds of store can be read only in their current state",
     ),
-    Bad(
+    InvalidManifest(
         "restore into a name that another cluster's pooler has",
         "Restore",
         {"target": {"cluster": "orders-pooler"}},
@@ -142,7 +142,7 @@ BACKUPS: tuple[Bad, ...] = (
         "a cluster's name cannot end in -pooler, because it may clash with another cluster's objects: choose another"
         " name",
     ),
-    Bad(
+    InvalidManifest(
         "restore into a name that another cluster's objects have",
         "Restore",
         {"target": {"cluster": "orders-backup"}},
@@ -150,7 +150,7 @@ BACKUPS: tuple[Bad, ...] = (
         "a cluster's name cannot end in -backup, because it may clash with another cluster's objects: choose another"
         " name",
     ),
-    Bad(
+    InvalidManifest(
         "restore with a parameter of the operator",
         "Restore",
         {"target": {"overrides": {"parameters": {"data_checksums": "off"}}}},
@@ -158,7 +158,7 @@ BACKUPS: tuple[Bad, ...] = (
         "parameter data_checksums is managed by Matriarch: it stays on, because an acknowledged write must be on disk."
         " Remove it from parameters",
     ),
-    Bad(
+    InvalidManifest(
         "restore with a reserved owner name",
         "Restore",
         {"target": {"overrides": {"bootstrap": {"owner": "postgres"}}}},
@@ -166,91 +166,91 @@ BACKUPS: tuple[Bad, ...] = (
         "owner cannot be postgres, public, none, current_user, current_role or session_user, nor begin with pg_ or"
         " matriarch_, because PostgreSQL and Matriarch reserve these names: choose another name",
     ),
-    Bad(
+    InvalidManifest(
         "restore in place with the wrong confirmation",
         "Restore",
         {"inPlace": {"confirm": "yes"}},
         "spec.inPlace.confirm",
         "inPlace.confirm must be copy, the cluster whose data is replaced",
     ),
-    Bad(
+    InvalidManifest(
         "one database with the confirmation for all",
         "Restore",
         {"inPlace": {"confirm": "copy"}, "database": "shop"},
         "spec.inPlace.confirm",
         "inPlace.confirm must be <cluster>/<database> to replace one database",
     ),
-    Bad(
+    InvalidManifest(
         "tables in place",
         "Restore",
         {"inPlace": {"confirm": "copy"}, "tables": {"names": ["t"], "intoSchema": "old"}},
         "spec",
         "set at most one of inPlace, tables and undo",
     ),
-    Bad(
+    InvalidManifest(
         "tables with overrides",
         "Restore",
         {"target": {"overrides": {"instances": 1}}, "tables": {"names": ["t"], "intoSchema": "old"}},
         "spec.target",
         "tables and undo work in an existing cluster: set only target.cluster",
     ),
-    Bad(
+    InvalidManifest(
         "undo in one database",
         "Restore",
         {"undo": {"transaction": "7"}, "database": "shop"},
         "spec.undo",
         "undo finds its time and database from the transaction: remove recoveryTarget and database",
     ),
-    Bad(
+    InvalidManifest(
         "undo with the wrong confirmation",
         "Restore",
         {"undo": {"transaction": "7", "confirm": "yes"}},
         "spec.undo.confirm",
         "undo.confirm must equal target.cluster, and needs undo.transaction or undo.all",
     ),
-    Bad(
+    InvalidManifest(
         "held jobs in place",
         "Restore",
         {"inPlace": {"confirm": "copy"}, "target": {"holdScheduledJobs": True}},
         "spec.target.holdScheduledJobs",
         "holdScheduledJobs is for a new cluster: with inPlace, set the DatabaseCluster's parameters",
     ),
-    Bad(
+    InvalidManifest(
         "overrides in place",
         "Restore",
         {"inPlace": {"confirm": "copy"}, "target": {"overrides": {"instances": 1}}},
         "spec.target",
         "overrides are for a new cluster: with inPlace, edit the DatabaseCluster instead",
     ),
-    Bad(
+    InvalidManifest(
         "an invalid application label",
         "Restore",
         {"inPlace": {"confirm": "copy", "applicationSelector": {"matchLabels": {"app=shop": "x"}}}},
         "spec.inPlace.applicationSelector.matchLabels",
         "matchLabels has an invalid label name: write labels as `kubectl get deploy --show-labels` shows them",
     ),
-    Bad(
+    InvalidManifest(
         "a recovery to two targets",
         "Restore",
         {"recoveryTarget": {"to": "latest", "lsn": "0/3000148"}},
         "spec.recoveryTarget",
         "set exactly one of to (latest or immediate), time, lsn, xid and name",
     ),
-    Bad(
+    InvalidManifest(
         "WAL onto a logical backup",
         "Restore",
         {"source": {"backup": None, "store": {"s3": S3, "method": "logical"}}, "recoveryTarget": {"to": "latest"}},
         "spec.source.store.method",
         "point-in-time recovery needs a physical backup: set source.store.method to physical, or remove recoveryTarget",
     ),
-    Bad(
+    InvalidManifest(
         "shipped changes without a recovery target",
         "Restore",
         {"source": {"backup": None, "store": {"s3": S3, "method": "litestream"}}},
         "spec.source.store.method",
         "method litestream restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest",
     ),
-    Bad(
+    InvalidManifest(
         "a restore run again",
         "Restore",
         {"target": {"cluster": "other"}},

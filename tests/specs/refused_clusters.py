@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from matriarch.api.cluster.sqlite import SQLITE_SPEC
 from matriarch.postgres.config.reserved_parameters import refusal
-from tests.specs.api_manifests import AZURE, GCS, REPLICA, S3, SQLITE, Bad, Object, cluster
+from tests.specs.api_manifests import AZURE, GCS, REPLICA, S3, SQLITE, InvalidManifest, Object, invalid_cluster
 
 
 def _store(**kinds: Object) -> Object:
@@ -51,9 +51,9 @@ _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _NO_VALUES = {"topologyKey": "zone", "labelSelector": {"matchExpressions": [{"key": "app", "operator": "In"}]}}
 _SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
 
-CLUSTERS: tuple[Bad, ...] = (
+CLUSTERS: tuple[InvalidManifest, ...] = (
     *(
-        cluster(
+        invalid_cluster(
             f"a {name} of {value}",
             {"failover": {name: value}},
             f"spec.failover.{name}",
@@ -61,20 +61,20 @@ CLUSTERS: tuple[Bad, ...] = (
         )
         for name, value in (("silenceTimeout", "1500ms"), ("stallTimeout", "1h1s"))
     ),
-    cluster(
+    invalid_cluster(
         "a KMS key without KMS",
         _store(s3={**S3, "serverSideEncryption": {"algorithm": "AES256", "kmsKeyId": "alias/backups"}}),
         "spec.backup.stores[0].s3.serverSideEncryption",
         "kmsKeyId works only with the algorithm aws:kms",
     ),
-    cluster(
+    invalid_cluster(
         "shipping with PostgreSQL",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "shipping": _SHIPPING}},
         "spec.backup.shipping",
         "backup.shipping applies only to engine sqlite: for PostgreSQL, use backup.walArchive",
     ),
     *(
-        cluster(
+        invalid_cluster(
             f"shipping to an unknown one of {len(stores)} stores",
             SQLITE | {"backup": {"stores": stores, "shipping": _SHIPPING | chosen}},
             "spec.backup.shipping.store",
@@ -83,7 +83,7 @@ CLUSTERS: tuple[Bad, ...] = (
         for stores, chosen in (([{"name": "main", "s3": S3}], {"store": "other"}), ([], {}))
     ),
     *(
-        cluster(
+        invalid_cluster(
             f"shipping to a store with {what}",
             SQLITE | {"backup": {"stores": [{"name": "main", **kind}], "shipping": _SHIPPING}},
             "spec.backup.shipping.store",
@@ -96,48 +96,48 @@ CLUSTERS: tuple[Bad, ...] = (
             ("a custom endpoint", {"gcs": GCS | {"endpoint": "https://gcs.example"}}),
         )
     ),
-    cluster(
+    invalid_cluster(
         "shipping to Azure",
         SQLITE | {"backup": {"stores": [{"name": "main", "azure": AZURE}], "shipping": _SHIPPING}},
         "spec.backup.shipping.store",
         "shipping does not support an azure store: ship to an s3, gcs or local store",
     ),
     *(
-        cluster(f"{field} with sqlite", SQLITE | change, f"spec{field}", _SQLITE_MESSAGES[field])
+        invalid_cluster(f"{field} with sqlite", SQLITE | change, f"spec{field}", _SQLITE_MESSAGES[field])
         for field, change in _POSTGRESQL_ONLY.items()
     ),
-    cluster(
+    invalid_cluster(
         "no version",
         {"version": None},
         "spec.version",
         'Required value for PostgreSQL: this release runs 17 and 18. Set version: "17" or "18"',
     ),
-    cluster(
+    invalid_cluster(
         "no instances",
         {"instances": None},
         "spec.instances",
         "Required value for PostgreSQL: set instances to 1 for development, or to 3 for automatic failover",
     ),
-    cluster(
+    invalid_cluster(
         "unknown version",
         {"version": "16"},
         "spec.version",
         'version 16 is not supported: this release runs 17 and 18. Set version: "17" or "18"',
     ),
-    cluster(
+    invalid_cluster(
         "version as a number",
         {"version": 12},
         "spec.version",
         'version 12 is not supported: this release runs 17 and 18. Set version: "17" or "18"',
     ),
-    cluster(
+    invalid_cluster(
         "storage without a unit",
         {"storage": {"size": "10"}},
         "spec.storage.size",
         "size must be 256Mi or more, because an empty PostgreSQL instance needs that much: include a unit, as in 10Gi",
     ),
     *(
-        cluster(
+        invalid_cluster(
             f"storage class {what}",
             {**single, "storage": {"storageClassName": "fast"}},
             "spec.storage",
@@ -151,19 +151,19 @@ CLUSTERS: tuple[Bad, ...] = (
             ("changed", {"instances": 1}, {"storageClassName": "slow"}),
         )
     ),
-    cluster(
+    invalid_cluster(
         "fromStore without a store",
         {"bootstrap": {"fromStore": "IfPresent"}, "backup": {"stores": []}},
         "spec.bootstrap.fromStore",
         "bootstrap.fromStore reads the cluster's own stores: set backup.stores",
     ),
-    cluster(
+    invalid_cluster(
         "fromFolder alone",
         {"bootstrap": {"fromFolder": "prod/orders-7412345678901234567"}},
         "spec.bootstrap.fromFolder",
         "fromFolder needs fromStore: set it to Required or IfPresent",
     ),
-    cluster(
+    invalid_cluster(
         "database renamed",
         {"bootstrap": {"database": "shop"}},
         "spec.bootstrap",
@@ -171,7 +171,7 @@ CLUSTERS: tuple[Bad, ...] = (
         old={},
         twin=False,
     ),
-    cluster(
+    invalid_cluster(
         "owner renamed",
         {"bootstrap": {"owner": "app"}},
         "spec.bootstrap",
@@ -180,7 +180,7 @@ CLUSTERS: tuple[Bad, ...] = (
         twin=False,
     ),
     *(
-        cluster(
+        invalid_cluster(
             f"database {name}",
             {"bootstrap": {"database": name}},
             "spec.bootstrap.database",
@@ -190,7 +190,7 @@ CLUSTERS: tuple[Bad, ...] = (
         for name in ("postgres", "template1", "pgbouncer", "matriarch_restore_1")
     ),
     *(
-        cluster(
+        invalid_cluster(
             f"owner {name}",
             {"bootstrap": {"owner": name}},
             "spec.bootstrap.owner",
@@ -199,21 +199,21 @@ CLUSTERS: tuple[Bad, ...] = (
         )
         for name in ("postgres", "public", "none", "current_user", "pg_x", "matriarch_backup")
     ),
-    cluster(
+    invalid_cluster(
         "another parameter of the operator",
         {"parameters": {"work_mem": "64MB", "synchronous_standby_names": ""}},
         "spec.parameters",
         "parameter synchronous_standby_names is managed by Matriarch: replication and failover depend on it; use"
         " spec.replication. Remove it from parameters",
     ),
-    cluster(
+    invalid_cluster(
         "a parameter of the operator as a boolean",
         {"parameters": {"data_checksums": False}},
         "spec.parameters",
         refusal("data_checksums"),
     ),
     *(
-        cluster(
+        invalid_cluster(
             f"pgHba with {method}",
             {"pgHba": ["# no trust", f"host all all 10.0.0.0/8 {method}"]},
             "spec.pgHba",
@@ -222,7 +222,7 @@ CLUSTERS: tuple[Bad, ...] = (
         for method in ("trust", '"trust"', 'T"rus"t#', "255.0.0.0\ttrust")
     ),
     *(
-        cluster(
+        invalid_cluster(
             f"pgHba with {what}",
             {"pgHba": [line]},
             "spec.pgHba",
@@ -231,106 +231,106 @@ CLUSTERS: tuple[Bad, ...] = (
         )
         for what, line in (("an include", "include /tmp/x"), ("a line break", "host all all all md5\ninclude x"))
     ),
-    cluster(
+    invalid_cluster(
         "a locale that the image lacks",
         {"bootstrap": {"locale": "eo_XX.UTF-8"}},
         "spec.bootstrap.locale",
         "locale eo_XX.UTF-8 is not in the image: use one such as de_DE.UTF-8, or set localeProvider: icu for one such"
         " as de-DE",
     ),
-    cluster(
+    invalid_cluster(
         "request above its limit",
         {"resources": {"requests": {"memory": "4Gi"}, "limits": {"memory": "2Gi"}}},
         "spec.resources",
         "a request is above its limit: lower the request or raise the limit",
     ),
-    cluster(
+    invalid_cluster(
         "half a byte of memory",
         {"resources": {"limits": {"memory": "512m"}}},
         "spec.resources",
         "limits.memory is below 128Mi, too little for an instance to start; the suffix m means thousandths of a byte:"
         " use a value such as 512Mi",
     ),
-    cluster(
+    invalid_cluster(
         "a store without a type",
         _store(),
         "spec.backup.stores[0]",
         "set exactly one of s3, gcs, azure and local",
     ),
-    cluster(
+    invalid_cluster(
         "a store of two kinds",
         _store(s3=S3, local={"size": "1Gi"}),
         "spec.backup.stores[0]",
         "set exactly one of s3, gcs, azure and local",
     ),
-    cluster(
+    invalid_cluster(
         "a store of two kinds of bucket",
         _store(s3=S3, gcs=GCS),
         "spec.backup.stores[0]",
         "set exactly one of s3, gcs, azure and local",
     ),
-    cluster(
+    invalid_cluster(
         "a store with a bucket and a container",
         _store(s3=S3, azure=AZURE),
         "spec.backup.stores[0]",
         "set exactly one of s3, gcs, azure and local",
     ),
-    cluster(
+    invalid_cluster(
         "an invalid Google bucket name",
         _store(gcs={"bucket": "my-google-backups"}),
         "spec.backup.stores[0].gcs.bucket",
         "Google does not allow bucket names that begin with goog or contain google: name an existing bucket",
     ),
-    cluster(
+    invalid_cluster(
         "a CA for Google's own server",
         _store(gcs={**GCS, "ca": {"secretName": "ca"}}),
         "spec.backup.stores[0].gcs",
         "ca requires endpoint: Google's own endpoint has a publicly trusted certificate",
     ),
-    cluster(
+    invalid_cluster(
         "a local store without a volume",
         _store(local={}),
         "spec.backup.stores[0].local",
         "set exactly one of claimName (use an existing claim) and size (create a claim)",
     ),
-    cluster(
+    invalid_cluster(
         "a class for an existing claim",
         _store(local={"claimName": "x", "storageClassName": "fast"}),
         "spec.backup.stores[0].local",
         "storageClassName requires size: an existing claim already has a storage class",
     ),
-    cluster(
+    invalid_cluster(
         "an archive in an unknown store",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"store": "other"}}},
         "spec.backup.walArchive.store",
         NO_ARCHIVE_STORE,
     ),
-    cluster(
+    invalid_cluster(
         "an archive on a volume",
         {"backup": {"stores": [{"name": "main", "local": {"size": "1Gi"}}], "walArchive": {"store": "main"}}},
         "spec.backup.walArchive.store",
         NO_ARCHIVE_STORE,
     ),
-    cluster(
+    invalid_cluster(
         "an archive rate below the minimum",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"store": "main", "maxRate": "100k"}}},
         "spec.backup.walArchive.maxRate",
         "maxRate is in bytes per second and must be at least 1Mi: at a lower rate, archiving cannot keep up with"
         " writes",
     ),
-    cluster(
+    invalid_cluster(
         "Job memory below the default",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "jobMemory": "255Mi"}},
         "spec.backup.jobMemory",
         "jobMemory must be at least 256Mi, the minimum for every Job: set a larger value, such as 2Gi, or remove it",
     ),
-    cluster(
+    invalid_cluster(
         "plaintext backups by accident",
         {"backup": {"stores": [{"name": "main", "s3": S3}], "encryption": {"disabled": "true"}}},
         "spec.backup.encryption.disabled",
         "backups are encrypted by default: to store them unencrypted, set disabled: i-accept-plaintext-backups",
     ),
-    cluster(
+    invalid_cluster(
         "a key for plaintext backups",
         {
             "backup": {
@@ -341,20 +341,20 @@ CLUSTERS: tuple[Bad, ...] = (
         "spec.backup.encryption",
         "keySecret and disabled are mutually exclusive: set only one of them",
     ),
-    cluster(
+    invalid_cluster(
         "a store with encryption and no key",
         _store(s3=S3, encryption={}),
         "spec.backup.stores[0].encryption",
         "the store's encryption names no key: set its keySecret, or remove encryption to use the key of"
         " spec.backup.encryption",
     ),
-    cluster(
+    invalid_cluster(
         "one store's plaintext backups by accident",
         _store(s3=S3, encryption={"disabled": "yes"}),
         "spec.backup.stores[0].encryption.disabled",
         "backups are encrypted by default: to store them unencrypted, set disabled: i-accept-plaintext-backups",
     ),
-    cluster(
+    invalid_cluster(
         "a name that is too long",
         {},
         "metadata.name",
@@ -362,7 +362,7 @@ CLUSTERS: tuple[Bad, ...] = (
         " used in Service and Pod names: choose another name",
         name="o" * 41,
     ),
-    cluster(
+    invalid_cluster(
         "a name with a dot",
         {},
         "metadata.name",
@@ -370,7 +370,7 @@ CLUSTERS: tuple[Bad, ...] = (
         " used in Service and Pod names: choose another name",
         name="orders.eu",
     ),
-    cluster(
+    invalid_cluster(
         "a name that another cluster's objects have",
         {},
         "metadata.name",
@@ -378,7 +378,7 @@ CLUSTERS: tuple[Bad, ...] = (
         " name",
         name="orders-backup",
     ),
-    cluster(
+    invalid_cluster(
         "a name that another cluster's pooler has",
         {},
         "metadata.name",
@@ -386,25 +386,25 @@ CLUSTERS: tuple[Bad, ...] = (
         " name",
         name="orders-pooler",
     ),
-    cluster(
+    invalid_cluster(
         "metadata for a Secret and a Service",
         {"metadata": [{"secret": "app", "service": "rw"}]},
         "spec.metadata[0]",
         "an entry with secret applies to that Secret alone: move service and kinds to another entry",
     ),
-    cluster(
+    invalid_cluster(
         "Pod affinity without values",
         {"scheduling": {"podAffinity": {_REQUIRED: [_NO_VALUES]}}},
         f"spec.scheduling.podAffinity.{_REQUIRED}[0].labelSelector.matchExpressions[0]",
         "values do not fit the operator: give In and NotIn at least one, and the others none",
     ),
-    cluster(
+    invalid_cluster(
         "a pool that keeps more than it may open",
         {"pooler": {"minConnections": 11}},
         "spec.pooler",
         "minConnections (default 2) must not exceed maxConnections (default 10)",
     ),
-    cluster(
+    invalid_cluster(
         "a pool smaller than its minimum",
         {"pooler": {"maxConnections": 1}},
         "spec.pooler",

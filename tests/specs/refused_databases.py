@@ -1,7 +1,7 @@
 """Database specs that the API server refuses."""
 
 from matriarch.api.database import DatabaseSpec, RowPolicy, TableSecurity
-from tests.specs.api_manifests import Bad
+from tests.specs.api_manifests import InvalidManifest
 
 (_CONDITION,) = (rule.message for rule in RowPolicy.rules)
 (_POLICY,) = (rule.message for rule in TableSecurity.rules)
@@ -10,7 +10,7 @@ _NO_CONDITION = {"rowSecurity": [{"table": "t", "policies": [{"name": "p"}]}]}
 
 
 def _bad(what, change, field, message, **more):
-    return Bad(f"database {what}", "Database", change, field, message, **more)
+    return InvalidManifest(f"database {what}", "Database", change, field, message, **more)
 
 
 DATABASES = (

@@ -1,7 +1,7 @@
 """Import specs that the API server refuses."""
 
 from matriarch.api.online_import import ImportSource, ImportSpec
-from tests.specs.api_manifests import Bad
+from tests.specs.api_manifests import InvalidManifest
 
 (_ONE_SOURCE,) = (rule.message for rule in ImportSource.rules)
 _FIXED, _ITSELF, _CAP, _FIXED_DATABASE, _NEEDS_URL = (rule.message for rule in ImportSpec.rules)
@@ -11,11 +11,17 @@ _WIKI = {"database": "wiki"}
 _FROM_CLUSTER = {"source": {"secretName": None, "cluster": "old"}}
 
 IMPORTS = (
-    Bad("an import into another cluster", _KIND, {"cluster": "other"}, "spec", _FIXED, old={}, twin=False),
-    Bad("an import from another source", _KIND, {"source": {"secretName": "new"}}, "spec", _FIXED, old={}, twin=False),
-    Bad("an import from two sources", _KIND, {"source": {"cluster": "old"}}, "spec.source", _ONE_SOURCE),
-    Bad("an import from its target", _KIND, _FROM_TARGET, "spec.source.cluster", _ITSELF),
-    Bad("an import's WAL cap without a unit", _KIND, {"maxRetainedWal": "500"}, "spec.maxRetainedWal", _CAP),
-    Bad("an import into another database", _KIND, _WIKI, "spec", _FIXED_DATABASE, old={}, twin=False),
-    Bad("an import of a cluster's further database", _KIND, _WIKI | _FROM_CLUSTER, "spec.database", _NEEDS_URL),
+    InvalidManifest("an import into another cluster", _KIND, {"cluster": "other"}, "spec", _FIXED, old={}, twin=False),
+    InvalidManifest(
+        "an import from another source", _KIND, {"source": {"secretName": "new"}}, "spec", _FIXED, old={}, twin=False
+    ),
+    InvalidManifest("an import from two sources", _KIND, {"source": {"cluster": "old"}}, "spec.source", _ONE_SOURCE),
+    InvalidManifest("an import from its target", _KIND, _FROM_TARGET, "spec.source.cluster", _ITSELF),
+    InvalidManifest(
+        "an import's WAL cap without a unit", _KIND, {"maxRetainedWal": "500"}, "spec.maxRetainedWal", _CAP
+    ),
+    InvalidManifest("an import into another database", _KIND, _WIKI, "spec", _FIXED_DATABASE, old={}, twin=False),
+    InvalidManifest(
+        "an import of a cluster's further database", _KIND, _WIKI | _FROM_CLUSTER, "spec.database", _NEEDS_URL
+    ),
 )

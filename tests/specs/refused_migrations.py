@@ -1,7 +1,7 @@
 """Migration specs that the API server refuses."""
 
 from matriarch.api.migration import MigrationSource, MigrationSpec
-from tests.specs.api_manifests import Bad
+from tests.specs.api_manifests import InvalidManifest
 
 (_ONE_SOURCE,) = (rule.message for rule in MigrationSource.rules)
 _CLUSTER, _DATABASE, _TOOL, _IMAGE, _ENV, _SELECTOR, _BACKUP = (rule.message for rule in MigrationSpec.rules)
@@ -9,7 +9,7 @@ _COMMAND = {"tool": "command", "command": ["alembic"]}
 
 
 def _bad(what, change, field, message, **more):
-    return Bad(f"migration {what}", "Migration", change, field, message, **more)
+    return InvalidManifest(f"migration {what}", "Migration", change, field, message, **more)
 
 
 MIGRATIONS = (

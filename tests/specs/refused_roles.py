@@ -1,7 +1,7 @@
 """DatabaseRole specs that the API server refuses."""
 
 from matriarch.api.role import DatabaseRoleSpec, Password
-from tests.specs.api_manifests import Bad
+from tests.specs.api_manifests import InvalidManifest
 
 _FIXED, _RESERVED, _LONG, _SUPERUSER, _MEMBER, _PRESET, _SYSTEM, _LOGIN = (r.message for r in DatabaseRoleSpec.rules)
 _GENERATED, _OVERLAP = (rule.message for rule in Password.rules)
@@ -9,7 +9,7 @@ _OWN = {"secretKeyRef": {"name": "mine"}}
 
 
 def _bad(what, change, field, message, **more):
-    return Bad(f"role {what}", "DatabaseRole", change, field, message, **more)
+    return InvalidManifest(f"role {what}", "DatabaseRole", change, field, message, **more)
 
 
 ROLES = (

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tests.specs.api_manifests import Bad, cluster
+from tests.specs.api_manifests import InvalidManifest, invalid_cluster
 
-SCALING: tuple[Bad, ...] = (
+SCALING: tuple[InvalidManifest, ...] = (
     *(
-        cluster(
+        invalid_cluster(
             f"autoscaling from {instances} instances",
             {"instances": instances, "autoscaling": {"replicas": {"maxInstances": 4}}},
             "spec.autoscaling.replicas",
@@ -15,7 +15,7 @@ SCALING: tuple[Bad, ...] = (
         )
         for instances in (1, 5)
     ),
-    cluster(
+    invalid_cluster(
         "cache memory without a unit",
         {"cache": {"memory": "256"}},
         "spec.cache.memory",

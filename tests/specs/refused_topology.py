@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.specs.api_manifests import REPLICA, S3, Bad, cluster
+from tests.specs.api_manifests import REPLICA, S3, InvalidManifest, invalid_cluster
 
 WRITERS = {"mode": "multi-primary"}
 SHARDED = {"mode": "cluster"}
@@ -13,10 +13,10 @@ def _unsupported(path, value, why):
     section, _, key = path.partition(".")
     change = {"replication": {**WRITERS, key: value}} if key else {"replication": SHARDED, section: value}
     message = f"{path} does not apply to a multi-primary or sharded cluster, because {why}: remove it"
-    return cluster(f"members and {path}", change, f"spec.{path}", message)
+    return invalid_cluster(f"members and {path}", change, f"spec.{path}", message)
 
 
-TOPOLOGY: tuple[Bad, ...] = (
+TOPOLOGY: tuple[InvalidManifest, ...] = (
     _unsupported("primary", "orders-1", PER_MEMBER),
     _unsupported("replication.priorities", [{"instance": "orders-1", "priority": 1}], PER_MEMBER),
     _unsupported("replication.delayed", [{"instance": "orders-3", "delaySeconds": 60}], PER_MEMBER),
@@ -24,7 +24,7 @@ TOPOLOGY: tuple[Bad, ...] = (
     _unsupported("replica", REPLICA, "a replica cluster follows a single primary"),
     _unsupported("pooler", {}, "a pooler follows a single primary"),
     _unsupported("tls", {"secretName": "own"}, "members verify each other by the cluster's own CA"),
-    cluster(
+    invalid_cluster(
         "members and fromStore",
         {
             "replication": SHARDED,
@@ -35,38 +35,38 @@ TOPOLOGY: tuple[Bad, ...] = (
         "bootstrap.fromStore does not apply to a multi-primary or sharded cluster, because its members are restored"
         " together, by a Restore: remove it",
     ),
-    cluster(
+    invalid_cluster(
         "writers on PostgreSQL 18",
         {"version": "18", "replication": WRITERS},
         "spec.version",
         'multi-primary is not supported on PostgreSQL 18: use version "17"',
     ),
-    cluster(
+    invalid_cluster(
         "writers without their mode",
         {"replication": {**SHARDED, "multiPrimary": {}}},
         "spec.replication.multiPrimary",
         "replication.multiPrimary applies only to its own mode: set replication.mode to multi-primary, or remove it",
     ),
-    cluster(
+    invalid_cluster(
         "shards without their mode",
         {"replication": {"sharded": {}}},
         "spec.replication.sharded",
         "replication.sharded applies only to its own mode: set replication.mode to sharded, or remove it",
     ),
-    cluster(
+    invalid_cluster(
         "asynchronous writers",
         {"replication": {**WRITERS, "sync": {"mode": "async"}}},
         "spec.replication.sync.mode",
         "sync.mode async does not apply to a multi-primary or sharded cluster, because a failover could undo changes"
         " that other members have seen: remove it",
     ),
-    cluster(
+    invalid_cluster(
         "more shards than buckets",
         {"replication": {**SHARDED, "sharded": {"shards": 13}}},
         "spec.replication.sharded",
         "shards (default 2) must not exceed buckets (default 12), because every shard needs a bucket",
     ),
-    cluster(
+    invalid_cluster(
         "other buckets",
         {"replication": {**SHARDED, "sharded": {"buckets": 24}}},
         "spec.replication.sharded",
@@ -74,7 +74,7 @@ TOPOLOGY: tuple[Bad, ...] = (
         old={"replication": SHARDED},
         twin=False,
     ),
-    cluster(
+    invalid_cluster(
         "another place for unlisted tables",
         {"replication": {**SHARDED, "sharded": {"unlistedTables": "coordinator"}}},
         "spec.replication.sharded",
@@ -82,13 +82,13 @@ TOPOLOGY: tuple[Bad, ...] = (
         old={"replication": SHARDED},
         twin=False,
     ),
-    cluster(
+    invalid_cluster(
         "reference tables with fdw",
         {"replication": {**SHARDED, "sharded": {"engine": "fdw", "referenceTables": ["country"]}}},
         "spec.replication.sharded",
         "referenceTables needs the engine citus, because fdw copies no table to the shards: remove it",
     ),
-    cluster(
+    invalid_cluster(
         "another version with members",
         {"replication": SHARDED, "version": "18"},
         "spec.version",
@@ -96,7 +96,7 @@ TOPOLOGY: tuple[Bad, ...] = (
         old={"replication": SHARDED},
         twin=False,
     ),
-    cluster(
+    invalid_cluster(
         "another mode",
         {"replication": WRITERS},
         "spec.replication",
@@ -104,7 +104,7 @@ TOPOLOGY: tuple[Bad, ...] = (
         old={},
         twin=False,
     ),
-    cluster(
+    invalid_cluster(
         "a name too long for the members' suffix",
         {"replication": WRITERS},
         "spec.replication",

@@ -9,7 +9,7 @@ from typing import Any
 Object = dict[str, Any]
 
 
-def condition(type_: str, status: str, reason: str, message: str = "", seen: int = 2) -> Object:
+def condition_entry(type_: str, status: str, reason: str, message: str = "", seen: int = 2) -> Object:
     """One entry of status.conditions."""
     return {
         "type": type_,
@@ -57,9 +57,9 @@ ROWS: tuple[Row, ...] = (
     Row(
         "hibernated",
         _status(
-            condition("Ready", "True", "Hibernated", "asleep"),
-            condition("Available", "False", "Hibernated", "no instance"),
-            condition("Hibernated", "True", "Hibernated", "no instance"),
+            condition_entry("Ready", "True", "Hibernated", "asleep"),
+            condition_entry("Available", "False", "Hibernated", "no instance"),
+            condition_entry("Hibernated", "True", "Hibernated", "no instance"),
         ),
         "Current",
         "Suspended",
@@ -67,7 +67,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "changed, not seen yet",
-        _status(condition("Ready", "True", "AllInstancesReady", "fine", seen=1), generation=1),
+        _status(condition_entry("Ready", "True", "AllInstancesReady", "fine", seen=1), generation=1),
         "InProgress",
         "Progressing",
         NOT_YET,
@@ -75,8 +75,8 @@ ROWS: tuple[Row, ...] = (
     Row(
         "working, first time",
         _status(
-            condition("Ready", "False", "Creating", "Making three instances."),
-            condition("Reconciling", "True", "Creating", "Making three instances."),
+            condition_entry("Ready", "False", "Creating", "Making three instances."),
+            condition_entry("Reconciling", "True", "Creating", "Making three instances."),
         ),
         "InProgress",
         "Progressing",
@@ -85,8 +85,8 @@ ROWS: tuple[Row, ...] = (
     Row(
         "working, nothing known yet",
         _status(
-            condition("Ready", "Unknown", "Creating", "Starting."),
-            condition("Reconciling", "True", "Creating", "Starting."),
+            condition_entry("Ready", "Unknown", "Creating", "Starting."),
+            condition_entry("Reconciling", "True", "Creating", "Starting."),
         ),
         "InProgress",
         "Progressing",
@@ -95,8 +95,8 @@ ROWS: tuple[Row, ...] = (
     Row(
         "healthy",
         _status(
-            condition("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
-            condition("Available", "True", "PrimaryServes"),
+            condition_entry("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
+            condition_entry("Available", "True", "PrimaryServes"),
         ),
         "Current",
         "Healthy",
@@ -105,9 +105,9 @@ ROWS: tuple[Row, ...] = (
     Row(
         "rolling change, still serving",
         _status(
-            condition("Ready", "False", "RollingUpdate", "Restarting orders-2."),
-            condition("Available", "True", "PrimaryServes", "orders-1 takes writes."),
-            condition("Reconciling", "True", "RollingUpdate", "Restarting orders-2."),
+            condition_entry("Ready", "False", "RollingUpdate", "Restarting orders-2."),
+            condition_entry("Available", "True", "PrimaryServes", "orders-1 takes writes."),
+            condition_entry("Reconciling", "True", "RollingUpdate", "Restarting orders-2."),
         ),
         "InProgress",
         "Progressing",
@@ -116,9 +116,9 @@ ROWS: tuple[Row, ...] = (
     Row(
         "failover running",
         _status(
-            condition("Ready", "False", "FailingOver", "orders-1 does not serve."),
-            condition("Available", "False", "FailingOver", "orders-1 does not serve."),
-            condition("Reconciling", "True", "FailingOver", "orders-1 does not serve."),
+            condition_entry("Ready", "False", "FailingOver", "orders-1 does not serve."),
+            condition_entry("Available", "False", "FailingOver", "orders-1 does not serve."),
+            condition_entry("Reconciling", "True", "FailingOver", "orders-1 does not serve."),
         ),
         "InProgress",
         "Progressing",
@@ -127,9 +127,9 @@ ROWS: tuple[Row, ...] = (
     Row(
         "needs manual intervention",
         _status(
-            condition("Ready", "False", "UnknownParameter", "parameter wrok_mem does not exist."),
-            condition("Available", "True", "PrimaryServes"),
-            condition("Stalled", "True", "UnknownParameter", "parameter wrok_mem does not exist."),
+            condition_entry("Ready", "False", "UnknownParameter", "parameter wrok_mem does not exist."),
+            condition_entry("Available", "True", "PrimaryServes"),
+            condition_entry("Stalled", "True", "UnknownParameter", "parameter wrok_mem does not exist."),
         ),
         "Failed",
         "Degraded",
@@ -138,8 +138,8 @@ ROWS: tuple[Row, ...] = (
     Row(
         "suspended by the user",
         _status(
-            condition("Ready", "True", "Suspended", "No backups."),
-            condition("Suspended", "True", "BySpec", "No backups."),
+            condition_entry("Ready", "True", "Suspended", "No backups."),
+            condition_entry("Suspended", "True", "BySpec", "No backups."),
         ),
         "Current",
         "Suspended",
@@ -149,8 +149,8 @@ ROWS: tuple[Row, ...] = (
     Row(
         "backup overdue",
         _status(
-            condition("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
-            condition("BackupHealthy", "False", "Overdue", "No backup for 25 h."),
+            condition_entry("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
+            condition_entry("BackupHealthy", "False", "Overdue", "No backup for 25 h."),
         ),
         "Current",
         "Healthy",
@@ -159,9 +159,9 @@ ROWS: tuple[Row, ...] = (
     Row(
         "degraded synchronization",
         _status(
-            condition("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
-            condition("SyncDegraded", "False", "Synchronous", "Commits wait for 1 of 2 replicas."),
-            condition("InstanceWarnings", "True", "SeeMessage", "orders-2: disk 91 % full"),
+            condition_entry("Ready", "True", "AllInstancesReady", "orders-1 is primary."),
+            condition_entry("SyncDegraded", "False", "Synchronous", "Commits wait for 1 of 2 replicas."),
+            condition_entry("InstanceWarnings", "True", "SeeMessage", "orders-2: disk 91 % full"),
         ),
         "Current",
         "Healthy",
@@ -170,7 +170,8 @@ ROWS: tuple[Row, ...] = (
     Row(
         "backup complete",
         _status(
-            condition("Ready", "True", "Complete", "Stored."), condition("Complete", "True", "Complete", "Stored.")
+            condition_entry("Ready", "True", "Complete", "Stored."),
+            condition_entry("Complete", "True", "Complete", "Stored."),
         ),
         "Current",
         "Healthy",
@@ -180,9 +181,9 @@ ROWS: tuple[Row, ...] = (
     Row(
         "backup failed",
         _status(
-            condition("Ready", "False", "NoSuchBucket", "There is no such bucket."),
-            condition("Failed", "True", "NoSuchBucket", "There is no such bucket."),
-            condition("Stalled", "True", "NoSuchBucket", "There is no such bucket."),
+            condition_entry("Ready", "False", "NoSuchBucket", "There is no such bucket."),
+            condition_entry("Failed", "True", "NoSuchBucket", "There is no such bucket."),
+            condition_entry("Stalled", "True", "NoSuchBucket", "There is no such bucket."),
         ),
         "Failed",
         "Degraded",
@@ -192,8 +193,8 @@ ROWS: tuple[Row, ...] = (
     Row(
         "restore running",
         _status(
-            condition("Ready", "False", "Restoring", "Loading."),
-            condition("Reconciling", "True", "Restoring", "Loading."),
+            condition_entry("Ready", "False", "Restoring", "Loading."),
+            condition_entry("Reconciling", "True", "Restoring", "Loading."),
         ),
         "InProgress",
         "Progressing",
@@ -202,7 +203,7 @@ ROWS: tuple[Row, ...] = (
     ),
     Row(
         "being deleted",
-        _status(condition("Ready", "True", "AllInstancesReady", "fine")),
+        _status(condition_entry("Ready", "True", "AllInstancesReady", "fine")),
         "Terminating",
         "Healthy",  # Argo CD reports Progressing for a terminating resource before it runs the script
         "fine",

@@ -23,7 +23,7 @@ def dns_names(cluster: str, namespace: str) -> list[str]:
     return ["db.example.com", *(f"{name}.{namespace}.svc" for name in internal)]
 
 
-def issue(
+def issue_certificate(
     ca: pki.Pair, names: Iterable[str], *, life: timedelta = timedelta(days=90), bits: int = 2048
 ) -> dict[str, str]:
     """Return a Secret's values. Like cert-manager's defaults: an empty subject, and an RSA key in PKCS #1."""

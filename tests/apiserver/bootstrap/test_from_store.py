@@ -23,13 +23,13 @@ from tests.apiserver.backup_world import (
     S3,
     World,
     backup_result,
-    condition,
-    events,
-    failure,
-    task,
+    event_reasons,
+    failed_result,
+    status_and_reason,
+    task_of,
     world,
 )
-from tests.apiserver.recovery_world import file_of, recovered, serve
+from tests.apiserver.recovery_world import backup_file, mark_recovered_cluster_available, recover_result
 from tests.unit.support.predecessors import History
 from tests.unit.support.stored_backups import KEY, fail_check
 
@@ -63,7 +63,7 @@ class Orders:
 
     async def run_job(self) -> None:
         (job,) = await self.world.jobs("predecessor")
-        spec = task(job)
+        spec = task_of(job)
         await self.world.finish(job, self.store.run(spec.predecessor, spec.cluster.uid, (KEY,) if spec.keys else ()))
 
     async def search(self) -> Object:
@@ -82,7 +82,7 @@ class Orders:
 
     async def restoring(self, method: str) -> Object:
         name, job = await self.begin_restore(method)
-        await self.world.finish(job, backup_result(file_of(2), task="verify"))
+        await self.world.finish(job, backup_result(backup_file(2), task="verify"))
         await self.world.reconcile("Restore", name)
         await self.reconcile()
         return await self.world.reconcile("Restore", name)
@@ -98,9 +98,9 @@ async def test_an_unreachable_store_holds_the_cluster_until_it_proves_empty(orde
     await orders.create(fromStore="IfPresent")
     (job,) = await world.jobs("predecessor")
     assert job["spec"]["template"]["spec"]["serviceAccountName"] == "orders-backup"
-    await world.refuse(job, failure("predecessor", Reason.STORE_UNAVAILABLE, "No route."))
+    await world.refuse(job, failed_result("predecessor", Reason.STORE_UNAVAILABLE, "No route."))
     cluster = await orders.reconcile()
-    assert condition(cluster, "Stalled") == ("True", "StoreUnavailable")
+    assert status_and_reason(cluster, "Stalled") == ("True", "StoreUnavailable")
     assert [check.result for check in check_predecessor(cluster)] == ["fail"]
     assert await orders.get("Lease") is None
 
@@ -112,10 +112,10 @@ async def test_an_unreachable_store_holds_the_cluster_until_it_proves_empty(orde
 
 async def test_a_search_that_stopped_the_cluster_is_repeated(orders: Orders, world: World) -> None:
     await orders.create(fromStore="Required")
-    assert condition(await orders.search(), "Stalled") == ("True", "PredecessorNotFound")
+    assert status_and_reason(await orders.search(), "Stalled") == ("True", "PredecessorNotFound")
     (first,) = await world.jobs("predecessor")
     world.env.ahead[0] = 90
-    assert condition(await orders.reconcile(), "Stalled") == ("True", "PredecessorNotFound")
+    assert status_and_reason(await orders.reconcile(), "Stalled") == ("True", "PredecessorNotFound")
     (second,) = await world.jobs("predecessor")
     assert second["metadata"]["uid"] != first["metadata"]["uid"]
 
@@ -125,9 +125,9 @@ async def test_the_user_chooses_a_folder_and_returns_the_generated_key(orders: O
     orders.store.back_up(1, "a")
     orders.store.back_up(2, "b")
     await orders.create(fromStore="IfPresent")
-    assert condition(await orders.search(), "Stalled") == ("True", "SeveralPredecessors")
+    assert status_and_reason(await orders.search(), "Stalled") == ("True", "SeveralPredecessors")
     await orders.patch(spec={"bootstrap": {"fromFolder": orders.store.name(1)}})
-    assert condition(await orders.search(), "Stalled") == ("True", "KeyMissing")
+    assert status_and_reason(await orders.search(), "Stalled") == ("True", "KeyMissing")
     await orders.add_key()
     restore = await orders.get("Restore", (await orders.search())["status"]["bootstrap"]["restore"])
     assert restore["spec"]["source"]["store"]["cluster"] == orders.store.name(1)
@@ -140,7 +140,7 @@ async def test_losing_the_writes_of_a_failed_backup_needs_consent(orders: Orders
     fail_check(orders.store.folder(1, "a"), orders.store.back_up(1, "a", "logical", snapshot_lsn="0/100"))
     await orders.add_key()
     await orders.create(fromStore="IfPresent")
-    assert condition(await orders.search(), "Stalled") == ("True", "LastBackupUnrestorable")
+    assert status_and_reason(await orders.search(), "Stalled") == ("True", "LastBackupUnrestorable")
     await orders.patch(spec={"bootstrap": {"fromFolder": orders.store.name(1)}})
     restore = await orders.get("Restore", (await orders.search())["status"]["bootstrap"]["restore"])
     assert restore["spec"]["source"]["store"]["backupId"] == good.body.id
@@ -148,14 +148,14 @@ async def test_losing_the_writes_of_a_failed_backup_needs_consent(orders: Orders
 
 async def test_a_failed_check_is_retried_by_deleting_the_restore(orders: Orders, world: World) -> None:
     name, job = await orders.begin_restore("physical")
-    await world.refuse(job, failure("verify", Reason.WAL_MISSING, "A segment is missing."))
+    await world.refuse(job, failed_result("verify", Reason.WAL_MISSING, "A segment is missing."))
     await world.reconcile("Restore", name)
-    assert condition(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
+    assert status_and_reason(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
     assert await orders.get("Lease") is None
     await world.kube.delete("Restore", world.namespace, name)
     for pod in await world.kube.list("Pod", world.namespace):  # there is no garbage collector
         await world.kube.delete("Pod", world.namespace, pod["metadata"]["name"])
-    assert condition(await orders.search(), "Ready") == ("False", "Restoring")
+    assert status_and_reason(await orders.search(), "Ready") == ("False", "Restoring")
 
 
 async def test_no_instance_starts_before_a_physical_restore(orders: Orders, world: World) -> None:
@@ -163,17 +163,17 @@ async def test_no_instance_starts_before_a_physical_restore(orders: Orders, worl
     assert restore["status"]["step"] == "restore"
     assert lease_codec.from_manifest(await orders.get("Lease")).state.filling.restore == restore["metadata"]["uid"]
     assert await orders.get("Pod", "orders-1") is None
-    assert [task(job).predecessor.action for job in await world.jobs("predecessor")] == ["record"]
+    assert [task_of(job).predecessor.action for job in await world.jobs("predecessor")] == ["record"]
 
 
 @pytest.mark.parametrize("missing", ["", "Later writes were not restored."])
 async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, world: World, missing: str) -> None:
     name = (await orders.restoring("physical"))["metadata"]["name"]
-    result = recovered(file_of(2))
+    result = recover_result(backup_file(2))
     (job,) = await world.jobs("restore")
     await world.finish(job, replace(result, recover=replace(result.recover, not_restored=missing)))
     await world.reconcile("Restore", name)
-    await serve(world, "orders")
+    await mark_recovered_cluster_available(world, "orders")
     restore = await world.reconcile("Restore", name)
     cluster = await orders.reconcile()
     assert result.recover.last_commit in cluster["status"]["bootstrap"]["message"]
@@ -181,7 +181,7 @@ async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, wor
     cluster = await orders.reconcile()
     assert cluster["status"]["bootstrap"]["phase"] == "Restored"
     expected = ("True", "LaterWrites") if missing else None
-    assert condition(restore, CONDITION) == condition(cluster, CONDITION) == expected
+    assert status_and_reason(restore, CONDITION) == status_and_reason(cluster, CONDITION) == expected
     warned = {
         e["involvedObject"]["kind"] for e in await world.kube.list("Event", world.namespace) if e["reason"] == CONDITION
     }
@@ -191,7 +191,7 @@ async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, wor
 
     await orders.patch(metadata={"annotations": {SEEN: name}})
     cluster = await orders.reconcile()
-    assert condition(cluster, CONDITION) is None
+    assert status_and_reason(cluster, CONDITION) is None
     assert check_restores(cluster, [restore]) == []
 
 
@@ -199,13 +199,13 @@ async def test_an_unfinished_logical_restore_never_exposes_the_empty_database(or
     restore = (await orders.restoring("logical"))["metadata"]
     await world.kube.delete("Restore", world.namespace, restore["name"])
     await orders.patch(spec={"bootstrap": None})
-    assert condition(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
+    assert status_and_reason(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
     await world.make("Backup", "early", {"cluster": "orders"})
-    assert condition(await world.reconcile("Backup", "early"), "Ready")[1] == "RestoreInProgress"
+    assert status_and_reason(await world.reconcile("Backup", "early"), "Ready")[1] == "RestoreInProgress"
     assert (await orders.get("Lease"))["metadata"]["annotations"][names.DELETION_POLICY] == "Delete"
 
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")  # recreated before any clean-up
-    assert condition(await orders.create(fromStore="Required"), "Stalled") == ("True", "RestoreFailed")
+    assert status_and_reason(await orders.create(fromStore="Required"), "Stalled") == ("True", "RestoreFailed")
     assert restore["uid"] in (await orders.get("ConfigMap", names.config("orders")))["data"][CONFIG]
 
 
@@ -233,10 +233,10 @@ async def test_without_the_option_the_predecessor_is_reported(orders: Orders, wo
     assert [job["spec"]["template"]["spec"]["containers"][0]["image"] for job in await world.jobs()] == [IMAGE]
     await orders.run_job()
     cluster = await check()
-    assert condition(cluster, "PredecessorFound") == ("True", "NotRestored")
+    assert status_and_reason(cluster, "PredecessorFound") == ("True", "NotRestored")
     assert orders.store.name(1) in check_predecessor(cluster)[0].detail
-    assert "PredecessorFound" in events(await world.kube.list("Event", world.namespace))
+    assert "PredecessorFound" in event_reasons(await world.kube.list("Event", world.namespace))
     await orders.patch(metadata={"annotations": {unrestored.IGNORE: "true"}})
-    assert condition(await check(), "PredecessorFound") is None
+    assert status_and_reason(await check(), "PredecessorFound") is None
     await check()
     assert await world.jobs() == []

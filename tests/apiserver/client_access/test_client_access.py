@@ -19,7 +19,7 @@ from matriarch.decide.cluster.server_certificate import PROPAGATION_DELAY
 from matriarch.kube.errors import Invalid
 from matriarch.postgres.config.locale import ClusterLocale
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
-from tests.support.own_certificates import company_ca, dns_names, issue, tls_secret
+from tests.support.own_certificates import company_ca, dns_names, issue_certificate, tls_secret
 
 __all__ = ["cluster_world"]
 
@@ -55,7 +55,7 @@ async def test_a_ca_is_trusted_before_its_certificate_is_served(
     pod = await world.get("Pod", "orders-1")
     cluster_ca = await value(world, "orders-ca", "ca.crt")
 
-    values = issue(ca, dns_names("orders", world.namespace))
+    values = issue_certificate(ca, dns_names("orders", world.namespace))
     await write_certificate(world, values)
     assert [await reconciled_reason(world) for _ in range(2)] == ["Distributing"] * 2
     assert await value(world, "orders-1-tls", "server.crt") == ""
@@ -80,8 +80,8 @@ async def test_a_renewal_is_copied_and_a_bad_secret_keeps_the_last_certificate(c
     world = cluster_world
     ca = company_ca()
     names = dns_names("orders", world.namespace)
-    first = issue(ca, names)
-    renewed = issue(ca, names)
+    first = issue_certificate(ca, names)
+    renewed = issue_certificate(ca, names)
     await write_certificate(world, first)
     await world.create(instances=1, tls=TLS)
     assert await reconciled_reason(world) == "InUse"
@@ -95,9 +95,9 @@ async def test_a_renewal_is_copied_and_a_bad_secret_keeps_the_last_certificate(c
         first | {"ca.crt": ""},
         first | {"ca.crt": "nötig"},
         first | {"ca.crt": company_ca().certificate},
-        issue(ca, ["db.example.com"]),
-        issue(ca, names, life=timedelta(hours=-1)),
-        issue(ca, names, bits=1024),
+        issue_certificate(ca, ["db.example.com"]),
+        issue_certificate(ca, names, life=timedelta(hours=-1)),
+        issue_certificate(ca, names, bits=1024),
     ):
         await write_certificate(world, bad)
         assert await reconciled_reason(world) == "SecretInvalid"

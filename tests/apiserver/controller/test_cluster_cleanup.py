@@ -13,7 +13,7 @@ from tests.apiserver.cluster_world import (
     KEPT_SECRETS,
     ClusterWorld,
     cluster_world,
-    install,
+    install_crds,
 )
 
 __all__ = ["cluster_world"]
@@ -202,4 +202,4 @@ class TestData:
                 await cluster_world.reconcile()
             assert len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
         finally:
-            install(kubectl)
+            install_crds(kubectl)

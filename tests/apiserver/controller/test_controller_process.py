@@ -26,7 +26,7 @@ from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import WorkQueue
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
-from tests.apiserver.cluster_world import IMAGE, ClusterWorld, cluster_world, install
+from tests.apiserver.cluster_world import IMAGE, ClusterWorld, cluster_world, install_crds
 
 __all__ = ["cluster_world"]
 
@@ -177,13 +177,13 @@ async def test_reinstalled_crds_are_watched_again(cluster_world: ClusterWorld, k
             if when == "while it runs":
                 await asyncio.to_thread(remove)  # blocking the event loop this long would lose the Lease
                 await asyncio.sleep(8)  # Kopf has stopped, and restarted with the remaining CRDs
-            await asyncio.to_thread(install, kubectl)
+            await asyncio.to_thread(install_crds, kubectl)
             assert not task.done()
             await asyncio.sleep(3)
             await cluster_world.create()
             await until(pods_created, 120)
     finally:
-        install(kubectl)
+        install_crds(kubectl)
 
 
 async def test_controller_shuts_down_while_discovery_is_unavailable(cluster_world: ClusterWorld) -> None:

@@ -15,7 +15,7 @@ from dev.host import PROJECT
 from matriarch.api.model import Resource
 from tests.apiserver.http import Http
 from tests.specs.api_cases import BAD, GOOD
-from tests.specs.api_manifests import API_VERSION, Bad, manifest
+from tests.specs.api_manifests import API_VERSION, InvalidManifest, manifest
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -53,7 +53,7 @@ def namespace(http: Http) -> str:
 
 
 @pytest.mark.parametrize("case", BAD, ids=lambda b: b.what)
-def test_invalid_spec_is_rejected_with_the_exact_message(http: Http, namespace: str, case: Bad) -> None:
+def test_invalid_spec_is_rejected_with_the_exact_message(http: Http, namespace: str, case: InvalidManifest) -> None:
     if case.old is not None:
         assert http.create(manifest(case.kind, case.old, case.name), namespace).code == 201
         changed = manifest(case.kind, case.change, case.name)

@@ -8,7 +8,7 @@ from matriarch.controller.cluster.election_trigger import ask_for_election
 from matriarch.controller.queue import Key
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import World
-from tests.apiserver.replacing_world import orders_of
+from tests.apiserver.replacing_world import create_orders_cluster
 
 
 @pytest.mark.parametrize(
@@ -20,7 +20,7 @@ from tests.apiserver.replacing_world import orders_of
     ],
 )
 async def test_replicas_are_asked_until_there_is_a_primary(world: World, status: Object | None) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     key = Key("Election", world.namespace, "orders")
     assert await ask_for_election(key, world.env) is None
     assert orders.agents.elections == []

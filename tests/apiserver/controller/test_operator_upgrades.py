@@ -11,7 +11,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.controller.settings import Settings
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import OffsetClockEnv, World
-from tests.apiserver.replacing_world import INSTANCES, Orders, orders_of
+from tests.apiserver.replacing_world import INSTANCES, Orders, create_orders_cluster
 
 
 async def fill_rollout_slots(world: World, began: datetime) -> None:
@@ -40,7 +40,7 @@ async def discover_other_rollouts(orders: Orders) -> None:
 
 
 async def test_cluster_waits_for_its_turn_and_stays_ready(world: World) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     await fill_rollout_slots(world, datetime.now(UTC))
     upgrade(world, orders)
     before = await orders.condition("Ready")
@@ -59,7 +59,7 @@ async def test_cluster_waits_for_its_turn_and_stays_ready(world: World) -> None:
 
 @pytest.mark.parametrize("trigger", ["spec", "restart"])
 async def test_rollout_requested_by_the_user_does_not_wait(world: World, trigger: str) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     await fill_rollout_slots(world, datetime.now(UTC))
     upgrade(world, orders)
     await discover_other_rollouts(orders)
@@ -72,7 +72,7 @@ async def test_rollout_requested_by_the_user_does_not_wait(world: World, trigger
 
 
 async def test_new_controller_resumes_a_started_rollout(world: World) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     upgrade(world, orders)
     await orders.reconcile()
     assert len(orders.gone) == 1

@@ -16,7 +16,7 @@ from matriarch.controller.queue import Key
 from matriarch.controller.security import audit_cluster
 from matriarch.decide.database.plan import missing_table
 from matriarch.decide.database.report import Outcome
-from tests.apiserver.backup_world import condition
+from tests.apiserver.backup_world import status_and_reason
 from tests.apiserver.cluster_world import cluster_world
 from tests.insights.health.cli import document
 
@@ -97,7 +97,7 @@ async def test_an_applied_database_stays_ready_during_hibernation(cluster_world)
     for change, ready in (({}, "True"), ({}, "True"), ({"schemas": [{"name": "new"}]}, "False")):
         await world.kube.patch("Database", world.namespace, "shop", {"spec": change})
         await reconcile_database(Key("Database", world.namespace, "shop"), world.env)
-        assert condition(await world.get("Database", "shop"), "Ready") == (ready, "ClusterHibernated")
+        assert status_and_reason(await world.get("Database", "shop"), "Ready") == (ready, "ClusterHibernated")
     assert await doctor(world, "migrations", "protection", exit_code=0) == ["skip"]
 
 

@@ -9,14 +9,14 @@ from matriarch.decide.ha.member import Member
 from matriarch.resources import names
 from tests.apiserver.backup_world import SYSTEM
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
-from tests.apiserver.recovery_world import restore_of
+from tests.apiserver.recovery_world import restore_spec
 
 __all__ = ["cluster_world"]
 
 
 async def test_held_cluster_starts_no_pods_and_is_deleted_with_its_volume(cluster_world: ClusterWorld) -> None:
     world = cluster_world
-    spec = restore_of({"backup": {"name": "good"}}, "orders")
+    spec = restore_spec({"backup": {"name": "good"}}, "orders")
     metadata = {"name": "back", "namespace": world.namespace}
     restore = await world.kube.create({"kind": "Restore", "metadata": metadata, "spec": spec})
     uid = restore["metadata"]["uid"]

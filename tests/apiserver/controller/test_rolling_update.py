@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from tests.apiserver.backup_world import World
-from tests.apiserver.replacing_world import INSTANCES, orders_of
+from tests.apiserver.replacing_world import INSTANCES, create_orders_cluster
 
 
 async def test_pod_is_deleted_only_if_its_replacement_would_be_admitted(world: World) -> None:
     """Otherwise an unknown priority class would take down one instance after another."""
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
 
     async def prefer(priority: str) -> None:
         change = {"spec": {"scheduling": {"priorityClassName": priority}}}

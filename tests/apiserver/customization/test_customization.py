@@ -271,11 +271,14 @@ async def test_hibernation_keeps_the_volumes_and_raises_no_alert(cluster_world: 
 
 
 async def test_a_hibernated_sqlite_cluster_does_not_create_another_database(world: World) -> None:
-    await sqlite_world.create(world)
+    await sqlite_world.create_sqlite_cluster(world)
     for hibernate in (True, False):
         await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": hibernate}})
         await sqlite_world.reconcile(world)
-    assert "--create" not in (await sqlite_world.get(world, "Pod", "notes-1"))["spec"]["containers"][0]["command"]
+    assert (
+        "--create"
+        not in (await sqlite_world.require_object(world, "Pod", "notes-1"))["spec"]["containers"][0]["command"]
+    )
 
 
 async def test_schedules_pause_during_hibernation(world: World) -> None:
@@ -299,31 +302,34 @@ async def test_schedules_pause_during_hibernation(world: World) -> None:
 
 
 async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world: World) -> None:
-    await recovery_world.source(world, hibernate=True, services=[{"name": "rw", "type": "NodePort"}])
+    await recovery_world.create_source_cluster(world, hibernate=True, services=[{"name": "rw", "type": "NodePort"}])
     status = {"status": {"architecture": "arm64"}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", status, subresource="status")
-    await recovery_world.physical(world, "good", 2)
-    restore = await world.make("Restore", "back", recovery_world.restore_of({"backup": {"name": "good"}}))
+    await recovery_world.create_physical_backup(world, "good", 2)
+    restore = await world.make("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
-    await world.finish((await world.jobs("verify"))[0], recovery_world.checked(recovery_world.file_of(2)))
+    await world.finish((await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2)))
     await world.reconcile("Restore", "back")
-    await recovery_world.hold(world, "again", restore["metadata"]["uid"])
+    await recovery_world.create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     assert job["spec"]["template"]["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
-    assert not (await sqlite_world.get(world, "DatabaseCluster", "again"))["spec"].keys() & {"hibernate", "services"}
+    assert not (await sqlite_world.require_object(world, "DatabaseCluster", "again"))["spec"].keys() & {
+        "hibernate",
+        "services",
+    }
 
 
 async def test_restored_instances_start_on_the_architecture_that_recovered_the_data(world: World) -> None:
-    await recovery_world.source(world)
-    await recovery_world.physical(world, "good", 2)
-    await world.make("Restore", "back", recovery_world.restore_of({"backup": {"name": "good"}}))
+    await recovery_world.create_source_cluster(world)
+    await recovery_world.create_physical_backup(world, "good", 2)
+    await world.make("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
-    await world.finish((await world.jobs("verify"))[0], recovery_world.checked(recovery_world.file_of(2)))
+    await world.finish((await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2)))
     await world.reconcile("Restore", "back")
     await sqlite_world.reconcile(world, "again")
     await world.reconcile("Restore", "back")
-    result = recovery_world.recovered(recovery_world.file_of(2))
+    result = recovery_world.recover_result(recovery_world.backup_file(2))
     (job,) = await world.jobs("restore")
     await world.finish(job, replace(result, recover=replace(result.recover, architecture="arm64")))
     for pod in await world.kube.list("Pod", world.namespace, {"batch.kubernetes.io/job-name": job["metadata"]["name"]}):
@@ -331,5 +337,5 @@ async def test_restored_instances_start_on_the_architecture_that_recovered_the_d
         await world.kube.patch("Pod", world.namespace, pod["metadata"]["name"], labels)
     await world.reconcile("Restore", "back")
     await sqlite_world.reconcile(world, "again")
-    pod = await sqlite_world.get(world, "Pod", "again-2")
+    pod = await sqlite_world.require_object(world, "Pod", "again-2")
     assert pod["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}

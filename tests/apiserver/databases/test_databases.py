@@ -16,7 +16,7 @@ from matriarch.decide.database.libraries import PRELOADED_FOR
 from matriarch.decide.database.report import Outcome
 from matriarch.resources import names
 from matriarch.resources.config import KEY, PRELOAD
-from tests.apiserver.backup_world import condition
+from tests.apiserver.backup_world import status_and_reason
 from tests.apiserver.cluster_world import cluster_world
 from tests.specs.api_manifests import REPLICA, SQLITE, manifest
 
@@ -53,7 +53,7 @@ async def test_a_cluster_that_cannot_be_written_to_is_reported_once(cluster_worl
     if cluster is not None:
         await create(cluster_world, "DatabaseCluster", "orders", cluster)
     await create(cluster_world, "Database", "shop", {})
-    assert condition(await reconcile(cluster_world, "shop"), state) == ("True", reason)
+    assert status_and_reason(await reconcile(cluster_world, "shop"), state) == ("True", reason)
     writes = cluster_world.kube.changes
     await reconcile(cluster_world, "shop")
     assert cluster_world.kube.changes == writes
@@ -75,8 +75,8 @@ async def test_a_warning_is_a_condition_and_one_event_until_it_ends(cluster_worl
     await create(world, "Database", "shop", {})
     for _ in range(2):
         found = await reported(warning)
-        assert condition(found, "CronJobsSeeRows") == ("False", "FilteredByPolicy")
-        assert condition(found, "Ready") == ("True", "Applied")
+        assert status_and_reason(found, "CronJobsSeeRows") == ("False", "FilteredByPolicy")
+        assert status_and_reason(found, "Ready") == ("True", "Applied")
     assert recorded == [("Warning", "FilteredByPolicy")]
     assert [each["type"] for each in (await reported())["status"]["conditions"]] == ["Ready"]
 
@@ -152,7 +152,7 @@ async def test_deletion_waits_for_the_cluster_only_if_there_is_a_database_to_dro
         await kube.delete("Database", namespace, name)
 
     assert await reconcile(cluster_world, "app") is None
-    assert condition(await reconcile(cluster_world, "shop"), "Ready") == ("False", "ClusterHibernated")
+    assert status_and_reason(await reconcile(cluster_world, "shop"), "Ready") == ("False", "ClusterHibernated")
     await kube.patch("Database", namespace, "shop", {"spec": {"deletionPolicy": "Retain"}})
     assert await reconcile(cluster_world, "shop") is None
 

@@ -8,7 +8,7 @@ from matriarch.common import pki
 from matriarch.controller.online_import.reconcile import reconcile_import
 from matriarch.controller.queue import Key
 from matriarch.online_import.worker.exchange import Exchange
-from tests.apiserver.backup_world import condition
+from tests.apiserver.backup_world import status_and_reason
 
 
 class Imports:
@@ -56,7 +56,7 @@ class Imports:
         """Return the reason of Ready, or None if the resource is gone."""
         await reconcile_import(Key("Import", self.namespace, name), self.world.env)
         found = await self.get(name=name)
-        return found and condition(found, "Ready")[1]
+        return found and status_and_reason(found, "Ready")[1]
 
 
 @pytest.fixture

@@ -18,8 +18,8 @@ from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER
 from matriarch.decide.operations.holder import DECLARATIONS, MIGRATION
 from matriarch.jobs.import_spec import Report
 from matriarch.kube import kinds
-from tests.apiserver.backup_world import condition, events
-from tests.apiserver.jobs.restores import source as cluster_with_backup
+from tests.apiserver.backup_world import event_reasons, status_and_reason
+from tests.apiserver.jobs.restores import create_cluster_with_backup
 from tests.specs.api_manifests import manifest
 
 URL = "postgresql://shop:hunter2@db.invalid/shop"
@@ -37,7 +37,7 @@ async def report(imports, phase, writable="source"):
 async def reason_of(imports, kind, name, reconciler=None):
     key = reconciler or Key(kind, imports.namespace, name)
     await RECONCILERS[key.kind](key, imports.world.env)
-    return condition(await imports.get(kind, name), "Ready")[1]
+    return status_and_reason(await imports.get(kind, name), "Ready")[1]
 
 
 @pytest.mark.core
@@ -128,11 +128,11 @@ async def test_other_resources_wait(imports, world):
 
 
 async def test_no_restore_or_upgrade_replaces_a_side(imports, world):
-    await cluster_with_backup(world)
+    await create_cluster_with_backup(world)
     await imports.create()
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
     await world.make("Restore", "back", spec)
-    assert condition(await world.reconcile("Restore", "back"), "Stalled") == ("True", "ImportInProgress")
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Stalled") == ("True", "ImportInProgress")
     blueprint = SimpleNamespace(name="orders", namespace=world.namespace, defaults=SimpleNamespace(version="17"))
     view = SimpleNamespace(blueprint=blueprint)
     assert [bool(await _awaited_import(view, version, None, world.env)) for version in ("17", "18")] == [False, True]
@@ -172,7 +172,7 @@ async def test_deletion_waits_for_the_worker_but_not_for_ever(imports, world):
     assert (config.source.url, request.stage, request.deleted_sides) == (URL, "Deleted", ("target",))
     world.env.ahead[0] += CLEANUP_TIMEOUT + 1
     assert await imports.reconcile() is None
-    assert "CleanupIncomplete" in events(await world.kube.list("Event", world.namespace))
+    assert "CleanupIncomplete" in event_reasons(await world.kube.list("Event", world.namespace))
 
 
 async def test_nothing_is_held_without_the_crd(world, monkeypatch):

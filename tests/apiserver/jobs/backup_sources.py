@@ -5,7 +5,9 @@ from __future__ import annotations
 from tests.apiserver.backup_world import World
 
 
-async def members(world: World, *, mode: str = "ReadWriteOnce", archives: bool = True, outdated: bool = False) -> None:
+async def create_instances(
+    world: World, *, mode: str = "ReadWriteOnce", archives: bool = True, outdated: bool = False
+) -> None:
     """Three instances as the cluster's reconciler reports them, with their volumes."""
     found = []
     for number, role in ((1, "primary"), (2, "replica"), (3, "replica")):

@@ -5,13 +5,12 @@ from __future__ import annotations
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult, Result
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import World, backup_result
-from tests.apiserver.backup_world import task as task_of
+from tests.apiserver.backup_world import World, backup_result, task_of
 
 FILE = "backup-2026-03-01T02:00:00.000Z-abcdef2345.sql.gz.enc"
 
 
-async def source(world: World) -> None:
+async def create_cluster_with_backup(world: World) -> None:
     """Create a cluster, and reconcile a Backup of it to completion."""
     await world.credentials()
     await world.cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1")
@@ -23,7 +22,7 @@ async def source(world: World) -> None:
     assert (await world.reconcile("Backup", "good"))["status"]["phase"] == "Complete"
 
 
-async def verified(world: World, name: str) -> Object:
+async def complete_verify_job(world: World, name: str) -> Object:
     """Complete the Restore's verification Job, and return the reconciled Restore."""
     await world.reconcile("Restore", name)
     (job,) = await world.jobs("verify")
@@ -34,12 +33,12 @@ async def verified(world: World, name: str) -> Object:
     return await world.reconcile("Restore", name)
 
 
-def restored(name: str) -> Result:
+def restore_result(name: str) -> Result:
     done = RestoreResult(
         backup_id="abcdef2345", backup_name=name, databases=("shop",), tables=8, rows=214_000, sequences=3, amcheck=True
     )
     return Result(ok=True, task="restore", reason=Reason.COMPLETED, message="ok", restore=done)
 
 
-def states(restore: Object) -> dict[str, str]:
+def step_states(restore: Object) -> dict[str, str]:
     return {step["name"]: step["state"] for step in restore["status"]["steps"]}

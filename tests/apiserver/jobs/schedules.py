@@ -10,10 +10,10 @@ from matriarch.decide.objects import parse_time
 from matriarch.jobs.drill_spec import DrillResult
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import World, backup_result, condition
+from tests.apiserver.backup_world import World, backup_result, status_and_reason
 
 
-async def hourly(world: World, **spec: object) -> Object:
+async def start_hourly_schedule(world: World, **spec: object) -> Object:
     """Create an hourly schedule, and advance the clock to its first run."""
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False, **spec})
     schedule = await world.reconcile("BackupSchedule", "hourly")
@@ -29,7 +29,7 @@ async def advance_clock_to(world: World, time: str) -> None:
     world.env.ahead[0] += (target - world.env.now() + timedelta(seconds=1)).total_seconds()
 
 
-async def complete(world: World, name: str) -> Object:
+async def complete_backup(world: World, name: str) -> Object:
     backup = await world.reconcile("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
     await world.finish(job, backup_result(backup["status"]["backupName"]))
@@ -43,7 +43,7 @@ DRILL: Object = {
 }
 
 
-def passed(backup: Object, **more: Any) -> Result:
+def passed_drill_result(backup: Object, **more: Any) -> Result:
     done = DrillResult(
         backup_id=backup["status"]["id"],
         backup_name=backup["status"]["backupName"],
@@ -72,10 +72,10 @@ async def start_drill(world: World, **spec: Any) -> tuple[Object, Object, Object
     await _skip_drill_of_current_hour(world)
     await world.credentials()
     await world.cluster(**spec.pop("cluster", {}))
-    schedule = await hourly(world, **{"drill": DRILL, **spec})
+    schedule = await start_hourly_schedule(world, **{"drill": DRILL, **spec})
     (created,) = await world.kube.list("Backup", world.namespace)
-    backup = await complete(world, created["metadata"]["name"])
-    assert condition(schedule, "Restorable") == ("Unknown", "NotDrilled")
+    backup = await complete_backup(world, created["metadata"]["name"])
+    assert status_and_reason(schedule, "Restorable") == ("Unknown", "NotDrilled")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")

@@ -19,11 +19,11 @@ from tests.apiserver.backup_world import (
     ControllerCrash,
     World,
     backup_result,
-    condition,
-    failure,
+    failed_result,
     start_backup,
+    status_and_reason,
+    task_of,
 )
-from tests.apiserver.backup_world import task as task_of
 
 
 @pytest.mark.core
@@ -37,13 +37,13 @@ async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
     assert status["folder"] == f"{world.namespace}/orders-{SYSTEM}"
     assert status["store"] == S3
     assert (status["job"], status["attempt"]) == (job["metadata"]["name"], 1)
-    assert condition(backup, "Reconciling") == ("True", "Running")
+    assert status_and_reason(backup, "Reconciling") == ("True", "Running")
     await world.finish(job, backup_result(status["backupName"]))
     done = await world.reconcile("Backup", "by-hand")
     assert done["status"]["phase"] == "Complete"
     assert done["status"]["observedGeneration"] == 1
-    assert condition(done, "Ready") == condition(done, "Complete") == ("True", "Complete")
-    assert condition(done, "Reconciling") is condition(done, "Failed") is None
+    assert status_and_reason(done, "Ready") == status_and_reason(done, "Complete") == ("True", "Complete")
+    assert status_and_reason(done, "Reconciling") is status_and_reason(done, "Failed") is None
     assert {k: done["status"][k] for k in ("sizeBytes", "storedBytes", "tables", "rows", "finishedAt", "instance")} == {
         "sizeBytes": 300_000_000,
         "storedBytes": 90_000_000,
@@ -55,9 +55,11 @@ async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert cluster["status"]["backup"]["lastBackup"] == "by-hand"
-    assert condition(cluster, "BackupHealthy") == ("True", "BackedUpByHand")
-    assert condition(cluster, "BackupKeySaved") == ("False", "NotSaved")
-    assert condition(cluster, "Available") == ("True", "PrimaryServes"), "another writer's condition was touched"
+    assert status_and_reason(cluster, "BackupHealthy") == ("True", "BackedUpByHand")
+    assert status_and_reason(cluster, "BackupKeySaved") == ("False", "NotSaved")
+    assert status_and_reason(cluster, "Available") == ("True", "PrimaryServes"), (
+        "another writer's condition was touched"
+    )
 
 
 async def test_job_inherits_cluster_priority_class(world: World) -> None:
@@ -171,7 +173,7 @@ async def test_missing_prerequisite_is_reported_before_a_job_is_created(
 async def test_backup_starts_when_missing_secret_is_created(world: World) -> None:
     await world.cluster()
     await world.make("Backup", "by-hand", {"cluster": "orders"})
-    assert condition(await world.reconcile("Backup", "by-hand"), "Ready") == ("False", "MissingSecret")
+    assert status_and_reason(await world.reconcile("Backup", "by-hand"), "Ready") == ("False", "MissingSecret")
     await world.credentials()
     backup = await world.reconcile("Backup", "by-hand")
     assert backup["status"]["phase"] == "Running"
@@ -182,18 +184,18 @@ async def test_job_error_is_reported_in_backup_status(world: World) -> None:
     await world.credentials()
     await world.cluster()
     _, job = await start_backup(world)
-    await world.refuse(job, failure("backup", Reason.BUCKET_MISSING, "Bucket backups does not exist: create it."))
+    await world.refuse(job, failed_result("backup", Reason.BUCKET_MISSING, "Bucket backups does not exist: create it."))
     backup = await world.reconcile("Backup", "by-hand")
     assert backup["status"]["phase"] == "Failed"
     assert backup["status"]["error"] == {
         "reason": "BucketMissing",
         "message": "Bucket backups does not exist: create it.",
     }
-    assert condition(backup, "Failed") == ("True", "BucketMissing")
-    assert condition(backup, "Stalled") == ("True", "BucketMissing")
+    assert status_and_reason(backup, "Failed") == ("True", "BucketMissing")
+    assert status_and_reason(backup, "Stalled") == ("True", "BucketMissing")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
-    assert condition(cluster, "BackupHealthy") == ("False", "LastBackupFailed")
+    assert status_and_reason(cluster, "BackupHealthy") == ("False", "LastBackupFailed")
 
 
 async def test_backups_of_a_cluster_run_one_at_a_time_in_creation_order(world: World) -> None:
@@ -202,7 +204,7 @@ async def test_backups_of_a_cluster_run_one_at_a_time_in_creation_order(world: W
     for name in ("c-first", "b-second", "a-third"):
         await world.make("Backup", name, {"cluster": "orders"})
     first = await world.reconcile("Backup", "a-third")
-    assert condition(first, "Ready") in [("False", "Queued"), ("False", "Running")]
+    assert status_and_reason(first, "Ready") in [("False", "Queued"), ("False", "Running")]
     order = []
     for _ in range(3):
         open_jobs = [j for j in await world.jobs("backup") if not j["status"].get("conditions")]
@@ -265,7 +267,7 @@ async def test_out_of_memory_error_names_the_job_memory_field(world: World) -> N
     await world.pod_ends(job, None, code=137, reason="OOMKilled")
     await world.job_ends(job, failed="BackoffLimitExceeded")
     failed = await world.reconcile("Backup", "by-hand")
-    assert condition(failed, "Failed") == ("True", "OutOfMemory")
+    assert status_and_reason(failed, "Failed") == ("True", "OutOfMemory")
     assert "Set a larger spec.backup.jobMemory" in next(
         c["message"] for c in failed["status"]["conditions"] if c["type"] == "Failed"
     )
@@ -357,6 +359,6 @@ async def test_job_rejected_by_webhook_is_reported_and_eventually_fails(
     await world.make("Backup", "by-hand", {"cluster": "orders"})
     for _ in range(2):
         backup = await world.reconcile("Backup", "by-hand")
-        assert condition(backup, "Ready") == ("False", "JobRefused")
+        assert status_and_reason(backup, "Ready") == ("False", "JobRefused")
     world.env.ahead[0] += 2 * 3600
     assert (await world.reconcile("Backup", "by-hand"))["status"]["phase"] == "Failed"

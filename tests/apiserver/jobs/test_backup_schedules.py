@@ -9,9 +9,8 @@ from matriarch.controller.metrics.registry import METRICS
 from matriarch.decide.objects import parse_time
 from matriarch.jobs.result import ExpiringBackup, Result
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import S3, SYSTEM, World, condition
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.schedules import advance_clock_to, complete, hourly
+from tests.apiserver.backup_world import S3, SYSTEM, World, status_and_reason, task_of
+from tests.apiserver.jobs.schedules import advance_clock_to, complete_backup, start_hourly_schedule
 
 HOUR = 3600.0
 
@@ -20,14 +19,14 @@ HOUR = 3600.0
 async def test_due_backup_is_created_and_named_after_its_scheduled_time(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    schedule = await hourly(world)
+    schedule = await start_hourly_schedule(world)
     (backup,) = await world.kube.list("Backup", world.namespace)
     due = parse_time(schedule["status"]["lastRun"])
     assert due is not None
     assert backup["metadata"]["name"] == f"hourly-{due:%Y%m%d%H%M%S}"
     assert not backup["metadata"].get("ownerReferences"), "the Backup would be deleted with the schedule"
     assert schedule["status"]["active"] == [backup["metadata"]["name"]]
-    assert condition(schedule, "Ready") == ("True", "Scheduled")
+    assert status_and_reason(schedule, "Ready") == ("True", "Scheduled")
     await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     (job,) = await world.jobs("backup")
@@ -40,9 +39,9 @@ async def test_due_backup_is_created_and_named_after_its_scheduled_time(world: W
 async def test_controller_catches_up_one_run_after_downtime(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    await hourly(world)
+    await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
-    await complete(world, first["metadata"]["name"])
+    await complete_backup(world, first["metadata"]["name"])
     world.env.ahead[0] += 9.25 * HOUR
     await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 2
@@ -51,17 +50,17 @@ async def test_controller_catches_up_one_run_after_downtime(world: World) -> Non
 async def test_no_backup_starts_while_one_is_running_or_the_schedule_is_suspended(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    schedule = await hourly(world)
+    schedule = await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     await advance_clock_to(world, schedule["status"]["nextRun"])
     await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     suspend = {"spec": {"suspend": True}}
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", suspend)
-    await complete(world, first["metadata"]["name"])
+    await complete_backup(world, first["metadata"]["name"])
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
-    assert condition(schedule, "Suspended") == ("True", "BySpec")
+    assert status_and_reason(schedule, "Suspended") == ("True", "BySpec")
     assert "nextRun" not in schedule["status"]
     world.env.ahead[0] += 20 * HOUR
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", {"spec": {"suspend": False}})
@@ -76,9 +75,9 @@ async def test_no_backup_starts_while_one_is_running_or_the_schedule_is_suspende
 async def test_retention_runs_after_a_successful_backup_and_deletes_expired_backup_objects(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    schedule = await hourly(world, retention={"count": 1})
+    schedule = await start_hourly_schedule(world, retention={"count": 1})
     (first,) = await world.kube.list("Backup", world.namespace)
-    old = await complete(world, first["metadata"]["name"])
+    old = await complete_backup(world, first["metadata"]["name"])
     schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
     task = task_of(job)
@@ -96,7 +95,7 @@ async def test_retention_runs_after_a_successful_backup_and_deletes_expired_back
     second = next(
         b for b in await world.kube.list("Backup", world.namespace) if b["metadata"]["uid"] != first["metadata"]["uid"]
     )
-    await complete(world, second["metadata"]["name"])
+    await complete_backup(world, second["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
     (again,) = [j for j in await world.jobs("retain") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     deleted = (old["status"]["id"],)
@@ -112,11 +111,11 @@ async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backup
     await world.credentials()
     await world.cluster()
     rules = {"daily": 7, "weekly": 4, "monthly": 12, "yearly": 3}
-    await hourly(world, retention={**rules, "graceHours": 24, "dryRun": True})
+    await start_hourly_schedule(world, retention={**rules, "graceHours": 24, "dryRun": True})
     (first,) = await world.kube.list("Backup", world.namespace)
     pinned = {"metadata": {"labels": {"matriarch.dev/pinned": "true"}}}
     await world.kube.patch("Backup", world.namespace, first["metadata"]["name"], pinned)
-    backup = await complete(world, first["metadata"]["name"])
+    backup = await complete_backup(world, first["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
     task = task_of(job).retain
@@ -138,25 +137,25 @@ async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backup
 async def test_denied_deletion_is_reported_and_fails_no_backup(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    await hourly(world)
+    await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
-    await complete(world, first["metadata"]["name"])
+    await complete_backup(world, first["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
     message = "The store refuses to delete: the access key may only write."
     await world.refuse(job, Result(ok=False, task="retain", reason=Reason.STORE_REFUSED, message=message))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["frozen"] == message
-    assert condition(schedule, "Ready") == ("True", "Scheduled")
+    assert status_and_reason(schedule, "Ready") == ("True", "Scheduled")
     assert len(await world.kube.list("Backup", world.namespace)) == 1
 
 
 async def test_missing_delete_credentials_are_reported_until_fixed(world: World) -> None:
     await world.credentials()
     await world.cluster(stores=[{**S3, "s3": {**S3["s3"], "deleteCredentials": {"secretName": "s3-delete"}}}])
-    await hourly(world)
+    await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
-    assert (await complete(world, first["metadata"]["name"]))["status"]["phase"] == "Complete"
+    assert (await complete_backup(world, first["metadata"]["name"]))["status"]["phase"] == "Complete"
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert "Secret s3-delete does not exist" in schedule["status"]["retention"]["frozen"]
     await world.make("Secret", "s3-delete", stringData={"ACCESS_KEY_ID": "a"})
@@ -175,27 +174,29 @@ async def test_missing_delete_credentials_are_reported_until_fixed(world: World)
 async def test_unusable_schedule_is_stalled_with_a_reason(world: World, spec: Object, reason: str) -> None:
     await world.make("BackupSchedule", "odd", {"cluster": "orders", **spec})
     schedule = await world.reconcile("BackupSchedule", "odd")
-    assert condition(schedule, "Stalled") == ("True", reason)
-    assert condition(schedule, "Ready") == ("False", reason)
+    assert status_and_reason(schedule, "Stalled") == ("True", reason)
+    assert status_and_reason(schedule, "Ready") == ("False", reason)
     assert schedule["status"]["observedGeneration"] == 1
 
 
 async def test_schedule_reports_a_missing_cluster(world: World) -> None:
     await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    assert condition(schedule, "Ready") == ("False", "MissingCluster")
-    assert condition(schedule, "Reconciling") == ("True", "MissingCluster"), "GitOps may apply the cluster later"
+    assert status_and_reason(schedule, "Ready") == ("False", "MissingCluster")
+    assert status_and_reason(schedule, "Reconciling") == ("True", "MissingCluster"), (
+        "GitOps may apply the cluster later"
+    )
     await advance_clock_to(world, schedule["status"]["nextRun"])
     world.env.ahead[0] += 300
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    assert condition(schedule, "Stalled") == ("True", "MissingCluster")
+    assert status_and_reason(schedule, "Stalled") == ("True", "MissingCluster")
     assert await world.kube.list("Backup", world.namespace) == []
     metric_labels = (world.namespace, "orders", "hourly")
     assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 1
     await world.credentials()
     await world.cluster()
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    assert condition(schedule, "Ready") == ("True", "Scheduled")
+    assert status_and_reason(schedule, "Ready") == ("True", "Scheduled")
     assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 0
     assert len(await world.kube.list("Backup", world.namespace)) == 1
 

@@ -10,8 +10,8 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.backup.base_backup import ATTEMPT
 from matriarch.kube.client import Object
 from matriarch.resources.backup import RESTORE, SCHEDULE_LABEL
-from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, failure
-from tests.apiserver.recovery_world import NEW_SYSTEM, physical
+from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, failed_result, status_and_reason
+from tests.apiserver.recovery_world import NEW_SYSTEM, create_physical_backup
 
 LOGICAL = ["restore"]
 IN_PLACE = ["stop-instances", "restore"]
@@ -56,13 +56,17 @@ async def reconcile(world: World) -> tuple[list[Object], tuple[str, str] | None]
     await world.reconcile_backups("orders")
     backups = await world.kube.list("Backup", world.namespace)
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
-    return [b for b in backups if ATTEMPT in b["metadata"].get("annotations", {})], condition(cluster, "BackupHealthy")
+    return [b for b in backups if ATTEMPT in b["metadata"].get("annotations", {})], status_and_reason(
+        cluster, "BackupHealthy"
+    )
 
 
 @pytest.mark.core
 async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) -> None:
     await create_cluster(world)
-    await physical(world, "safety", 2, method="logical", startedAt=timestamp(-1), finishedAt=timestamp(-1))
+    await create_physical_backup(
+        world, "safety", 2, method="logical", startedAt=timestamp(-1), finishedAt=timestamp(-1)
+    )
     await world.kube.patch("Backup", world.namespace, "safety", {"metadata": {"annotations": {RESTORE: "back"}}})
     await restored(world, LOGICAL)
     (first,), health = await reconcile(world)
@@ -73,7 +77,7 @@ async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) 
     )
 
     (job,) = await world.jobs("backup")
-    await world.refuse(job, failure("backup", Reason.STORE_FULL, "The store is full."))
+    await world.refuse(job, failed_result("backup", Reason.STORE_FULL, "The store is full."))
     backups, health = await reconcile(world)
     assert (len(backups), health[0]) == (1, "False")
 
@@ -92,7 +96,9 @@ async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) 
 @pytest.mark.parametrize("has_base", [True, False])
 async def test_a_logical_restore_needs_no_backup_if_the_wal_archive_has_a_base(world: World, has_base: bool) -> None:
     await create_cluster(world, backup=ARCHIVE)
-    await physical(world, "old", 2, method="physical" if has_base else "logical", startedAt=timestamp(-60))
+    await create_physical_backup(
+        world, "old", 2, method="physical" if has_base else "logical", startedAt=timestamp(-60)
+    )
     await restored(world, LOGICAL)
     backups, _ = await reconcile(world)
     assert [b["spec"]["method"] for b in backups] == ([] if has_base else ["physical"])
@@ -100,7 +106,7 @@ async def test_a_logical_restore_needs_no_backup_if_the_wal_archive_has_a_base(w
 
 async def test_a_physical_restore_is_backed_up_even_if_the_restore_is_deleted(world: World) -> None:
     await create_cluster(world)
-    await physical(world, "safety", 2, finishedAt=timestamp(5))
+    await create_physical_backup(world, "safety", 2, finishedAt=timestamp(5))
     await restored(world, IN_PLACE)
     await world.kube.delete("Restore", world.namespace, "back")
     (backup,), health = await reconcile(world)
@@ -142,7 +148,7 @@ async def report_archiving(world: World) -> Object:
 @pytest.mark.parametrize("cause", [pytest.param("bucket", marks=pytest.mark.core), "gap"])
 async def test_an_archive_without_a_base_gets_one_unless_the_schedule_is_suspended(world: World, cause: str) -> None:
     await create_cluster(world, backup=ARCHIVE)
-    await physical(world, "old", 2)
+    await create_physical_backup(world, "old", 2)
     await reconcile(world)
     bases = await report_archiving(world)
     assert await reconcile(world) == ([], ("True", "BackedUpByHand"))

@@ -10,9 +10,25 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Invalid
-from tests.apiserver.backup_world import S3, SYSTEM, ControllerCrash, World, backup_result, condition, events, failure
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.schedules import DRILL, advance_clock_to, complete, hourly, passed, start_drill
+from tests.apiserver.backup_world import (
+    S3,
+    SYSTEM,
+    ControllerCrash,
+    World,
+    backup_result,
+    event_reasons,
+    failed_result,
+    status_and_reason,
+    task_of,
+)
+from tests.apiserver.jobs.schedules import (
+    DRILL,
+    advance_clock_to,
+    complete_backup,
+    passed_drill_result,
+    start_drill,
+    start_hourly_schedule,
+)
 
 HOUR = 3600.0
 
@@ -24,8 +40,8 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
     active = schedule["status"]["drill"]["active"]
     assert (active["backup"], active["job"]) == (backup["metadata"]["name"], job["metadata"]["name"])
     assert active["jobSeen"] is True
-    assert condition(schedule, "Restorable") == ("Unknown", "Drilling")
-    assert condition(schedule, "Ready") == ("True", "Scheduled")
+    assert status_and_reason(schedule, "Restorable") == ("Unknown", "Drilling")
+    assert status_and_reason(schedule, "Ready") == ("True", "Scheduled")
     task = task_of(job)
     assert task.drill is not None
     assert task.server is None
@@ -36,27 +52,27 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
     pod = job["spec"]["template"]["spec"]
     assert pod["containers"][0]["command"][-1] == "matriarch.drill.job"
     assert pod["automountServiceAccountToken"] is False
-    await world.finish(job, passed(backup))  # the pod is admitted under the restricted standard
+    await world.finish(job, passed_drill_result(backup))  # the pod is admitted under the restricted standard
     schedule = await world.reconcile("BackupSchedule", "hourly")
     last = schedule["status"]["lastDrill"]
     assert (last["result"], last["backup"], last["rtoSeconds"], last["rpoSeconds"]) == (
         "Passed", backup["metadata"]["name"], 12.5, 41.0,
     )  # fmt: skip
     assert "active" not in schedule["status"]["drill"]
-    assert condition(schedule, "Restorable") == ("True", "DrillPassed")
+    assert status_and_reason(schedule, "Restorable") == ("True", "DrillPassed")
     assert schedule["status"]["drills"] == [last]
     metrics = METRICS.schedules[world.namespace, "orders", "hourly"]
     assert metrics["matriarch_drill_failed"] == 0
     assert metrics["matriarch_drill_rto_seconds"] == 12.5
     assert len(await world.jobs("drill")) == 1
-    assert {"DrillStarted", "DrillPassed"} <= events(await world.kube.list("Event", world.namespace))
+    assert {"DrillStarted", "DrillPassed"} <= event_reasons(await world.kube.list("Event", world.namespace))
 
 
 async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world: World) -> None:
     schedule, backup, job = await start_drill(world)
-    await world.refuse(job, failure("drill", Reason.OBJECT_CORRUPT, "The object x is damaged."))
+    await world.refuse(job, failed_result("drill", Reason.OBJECT_CORRUPT, "The object x is damaged."))
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    assert condition(schedule, "Restorable") == ("False", "ObjectCorrupt")
+    assert status_and_reason(schedule, "Restorable") == ("False", "ObjectCorrupt")
     assert "The object x is damaged." in schedule["status"]["lastDrill"]["message"]
     assert METRICS.schedules[world.namespace, "orders", "hourly"]["matriarch_drill_failed"] == 1
     annotation = {"metadata": {"annotations": {"matriarch.dev/drill": "again"}}}
@@ -64,10 +80,10 @@ async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world:
     schedule = await world.reconcile("BackupSchedule", "hourly")
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     assert schedule["status"]["drill"]["handled"] == "again"
-    assert condition(schedule, "Restorable") == ("False", "ObjectCorrupt"), "the new drill has no result yet"
-    await world.finish(again, passed(backup))
+    assert status_and_reason(schedule, "Restorable") == ("False", "ObjectCorrupt"), "the new drill has no result yet"
+    await world.finish(again, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    assert condition(schedule, "Restorable") == ("True", "DrillPassed")
+    assert status_and_reason(schedule, "Restorable") == ("True", "DrillPassed")
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed", "Failed"]
     assert len(await world.jobs("drill")) == 2, "a request was carried out twice"
 
@@ -76,9 +92,9 @@ async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world:
 async def test_controller_crash_before_any_write_yields_one_job_and_one_result(world: World, crash_before: int) -> None:
     await world.credentials()
     await world.cluster()
-    schedule = await hourly(world, drill=DRILL)
+    schedule = await start_hourly_schedule(world, drill=DRILL)
     (created,) = await world.kube.list("Backup", world.namespace)
-    backup = await complete(world, created["metadata"]["name"])
+    backup = await complete_backup(world, created["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     ahead = world.env.ahead[0]
@@ -87,7 +103,7 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
     try:
         await world.reconcile("BackupSchedule", "hourly")
         (job,) = await world.jobs("drill")
-        await world.finish(job, passed(backup))
+        await world.finish(job, passed_drill_result(backup))
         await world.reconcile("BackupSchedule", "hourly")
     except ControllerCrash:
         pass
@@ -97,7 +113,7 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
     schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")
     if not job["status"].get("succeeded"):
-        await world.finish(job, passed(backup))
+        await world.finish(job, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 1
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed"]
@@ -106,35 +122,35 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
 async def test_drill_fails_without_a_job_if_backup_or_secret_is_missing(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    schedule = await hourly(world, drill=DRILL)
+    schedule = await start_hourly_schedule(world, drill=DRILL)
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    assert condition(schedule, "Restorable") == ("False", "NoBackup")
+    assert status_and_reason(schedule, "Restorable") == ("False", "NoBackup")
     (created,) = await world.kube.list("Backup", world.namespace)
-    await complete(world, created["metadata"]["name"])
+    await complete_backup(world, created["metadata"]["name"])
     await world.kube.delete("Secret", world.namespace, "s3")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    assert condition(schedule, "Restorable") == ("False", "MissingSecret")
+    assert status_and_reason(schedule, "Restorable") == ("False", "MissingSecret")
     assert "s3" in schedule["status"]["lastDrill"]["message"]
     assert await world.jobs("drill") == []
 
 
 async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_overdue(world: World) -> None:
     schedule, backup, job = await start_drill(world)
-    await world.finish(job, passed(backup))
+    await world.finish(job, passed_drill_result(backup))
     await world.reconcile("BackupSchedule", "hourly")
     world.env.ahead[0] += 9 * HOUR + 600
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "only one of the nine missed drills should run"
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
-    await world.finish(again, passed(backup))
+    await world.finish(again, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     world.env.ahead[0] += 2400
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "the next drill is closer than the missed one"
-    assert condition(schedule, "Restorable") == ("Unknown", "DrillOverdue")
+    assert status_and_reason(schedule, "Restorable") == ("Unknown", "DrillOverdue")
     assert METRICS.schedules[world.namespace, "orders", "hourly"]["matriarch_drill_overdue"] == 1
 
 
@@ -173,7 +189,7 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
-    assert condition(cluster, "ObjectivesMet") == ("Unknown", "NotDrilled")
+    assert status_and_reason(cluster, "ObjectivesMet") == ("Unknown", "NotDrilled")
     annotation = {"metadata": {"annotations": {"matriarch.dev/drill": "1"}}}
     await world.kube.patch("BackupSchedule", world.namespace, "files", annotation)
     schedule = await world.reconcile("BackupSchedule", "files")
@@ -183,14 +199,16 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     assert (task.method, task.archive, task.archived_to) == ("physical", True, "0/5000000")
     (volume,) = [v for v in job["spec"]["template"]["spec"]["volumes"] if v["name"] == "drill"]
     assert int(volume["emptyDir"]["sizeLimit"]) == 4 << 30
-    await world.finish(job, passed({"status": backup_status}, age=9000.0))  # long idle, with no WAL pending
+    await world.finish(
+        job, passed_drill_result({"status": backup_status}, age=9000.0)
+    )  # long idle, with no WAL pending
     schedule = await world.reconcile("BackupSchedule", "files")
     assert schedule["status"]["lastDrill"]["rpoSeconds"] == 60.0
     assert "nextRun" not in schedule["status"]["drill"]
     await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
-    assert condition(cluster, "ObjectivesMet") == ("False", "RtoMissed")
+    assert status_and_reason(cluster, "ObjectivesMet") == ("False", "RtoMissed")
     assert cluster["status"]["objectives"]["measuredRpoSeconds"] == 60
     assert cluster["status"]["objectives"]["rtoSeconds"] == 10
 

@@ -8,8 +8,16 @@ import pytest
 
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Conflict
-from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, World, backup_result, condition, start_backup
-from tests.apiserver.backup_world import task as task_of
+from tests.apiserver.backup_world import (
+    KEY_TEXT,
+    S3,
+    SYSTEM,
+    World,
+    backup_result,
+    start_backup,
+    status_and_reason,
+    task_of,
+)
 
 
 async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) -> None:
@@ -28,7 +36,7 @@ async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) ->
     await world.kube.delete("Secret", world.namespace, "orders-backup-key")
     await world.make("Backup", "second", {"cluster": "orders"})
     second = await world.reconcile("Backup", "second")
-    assert condition(second, "Ready") == ("False", "KeyLost")
+    assert status_and_reason(second, "Ready") == ("False", "KeyLost")
     assert await world.kube.get("Secret", world.namespace, "orders-backup-key") is None
     await world.kube.create({
         "apiVersion": "v1", "kind": "Secret", "data": secret["data"],
@@ -38,7 +46,7 @@ async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) ->
     assert (await world.reconcile("Backup", "second"))["status"]["phase"] == "Running"
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
-    assert condition(cluster, "BackupKeySaved") == ("True", "Saved")
+    assert status_and_reason(cluster, "BackupKeySaved") == ("True", "Saved")
 
 
 async def test_explicitly_accepted_plaintext_backups_run_and_are_reported(world: World) -> None:
@@ -49,7 +57,7 @@ async def test_explicitly_accepted_plaintext_backups_run_and_are_reported(world:
     assert task_of(job).keys == ()
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
-    assert condition(cluster, "BackupsEncrypted") == ("False", "Plaintext")
+    assert status_and_reason(cluster, "BackupsEncrypted") == ("False", "Plaintext")
     assert await world.kube.get("Secret", world.namespace, "orders-backup-key") is None
 
 
@@ -111,7 +119,7 @@ async def test_google_bucket_with_a_key_and_with_workload_identity(world: World)
     await world.cluster(stores=[], backup={**backup, "walArchive": {"store": "own"}})
     await world.make("Backup", "first", {"cluster": "orders"})
     waiting = await world.reconcile("Backup", "first")
-    assert condition(waiting, "Ready") == ("False", "MissingSecret")
+    assert status_and_reason(waiting, "Ready") == ("False", "MissingSecret")
     await world.make("Secret", "gcs", stringData={"account.json": "{}"})
     await world.reconcile("Backup", "first")
     (job,) = await world.jobs("backup")

@@ -11,23 +11,38 @@ import pytest
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import DatabaseResult
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import KEY_TEXT, S3, SYSTEM, ControllerCrash, World, backup_result, condition, failure
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.restores import FILE, restored, source, states, verified
+from tests.apiserver.backup_world import (
+    KEY_TEXT,
+    S3,
+    SYSTEM,
+    ControllerCrash,
+    World,
+    backup_result,
+    failed_result,
+    status_and_reason,
+    task_of,
+)
+from tests.apiserver.jobs.restores import (
+    FILE,
+    complete_verify_job,
+    create_cluster_with_backup,
+    restore_result,
+    step_states,
+)
 
 
 @pytest.mark.core
 async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     overrides = {"instances": 1, "parameters": {"work_mem": "8MB"}}
     target = {"cluster": "again", "overrides": overrides, "postgresTablesInto": "reports"}
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
     restore = await world.reconcile("Restore", "back")
-    assert states(restore) == {
+    assert step_states(restore) == {
         "check": "done", "verify": "running", "create-cluster": "pending", "wait-ready": "pending", "restore": "pending"
     }  # fmt: skip
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
-    await verified(world, "back")
+    await complete_verify_job(world, "back")
     created = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert created is not None
     assert created["spec"] == {
@@ -57,20 +72,20 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     await world.reconcile_backups("again")
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert target is not None
-    assert condition(target, "Restoring") == ("True", "RestoreInProgress")
-    await world.finish(job, restored(restore["status"]["backupName"]))
+    assert status_and_reason(target, "Restoring") == ("True", "RestoreInProgress")
+    await world.finish(job, restore_result(restore["status"]["backupName"]))
     done = await world.reconcile("Restore", "back")
-    assert condition(done, "Complete") == ("True", "Complete")
+    assert status_and_reason(done, "Complete") == ("True", "Complete")
     assert done["status"]["verification"] == {"tables": 8, "rows": 214_000, "differing": [], "amcheck": "ok"}
     requested_at = datetime.fromisoformat(done["metadata"]["creationTimestamp"])
     assert done["status"]["rpoSeconds"] == (requested_at - datetime(2026, 3, 1, 2, tzinfo=UTC)).total_seconds()
     assert 0 <= done["status"]["rtoSeconds"] < 240
-    assert set(states(done).values()) == {"done"}
+    assert set(step_states(done).values()) == {"done"}
     assert all(step["startedAt"] <= step["finishedAt"] for step in done["status"]["steps"])
     assert await world.kube.get("Secret", world.namespace, "again-restore-tls") is None, "the superuser's key remains"
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert target is not None
-    assert condition(target, "Restoring") is None
+    assert status_and_reason(target, "Restoring") is None
     await world.reconcile("Restore", "back")
     assert len(await world.jobs("restore")) == 1
 
@@ -86,7 +101,7 @@ async def test_restore_from_a_store_without_the_source_cluster(world: World) -> 
     assert task.store.s3 is not None
     assert task.store.s3.prefix == f"here/prod/orders-{SYSTEM}"
     assert (task.cluster.namespace, task.cluster.name, task.cluster.system_identifier) == ("prod", "orders", SYSTEM)
-    restore = await verified(world, "back")
+    restore = await complete_verify_job(world, "back")
     assert restore["status"]["backupName"] == FILE
     created = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert created is not None
@@ -145,7 +160,7 @@ async def test_a_store_without_keys_needs_no_secret(world: World) -> None:
     await world.finish(job, backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", "good")
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
-    await verified(world, "back")
+    await complete_verify_job(world, "back")
     created = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert created is not None
     assert created["spec"]["serviceAccountAnnotations"] == role
@@ -181,7 +196,7 @@ async def test_database_name_that_the_spec_forbids_is_omitted_and_reported(world
     ],
 )
 async def test_rejected_restore_changes_nothing(world: World, case: str, reason: str, message: str) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     target = "again"
     in_place = {}
     backup = "good"
@@ -209,56 +224,56 @@ async def test_rejected_restore_changes_nothing(world: World, case: str, reason:
     assert restore["status"]["phase"] == "Failed"
     assert restore["status"]["error"]["reason"] == reason
     assert message in restore["status"]["error"]["message"]
-    assert condition(restore, "Failed") == condition(restore, "Stalled") == ("True", reason)
+    assert status_and_reason(restore, "Failed") == status_and_reason(restore, "Stalled") == ("True", reason)
     assert len(await world.jobs()) == before
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
 
 
 async def test_wrong_key_is_detected_before_the_cluster_is_created(world: World) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.refuse(job, failure("verify", Reason.WRONG_KEY, "It is encrypted with key ab, key cd was given."))
+    await world.refuse(job, failed_result("verify", Reason.WRONG_KEY, "It is encrypted with key ab, key cd was given."))
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "WrongKey")
+    assert status_and_reason(restore, "Failed") == ("True", "WrongKey")
     assert restore["status"]["error"]["message"].endswith("Nothing was changed.")
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
 
 
 async def test_first_of_two_restores_into_the_same_cluster_wins(world: World) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}}
     await world.make("Restore", "a", spec)
     await world.reconcile("Restore", "a")
     await world.make("Restore", "b", spec)
     second = await world.reconcile("Restore", "b")
-    assert condition(second, "Failed") == ("True", "AnotherRestore")
+    assert status_and_reason(second, "Failed") == ("True", "AnotherRestore")
     assert (await world.reconcile("Restore", "a"))["status"]["phase"] == "Running"
 
 
 async def test_restore_with_a_mistyped_source_yields_to_a_corrected_one(world: World) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     target = {"target": {"cluster": "again"}}
     await world.make("Restore", "a", {"source": {"backup": {"name": "godo"}}, **target})
-    assert condition(await world.reconcile("Restore", "a"), "Ready") == ("False", "MissingBackup")
+    assert status_and_reason(await world.reconcile("Restore", "a"), "Ready") == ("False", "MissingBackup")
     await world.make("Restore", "b", {"source": {"backup": {"name": "good"}}, **target})
-    assert condition(await world.reconcile("Restore", "b"), "Ready") == ("False", "AnotherRestore")
-    assert condition(await world.reconcile("Restore", "a"), "Failed") == ("True", "AnotherRestore")
+    assert status_and_reason(await world.reconcile("Restore", "b"), "Ready") == ("False", "AnotherRestore")
+    assert status_and_reason(await world.reconcile("Restore", "a"), "Failed") == ("True", "AnotherRestore")
     assert (await world.reconcile("Restore", "b"))["status"]["phase"] == "Running"
 
 
 async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
-    await verified(world, "back")
+    await complete_verify_job(world, "back")
     await world.serve("again")
     await world.serve_authority("again")
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     await world.kube.delete("Job", world.namespace, job["metadata"]["name"])
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "JobVanished")
+    assert status_and_reason(restore, "Failed") == ("True", "JobVanished")
     assert await world.jobs("restore") == []
     await world.reconcile("Restore", "back")
     assert await world.jobs("restore") == []
@@ -267,7 +282,7 @@ async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> No
 @pytest.mark.parametrize("crash_before", range(24))
 async def test_controller_crash_before_any_write_restores_once(world: World, crash_before: int) -> None:
     """Each case crashes the controller at a different write. A Job counts as started once it is unsuspended."""
-    await source(world)
+    await create_cluster_with_backup(world)
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     world.kube.changes = 0
     world.kube.crash_before = crash_before
@@ -287,7 +302,11 @@ async def test_controller_crash_before_any_write_restores_once(world: World, cra
                         started_jobs.add(job["metadata"]["uid"])
                     task = task_of(job)
                     backup_name = task.verify.backup if task.verify else task.restore.backup if task.restore else ""
-                    result = backup_result(backup_name, task="verify") if purpose == "verify" else restored(backup_name)
+                    result = (
+                        backup_result(backup_name, task="verify")
+                        if purpose == "verify"
+                        else restore_result(backup_name)
+                    )
                     await world.finish(job, result)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
             await world.serve("again")

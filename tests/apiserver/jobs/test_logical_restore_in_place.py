@@ -21,10 +21,9 @@ from matriarch.resources import names
 from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.config import KEY
 from matriarch.resources.jobs.job import labels
-from tests.apiserver.backup_world import World, backup_result, condition, failure
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.restores import restored, states, verified
-from tests.apiserver.replacing_world import Orders, orders_of
+from tests.apiserver.backup_world import World, backup_result, failed_result, status_and_reason, task_of
+from tests.apiserver.jobs.restores import complete_verify_job, restore_result, step_states
+from tests.apiserver.replacing_world import Orders, create_orders_cluster
 
 SHOP = {"app": "shop"}
 SECURE: Object = {
@@ -79,7 +78,7 @@ async def closed_by(world: World) -> str:
 
 async def set_up_application(world: World) -> Orders:
     """Create an available cluster, a logical Backup, the application's workloads and an unrelated workload."""
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     await world.make("Backup", "good", {"cluster": "orders"})
     backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
@@ -104,7 +103,7 @@ async def request_restore(world: World, *, source: Object | None = None, **in_pl
 
 async def advance_to_closed_gate(world: World, orders: Orders) -> Object:
     """Advance the Restore until the application is stopped and clients are refused."""
-    await verified(world, "back")
+    await complete_verify_job(world, "back")
     await settle(world, "Deployment", "web")
     await settle(world, "StatefulSet", "queue")
     await world.reconcile("Restore", "back")
@@ -117,8 +116,8 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     orders = await set_up_application(world)
     await request_restore(world)
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
-    restore = await verified(world, "back")
-    assert [s for s, state in states(restore).items() if state != "pending"] == FIRST_STEPS
+    restore = await complete_verify_job(world, "back")
+    assert [s for s, state in step_states(restore).items() if state != "pending"] == FIRST_STEPS
     assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
     await settle(world, "Deployment", "web")
     restore = await world.reconcile("Restore", "back")
@@ -137,7 +136,7 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     assert restore["status"]["step"] == "safety-backup"
     safety = restore["status"]["safetyBackup"]
     await world.make("Backup", "meanwhile", {"cluster": "orders"})
-    assert condition(await world.reconcile("Backup", "meanwhile"), "Ready") == ("False", "RestoreInProgress")
+    assert status_and_reason(await world.reconcile("Backup", "meanwhile"), "Ready") == ("False", "RestoreInProgress")
     backup = await world.reconcile("Backup", safety)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
     await world.finish(job, backup_result(backup["status"]["backupName"]))
@@ -147,14 +146,14 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     task = task_of(job).restore
     assert task is not None
     assert task.mode == "in-place"
-    await world.finish(job, restored(restore["status"]["backupName"]))
+    await world.finish(job, restore_result(restore["status"]["backupName"]))
     assert (await world.reconcile("Restore", "back"))["status"]["step"] == "open-door"
     assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
     await orders.reconcile()
     assert await closed_by(world) == ""
     done = await world.reconcile("Restore", "back")
-    assert condition(done, "Complete") == ("True", "Complete")
-    assert set(states(done).values()) == {"done"}
+    assert status_and_reason(done, "Complete") == ("True", "Complete")
+    assert set(step_states(done).values()) == {"done"}
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     assert (await world.reconcile("Backup", "meanwhile"))["status"]["phase"] == "Running"
 
@@ -167,10 +166,10 @@ async def test_failed_restore_restarts_the_application_and_admits_clients(world:
     safety = restore["status"]["safetyBackup"]
     await world.reconcile("Backup", safety)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
-    await world.refuse(job, failure("backup", Reason.STORE_FULL, "The store is full."))
+    await world.refuse(job, failed_result("backup", Reason.STORE_FULL, "The store is full."))
     await world.reconcile("Backup", safety)
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "SafetyBackupFailed")
+    assert status_and_reason(restore, "Failed") == ("True", "SafetyBackupFailed")
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     await orders.reconcile()
     assert await closed_by(world) == ""
@@ -182,11 +181,11 @@ async def test_free_space_is_checked_before_the_application_is_stopped(world: Wo
     orders = await set_up_application(world)
     await request_restore(world)
     await orders.answer(free=free)
-    restore = await verified(world, "back")
+    restore = await complete_verify_job(world, "back")
     if proceeds:
         assert restore["status"]["step"] == "stop-application"
         return
-    assert condition(restore, "Failed") == ("True", "NoRoom")
+    assert status_and_reason(restore, "Failed") == ("True", "NoRoom")
     assert "spec.storage.size" in restore["status"]["error"]["message"]
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
@@ -203,11 +202,11 @@ async def test_clients_do_not_wait_for_a_job_that_a_quota_refuses(world: World) 
         *("-p", json.dumps({"status": {"hard": no_jobs, "used": no_jobs}})),
     )
     backup = await world.reconcile("Backup", restore["status"]["safetyBackup"])
-    assert condition(backup, "Ready") == ("False", "JobRefused")
+    assert status_and_reason(backup, "Ready") == ("False", "JobRefused")
     assert (await world.reconcile("Restore", "back"))["status"]["phase"] == "Running"
     world.env.ahead[0] += 960
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "SafetyBackupFailed")
+    assert status_and_reason(restore, "Failed") == ("True", "SafetyBackupFailed")
     assert "exceeded quota" in restore["status"]["error"]["message"]
     await orders.reconcile()
     assert await closed_by(world) == ""
@@ -235,7 +234,7 @@ async def test_clients_do_not_wait_for_a_pod_that_is_never_created(world: World,
     restore = await world.reconcile("Restore", "back")
     assert restore["status"]["phase"] == ("Running" if began else "Failed")
     if not began:
-        assert condition(restore, "Failed") == ("True", "PodWaiting")
+        assert status_and_reason(restore, "Failed") == ("True", "PodWaiting")
         assert await world.jobs("restore") == []
 
 
@@ -266,7 +265,7 @@ async def test_deleting_the_restore_restarts_the_application_and_admits_clients(
 async def test_resync_restarts_the_application_if_a_deletion_before_the_gate_closed_was_missed(world: World) -> None:
     await set_up_application(world)
     await request_restore(world)
-    await verified(world, "back")
+    await complete_verify_job(world, "back")
     assert (await replicas(world))["web"] == 0
     await world.kube.delete("Restore", world.namespace, "back")
     await application.restart_workloads(world.env, None)  # as each resync does
@@ -340,7 +339,7 @@ async def test_restore_or_backup_recreated_without_status_does_not_run_again(wor
         annotations = {"annotations": before["metadata"]["annotations"]}
         await world.make(kind, name, before["spec"], metadata=annotations)
         again = await world.reconcile(kind, name)
-        assert condition(again, "Failed") == ("True", "Recreated")
+        assert status_and_reason(again, "Failed") == ("True", "Recreated")
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
@@ -362,7 +361,7 @@ async def test_restore_waits_for_terminating_application_pods(world: World) -> N
     await world.make("Pod", "of-a-job", POD, metadata={"labels": {"pod": "web"}})
     await world.make("Pod", "web-1", {**POD, "nodeName": "node1"}, metadata={"labels": {"pod": "web"}})
     await world.kube.delete("Pod", world.namespace, "web-1")  # stays terminating, as there is no kubelet
-    await verified(world, "back")
+    await complete_verify_job(world, "back")
     await settle(world, "Deployment", "web")
     await settle(world, "StatefulSet", "queue")
     restore = await world.reconcile("Restore", "back")
@@ -374,7 +373,7 @@ async def test_restore_waits_for_terminating_application_pods(world: World) -> N
 async def test_empty_selector_value_is_not_a_wildcard(world: World) -> None:
     await set_up_application(world)
     restore = await request_restore(world, applicationSelector={"matchLabels": {"app": ""}})
-    assert condition(restore, "Ready") == ("False", "MissingApplication")
+    assert status_and_reason(restore, "Ready") == ("False", "MissingApplication")
 
 
 async def test_restore_started_by_an_older_version_keeps_its_original_steps(world: World) -> None:
@@ -389,7 +388,7 @@ async def test_restore_started_by_an_older_version_keeps_its_original_steps(worl
     ]
     status = {**restore["status"], "steps": before}
     await world.kube.patch("Restore", world.namespace, "back", {"status": status}, subresource="status")
-    restore = await verified(world, "back")
+    restore = await complete_verify_job(world, "back")
     assert restore["status"]["step"] == "safety-backup"
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
@@ -407,7 +406,7 @@ async def test_workload_scaled_up_during_the_restore_keeps_its_replicas(world: W
 async def test_selector_that_matches_nothing_is_reported_before_any_change(world: World) -> None:
     await set_up_application(world)
     restore = await request_restore(world, applicationSelector={"matchLabels": {"app": "shpo"}})
-    assert condition(restore, "Ready") == ("False", "MissingApplication")
+    assert status_and_reason(restore, "Ready") == ("False", "MissingApplication")
     assert "app=shpo" in restore["status"]["steps"][0]["message"]
     assert await world.jobs("verify") == []
 
@@ -421,7 +420,7 @@ async def test_restore_from_a_schedule_ignores_a_backup_that_finished_after_the_
         backup = await world.reconcile("Backup", name)
         if name == "after":
             restore = await request_restore(world, source={"schedule": {"name": "nightly"}})
-            assert condition(restore, "Ready") == ("False", "BackupInProgress")
+            assert status_and_reason(restore, "Ready") == ("False", "BackupInProgress")
         job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
         result = backup_result(backup["status"]["backupName"])
         assert result.backup is not None

@@ -2,9 +2,9 @@
 
 from matriarch.common.units import quantity
 from matriarch.decide.objects import rfc3339
-from tests.apiserver.backup_world import condition, start_backup, task
+from tests.apiserver.backup_world import start_backup, status_and_reason, task_of
 from tests.apiserver.jobs.schedules import DRILL, start_drill
-from tests.apiserver.recovery_world import physical, source
+from tests.apiserver.recovery_world import create_physical_backup, create_source_cluster
 
 HOUR = 3600
 
@@ -64,7 +64,7 @@ async def test_a_running_drill_outlives_its_default_timeout(world):
     _, _, job = await start_drill(world, drill={"cron": DRILL["cron"]})
     await start_pod(world, job, running())
     _, job = await drill_after(world, 4 * HOUR)
-    assert min(job["spec"]["activeDeadlineSeconds"], task(job).drill.timeout) > 7 * HOUR
+    assert min(job["spec"]["activeDeadlineSeconds"], task_of(job).drill.timeout) > 7 * HOUR
 
 
 async def test_a_drill_keeps_the_timeout_that_the_user_set(world):
@@ -72,7 +72,7 @@ async def test_a_drill_keeps_the_timeout_that_the_user_set(world):
     await start_pod(world, job, running())
     _, later = await drill_after(world, 4 * HOUR)
     assert later["spec"]["activeDeadlineSeconds"] == job["spec"]["activeDeadlineSeconds"]
-    assert task(job).drill.timeout == 4 * HOUR
+    assert task_of(job).drill.timeout == 4 * HOUR
 
 
 async def test_a_drill_that_fits_no_node_names_the_field(world):
@@ -81,7 +81,7 @@ async def test_a_drill_that_fits_no_node_names_the_field(world):
     unscheduled = {"type": "PodScheduled", "status": "False", "message": message}
     await start_pod(world, job, {"phase": "Pending", "conditions": [unscheduled]})
     schedule, _ = await drill_after(world, 1)
-    assert condition(schedule, "Restorable") == ("Unknown", "NoRoom")
+    assert status_and_reason(schedule, "Restorable") == ("Unknown", "NoRoom")
     world.env.ahead[0] += 4 * HOUR
     ended = (await world.reconcile("BackupSchedule", "hourly"))["status"]["lastDrill"]
     assert ended["reason"] == "NoRoom"
@@ -89,8 +89,8 @@ async def test_a_drill_that_fits_no_node_names_the_field(world):
 
 
 async def test_the_memory_of_a_restore_follows_the_number_of_files(world):
-    await source(world)
-    await physical(world, "good", 2, physical={"files": 1_000_000})
+    await create_source_cluster(world)
+    await create_physical_backup(world, "good", 2, physical={"files": 1_000_000})
     await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")

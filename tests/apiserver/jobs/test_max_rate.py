@@ -7,10 +7,9 @@ import pytest
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.job import DEADLINE
 from tests.apiserver import recovery_world as recoveries
-from tests.apiserver.backup_world import World, start_backup
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.restores import source, verified
-from tests.apiserver.jobs.schedules import DRILL, hourly, start_drill
+from tests.apiserver.backup_world import World, start_backup, task_of
+from tests.apiserver.jobs.restores import complete_verify_job, create_cluster_with_backup
+from tests.apiserver.jobs.schedules import DRILL, start_drill, start_hourly_schedule
 
 MIB = 1 << 20
 
@@ -36,7 +35,7 @@ async def test_backup_job_gets_the_rate_limit(world: World, spec: Object, expect
 async def test_scheduled_backup_inherits_the_rate_limit(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    await hourly(world, maxRate="20Mi")
+    await start_hourly_schedule(world, maxRate="20Mi")
     (backup,) = await world.kube.list("Backup", world.namespace)
     assert backup["spec"]["maxRate"] == "20Mi"
     (job,) = await world.jobs("backup")
@@ -51,10 +50,10 @@ async def test_drill_has_its_own_rate_limit(world: World) -> None:
 
 
 async def test_logical_restore_passes_the_rate_limit_to_both_jobs(world: World) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}, "maxRate": "5Mi"}
     await world.make("Restore", "back", spec)
-    await verified(world, "back")
+    await complete_verify_job(world, "back")
     await world.serve("again", ready=1)
     await world.serve_authority("again")
     await world.reconcile("Restore", "back")
@@ -64,14 +63,14 @@ async def test_logical_restore_passes_the_rate_limit_to_both_jobs(world: World) 
 
 
 async def test_physical_restore_job_gets_the_rate_limit(world: World) -> None:
-    await recoveries.source(world)
-    await recoveries.physical(world, "good", 2)
-    created = await world.make("Restore", "back", recoveries.restore_of({"backup": {"name": "good"}}, maxRate="5Mi"))
+    await recoveries.create_source_cluster(world)
+    await recoveries.create_physical_backup(world, "good", 2)
+    created = await world.make("Restore", "back", recoveries.restore_spec({"backup": {"name": "good"}}, maxRate="5Mi"))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.finish(job, recoveries.checked(recoveries.file_of(2)))
+    await world.finish(job, recoveries.verify_result(recoveries.backup_file(2)))
     await world.reconcile("Restore", "back")
-    await recoveries.hold(world, "again", created["metadata"]["uid"])
+    await recoveries.create_restore_hold(world, "again", created["metadata"]["uid"])
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     assert job_limits(job) == (5 * MIB, True)

@@ -7,15 +7,14 @@ from dataclasses import replace
 import pytest
 
 from matriarch.jobs.result import PhysicalResult
-from tests.apiserver.backup_world import World, backup_result, condition, start_backup
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.jobs.backup_sources import members
+from tests.apiserver.backup_world import World, backup_result, start_backup, status_and_reason, task_of
+from tests.apiserver.jobs.backup_sources import create_instances
 
 
 async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is_suspect(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    await members(world)
+    await create_instances(world)
     backup, job = await start_backup(world, "files", method="physical")
     task = task_of(job)
     assert task.server is not None
@@ -29,8 +28,8 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     assert result.backup is not None
     await world.finish(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
     done = await world.reconcile("Backup", "files")
-    assert condition(done, "Complete") == ("True", "Suspect")
-    assert condition(done, "Suspect") == ("True", "PageChecksums")
+    assert status_and_reason(done, "Complete") == ("True", "Suspect")
+    assert status_and_reason(done, "Suspect") == ("True", "PageChecksums")
     assert done["status"]["backupName"] == f"{chosen}abcdef"
     assert done["status"]["physical"] == {
         "startLsn": "0/2000028", "files": 1000, "pages": "suspect", "pagesChecked": 5000, "badPages": 2,
@@ -39,19 +38,19 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     assert "tables" not in done["status"]
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
-    assert condition(cluster, "BackupHealthy") == ("False", "LastBackupSuspect")
+    assert status_and_reason(cluster, "BackupHealthy") == ("False", "LastBackupSuspect")
     assert "lastBackup" not in cluster["status"]["backup"]
     restore = {"source": {"backup": {"name": "files"}}, "target": {"cluster": "copy"}}
     await world.make("Restore", "of-bad-pages", restore)
     refused = await world.reconcile("Restore", "of-bad-pages")
-    assert condition(refused, "Failed") == ("True", "Suspect")
+    assert status_and_reason(refused, "Failed") == ("True", "Suspect")
     assert await world.jobs("verify") == []
 
 
 async def test_incremental_backup_is_requested_and_reports_its_parent(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    await members(world)
+    await create_instances(world)
     backup, job = await start_backup(world, "files", method="physical", incremental={"maxIncrements": 3})
     task = task_of(job)
     assert task.backup is not None
@@ -74,7 +73,7 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
 ) -> None:
     await world.credentials()
     await world.cluster()
-    await members(world, archives=False)
+    await create_instances(world, archives=False)
 
     async def archive_status() -> object:
         cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
@@ -90,7 +89,7 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
 
     await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
     waiting = await world.reconcile("Backup", "files")
-    assert condition(waiting, "Ready") == ("False", "ArchiveBegins")
+    assert status_and_reason(waiting, "Ready") == ("False", "ArchiveBegins")
     archive = await archive_status()
     assert isinstance(archive, dict)
     assert archive["store"] == "offsite"
@@ -104,10 +103,10 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
 async def test_backup_waits_longer_while_pods_lack_the_store_credentials(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    await members(world, archives=False, outdated=True)
+    await create_instances(world, archives=False, outdated=True)
     await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
     world.env.ahead[0] += 61
-    assert condition(await world.reconcile("Backup", "files"), "Ready") == ("False", "ArchiveBegins")
+    assert status_and_reason(await world.reconcile("Backup", "files"), "Ready") == ("False", "ArchiveBegins")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert "archive" not in cluster["status"]["backup"], "no Pod could archive yet"
@@ -130,10 +129,10 @@ async def test_existing_archive_is_recognized_from_the_lease(world: World) -> No
 async def test_read_write_once_pod_volumes_are_rejected_before_a_job_is_created(world: World) -> None:
     await world.credentials()
     await world.cluster()
-    await members(world, mode="ReadWriteOncePod")
+    await create_instances(world, mode="ReadWriteOncePod")
     await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
     failed = await world.reconcile("Backup", "files")
-    assert condition(failed, "Failed") == ("True", "VolumeNotShared")
+    assert status_and_reason(failed, "Failed") == ("True", "VolumeNotShared")
     assert await world.jobs() == []
 
 
@@ -146,7 +145,7 @@ async def test_a_backup_fits_on_a_full_node_unless_a_limit_range_needs_requests(
         world.kubectl.apply({**limits, "metadata": {"name": "limits"}}, namespace=world.namespace)
     await world.credentials()
     await world.cluster()
-    await members(world)
+    await create_instances(world)
     _, job = await start_backup(world, "files", method="physical")
     requests = job["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]
     assert requests == ({"cpu": "100m", "memory": "128Mi"} if rule else {"cpu": "0", "memory": "0"})

@@ -12,27 +12,35 @@ from matriarch.decide.ha.lease import RestoreHold
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from tests.apiserver.backup_world import IMAGE, S3, SHA, ControllerCrash, World, condition, failure
-from tests.apiserver.backup_world import task as task_of
+from tests.apiserver.backup_world import (
+    IMAGE,
+    S3,
+    SHA,
+    ControllerCrash,
+    World,
+    failed_result,
+    status_and_reason,
+    task_of,
+)
 from tests.apiserver.recovery_world import (
     NEW_SYSTEM,
-    checked,
-    file_of,
-    hold,
+    backup_file,
+    create_physical_backup,
+    create_restore_hold,
+    create_source_cluster,
     lease_of,
-    physical,
-    recovered,
-    restore_of,
-    serve,
-    source,
+    mark_recovered_cluster_available,
+    recover_result,
+    restore_spec,
+    verify_result,
 )
 
 
 @pytest.mark.core
 async def test_point_in_time_recovery_step_by_step(world: World) -> None:
-    await source(world)
-    await physical(world, "good", 2)
-    spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": "2026-03-01T03:30:00.5Z"})
+    await create_source_cluster(world)
+    await create_physical_backup(world, "good", 2)
+    spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": "2026-03-01T03:30:00.5Z"})
     spec["target"]["overrides"] = {"instances": 1}
     created = await world.make("Restore", "back", spec)
     uid = created["metadata"]["uid"]
@@ -42,21 +50,21 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
-    assert (task.backup, task.method, task.manifest_sha256) == (file_of(2), "physical", SHA)
+    assert (task.backup, task.method, task.manifest_sha256) == (backup_file(2), "physical", SHA)
     assert task.moment == RecoveryTarget(kind="time", value="2026-03-01T03:30:00.5Z")
     assert job["spec"]["template"]["spec"]["containers"][0]["command"][-1] == "matriarch.recovery.job"
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
 
-    await world.finish(job, checked(file_of(2)))
+    await world.finish(job, verify_result(backup_file(2)))
     restore = await world.reconcile("Restore", "back")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert cluster is not None
     assert cluster["metadata"]["annotations"][names.FILLED_BY] == f"back/{uid}"
     assert "primary" not in cluster["spec"]
-    assert condition(restore, "Ready") == ("False", "WaitingForVolume")
+    assert status_and_reason(restore, "Ready") == ("False", "WaitingForVolume")
     assert await world.jobs("restore") == []
 
-    await hold(world, "again", uid)
+    await create_restore_hold(world, "again", uid)
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     pod = job["spec"]["template"]["spec"]
@@ -66,25 +74,25 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert job["spec"]["suspend"] is False
     recover = task_of(job).recover
     assert recover is not None
-    assert (recover.backup, recover.restore_id, recover.moment.kind) == (file_of(2), uid, "time")
+    assert (recover.backup, recover.restore_id, recover.moment.kind) == (backup_file(2), uid, "time")
     assert (await lease_of(world, "again")).held, "an instance could start on an empty volume"
 
-    await world.finish(job, recovered(file_of(2), "Subscriptions were disabled: shop.s."))
+    await world.finish(job, recover_result(backup_file(2), "Subscriptions were disabled: shop.s."))
     restore = await world.reconcile("Restore", "back")
     state = await lease_of(world, "again")
     assert state.filling == RestoreHold(uid, done=True)
     lease = await world.kube.get("Lease", world.namespace, "again")
     assert lease is not None
     assert lease["metadata"]["annotations"][names.DELETION_POLICY] == "Retain"
-    assert condition(restore, "Ready") == ("False", "WaitingForCluster")
-    await serve(world, "again")
+    assert status_and_reason(restore, "Ready") == ("False", "WaitingForCluster")
+    await mark_recovered_cluster_available(world, "again")
     done = await world.reconcile("Restore", "back")
-    assert condition(done, "Complete") == ("True", "Complete")
+    assert status_and_reason(done, "Complete") == ("True", "Complete")
     status = done["status"]
     (message,) = (c["message"] for c in status["conditions"] if c["type"] == "Complete")
     assert "Subscriptions were disabled: shop.s." in message
     assert status["recovered"]["lastCommit"] in message
-    assert condition(done, "WritesNotRestored") is None
+    assert status_and_reason(done, "WritesNotRestored") is None
     assert status["recovered"] == {
         "lsn": "0/5000148",
         "timeline": 3,
@@ -115,44 +123,44 @@ OTHER_STORE: Object = {"name": "other", "s3": {**S3["s3"], "bucket": "others"}}
 async def test_invalid_restore_is_rejected_before_anything_is_created(
     world: World, backup: Object, spec: Object, reason: str
 ) -> None:
-    await source(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await physical(world, "good", 2, **backup)
-    await world.make("Restore", "back", {**restore_of({"backup": {"name": "good"}}), **spec})
+    await create_source_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
+    await create_physical_backup(world, "good", 2, **backup)
+    await world.make("Restore", "back", {**restore_spec({"backup": {"name": "good"}}), **spec})
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", reason)
+    assert status_and_reason(restore, "Failed") == ("True", reason)
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
 
 
 async def test_restore_from_a_schedule_rejects_a_nonexistent_date(world: World) -> None:
-    await source(world)
-    await physical(world, "nightly-2", 2, schedule="nightly")
-    invalid = restore_of({"schedule": {"name": "nightly"}}, recoveryTarget={"time": "2026-06-31T00:00:00Z"})
+    await create_source_cluster(world)
+    await create_physical_backup(world, "nightly-2", 2, schedule="nightly")
+    invalid = restore_spec({"schedule": {"name": "nightly"}}, recoveryTarget={"time": "2026-06-31T00:00:00Z"})
     await world.make("Restore", "back", invalid)
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "InvalidTarget")
+    assert status_and_reason(restore, "Failed") == ("True", "InvalidTarget")
 
 
 async def test_logical_backup_rejects_a_recovery_target(world: World) -> None:
-    await source(world)
-    await physical(world, "good", 2)
+    await create_source_cluster(world)
+    await create_physical_backup(world, "good", 2)
     await world.make("Backup", "dump", {"cluster": "orders"})
     obj = {"kind": "Backup", "metadata": {"name": "dump", "namespace": world.namespace}}
-    status = {"phase": "Complete", "backupName": file_of(3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
+    status = {"phase": "Complete", "backupName": backup_file(3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
     await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
-    await world.make("Restore", "back", restore_of({"backup": {"name": "dump"}}, recoveryTarget={"to": "latest"}))
-    assert condition(await world.reconcile("Restore", "back"), "Failed") == ("True", "LogicalBackup")
+    await world.make("Restore", "back", restore_spec({"backup": {"name": "dump"}}, recoveryTarget={"to": "latest"}))
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "LogicalBackup")
 
 
 async def test_failed_verification_creates_no_cluster(world: World) -> None:
-    await source(world)
-    await physical(world, "good", 2)
-    await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"lsn": "FF/0"}))
+    await create_source_cluster(world)
+    await create_physical_backup(world, "good", 2)
+    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"lsn": "FF/0"}))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.refuse(job, failure("verify", Reason.TARGET_TOO_LATE, "FF/0 is after the newest archived WAL."))
+    await world.refuse(job, failed_result("verify", Reason.TARGET_TOO_LATE, "FF/0 is after the newest archived WAL."))
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "TargetTooLate")
+    assert status_and_reason(restore, "Failed") == ("True", "TargetTooLate")
     assert "Nothing was changed" in restore["status"]["error"]["message"]
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None
 
@@ -170,27 +178,27 @@ async def test_failed_verification_creates_no_cluster(world: World) -> None:
 async def test_restore_from_a_schedule_selects_the_newest_good_backup_before_the_target(
     world: World, target: Object | None, chosen: int
 ) -> None:
-    await source(world)
+    await create_source_cluster(world)
     for hour in (2, 3, 4):
-        await physical(world, f"nightly-{hour}", hour, schedule="nightly")
-    await physical(world, "nightly-5", 5, schedule="nightly", physical={"pages": "suspect"})
-    await physical(world, "by-hand", 6)
+        await create_physical_backup(world, f"nightly-{hour}", hour, schedule="nightly")
+    await create_physical_backup(world, "nightly-5", 5, schedule="nightly", physical={"pages": "suspect"})
+    await create_physical_backup(world, "by-hand", 6)
     more = {"recoveryTarget": target} if target else {}
-    await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, **more))
+    await world.make("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, **more))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
-    assert task.backup == file_of(chosen)
-    await world.finish(job, checked(file_of(chosen)))
-    await physical(world, "nightly-7", 7, schedule="nightly")  # meanwhile
+    assert task.backup == backup_file(chosen)
+    await world.finish(job, verify_result(backup_file(chosen)))
+    await create_physical_backup(world, "nightly-7", 7, schedule="nightly")  # meanwhile
     restore = await world.reconcile("Restore", "back")
-    await hold(world, "again", restore["metadata"]["uid"])
+    await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     recover = task_of(job).recover
     assert recover is not None
-    assert recover.backup == file_of(chosen)
+    assert recover.backup == backup_file(chosen)
 
 
 @pytest.mark.parametrize(
@@ -206,76 +214,76 @@ async def test_job_selects_the_backup_if_only_the_store_can_locate_the_target(
     world: World, target: Object, chosen: int
 ) -> None:
     """The Job may select any backup in the schedule's store, including one whose Backup object was deleted."""
-    await source(world)
+    await create_source_cluster(world)
     for hour in (2, 3):
-        await physical(world, f"nightly-{hour}", hour, schedule="nightly")
-    await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, recoveryTarget=target))
+        await create_physical_backup(world, f"nightly-{hour}", hour, schedule="nightly")
+    await world.make("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, recoveryTarget=target))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
     assert (task.backup, task.manifest_sha256) == ("latest", None)
-    await world.finish(job, replace(checked(file_of(chosen)), warnings=("It was taken.",)))
-    await physical(world, "nightly-7", 7, schedule="nightly")  # meanwhile
+    await world.finish(job, replace(verify_result(backup_file(chosen)), warnings=("It was taken.",)))
+    await create_physical_backup(world, "nightly-7", 7, schedule="nightly")  # meanwhile
     restore = await world.reconcile("Restore", "back")
-    await hold(world, "again", restore["metadata"]["uid"])
+    await create_restore_hold(world, "again", restore["metadata"]["uid"])
     restore = await world.reconcile("Restore", "back")
-    assert restore["status"]["backupName"] == file_of(chosen)
+    assert restore["status"]["backupName"] == backup_file(chosen)
     assert {s["name"]: s.get("message") for s in restore["status"]["steps"]}["verify"] == "It was taken."
     (job,) = await world.jobs("restore")
     recover = task_of(job).recover
     assert recover is not None
-    assert (recover.backup, recover.manifest_sha256) == (file_of(chosen), SHA)
+    assert (recover.backup, recover.manifest_sha256) == (backup_file(chosen), SHA)
 
 
 @pytest.mark.parametrize(("target", "reason"), [(None, None), ({"to": "latest"}, "LogicalBackup")])
 async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_rejects_a_target(
     world: World, target: Object | None, reason: str | None
 ) -> None:
-    await source(world)
+    await create_source_cluster(world)
     for name in ("nightly-2", "nightly-3"):
-        await physical(world, name, int(name[-1]), schedule="nightly", method="logical")
+        await create_physical_backup(world, name, int(name[-1]), schedule="nightly", method="logical")
     more = {"recoveryTarget": target} if target else {}
-    await world.make("Restore", "back", restore_of({"schedule": {"name": "nightly"}}, **more))
+    await world.make("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, **more))
     restore = await world.reconcile("Restore", "back")
     if reason is not None:
-        assert condition(restore, "Failed") == ("True", reason)
+        assert status_and_reason(restore, "Failed") == ("True", reason)
         return
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
-    assert (task.method, task.backup) == ("logical", file_of(3))
-    await physical(world, "nightly-4", 4, schedule="nightly")  # the schedule was changed meanwhile
+    assert (task.method, task.backup) == ("logical", backup_file(3))
+    await create_physical_backup(world, "nightly-4", 4, schedule="nightly")  # the schedule was changed meanwhile
     await world.reconcile("Restore", "back")
-    await world.finish(job, checked(file_of(3)))
+    await world.finish(job, verify_result(backup_file(3)))
     restore = await world.reconcile("Restore", "back")
     assert [step["name"] for step in restore["status"]["steps"]][2:4] == ["create-cluster", "wait-ready"]
-    assert restore["status"]["backupName"] == file_of(3)
+    assert restore["status"]["backupName"] == backup_file(3)
 
 
 async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World) -> None:
-    await source(world)
-    await physical(world, "good", 2)
-    await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}))
+    await create_source_cluster(world)
+    await create_physical_backup(world, "good", 2)
+    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.finish(job, checked(file_of(2)))
+    await world.finish(job, verify_result(backup_file(2)))
     restore = await world.reconcile("Restore", "back")
-    await hold(world, "again", restore["metadata"]["uid"])
+    await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
     assert len(await world.jobs("restore")) == 1
     await world.kube.delete("DatabaseCluster", world.namespace, "again")
-    assert condition(await world.reconcile("Restore", "back"), "Failed") == ("True", "TargetDeleted")
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "TargetDeleted")
     left = [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]]
     assert left == [], "the Job is still restoring a volume of the deleted cluster"
 
 
 @pytest.mark.parametrize("crash_before", range(24))
 async def test_restore_completes_after_a_controller_crash_before_any_write(world: World, crash_before: int) -> None:
-    await source(world)
-    await physical(world, "good", 2)
+    await create_source_cluster(world)
+    await create_physical_backup(world, "good", 2)
     created = await world.make(
-        "Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"})
+        "Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"})
     )
     world.kube.changes = 0
     world.kube.crash_before = crash_before
@@ -288,17 +296,17 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
             world.forget()
         saved_crash_point = world.kube.crash_before
         world.kube.crash_before = None
-        for purpose, result in (("verify", checked), ("restore", recovered)):
+        for purpose, result in (("verify", verify_result), ("restore", recover_result)):
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
-                    await world.finish(job, result(file_of(2)))
+                    await world.finish(job, result(backup_file(2)))
                     finished.add(purpose)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
             if await world.kube.get("Lease", world.namespace, "again") is None:
-                await hold(world, "again", created["metadata"]["uid"])
+                await create_restore_hold(world, "again", created["metadata"]["uid"])
             elif not (await lease_of(world, "again")).held:
                 assert "restore" in finished, "the cluster was released before its data was restored"
-                await serve(world, "again")
+                await mark_recovered_cluster_available(world, "again")
         world.kube.crash_before = saved_crash_point
     restore = await world.kube.get("Restore", world.namespace, "back")
     assert restore is not None

@@ -29,10 +29,15 @@ from matriarch.kube.client import Object
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.resources import names
 from matriarch.resources.config import KEY
-from tests.apiserver.backup_world import S3, SYSTEM, ControllerCrash, World, condition, failure
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.recovery_world import NEW_SYSTEM, checked, file_of, physical, recovered
-from tests.apiserver.replacing_world import INSTANCES, Orders, apply_gate_config, orders_of
+from tests.apiserver.backup_world import S3, SYSTEM, ControllerCrash, World, failed_result, status_and_reason, task_of
+from tests.apiserver.recovery_world import (
+    NEW_SYSTEM,
+    backup_file,
+    create_physical_backup,
+    recover_result,
+    verify_result,
+)
+from tests.apiserver.replacing_world import INSTANCES, Orders, apply_gate_config, create_orders_cluster
 
 if TYPE_CHECKING:
     from dev.servers.apiserver import ApiServer
@@ -71,7 +76,7 @@ async def complete_safety_backup(world: World, restore: Object) -> Object:
 async def complete(world: World, name: str, hour: int) -> None:
     obj = {"kind": "Backup", "metadata": {"name": name, "namespace": world.namespace}}
     finished = f"2026-03-01T{hour:02}:10:00Z"
-    status = {"phase": "Complete", "backupName": file_of(hour), "store": S3, "finishedAt": finished}
+    status = {"phase": "Complete", "backupName": backup_file(hour), "store": S3, "finishedAt": finished}
     await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
 
 
@@ -80,11 +85,11 @@ def base_of(restore: Object) -> str:
 
 
 async def verified_restore(world: World, **more: Any) -> Object:
-    await physical(world, "good", 2)
+    await create_physical_backup(world, "good", 2)
     await world.make("Restore", "back", in_place(**more))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.finish(job, checked(file_of(2)))
+    await world.finish(job, verify_result(backup_file(2)))
     return await world.reconcile("Restore", "back")
 
 
@@ -101,7 +106,7 @@ async def request_restore(world: World, **more: Any) -> Object:
 
 async def suspended_cluster(world: World, **spec: Any) -> Orders:
     """Return a suspended cluster that has no Pods left and whose restore Job exists."""
-    orders = await orders_of(world, **spec)
+    orders = await create_orders_cluster(world, **spec)
     await complete_safety_backup(world, await request_restore(world))
     assert (await orders.lease()).suspended
     await orders.reconcile(3)
@@ -120,7 +125,7 @@ def same_state_at_later_revision(now: LeaseState, before: LeaseState) -> bool:
 
 
 async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     answers = orders.agents.answers
     answers["orders-2"]["summaries_behind_bytes"] = 5
     answers["orders-3"]["summaries_behind_bytes"] = 1 << 30
@@ -137,7 +142,7 @@ async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -
 
 async def test_the_base_of_the_safety_backup_is_taken_while_clients_are_served(world: World) -> None:
     # A first physical backup would wait for an archive, which the simulated agents never start.
-    orders = await orders_of(world, backup={"stores": [S3], "walArchive": {"enabled": False}})
+    orders = await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"enabled": False}})
     restore = await verified_restore(world)
     assert restore["status"]["step"] == "base-backup"
     assert await world.kube.get("Backup", world.namespace, restore["status"]["safetyBackup"]) is None
@@ -151,7 +156,7 @@ async def test_the_base_of_the_safety_backup_is_taken_while_clients_are_served(w
 
 @pytest.mark.core
 async def test_in_place_restore_step_by_step(world: World) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     before = await orders.lease()
     assert await orders.policies() == KEEP
     restore = await request_restore(world, recoveryTarget={"to": "latest"})
@@ -181,7 +186,7 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     held = await orders.lease()
     assert (held.filling, held.bootstrap) == (RestoreHold(uid, epoch=held.epoch), "orders-1")
     assert same_state_at_later_revision(lease_changes.resumed(held, uid), before), "the old state is needed to resume"
-    assert condition(restore, "Ready") == ("False", "Stopping")
+    assert status_and_reason(restore, "Ready") == ("False", "Stopping")
     await orders.reconcile()
     assert orders.gone == ["orders-1"], "the voters must keep running while the primary stops"
     await ask_for_election(Key("Election", world.namespace, "orders"), world.env)
@@ -213,14 +218,14 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     await orders.reconcile(2)
     assert await orders.pods() == []
 
-    await world.finish(job, recovered(file_of(2)))
+    await world.finish(job, recover_result(backup_file(2)))
     restore = await world.reconcile("Restore", "back")
     assert (await orders.lease()).filling == RestoreHold(uid, done=True, epoch=1)
-    assert condition(restore, "Ready") == ("False", "WaitingForCluster")
+    assert status_and_reason(restore, "Ready") == ("False", "WaitingForCluster")
     assert await orders.policies() == KEEP
     await orders.reconcile()
     assert await orders.pods() == list(INSTANCES)
-    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForCluster")
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForCluster")
 
     await orders.bootstrap(NEW_SYSTEM)
     await orders.start()
@@ -230,7 +235,7 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     assert opening["status"]["step"] == "open-door"
     await orders.reconcile(2)
     done = await world.reconcile("Restore", "back")
-    assert condition(done, "Complete") == ("True", "Complete")
+    assert status_and_reason(done, "Complete") == ("True", "Complete")
     (message,) = (c["message"] for c in done["status"]["conditions"] if c["type"] == "Complete")
     assert f"remain in the folder {world.namespace}/orders-{SYSTEM} of the backup stores" in message
     assert {s["state"] for s in done["status"]["steps"]} == {"done"}
@@ -251,7 +256,7 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
 
 
 async def test_replaced_data_is_reported_until_its_removal_is_confirmed(world: World) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     await orders.answer(kept=("u-1", "u-2"))
     await orders.reconcile()
     kept = await orders.condition("ReplacedDataKept")
@@ -280,9 +285,9 @@ async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> No
     assert held.filling is not None
     before = lease_changes.resumed(held, held.filling.restore)
     (job,) = await world.jobs("restore")
-    await world.refuse(job, failure("recover", Reason.OBJECT_CORRUPT, "Pack 3 is not what it was."))
+    await world.refuse(job, failed_result("recover", Reason.OBJECT_CORRUPT, "Pack 3 is not what it was."))
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "ObjectCorrupt")
+    assert status_and_reason(restore, "Failed") == ("True", "ObjectCorrupt")
     assert "keeps its existing data" in restore["status"]["error"]["message"]
     await orders.reconcile()
     assert same_state_at_later_revision(await orders.lease(), before)
@@ -309,7 +314,7 @@ async def test_deleting_the_restore_resumes_the_cluster(world: World) -> None:
 
 async def test_invalid_spec_does_not_prevent_the_cluster_from_resuming(world: World) -> None:
     """An invalid spec leaves Pods unchanged. Unless the hold is released, their agents never restart PostgreSQL."""
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     await complete_safety_backup(world, await request_restore(world))
     assert (await orders.lease()).suspended
     invalid = {"spec": {"parameters": {"shared_buffers": "a lot"}}}
@@ -326,7 +331,7 @@ async def test_invalid_spec_does_not_prevent_the_cluster_from_resuming(world: Wo
 async def test_deleting_the_restore_after_its_job_succeeded_keeps_the_new_data(world: World) -> None:
     orders = await suspended_cluster(world)
     (job,) = await world.jobs("restore")
-    await world.finish(job, recovered(file_of(2)))
+    await world.finish(job, recover_result(backup_file(2)))
     await world.reconcile("Restore", "back")
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile(3)
@@ -337,11 +342,11 @@ async def test_deleting_the_restore_after_its_job_succeeded_keeps_the_new_data(w
 
 
 async def test_free_space_is_checked_while_the_cluster_is_still_running(world: World) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     await orders.answer(free=200_000_000)  # the backup has 300 million bytes
     before = await orders.lease_object()
     restore = await complete_safety_backup(world, await request_restore(world))
-    assert condition(restore, "Failed") == ("True", "NoRoom")
+    assert status_and_reason(restore, "Failed") == ("True", "NoRoom")
     assert "spec.storage.size" in restore["status"]["error"]["message"]
     assert await orders.lease_object() == before
     await orders.reconcile()
@@ -358,12 +363,12 @@ async def test_free_space_is_checked_while_the_cluster_is_still_running(world: W
 async def test_invalid_restore_is_rejected_before_anything_is_created(
     world: World, cluster: Object, restore: Object, reason: str, message: str
 ) -> None:
-    orders = await orders_of(world, **cluster)
+    orders = await create_orders_cluster(world, **cluster)
     before = await orders.lease_object()
-    await physical(world, "good", 2)
+    await create_physical_backup(world, "good", 2)
     await world.make("Restore", "back", in_place(**restore))
     resource = await world.reconcile("Restore", "back")
-    assert condition(resource, "Failed") == ("True", reason)
+    assert status_and_reason(resource, "Failed") == ("True", reason)
     assert message in resource["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
     assert await orders.lease_object() == before
@@ -371,9 +376,9 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
 
 @pytest.mark.parametrize("recorded", [True, False], ids=["the Backup has the version", "the check finds it"])
 async def test_another_major_version_is_refused(world: World, *, recorded: bool) -> None:
-    orders = await orders_of(world)
+    orders = await create_orders_cluster(world)
     before = await orders.lease_object()
-    await physical(world, "good", 2)
+    await create_physical_backup(world, "good", 2)
     backup = {"kind": "Backup", "metadata": {"name": "good", "namespace": world.namespace}}
     status = (await world.kube.get("Backup", world.namespace, "good"))["status"]
     status = {**status, "postgresVersion": "18.6" if recorded else "unknown"}
@@ -382,10 +387,10 @@ async def test_another_major_version_is_refused(world: World, *, recorded: bool)
     restore = await world.reconcile("Restore", "back")
     if not recorded:
         (job,) = await world.jobs("verify")
-        report = checked(file_of(2))
+        report = verify_result(backup_file(2))
         await world.finish(job, replace(report, backup=replace(report.backup, server_version="18.6")))
         restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "VersionUnsupported")
+    assert status_and_reason(restore, "Failed") == ("True", "VersionUnsupported")
     assert await orders.lease_object() == before
 
 
@@ -394,17 +399,17 @@ async def test_in_place_restore_of_a_replica_cluster_is_rejected(world: World) -
     await world.cluster(replica=host)
     await world.credentials()
     await world.make("Secret", "orders-backup-key", stringData={"key": "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="})
-    await physical(world, "good", 2)
+    await create_physical_backup(world, "good", 2)
     await world.make("Restore", "back", in_place())
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "ReplicaCluster")
+    assert status_and_reason(restore, "Failed") == ("True", "ReplicaCluster")
     assert "primary.example.com" in restore["status"]["error"]["message"]
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
 
 
 async def test_no_store_is_needed_if_the_safety_backup_is_skipped(world: World) -> None:
     """The cluster need not be ready either: the option exists for clusters that can no longer be backed up."""
-    orders = await orders_of(world, backup=None)
+    orders = await create_orders_cluster(world, backup=None)
     orders.agents.answers = {}
     await orders.reconcile()
     available = await orders.condition("Available")
@@ -422,27 +427,27 @@ async def test_no_store_is_needed_if_the_safety_backup_is_skipped(world: World) 
 
 async def test_restore_waits_for_an_incomplete_backup(world: World) -> None:
     """Only a complete Backup is known to be physical, which skipping the safety backup requires."""
-    await orders_of(world)
+    await create_orders_cluster(world)
     await world.make("Backup", "good", {"cluster": "orders", "method": "physical"})
     await world.make("Restore", "back", in_place(inPlace={"skipSafetyBackup": True}))
     await world.make("Restore", "other", {**in_place({"backup": {"name": "none"}}, inPlace={"skipSafetyBackup": True})})
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Ready") == ("False", "BackupNotComplete")
+    assert status_and_reason(restore, "Ready") == ("False", "BackupNotComplete")
 
 
 async def test_logical_backups_replace_nothing_without_a_safety_backup(world: World) -> None:
-    await orders_of(world)
-    await physical(world, "good", 2)
+    await create_orders_cluster(world)
+    await create_physical_backup(world, "good", 2)
     await world.make("Backup", "dump", {"cluster": "orders"})
     await complete(world, "dump", 3)
     spec = in_place({"backup": {"name": "dump"}}, inPlace={"skipSafetyBackup": True})
     await world.make("Restore", "back", spec)
-    assert condition(await world.reconcile("Restore", "back"), "Failed") == ("True", "SafetyBackupNeeded")
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "SafetyBackupNeeded")
 
 
 async def test_verify_job_uses_the_image_of_the_target_cluster(world: World) -> None:
     """The source cluster may use a different image."""
-    await orders_of(world, image="example.com/orders:1")
+    await create_orders_cluster(world, image="example.com/orders:1")
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "image": "example.com/other:1"}
     await world.make("DatabaseCluster", "other", spec)
     await world.make("Backup", "good", {"cluster": "other", "method": "physical"})
@@ -462,7 +467,7 @@ async def test_deleting_a_suspended_cluster_fails_the_restore_and_follows_the_de
     assert held.filling is not None
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Failed") == ("True", "TargetDeleted")
+    assert status_and_reason(restore, "Failed") == ("True", "TargetDeleted")
     assert [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]] == []
     await orders.reconcile(2)
     claims = await world.kube.list("PersistentVolumeClaim", world.namespace, names.selector("orders"))
@@ -484,8 +489,8 @@ async def test_deleting_a_suspended_cluster_fails_the_restore_and_follows_the_de
 @pytest.mark.parametrize("crash_before", range(30))
 async def test_restore_completes_after_a_controller_crash_before_any_write(world: World, crash_before: int) -> None:
     """The crash affects both reconcilers. The data is replaced once, and only by a successful Job."""
-    orders = await orders_of(world)
-    await physical(world, "good", 2)
+    orders = await create_orders_cluster(world)
+    await create_physical_backup(world, "good", 2)
     await world.make("Restore", "back", in_place(recoveryTarget={"to": "latest"}))
     world.kube.changes = 0
     world.kube.crash_before = crash_before
@@ -503,11 +508,11 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
         assert restore is not None
         if (restore.get("status") or {}).get("phase") == "Complete":
             break
-        for purpose, result in (("verify", checked), ("restore", recovered)):
+        for purpose, result in (("verify", verify_result), ("restore", recover_result)):
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
                     assert purpose == "verify" or await orders.pods() == [], "the Job and an instance share a volume"
-                    await world.finish(job, result(file_of(2)))
+                    await world.finish(job, result(backup_file(2)))
                     restored = restored or purpose == "restore"
         for name in (base_of(restore), (restore.get("status") or {}).get("safetyBackup")):
             if name and await world.kube.get("Backup", world.namespace, name) is not None:
@@ -528,8 +533,8 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
 
 
 async def test_command_line_creates_an_in_place_restore(world: World, api_server: ApiServer) -> None:
-    await orders_of(world)
-    await physical(world, "good", 2)
+    await create_orders_cluster(world)
+    await create_physical_backup(world, "good", 2)
     command = "restore orders --from good --in-place --wal-archive --target-time 2026-03-01T04:00:00Z"
     command += f" --skip-safety-backup --yes --no-wait --namespace {world.namespace}"
     process = await asyncio.create_subprocess_exec(

@@ -11,26 +11,33 @@ import pytest
 
 from matriarch.jobs.spec import WalPoint
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import S3, World, condition
-from tests.apiserver.backup_world import task as task_of
-from tests.apiserver.recovery_world import checked, file_of, hold, physical, restore_of
-from tests.apiserver.replacing_world import orders_of
+from tests.apiserver.backup_world import S3, World, status_and_reason, task_of
+from tests.apiserver.recovery_world import (
+    backup_file,
+    create_physical_backup,
+    create_restore_hold,
+    restore_spec,
+    verify_result,
+)
+from tests.apiserver.replacing_world import create_orders_cluster
 
 
 async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(world: World) -> None:
-    orders = await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await physical(world, "good", 2)
+    orders = await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
+    await create_physical_backup(world, "good", 2)
     target_time = world.env.now()
-    spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
+    spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.make("Restore", "back", spec)
     restore = await world.reconcile("Restore", "back")
-    assert condition(restore, "Ready") == ("False", "WaitingForWal")
+    assert status_and_reason(restore, "Ready") == ("False", "WaitingForWal")
     assert await world.jobs("verify") == []
 
     world.env.ahead[0] += 10
-    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
+        "no agent reply"
+    )
     orders.agents.segment = {"at": target_time.timestamp() + 1, "timeline": 2, "lsn": "0/4000000"}
-    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
         "its clock is behind"
     )
     orders.agents.segment = {"at": target_time.timestamp() + 9, "timeline": 2, "lsn": "0/5000000"}
@@ -42,9 +49,9 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
     assert task.written == WalPoint(timeline=2, lsn="0/5000000")
 
     orders.agents.segment = None  # the position is reported once, and reused by the restore Job
-    await world.finish(job, checked(file_of(2)))
+    await world.finish(job, verify_result(backup_file(2)))
     await world.reconcile("Restore", "back")
-    await hold(world, "again", restore["metadata"]["uid"])
+    await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     recover = task_of(job).recover
@@ -53,10 +60,10 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
 
 
 async def test_restore_to_an_older_time_does_not_wait_for_an_unreachable_source(world: World) -> None:
-    await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await physical(world, "good", 2)
+    await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
+    await create_physical_backup(world, "good", 2)
     target_time = world.env.now() - timedelta(minutes=3)
-    spec = restore_of({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
+    spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.make("Restore", "back", spec)
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
@@ -70,10 +77,12 @@ async def test_restore_to_an_older_time_does_not_wait_for_an_unreachable_source(
 )
 async def test_current_wal_is_archived_before_the_restore(world: World, target: Object) -> None:
     """A Restore may directly follow a restore point or a mistake, and the segment could stay open for 45 s."""
-    orders = await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await physical(world, "good", 2)
-    await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget=target))
-    assert condition(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), "no agent reply"
+    orders = await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
+    await create_physical_backup(world, "good", 2)
+    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget=target))
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
+        "no agent reply"
+    )
     assert await world.jobs("verify") == []
     orders.agents.segment = {"at": world.env.now().timestamp(), "timeline": 2, "lsn": "0/5000000"}
     await world.reconcile("Restore", "back")
@@ -84,9 +93,9 @@ async def test_current_wal_is_archived_before_the_restore(world: World, target: 
 
 
 async def test_unreachable_source_does_not_block_a_restore_to_latest(world: World) -> None:
-    await orders_of(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await physical(world, "good", 2)
-    await world.make("Restore", "back", restore_of({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
+    await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
+    await create_physical_backup(world, "good", 2)
+    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
     world.env.ahead[0] += 20
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")

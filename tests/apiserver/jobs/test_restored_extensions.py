@@ -12,12 +12,12 @@ from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.jobs.result import DatabaseResult
 from matriarch.postgres.config.parameters import validate
 from tests.apiserver.backup_world import World, backup_result
-from tests.apiserver.jobs.restores import restored, source
+from tests.apiserver.jobs.restores import create_cluster_with_backup, restore_result
 
 
 @pytest.mark.parametrize("hold", [False, True])
 async def test_a_copy_of_a_deleted_cluster_with_pg_cron(world: World, hold: bool) -> None:
-    await source(world)
+    await create_cluster_with_backup(world)
     file = (await world.reconcile("Backup", "good"))["status"]["backupName"]
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")
     target = {"cluster": "copy", "holdScheduledJobs": hold}
@@ -40,6 +40,6 @@ async def test_a_copy_of_a_deleted_cluster_with_pg_cron(world: World, hold: bool
     note = (await world.reconcile("Restore", "back"))["status"]["scheduledJobs"]
     assert ("will run" in note, "are held" in note) == (not hold, hold)
     (job,) = await world.jobs("restore")
-    await world.finish(job, restored(file))
+    await world.finish(job, restore_result(file))
     conditions = (await world.reconcile("Restore", "back"))["status"]["conditions"]
     assert note in next(c["message"] for c in conditions if c["type"] == "Complete")

@@ -8,7 +8,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
 from matriarch.repository.crypto.passphrase import WEAK
-from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, condition, task
+from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, status_and_reason, task_of
 
 NEAR: Object = S3 | {"name": "near"}
 FAR: Object = {"name": "far", "s3": S3["s3"] | {"bucket": "far-away"}, "encryption": {"keySecret": {"name": "far-key"}}}
@@ -52,7 +52,7 @@ async def test_jobs_mount_the_key_of_their_store_and_the_backup_records_it(world
     assert (near["status"]["keySecret"]["name"], far["status"]["keySecret"]["name"]) == (GENERATED_KEY, "far-key")
     assert "encryption" not in far["status"]["store"], "the key is recorded in keySecret only"
     await cluster_of(world)
-    by_store = {str(task(j).store.s3): keys_of(j) for j in await world.jobs("tend")}
+    by_store = {str(task_of(j).store.s3): keys_of(j) for j in await world.jobs("tend")}
     assert {("far-away" in store, *keys) for store, keys in by_store.items()} == {
         (True, "far-key"),
         (False, GENERATED_KEY),
@@ -89,11 +89,11 @@ async def test_lost_key_blocks_only_its_own_store(world: World) -> None:
     await backed_up(world, "far-1", "far")
     await world.kube.delete("Secret", world.namespace, "far-key")
     await world.make("Backup", "far-2", {"cluster": "orders", "store": "far"})
-    assert condition(await world.reconcile("Backup", "far-2"), "Ready") == ("False", "MissingSecret")
+    assert status_and_reason(await world.reconcile("Backup", "far-2"), "Ready") == ("False", "MissingSecret")
     near, _ = await backed_up(world, "near-1", "near")
     assert near["status"]["phase"] == "Complete"
     cluster = await cluster_of(world)
-    assert condition(cluster, "BackupKeysPresent") == ("False", "KeyGone")
+    assert status_and_reason(cluster, "BackupKeysPresent") == ("False", "KeyGone")
 
 
 async def test_changed_key_applies_only_to_later_backups(world: World) -> None:
@@ -124,7 +124,7 @@ async def test_changed_key_applies_only_to_later_backups(world: World) -> None:
     cluster = await cluster_of(world)
     (far,) = cluster["status"]["backup"]["stores"]
     assert far["otherKeys"] == [{"keyId": backup_key_id(FAR_KEY), "backups": 1}]
-    assert condition(cluster, "BackupKeysPresent") is None, "its Secret is still there"
+    assert status_and_reason(cluster, "BackupKeysPresent") is None, "its Secret is still there"
 
 
 @pytest.mark.parametrize("store_with_generated_key", ["near", "far"])
@@ -138,7 +138,7 @@ async def test_key_is_generated_before_the_first_backup_whichever_store_uses_it(
     stores = [NEAR | {"encryption": mine}, FAR | {"encryption": mine}]
     stores[store_with_generated_key == "far"]["encryption"] = other
     await world.cluster(stores=stores)
-    assert condition(await cluster_of(world), "BackupKeySaved") == ("False", "NotSaved")
+    assert status_and_reason(await cluster_of(world), "BackupKeySaved") == ("False", "NotSaved")
     assert await world.kube.get("Secret", world.namespace, GENERATED_KEY) is not None
 
 
@@ -178,7 +178,7 @@ async def test_passphrase_is_reported_as_weak_and_its_replacement_is_detected(
         await world.finish(job, Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=unopened))
     cluster = await cluster_of(world)
     assert cluster["status"]["backup"]["stores"][0]["otherKeys"]
-    assert condition(cluster, "BackupKeysPresent") == (None if switched else ("False", "KeyReplaced"))
+    assert status_and_reason(cluster, "BackupKeysPresent") == (None if switched else ("False", "KeyReplaced"))
 
 
 def backup_key_id(text: str) -> str:

@@ -13,7 +13,7 @@ from matriarch.decide.objects import parse_time
 from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
 from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest
-from tests.apiserver.backup_world import S3, SHA, ControllerCrash, World, backup_result, condition, task
+from tests.apiserver.backup_world import S3, SHA, ControllerCrash, World, backup_result, status_and_reason, task_of
 
 HOUR = 3600.0
 DAY = 86_400.0
@@ -68,8 +68,8 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     backup = await archived(world, recoveryWindowDays=7)
     cluster, store = await reconcile_store(world)
     (job,) = await world.jobs("tend")
-    assert condition(cluster, "WalExpiry") == ("Unknown", "NotYetRun")
-    job_task = task(job)
+    assert status_and_reason(cluster, "WalExpiry") == ("Unknown", "NotYetRun")
+    job_task = task_of(job)
     assert job_task.tend is not None
     assert (job_task.tend.wal, job_task.tend.window_days, job_task.tend.delete, job_task.tend.sweep) == (
         True,
@@ -85,7 +85,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     assert pod["automountServiceAccountToken"] is False or "serviceAccountName" in pod
     (backup_job,) = await world.jobs("backup")
     assert "s3-delete" not in str(backup_job), "the backup Pod must not get the delete credentials"
-    backup_task = task(backup_job).backup
+    backup_task = task_of(backup_job).backup
     assert backup_task is not None
     assert not backup_task.sweep
 
@@ -95,13 +95,13 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     cluster, store = await reconcile_store(world)
     assert (store["sequence"], store["newestSegment"], store["backups"]) == (1, SEGMENT, 1)
     assert (store["wal"]["goingFiles"], store["wal"]["keptFor"]) == (7, "backup abc")
-    assert condition(cluster, "StoreIntact") == ("True", "Intact")
-    assert condition(cluster, "WalExpiry") == ("True", "Expiring")
+    assert status_and_reason(cluster, "StoreIntact") == ("True", "Intact")
+    assert status_and_reason(cluster, "WalExpiry") == ("True", "Expiring")
     assert len(await world.jobs("tend")) == 1
     world.env.ahead[0] += HOUR + 2
     await reconcile_store(world)
     second = next(j for j in await world.jobs("tend") if j["metadata"]["name"] != job["metadata"]["name"])
-    job_task = task(second)
+    job_task = task_of(second)
     assert job_task.tend is not None
     assert job_task.tend.expected.head == KnownManifest(id="abc", sha256=SHA, sequence=1)
     assert job_task.tend.expected.wal == SEGMENT
@@ -119,12 +119,12 @@ async def test_manual_expiry_deletes_nothing(world: World) -> None:
     await archived(world, expiry="Manual")
     await reconcile_store(world)
     (job,) = await world.jobs("tend")
-    job_task = task(job).tend
+    job_task = task_of(job).tend
     assert job_task is not None
     assert (job_task.wal, job_task.delete) == (True, False)
     await world.finish(job, maintenance_result())
     cluster, _ = await reconcile_store(world)
-    assert condition(cluster, "WalExpiry") == ("True", "ByHand")
+    assert status_and_reason(cluster, "WalExpiry") == ("True", "ByHand")
 
 
 async def test_replaced_key_is_reported_until_all_backups_can_be_decrypted(world: World) -> None:
@@ -134,7 +134,7 @@ async def test_replaced_key_is_reported_until_all_backups_can_be_decrypted(world
     await world.finish(first, maintenance_result(other_keys={"aaaaaaaaaaaaaaaa": 3}))
     cluster, store = await reconcile_store(world)
     assert store["otherKeys"] == [{"keyId": "aaaaaaaaaaaaaaaa", "backups": 3}]
-    assert condition(cluster, "BackupKeysPresent") == ("False", "KeyReplaced")
+    assert status_and_reason(cluster, "BackupKeysPresent") == ("False", "KeyReplaced")
     world.env.ahead[0] += DAY
     await reconcile_store(world)
     await world.finish((await world.jobs("tend"))[-1], maintenance_result())
@@ -158,7 +158,7 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
         maintenance_result(backups=0, head=None, lost=(loss_message,), wal=wal(frozen=loss_message, newest=None)),
     )
     cluster, store = await reconcile_store(world)
-    assert condition(cluster, "StoreIntact") == ("False", "BackupsLost")
+    assert status_and_reason(cluster, "StoreIntact") == ("False", "BackupsLost")
     assert (store["lost"], store["sequence"], store["newestSegment"]) == ([loss_message], 1, SEGMENT)
     message = next(c["message"] for c in cluster["status"]["conditions"] if c["type"] == "StoreIntact")
     assert loss_message in message
@@ -170,7 +170,7 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", annotations)
     await reconcile_store(world)
     third = (await world.jobs("tend"))[-1]
-    job_task = task(third).tend
+    job_task = task_of(third).tend
     assert job_task is not None
     assert (job_task.expected.head, job_task.expected.wal, job_task.expected.backups, job_task.expected.accepted) == (
         None,
@@ -180,7 +180,7 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
     )
     await world.finish(third, maintenance_result(backups=0, head=None, wal=wal(newest=None)))
     cluster, store = await reconcile_store(world)
-    assert condition(cluster, "StoreIntact") == ("True", "Intact")
+    assert status_and_reason(cluster, "StoreIntact") == ("True", "Intact")
     assert "lost" not in store
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 3
@@ -192,7 +192,7 @@ async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(
     gap = GapResult(since="2026-03-01T14:05:00.000Z", until=None, lacking="000000010000000000000007 is missing.")
     await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
     cluster, _ = await reconcile_store(world)
-    assert condition(cluster, "WalContinuous") == ("False", "WalGap")
+    assert status_and_reason(cluster, "WalContinuous") == ("False", "WalGap")
     message = next(c["message"] for c in cluster["status"]["conditions"] if c["type"] == "WalContinuous")
     assert "after 2026-03-01T14:05:00Z cannot be restored" in message
     assert "000000010000000000000007 is missing. Take a physical backup now" in message
@@ -203,7 +203,7 @@ async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(
     gap = replace(gap, until="2026-03-01T15:00:00.000Z")
     await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
     cluster, _ = await reconcile_store(world)
-    assert condition(cluster, "WalContinuous") == ("True", "EarlierGap")
+    assert status_and_reason(cluster, "WalContinuous") == ("True", "EarlierGap")
     world.env.ahead[0] += HOUR + 2
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
@@ -232,7 +232,7 @@ async def test_expiry_that_stays_frozen_for_days_is_reported(world: World) -> No
         await reconcile_store(world)
         await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(frozen="A manifest is damaged.")))
         cluster, store = await reconcile_store(world)
-        assert condition(cluster, "WalExpiry") == (("True", "Waiting") if day < 3 else ("False", "Frozen"))
+        assert status_and_reason(cluster, "WalExpiry") == (("True", "Waiting") if day < 3 else ("False", "Frozen"))
         world.env.ahead[0] += DAY
     since = parse_time(store["wal"]["frozenSince"])
     assert since is not None
@@ -248,11 +248,11 @@ async def test_failed_job_is_retried_with_backoff(world: World) -> None:
         await world.refuse((await world.jobs("tend"))[-1], refused)
         cluster, store = await reconcile_store(world)
         assert (store["failures"], store["error"]) == (failures, refused.message)
-        assert condition(cluster, "StoreIntact") == ("Unknown", "NotChecked")
+        assert status_and_reason(cluster, "StoreIntact") == ("Unknown", "NotChecked")
         await reconcile_store(world)
         assert len(await world.jobs("tend")) == failures
         world.env.ahead[0] += HOUR
-    assert condition(cluster, "WalExpiry") == ("False", "ExpiryFailed")
+    assert status_and_reason(cluster, "WalExpiry") == ("False", "ExpiryFailed")
 
 
 async def test_controller_crash_before_any_write_yields_one_job_per_run(world: World) -> None:

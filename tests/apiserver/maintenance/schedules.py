@@ -15,7 +15,7 @@ async def reconcile(world):
     return await world.kube.get(KIND, world.namespace, "care")
 
 
-async def request(world, words):
+async def request_maintenance(world, words):
     await world.kube.patch(
         KIND, world.namespace, "care", {"metadata": {"annotations": {"matriarch.dev/maintain": words}}}
     )

@@ -9,8 +9,8 @@ from matriarch.common import pki
 from matriarch.jobs.maintenance_spec import CLEANUP_CERTIFICATE, RESULTS_KEY
 from matriarch.jobs.result import Result
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN
-from tests.apiserver.backup_world import condition, task
-from tests.apiserver.maintenance.schedules import KIND, reconcile, request
+from tests.apiserver.backup_world import status_and_reason, task_of
+from tests.apiserver.maintenance.schedules import KIND, reconcile, request_maintenance
 
 ON_REQUEST = {"cluster": "orders", "suspend": True}
 
@@ -30,7 +30,7 @@ async def names(world, kind):
 async def test_a_schedule_that_cannot_run_is_stalled(world, cluster, spec, reason):
     await world.cluster(**cluster)
     await world.make(KIND, "care", {"cluster": "orders", **spec})
-    assert condition(await request(world, "1"), "Stalled") == ("True", reason)
+    assert status_and_reason(await request_maintenance(world, "1"), "Stalled") == ("True", reason)
     assert await world.jobs() == []
 
 
@@ -39,14 +39,14 @@ async def test_a_failed_job_is_reported_and_loses_its_access(world):
     await world.cluster()
     await world.serve_authority("orders")
     await world.make(KIND, "care", {**ON_REQUEST, "cleanup": [{"table": "a$$b", "column": "expires"}]})
-    await request(world, "1 cleanup")
+    await request_maintenance(world, "1 cleanup")
     (job,) = await world.jobs()
-    assert task(job).maintain.cleanups[0].table == "a$$b"
+    assert task_of(job).maintain.cleanups[0].table == "a$$b"
     assert "$" not in json.dumps(job["spec"]["template"]["spec"]["containers"][0]["env"])
     assert await names(world, "Secret") == await names(world, "Role") == {job["metadata"]["name"]}
     await world.refuse(job, Result(ok=False, task="maintain", reason="BadSpec", message="Too old."))
     found = await reconcile(world)
-    assert condition(found, "Maintained") == ("False", "TaskFailed")
+    assert status_and_reason(found, "Maintained") == ("False", "TaskFailed")
     assert await names(world, "Secret") == await names(world, "Role") == await names(world, "RoleBinding") == set()
     assert await reconcile(world) == found  # It neither runs again nor writes.
 
@@ -58,9 +58,9 @@ async def test_the_job_gets_what_a_rule_states_and_a_certificate_for_row_securit
     rule = {"table": "log", "column": "at"}
     stated = {**rule, "olderThanDays": 0, "unit": "seconds", "timeZone": "Asia/Tokyo"}
     await world.make(KIND, "care", {**ON_REQUEST, "cleanup": [rule, stated]})
-    await request(world, "1 cleanup")
+    await request_maintenance(world, "1 cleanup")
     (job,) = await world.jobs()
-    received = [(each.older_than_days, each.unit, each.time_zone) for each in task(job).maintain.cleanups]
+    received = [(each.older_than_days, each.unit, each.time_zone) for each in task_of(job).maintain.cleanups]
     assert received == [(None, None, None), (0, "seconds", "Asia/Tokyo")]
     secret = await world.kube.get("Secret", world.namespace, job["metadata"]["name"])
     certificate = x509.load_pem_x509_certificate(pki.text(secret, CLEANUP_CERTIFICATE).encode())
@@ -71,12 +71,12 @@ async def test_a_restore_stops_the_job_and_its_work_so_far_is_reported(world):
     await world.cluster()
     await world.serve_authority("orders")
     await world.make(KIND, "care", ON_REQUEST)
-    name = (await request(world, "1 cleanup analyze"))["status"]["active"]["job"]
+    name = (await request_maintenance(world, "1 cleanup analyze"))["status"]["active"]["job"]
     saved = json.dumps([{"name": "cleanup", "outcome": "unfinished", "gains": {"rowsDeleted": 7}}])
     await world.kube.patch("ConfigMap", world.namespace, name, {"data": {RESULTS_KEY: saved}})
     await world.make("Restore", "back", {"source": {"backup": {"name": "b"}}, "target": {"cluster": "orders"}})
     await reconcile(world)
-    assert condition(await reconcile(world), "Ready") == ("True", "WaitingForCluster")
+    assert status_and_reason(await reconcile(world), "Ready") == ("True", "WaitingForCluster")
     report = json.loads((await world.kube.get("ConfigMap", world.namespace, name))["data"]["report.json"])
     assert (report["result"], report["gains"], await world.jobs()) == ("Unfinished", {"rowsDeleted": 7}, [])
 
@@ -85,7 +85,7 @@ async def test_old_reports_are_deleted_except_the_latest_of_each_task(world):
     await world.cluster()
     await world.make(KIND, "care", {**ON_REQUEST, "keepReports": 2})
     for words in ("1 documentation", "2 updates", "3 updates", "4 updates"):
-        found = await request(world, words)
+        found = await request_maintenance(world, words)
     reports = found["status"]["reports"]
     assert [report["request"][0] for report in reports] == ["4", "3", "1"]
     assert await names(world, "ConfigMap") == {report["configMap"] for report in reports}

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.apiserver.backup_world import task
-from tests.apiserver.maintenance.schedules import request
+from tests.apiserver.backup_world import task_of
+from tests.apiserver.maintenance.schedules import request_maintenance
 
 
 @pytest.mark.core
@@ -14,9 +14,9 @@ async def test_each_rule_reaches_the_job_with_its_own_options(world):
     rules = [{"table": "event", "column": "createdAt", **options}, {"table": "token", "column": "expires"}]
     spec = {"cluster": "orders", "suspend": True, "cleanup": rules, "batchSize": 7, "maxLagSeconds": 45}
     await world.make("MaintenanceSchedule", "care", spec)
-    await request(world, "1 cleanup old-data")
+    await request_maintenance(world, "1 cleanup old-data")
     (job,) = await world.jobs()
-    maintain = task(job).maintain
+    maintain = task_of(job).maintain
     assert [(r.database, r.schema, r.table, r.column, r.older_than_days, r.task) for r in maintain.cleanups] == [
         ("logs", "archive", "event", "createdAt", 90, "old-data"),
         (None, None, "token", "expires", None, "cleanup"),
@@ -32,6 +32,6 @@ async def test_a_task_that_is_switched_off_does_not_run_with_its_period(world):
     await world.make(
         "MaintenanceSchedule", "care", {"cluster": "orders", "suspend": True, "cleanup": rules, "tasks": tasks}
     )
-    await request(world, "1 daily")
+    await request_maintenance(world, "1 daily")
     (job,) = await world.jobs()
-    assert task(job).maintain.tasks == ("old-data", "analyze")
+    assert task_of(job).maintain.tasks == ("old-data", "analyze")

@@ -7,34 +7,34 @@ import contextlib
 from matriarch.controller.queue import Key
 from matriarch.jobs.migration_spec import HistoryResult, MigrationResult
 from matriarch.jobs.result import Result
-from tests.apiserver.backup_world import ControllerCrash, backup_result, condition, task
-from tests.e2e.operations import application
+from tests.apiserver.backup_world import ControllerCrash, backup_result, status_and_reason, task_of
+from tests.e2e.operations import idle_deployment
 
 IMAGE = {"cluster": "orders", "source": {"image": {"name": "shop:1"}}}
 
 
-def result(pending, failure=None, failed=()):
+def migration_result(pending, failure=None, failed=()):
     history = HistoryResult(applied_count=2 - pending, pending_count=pending, failed=failed)
     report = MigrationResult(source_digest="d1", history=history)
     return Result(ok=not failure, task="migrate", reason=failure or "Completed", message="Done.", migration=report)
 
 
-async def start(world, **spec):
+async def start_migration(world, **spec):
     await world.cluster()
     await world.credentials()
-    await world.make("Deployment", "works", application(2)["spec"], metadata={"labels": {"app": "works"}})
+    await world.make("Deployment", "works", idle_deployment(2)["spec"], metadata={"labels": {"app": "works"}})
     await world.make("Migration", "shop", {**IMAGE, **spec})
 
 
-async def play(world, deploy, check=None, rehearsal=None):
+async def finish_open_jobs(world, deploy, check=None, rehearsal=None):
     """Do what Kubernetes would: finish every open Job, and report the Deployment's Pods as gone."""
     for job in await world.jobs():
         if not job["status"].get("conditions"):
-            spec = task(job)
+            spec = task_of(job)
             if spec.backup is not None:
                 await world.finish(job, backup_result(spec.backup.name))
             elif spec.migrate is not None or spec.rehearse is not None:
-                earlier = (check if spec.migrate else rehearsal) or result(2)
+                earlier = (check if spec.migrate else rehearsal) or migration_result(2)
                 outcome = deploy if spec.migrate and spec.migrate.action == "deploy" else earlier
                 if outcome is not None:
                     await (world.finish if outcome.ok else world.refuse)(job, outcome)
@@ -43,7 +43,7 @@ async def play(world, deploy, check=None, rehearsal=None):
     await world.kube.patch("Deployment", world.namespace, "works", observed, subresource="status")
 
 
-async def drive(world, until, deploy=None, *, crash=False, **results):
+async def reconcile_until(world, until, deploy=None, *, crash=False, **results):
     """Reconcile until the Ready condition has the reason `until`. With `crash`, each controller makes one write."""
     for _ in range(80):
         world.forget()
@@ -55,7 +55,7 @@ async def drive(world, until, deploy=None, *, crash=False, **results):
         world.forget()
         await world.reconcile_backups("orders")
         migration = await world.kube.get("Migration", world.namespace, "shop")
-        if (condition(migration, "Ready") or ("", ""))[1] == until:
+        if (status_and_reason(migration, "Ready") or ("", ""))[1] == until:
             return migration
-        await play(world, deploy, **results)
+        await finish_open_jobs(world, deploy, **results)
     raise AssertionError(migration["status"])

@@ -8,9 +8,9 @@ from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import RECONCILERS
 from tests.apiserver import sqlite_world
-from tests.apiserver.backup_world import backup_result, condition, start_backup
+from tests.apiserver.backup_world import backup_result, start_backup, status_and_reason
 from tests.apiserver.cluster_world import cluster_world
-from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
+from tests.apiserver.migration_resource.driver import IMAGE, migration_result, reconcile_until, start_migration
 from tests.apiserver.topology.scripted import BUCKET, WRITERS, back_up, create, engine, settle
 
 __all__ = ["cluster_world", "engine"]
@@ -28,7 +28,7 @@ async def reconcile(world, kind, name):
 async def test_a_backup_that_arrives_while_hibernation_begins_waits(world, monkeypatch):
     """Hibernation has found the cluster free, but has not written its status yet."""
     await world.credentials()
-    await sqlite_world.create(world)
+    await sqlite_world.create_sqlite_cluster(world)
     await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
     delete = world.kube.delete
     arrivals = []
@@ -42,38 +42,38 @@ async def test_a_backup_that_arrives_while_hibernation_begins_waits(world, monke
     monkeypatch.setattr(world.kube, "delete", delete_slowly)
     await sqlite_world.reconcile(world)
     await asyncio.gather(*arrivals)
-    assert "hibernation" in waits_for(await sqlite_world.get(world, "Backup", "late"))
+    assert "hibernation" in waits_for(await sqlite_world.require_object(world, "Backup", "late"))
 
 
 async def test_sqlite_hibernates_after_its_queued_backup(world):
     await world.credentials()
-    await sqlite_world.create(world)
+    await sqlite_world.create_sqlite_cluster(world)
     await world.make("Backup", "last", {"cluster": "notes"})
     await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
     assert "Backup last" in waits_for(await sqlite_world.reconcile(world))
     backup = await world.reconcile("Backup", "last")
-    assert condition(await sqlite_world.reconcile(world), "Ready") == ("False", "HibernationPending")
+    assert status_and_reason(await sqlite_world.reconcile(world), "Ready") == ("False", "HibernationPending")
     await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", "last")
     cluster = await sqlite_world.reconcile(world)
-    assert (condition(cluster, "Ready"), waits_for(cluster)) == (("False", "Hibernating"), "")
+    assert (status_and_reason(cluster, "Ready"), waits_for(cluster)) == (("False", "Hibernating"), "")
 
 
 async def test_a_backup_waits_for_a_migration_whose_own_backup_passes_it(world):
-    await start(world, applicationSelector={"matchLabels": {"app": "works"}})
-    await drive(world, "StoppingApplication")
+    await start_migration(world, applicationSelector={"matchLabels": {"app": "works"}})
+    await reconcile_until(world, "StoppingApplication")
     await world.make("Backup", "by-hand", {"cluster": "orders"})
-    await drive(world, "Deploying")
+    await reconcile_until(world, "Deploying")
     assert "Migration shop" in waits_for(await world.reconcile("Backup", "by-hand"))
-    await drive(world, "UpToDate", result(0))
+    await reconcile_until(world, "UpToDate", migration_result(0))
     assert (await world.reconcile("Backup", "by-hand"))["status"]["phase"] == "Running"
 
 
 async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
-    await start(world, backup={"enabled": False})
+    await start_migration(world, backup={"enabled": False})
     backup, _ = await start_backup(world, "good")
     report = backup_result(backup["status"]["backupName"], task="verify")
-    await drive(world, "Deploying")
+    await reconcile_until(world, "Deploying")
     await world.reconcile("Migration", "shop")
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
     await world.make("Restore", "back", spec)
@@ -81,12 +81,12 @@ async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
 
     world.env.ahead[0] += 301
     assert (await world.reconcile("Restore", "back"))["status"]["step"] == "verify"
-    assert condition(await world.reconcile("Migration", "shop"), "Ready") == ("False", "Deploying")
+    assert status_and_reason(await world.reconcile("Migration", "shop"), "Ready") == ("False", "Deploying")
     (job,) = await world.jobs("verify")
     await world.finish(job, report)
     await world.reconcile("Restore", "back")
     await reconcile(world, "Migration", "shop")
-    assert condition(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "DatabaseRestored")
+    assert status_and_reason(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "DatabaseRestored")
     assert not [job for job in await world.jobs() if "deploy" in job["metadata"]["name"]]
 
 

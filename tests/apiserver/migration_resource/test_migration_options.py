@@ -3,12 +3,12 @@
 from dataclasses import replace
 
 from matriarch.jobs.migration_spec import MigrationResult
-from tests.apiserver.backup_world import task
-from tests.apiserver.migration_resource.driver import drive, result, start
+from tests.apiserver.backup_world import task_of
+from tests.apiserver.migration_resource.driver import migration_result, reconcile_until, start_migration
 
 
 async def test_every_job_gets_the_options(world):
-    await start(
+    await start_migration(
         world,
         rehearse=True,
         databaseSchema="billing",
@@ -17,8 +17,8 @@ async def test_every_job_gets_the_options(world):
         lockTimeoutSeconds=3,
         statementTimeoutSeconds=40,
     )
-    await drive(world, "UpToDate", result(0))
-    tasks = [step for spec in map(task, await world.jobs()) if (step := spec.migrate or spec.rehearse)]
+    await reconcile_until(world, "UpToDate", migration_result(0))
+    tasks = [step for spec in map(task_of, await world.jobs()) if (step := spec.migrate or spec.rehearse)]
     assert len(tasks) == 3
     for options in (step.options for step in tasks):
         assert (options.schema, options.allow_destructive, options.allow_missing) == ("billing", ("2_drop",), True)
@@ -26,8 +26,10 @@ async def test_every_job_gets_the_options(world):
 
 
 async def test_the_rehearsal_overrules_the_scan_and_passes_on_what_it_verified(world):
-    await start(world, rehearse=True, allowDestructive=["2_drop:item.note"])
-    rehearsal = replace(result(2), migration=MigrationResult(verified_lossless=("2_drop:moved",)))
-    await drive(world, "UpToDate", result(0), check=result(2, "DestructiveMigration"), rehearsal=rehearsal)
-    tasks = {spec.migrate.action: spec.migrate for spec in map(task, await world.jobs()) if spec.migrate}
+    await start_migration(world, rehearse=True, allowDestructive=["2_drop:item.note"])
+    rehearsal = replace(migration_result(2), migration=MigrationResult(verified_lossless=("2_drop:moved",)))
+    await reconcile_until(
+        world, "UpToDate", migration_result(0), check=migration_result(2, "DestructiveMigration"), rehearsal=rehearsal
+    )
+    tasks = {spec.migrate.action: spec.migrate for spec in map(task_of, await world.jobs()) if spec.migrate}
     assert tasks["deploy"].options.allow_destructive == ("2_drop:item.note", "2_drop:moved")

@@ -11,16 +11,16 @@ from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application as workloads
 from matriarch.postgres.temporary_login import TOOL_LOGIN
-from tests.apiserver.backup_world import condition, task
+from tests.apiserver.backup_world import status_and_reason, task_of
 from tests.apiserver.migration_resource.application import RESTORING, replicas
-from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
+from tests.apiserver.migration_resource.driver import IMAGE, migration_result, reconcile_until, start_migration
 
 
 async def test_a_run_survives_a_controller_crash_after_every_write(world):
-    await start(world, rehearse=True, **RESTORING)
-    found = await drive(world, "UpToDate", result(0), crash=True)
+    await start_migration(world, rehearse=True, **RESTORING)
+    found = await reconcile_until(world, "UpToDate", migration_result(0), crash=True)
 
-    tasks = [(job["metadata"]["name"].split("-")[1], task(job)) for job in await world.jobs()]
+    tasks = [(job["metadata"]["name"].split("-")[1], task_of(job)) for job in await world.jobs()]
     assert [name for name, _ in tasks if name != "tend"] == ["backup", "check", "deploy", "rehearse"]
     jobs = dict(tasks)
     assert jobs["backup"].server.prefer == "primary-only"
@@ -30,8 +30,8 @@ async def test_a_run_survives_a_controller_crash_after_every_write(world):
 
 
 async def test_the_application_stays_stopped_until_the_migration_is_deleted(world):
-    await start(world, **RESTORING)
-    await drive(world, "Deploying")
+    await start_migration(world, **RESTORING)
+    await reconcile_until(world, "Deploying")
     await workloads.restart_workloads(world.env, None)  # as in the periodic resync
     assert await replicas(world) == 0
 
@@ -42,9 +42,9 @@ async def test_the_application_stays_stopped_until_the_migration_is_deleted(worl
 
 
 async def test_a_failure_sets_the_metric_and_waits_for_a_retry(world):
-    await start(world, backup={"enabled": False})
-    failed = await drive(world, "LockTimeout", result(1, "LockTimeout"))
-    assert condition(failed, "Stalled") == ("True", "LockTimeout")
+    await start_migration(world, backup={"enabled": False})
+    failed = await reconcile_until(world, "LockTimeout", migration_result(1, "LockTimeout"))
+    assert status_and_reason(failed, "Stalled") == ("True", "LockTimeout")
     gauges = METRICS.migrations[world.namespace, "orders", "shop"]
     assert gauges == {"matriarch_migration_failed": 1, "matriarch_migration_pending": 1}
     assert (await world.reconcile("Migration", "shop"))["status"] == failed["status"]
@@ -52,31 +52,31 @@ async def test_a_failure_sets_the_metric_and_waits_for_a_retry(world):
     await world.kube.patch(
         "Migration", world.namespace, "shop", {"metadata": {"annotations": {"matriarch.dev/retry": "1"}}}
     )
-    assert (await drive(world, "UpToDate", result(0)))["status"]["run"]["number"] == 2
+    assert (await reconcile_until(world, "UpToDate", migration_result(0)))["status"]["run"]["number"] == 2
     assert METRICS.migrations[world.namespace, "orders", "shop"]["matriarch_migration_failed"] == 0
 
 
 async def test_an_edited_config_map_starts_a_run(world):
-    await start(world, source={"configMap": {"name": "files"}}, backup={"enabled": False})
-    await drive(world, "MissingConfigMap")
+    await start_migration(world, source={"configMap": {"name": "files"}}, backup={"enabled": False})
+    await reconcile_until(world, "MissingConfigMap")
     metadata = {"name": "files", "namespace": world.namespace}
     await world.kube.create({"kind": "ConfigMap", "metadata": metadata, "data": {"1_a.sql": ""}})
-    await drive(world, "UpToDate", result(0))
+    await reconcile_until(world, "UpToDate", migration_result(0))
     await world.kube.patch("ConfigMap", world.namespace, "files", {"data": {"2_b.sql": ""}})
-    assert (await drive(world, "Checking"))["status"]["run"]["number"] == 2
+    assert (await reconcile_until(world, "Checking"))["status"]["run"]["number"] == 2
 
 
 async def test_a_second_migration_waits_for_the_first(world):
-    await start(world, backup={"enabled": False})
-    await drive(world, "Deploying")
+    await start_migration(world, backup={"enabled": False})
+    await reconcile_until(world, "Deploying")
     await world.make("Migration", "another", IMAGE)
-    assert condition(await world.reconcile("Migration", "another"), "Ready") == ("False", "AnotherMigration")
+    assert status_and_reason(await world.reconcile("Migration", "another"), "Ready") == ("False", "AnotherMigration")
 
 
 async def test_the_users_command_gets_its_secrets_only_for_the_deploy_and_runs_once(world):
     variable = {"name": "KEY", "value": "copy", "secretKeyRef": {"name": "app-key", "key": "key"}}
-    await start(world, tool="command", command=["echo", "$(HOME)"], env=[variable], rehearse=True)
-    await drive(world, "UpToDate", result(0))
+    await start_migration(world, tool="command", command=["echo", "$(HOME)"], env=[variable], rehearse=True)
+    await reconcile_until(world, "UpToDate", migration_result(0))
 
     jobs = {job["metadata"]["name"].split("-")[1]: job["spec"] for job in await world.jobs()}
     assert [name for name, spec in jobs.items() if "app-key" in str(spec)] == ["deploy"]
@@ -93,19 +93,19 @@ async def test_a_migration_waits_for_the_extensions_of_its_database(world, datab
         status = {"status": {"extensions": {"vector": version}}}
         await world.kube.patch("Database", world.namespace, "app", status, subresource="status")
 
-    await start(world, backup={"enabled": False})
+    await start_migration(world, backup={"enabled": False})
     if not database_first:
-        await drive(world, "Checking")
+        await reconcile_until(world, "Checking")
     for name in ("app", "unrelated"):
         await world.make("Database", name, {"cluster": "orders", "extensions": [{"name": "vector", "version": "0.8"}]})
-    await drive(world, "WaitingForExtensions")
+    await reconcile_until(world, "WaitingForExtensions")
     await install("0.7")
-    assert condition(await world.reconcile("Migration", "shop"), "Ready") == ("False", "WaitingForExtensions")
+    assert status_and_reason(await world.reconcile("Migration", "shop"), "Ready") == ("False", "WaitingForExtensions")
     assert not [job for job in await world.jobs() if "deploy" in job["metadata"]["name"]]
     await install("0.8")
-    await drive(world, "UpToDate", result(0))
+    await reconcile_until(world, "UpToDate", migration_result(0))
     await install("0.7")
-    assert condition(await world.reconcile("Migration", "shop"), "Ready") == ("True", "UpToDate")
+    assert status_and_reason(await world.reconcile("Migration", "shop"), "Ready") == ("True", "UpToDate")
 
 
 async def test_a_migration_waits_for_a_stalled_database_only_until_its_restart(world):
@@ -115,17 +115,17 @@ async def test_a_migration_waits_for_a_stalled_database_only_until_its_restart(w
         status = {"status": {"phase": "Stalled", "observedGeneration": 1, "conditions": conditions}}
         await world.kube.patch("Database", world.namespace, "app", status, subresource="status")
 
-    await start(world, backup={"enabled": False})
+    await start_migration(world, backup={"enabled": False})
     await world.make("Database", "app", {"cluster": "orders", "extensions": [{"name": "typo"}, {"name": "pg_cron"}]})
     await stall("The image has no extension typo. Waiting for the cluster to restart with the library pg_cron.")
-    await drive(world, "WaitingForExtensions")
+    await reconcile_until(world, "WaitingForExtensions")
     await stall("The image has no extension typo.")
-    await drive(world, "UpToDate", result(0))
+    await reconcile_until(world, "UpToDate", migration_result(0))
 
 
 async def test_a_failed_migration_advises_the_annotation_that_resolves_it(world):
-    await start(world, backup={"enabled": False})
-    found = await drive(world, "MigrationFailed", result(1, "MigrationFailed", ("2_prices",)))
+    await start_migration(world, backup={"enabled": False})
+    found = await reconcile_until(world, "MigrationFailed", migration_result(1, "MigrationFailed", ("2_prices",)))
     (message,) = (each["message"] for each in found["status"]["conditions"] if each["type"] == "Stalled")
     assert "matriarch.dev/resolve=rolled-back/2_prices" in message
     assert "matriarch.dev/retry" not in message
@@ -137,10 +137,10 @@ async def test_the_users_command_has_a_login_only_during_the_deploy(world, monke
     connection = mock.AsyncMock(**{"fetchval.return_value": has_policies})
     monkeypatch.setattr(sql, "connect", lambda *_: contextlib.nullcontext(connection))
     variable = {"name": "DIRECT_URL", "secretKeyRef": {"name": "orders-app", "key": "uri"}}
-    await start(world, tool="command", command=["true"], env=[variable], backup={"enabled": False})
+    await start_migration(world, tool="command", command=["true"], env=[variable], backup={"enabled": False})
     metadata = {"name": "orders-app", "namespace": world.namespace}
     await world.kube.create({"kind": "Secret", "metadata": metadata, "stringData": {"username": "app"}})
-    await drive(world, "Deploying")
+    await reconcile_until(world, "Deploying")
     await world.reconcile("Migration", "shop")
 
     (job,) = (job for job in await world.jobs() if "deploy" in job["metadata"]["name"])
@@ -151,6 +151,6 @@ async def test_the_users_command_has_a_login_only_during_the_deploy(world, monke
     source = pod["initContainers"][0]["env"][-1]["valueFrom"]["secretKeyRef"]["name"]
     assert source == (name if has_policies else "orders-app")
 
-    await drive(world, "CommandFailed", result(1, "CommandFailed"))
+    await reconcile_until(world, "CommandFailed", migration_result(1, "CommandFailed"))
     assert await world.kube.get("Secret", world.namespace, name) is None
     assert ["CREATE ROLE" in call.args[0] for call in connection.execute.await_args_list] == [True, False]

@@ -7,9 +7,9 @@ import pytest
 
 from matriarch.common import pki
 from matriarch.controller import sql
-from tests.apiserver.backup_world import condition, task
+from tests.apiserver.backup_world import status_and_reason, task_of
 from tests.apiserver.migration_resource.application import RESTORING
-from tests.apiserver.migration_resource.driver import IMAGE, drive, result, start
+from tests.apiserver.migration_resource.driver import IMAGE, migration_result, reconcile_until, start_migration
 
 
 @pytest.fixture
@@ -28,43 +28,45 @@ async def declare(world):
 
 async def test_the_jobs_and_the_restore_concern_only_the_named_database(world, connection):
     variable = {"name": "DIRECT_URL", "secretKeyRef": {"name": "orders-app", "key": "uri"}}
-    await start(world, database="pr_7", tool="command", command=["true"], env=[variable], rehearse=True, **RESTORING)
-    await drive(world, "WaitingForDatabase")
+    await start_migration(
+        world, database="pr_7", tool="command", command=["true"], env=[variable], rehearse=True, **RESTORING
+    )
+    await reconcile_until(world, "WaitingForDatabase")
     await declare(world)
-    await drive(world, "Deploying")
+    await reconcile_until(world, "Deploying")
     secret = (await world.reconcile("Migration", "shop"))["status"]["job"]
     assert pki.text(await world.kube.get("Secret", world.namespace, secret), "uri").endswith("/pr_7")
     await world.make("Migration", "main", IMAGE)
-    assert condition(await world.reconcile("Migration", "main"), "Ready") == ("False", "AnotherMigration")
+    assert status_and_reason(await world.reconcile("Migration", "main"), "Ready") == ("False", "AnotherMigration")
 
-    await drive(world, "Restoring", result(1, "CommandFailed"))
+    await reconcile_until(world, "Restoring", migration_result(1, "CommandFailed"))
     await world.reconcile("Migration", "shop")
 
     (restore,) = await world.kube.list("Restore", world.namespace)
     assert restore["spec"]["database"] == "pr_7"
-    assert condition(await world.reconcile("Migration", "main"), "Waiting") is not None
+    assert status_and_reason(await world.reconcile("Migration", "main"), "Waiting") is not None
     (job,) = await world.jobs("rehearse")
-    assert (task(job).rehearse.database, task(job).rehearse.role) == ("pr_7", "author")
+    assert (task_of(job).rehearse.database, task_of(job).rehearse.role) == ("pr_7", "author")
     assert "orders-app" not in str(await world.jobs())
     assert await world.kube.get("Secret", world.namespace, secret) is None
     assert ["CREATE ROLE" in call.args[0] for call in connection.execute.await_args_list] == [True, False] * 2
 
 
 async def test_a_database_that_is_created_again_is_migrated_again(world, connection):
-    await start(world, database="pr_7", backup={"enabled": False})
+    await start_migration(world, database="pr_7", backup={"enabled": False})
     await declare(world)
-    await drive(world, "UpToDate", check=result(0))
+    await reconcile_until(world, "UpToDate", check=migration_result(0))
     await world.kube.delete("Database", world.namespace, "preview")
-    await drive(world, "WaitingForDatabase")
+    await reconcile_until(world, "WaitingForDatabase")
     await declare(world)
-    assert (await drive(world, "Checking"))["status"]["run"]["number"] == 2
+    assert (await reconcile_until(world, "Checking"))["status"]["run"]["number"] == 2
 
 
 async def test_an_owner_who_controls_the_server_gets_no_login(world, connection):
     connection.fetchval.return_value = True
-    await start(world, database="pr_7")
+    await start_migration(world, database="pr_7")
     await declare(world)
-    await drive(world, "Refused")
+    await reconcile_until(world, "Refused")
     connection.execute.assert_not_awaited()
 
 
@@ -72,4 +74,4 @@ async def test_sqlite_has_no_other_database(world):
     await world.make("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
     await world.serve("orders")
     await world.make("Migration", "shop", IMAGE | {"database": "app", "backup": {"enabled": False}})
-    assert condition(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "UnsupportedByEngine")
+    assert status_and_reason(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "UnsupportedByEngine")

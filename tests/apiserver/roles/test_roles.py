@@ -16,7 +16,7 @@ from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER, reconcile_clus
 from matriarch.postgres.sql import quote
 from matriarch.resources import secrets
 from matriarch.sql.sessions import SETTINGS
-from tests.apiserver.backup_world import ControllerCrash, condition, events
+from tests.apiserver.backup_world import ControllerCrash, event_reasons, status_and_reason
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 
 __all__ = ["box", "pg_rootfs", "pg_template"]
@@ -50,7 +50,7 @@ class Roles:
         """Run one pass, and return each role's Ready condition."""
         await reconcile_cluster_roles(Key(ROLES_OF_CLUSTER, self.world.namespace, "orders"), self.world.env)
         found = await self.world.kube.list("DatabaseRole", self.world.namespace)
-        return {role["metadata"]["name"]: condition(role, "Ready") for role in found}
+        return {role["metadata"]["name"]: status_and_reason(role, "Ready") for role in found}
 
     async def assert_settled(self):
         """Check that another pass writes to neither Kubernetes nor PostgreSQL."""
@@ -59,7 +59,7 @@ class Roles:
         assert (self.world.kube.changes, await self.server.value(CATALOG_VERSIONS)) == before
 
     async def events(self):
-        return events(await self.world.kube.list("Event", self.world.namespace))
+        return event_reasons(await self.world.kube.list("Event", self.world.namespace))
 
     async def login(self, secret):
         found = await self.get(secret, "Secret")
@@ -271,7 +271,7 @@ async def test_deletion_drops_only_by_policy_and_never_data(roles):
     await roles.create("dropped", grants=[{"privileges": ["CREATE", "SELECT"]}], deletionPolicy="Delete")
     await roles.create("rival", name="kept", deletionPolicy="Delete")
     assert (await roles.reconcile())["rival"] == ("False", "Conflict")
-    assert condition(await roles.get("kept"), "Conflict") == ("True", "Conflict")
+    assert status_and_reason(await roles.get("kept"), "Conflict") == ("True", "Conflict")
     login = await roles.login("kept-credentials")
     await roles.run("dropped-credentials", "CREATE TABLE precious ()")
     for name in ("kept", "dropped", "rival"):

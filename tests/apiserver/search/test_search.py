@@ -16,7 +16,7 @@ from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, Loss
 from matriarch.decide.ha.member import Member
 from matriarch.sql.sessions import SETTINGS
-from tests.apiserver.backup_world import condition, events
+from tests.apiserver.backup_world import event_reasons, status_and_reason
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 
 __all__ = ["box", "pg_rootfs", "pg_template"]
@@ -55,7 +55,7 @@ class Search:
         """Return the reason of Ready, or None if the resource is gone."""
         await reconcile_search_index(Key("SearchIndex", self.world.namespace, "items"), self.world.env)
         found = await self.get()
-        return found and condition(found, "Ready")[1]
+        return found and status_and_reason(found, "Ready")[1]
 
     async def replicas(self):
         return (await self.get("Deployment", "items-search"))["spec"]["replicas"]
@@ -126,7 +126,7 @@ async def test_the_life_of_an_index(search):
     await search.execute("SELECT pg_logical_emit_message(false, '', repeat('x', 70000000), true)")
     for _ in range(2):
         await search.reconcile()
-        assert condition(await search.get(), "SlotDropped") == ("True", "WalCapExceeded")
+        assert status_and_reason(await search.get(), "SlotDropped") == ("True", "WalCapExceeded")
     assert (await search.replicas(), await search.objects()) == (1, (1, 0, 2))
     assert METRICS.search_indexes[world.namespace, "orders", "items"]["matriarch_search_lag_seconds"] >= 60
 
@@ -195,7 +195,7 @@ async def test_deletion_ends_without_the_cluster_and_the_target(search):
     assert (await search.reconcile(), await search.replicas()) == ("DeletingIndex", 1)
     search.world.env.ahead[0] += 130
     assert await search.reconcile() is None
-    assert "IndexNotDeleted" in str(events(await search.world.kube.list("Event", search.world.namespace)))
+    assert "IndexNotDeleted" in str(event_reasons(await search.world.kube.list("Event", search.world.namespace)))
 
 
 async def test_other_kinds_of_clusters_are_refused(search):

@@ -8,8 +8,8 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.resources import sqlite
-from tests.apiserver.backup_world import S3, World, backup_result, condition, start_backup, task
-from tests.apiserver.sqlite_world import create, get, reconcile, start_pod
+from tests.apiserver.backup_world import S3, World, backup_result, start_backup, status_and_reason, task_of
+from tests.apiserver.sqlite_world import create_sqlite_cluster, reconcile, require_object, start_pod
 
 RESTORED = Result(ok=True, task="restore", reason=Reason.COMPLETED, message="Done.")
 FILE = "backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.{}.gz.enc"
@@ -19,13 +19,15 @@ STORE = {"store": {"s3": S3["s3"]}}
 @pytest.fixture(autouse=True)
 async def notes(world: World) -> None:
     await world.credentials()
-    await create(world)
+    await create_sqlite_cluster(world)
 
 
 async def complete(world: World, name: str) -> Object:
     """Finish the Job of a Backup that has begun, and return the Backup."""
     backup = await world.reconcile("Backup", name)
-    await world.finish(await get(world, "Job", backup["status"]["job"]), backup_result(backup["status"]["backupName"]))
+    await world.finish(
+        await require_object(world, "Job", backup["status"]["job"]), backup_result(backup["status"]["backupName"])
+    )
     return await world.reconcile("Backup", name)
 
 
@@ -46,7 +48,7 @@ def claims(job: Object) -> list[str]:
 
 async def test_a_backup_mounts_the_volume_and_records_nothing_of_postgresql(world: World) -> None:
     _, job = await start_backup(world, cluster="notes")
-    assert (task(job).sqlite_file, task(job).server, claims(job)) == (sqlite.DATABASE_PATH, None, ["notes-1"])
+    assert (task_of(job).sqlite_file, task_of(job).server, claims(job)) == (sqlite.DATABASE_PATH, None, ["notes-1"])
     status = (await complete(world, "by-hand"))["status"]
     assert (status["phase"], status["backupName"].endswith(".db.gz.enc")) == ("Complete", True)
     assert not {"lsn", "timeline", "postgresVersion"} & set(status)
@@ -69,16 +71,19 @@ async def test_recovery_point_is_the_start_of_the_newest_backup(world: World, ku
 @pytest.mark.parametrize("option", [{"method": "physical"}, {"format": "directory"}], ids=str)
 async def test_postgresqls_backup_options_are_refused(world: World, option: Object) -> None:
     await world.make("Backup", "by-hand", {"cluster": "notes", **option})
-    assert condition(await world.reconcile("Backup", "by-hand"), "Failed") == ("True", "UnsupportedByEngine")
+    assert status_and_reason(await world.reconcile("Backup", "by-hand"), "Failed") == ("True", "UnsupportedByEngine")
     await world.make("BackupSchedule", "nightly", {"cluster": "notes", "cron": "0 2 * * *", **option})
-    assert condition(await world.reconcile("BackupSchedule", "nightly"), "Stalled") == ("True", "InvalidSchedule")
+    assert status_and_reason(await world.reconcile("BackupSchedule", "nightly"), "Stalled") == (
+        "True",
+        "InvalidSchedule",
+    )
     assert await world.jobs() == []
 
 
 async def test_the_safety_backup_waits_until_no_pod_mounts_the_volume(world: World) -> None:
-    await world.make("Pod", "application", (await get(world, "Pod", "notes-1"))["spec"])
+    await world.make("Pod", "application", (await require_object(world, "Pod", "notes-1"))["spec"])
     await restore(world, STORE, inPlace={"confirm": "notes"})
-    assert condition(await verified(world, FILE.format("db")), "Ready") == ("False", "DatabaseInUse")
+    assert status_and_reason(await verified(world, FILE.format("db")), "Ready") == ("False", "DatabaseInUse")
     assert await world.kube.list("Backup", world.namespace) == []
 
     await world.kube.delete("Pod", world.namespace, "application")
@@ -87,7 +92,7 @@ async def test_the_safety_backup_waits_until_no_pod_mounts_the_volume(world: Wor
     (job,) = await world.jobs("restore")
     assert claims(job) == ["notes-1"]
     await world.finish(job, RESTORED)
-    assert condition(await world.reconcile("Restore", "undo"), "Complete") == ("True", "Complete")
+    assert status_and_reason(await world.reconcile("Restore", "undo"), "Complete") == ("True", "Complete")
     assert "ttlSecondsAfterFinished" in (await world.jobs("restore"))[0]["spec"]
 
 
@@ -96,13 +101,13 @@ async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: 
     await verified(world, FILE.format("db"))
     assert (await reconcile(world, "copy"))["spec"] == {"engine": "sqlite", "storage": {"size": "2Gi"}}
     await start_pod(world, "copy")
-    assert condition(await reconcile(world, "copy"), "Ready") == ("False", "Restoring")
+    assert status_and_reason(await reconcile(world, "copy"), "Ready") == ("False", "Restoring")
     assert await world.kube.get("Secret", world.namespace, "copy-app") is None
 
     await world.reconcile("Restore", "undo")
     await world.finish((await world.jobs("restore"))[0], RESTORED)
     await world.reconcile("Restore", "undo")
-    assert condition(await reconcile(world, "copy"), "Ready") == ("True", "AllInstancesReady")
+    assert status_and_reason(await reconcile(world, "copy"), "Ready") == ("True", "AllInstancesReady")
     assert await world.kube.get("Secret", world.namespace, "copy-app") is not None
 
 
@@ -110,7 +115,7 @@ async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: 
 async def test_a_backup_of_the_other_engine_is_refused(world: World, target: str, extension: str) -> None:
     await world.cluster("orders")
     await restore(world, STORE, target, inPlace={"confirm": target})
-    assert condition(await verified(world, FILE.format(extension)), "Failed") == ("True", "WrongEngine")
+    assert status_and_reason(await verified(world, FILE.format(extension)), "Failed") == ("True", "WrongEngine")
     assert await world.kube.list("Backup", world.namespace) == []
 
 
@@ -118,4 +123,4 @@ async def test_a_recovery_target_of_postgresql_is_refused(world: World) -> None:
     await start_backup(world, cluster="notes")
     await complete(world, "by-hand")
     found = await restore(world, {"backup": {"name": "by-hand"}}, "copy", recoveryTarget={"lsn": "0/3000148"})
-    assert condition(found, "Failed") == ("True", "UnsupportedByEngine")
+    assert status_and_reason(found, "Failed") == ("True", "UnsupportedByEngine")

@@ -14,8 +14,8 @@ from matriarch.backup.sqlite.pod_volume import create_database
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.queue import Key
 from matriarch.kube.errors import Invalid
-from tests.apiserver.backup_world import IMAGE, World, condition
-from tests.apiserver.sqlite_world import SPEC, create, get, reconcile, start_pod
+from tests.apiserver.backup_world import IMAGE, World, status_and_reason
+from tests.apiserver.sqlite_world import SPEC, create_sqlite_cluster, reconcile, require_object, start_pod
 
 PVC = "PersistentVolumeClaim"
 
@@ -23,15 +23,15 @@ PVC = "PersistentVolumeClaim"
 async def test_the_secret_appears_once_the_database_exists(world: World) -> None:
     await world.make("DatabaseCluster", "notes", SPEC)
     cluster = await reconcile(world)
-    assert condition(cluster, "Reconciling") == ("True", "Creating")
+    assert status_and_reason(cluster, "Reconciling") == ("True", "Creating")
     assert cluster_gauges(cluster).gauges["matriarch_cluster_new"] == 1
     assert await world.kube.get("Secret", world.namespace, "notes-app") is None
 
     await start_pod(world)
     cluster = await reconcile(world)
-    assert condition(cluster, "Ready") == ("True", "AllInstancesReady")
+    assert status_and_reason(cluster, "Ready") == ("True", "AllInstancesReady")
     assert (cluster["status"]["primary"], cluster["status"]["readyInstances"]) == ("notes-1", 1)
-    assert "DATABASE_URL" in (await get(world, "Secret", "notes-app"))["data"]
+    assert "DATABASE_URL" in (await require_object(world, "Secret", "notes-app"))["data"]
     assert await world.kube.list("Lease", world.namespace) == []
     changes = world.kube.changes
     await reconcile(world)
@@ -56,33 +56,36 @@ async def test_the_report_of_the_pod_reaches_the_status(world: World, tmp_path: 
             cluster = await reconcile(world)
         finally:
             server.shutdown()
-    assert condition(cluster, "Stalled") == ("True", "DataMissing")
+    assert status_and_reason(cluster, "Stalled") == ("True", "DataMissing")
     assert cluster["status"]["readyInstances"] == 0
 
 
 async def test_the_engine_is_immutable(world: World) -> None:
-    await create(world)
+    await create_sqlite_cluster(world)
     postgresql = {"spec": {"engine": None, "version": "17", "instances": 1}}
     with pytest.raises(Invalid, match=r"spec\.engine"):
         await world.kube.patch("DatabaseCluster", world.namespace, "notes", postgresql)
 
 
 async def test_a_replaced_pod_never_creates_a_database(world: World) -> None:
-    await create(world)
-    assert "--create" in (await get(world, "Pod", "notes-1"))["spec"]["containers"][0]["command"]
+    await create_sqlite_cluster(world)
+    assert "--create" in (await require_object(world, "Pod", "notes-1"))["spec"]["containers"][0]["command"]
     await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"image": "other:1"}})
-    assert condition(await reconcile(world), "Ready") == ("False", "RollingUpdate")
+    assert status_and_reason(await reconcile(world), "Ready") == ("False", "RollingUpdate")
     await reconcile(world)
-    container = (await get(world, "Pod", "notes-1"))["spec"]["containers"][0]
+    container = (await require_object(world, "Pod", "notes-1"))["spec"]["containers"][0]
     assert (container["image"], "--create" in container["command"]) == ("other:1", False)
 
 
 async def test_a_volume_that_cannot_grow_is_reported_and_the_size_can_be_set_back(world: World) -> None:
-    await create(world)
+    await create_sqlite_cluster(world)
     for size, ready in (("2Gi", ("False", "VolumeNotGrown")), ("1Gi", ("True", "AllInstancesReady"))):
         await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"storage": {"size": size}}})
         cluster = await reconcile(world)
-        assert (condition(cluster, "Ready"), condition(cluster, "Available")) == (ready, ("True", "PrimaryServes"))
+        assert (status_and_reason(cluster, "Ready"), status_and_reason(cluster, "Available")) == (
+            ready,
+            ("True", "PrimaryServes"),
+        )
 
 
 async def delete(world: World) -> None:
@@ -91,13 +94,13 @@ async def delete(world: World) -> None:
 
 
 async def test_a_retained_volume_is_adopted_by_sqlite_only(world: World) -> None:
-    identifier = (await create(world))["status"]["systemIdentifier"]
+    identifier = (await create_sqlite_cluster(world))["status"]["systemIdentifier"]
     await delete(world)
     await world.make("DatabaseCluster", "notes", {"version": "17", "instances": 1, "storage": {"size": "1Gi"}})
-    assert condition(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
+    assert status_and_reason(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
     assert await world.kube.get("Pod", world.namespace, "notes-1") is None
     await delete(world)
-    assert (await create(world))["status"]["systemIdentifier"] == identifier
+    assert (await create_sqlite_cluster(world))["status"]["systemIdentifier"] == identifier
 
 
 async def test_sqlite_does_not_adopt_a_volume_of_postgresql(world: World) -> None:
@@ -106,19 +109,19 @@ async def test_sqlite_does_not_adopt_a_volume_of_postgresql(world: World) -> Non
     await start_pod(world)
     await delete(world)
     await world.make("DatabaseCluster", "notes", SPEC | {"deletionPolicy": "Delete"})
-    assert condition(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
+    assert status_and_reason(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
     await delete(world)
-    assert "deletionTimestamp" not in (await get(world, PVC, "notes-1"))["metadata"]
+    assert "deletionTimestamp" not in (await require_object(world, PVC, "notes-1"))["metadata"]
 
 
 @pytest.mark.parametrize("copied", [False, True])
 async def test_the_policy_delete_removes_the_volume_but_not_a_restored_copy(world: World, copied: bool) -> None:
-    await create(world, deletionPolicy="Delete")
+    await create_sqlite_cluster(world, deletionPolicy="Delete")
     if copied:
         other = {"metadata": {"annotations": {"matriarch.dev/deletion-policy-of": "another-uid"}}}
         await world.kube.patch(PVC, world.namespace, "notes-1", other)
     await delete(world)
-    assert ("deletionTimestamp" not in (await get(world, PVC, "notes-1"))["metadata"]) == copied
+    assert ("deletionTimestamp" not in (await require_object(world, PVC, "notes-1"))["metadata"]) == copied
     assert (await world.kube.get("Secret", world.namespace, "notes-app") is not None) == copied
 
 
@@ -127,12 +130,12 @@ async def test_a_foreign_secret_is_left_alone(world: World) -> None:
         {"kind": "Secret", "metadata": {"name": "notes-app", "namespace": world.namespace}}, manager="kubectl"
     )
     await world.make("DatabaseCluster", "notes", SPEC)
-    assert condition(await reconcile(world), "Stalled") == ("True", "NameTaken")
-    assert "data" not in await get(world, "Secret", "notes-app")
+    assert status_and_reason(await reconcile(world), "Stalled") == ("True", "NameTaken")
+    assert "data" not in await require_object(world, "Secret", "notes-app")
 
 
 async def test_a_sqlite_cluster_is_not_the_canary_of_an_image(world: World) -> None:
-    await create(world)
+    await create_sqlite_cluster(world)
     env = world.env
     await env.image_canary.choose_successor(IMAGE, env.now(), env.kube, env.settings)
     assert (

@@ -8,20 +8,20 @@ from matriarch.controller.backup.context import gather
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Invalid
-from tests.apiserver.backup_world import S3, World, condition, task
-from tests.apiserver.recovery_world import checked, file_of, physical, source
+from tests.apiserver.backup_world import S3, World, status_and_reason, task_of
+from tests.apiserver.recovery_world import backup_file, create_physical_backup, create_source_cluster, verify_result
 
 TABLES = {"tables": {"names": ["User"], "intoSchema": "old", "storage": {"size": "5Gi"}}}
 UNDO = {"undo": {"transaction": "771", "confirm": "orders", "skipConflicts": True, "skipTables": ["log"]}}
 ARCHIVE = {"backup": {"stores": [S3], "walArchive": {"enabled": True}}}
-LOGICAL = file_of(2).replace("physical", "sql.gz")
+LOGICAL = backup_file(2).replace("physical", "sql.gz")
 
 
 async def prepare(world: World, **spec: object) -> None:
-    await source(world, **spec)
+    await create_source_cluster(world, **spec)
     await world.serve_authority("orders")
-    await physical(world, "base", 1)
-    await physical(world, "dump", 2, method="logical", backupName=LOGICAL)
+    await create_physical_backup(world, "base", 1)
+    await create_physical_backup(world, "dump", 2, method="logical", backupName=LOGICAL)
 
 
 async def start(world: World, name: str, spec: Object, backup: str = "base") -> Object:
@@ -35,15 +35,15 @@ async def finish(world: World, name: str, purpose: str, result: Result) -> Objec
 
 
 @pytest.mark.parametrize(
-    ("backup", "file"), [pytest.param("base", file_of(1), marks=pytest.mark.core), ("dump", LOGICAL)]
+    ("backup", "file"), [pytest.param("base", backup_file(1), marks=pytest.mark.core), ("dump", LOGICAL)]
 )
 async def test_tables_are_restored_while_the_cluster_works(world: World, backup: str, file: str) -> None:
     await prepare(world)
     await start(world, "users", TABLES, backup)
-    await finish(world, "users", "verify", checked(file))
+    await finish(world, "users", "verify", verify_result(file))
 
     (job,) = await world.jobs("tables")
-    tables = task(job).tables
+    tables = task_of(job).tables
     assert (tables.backup, tables.database, tables.names, tables.into_schema) == (file, "shop", ("User",), "old")
     volumes = {volume["name"]: volume for volume in job["spec"]["template"]["spec"]["volumes"]}
     certificate = volumes["tls"]["secret"]["secretName"]
@@ -63,20 +63,20 @@ async def test_an_undo_holds_retention_and_yields_to_a_restore_in_place(world: W
     await prepare(world, **ARCHIVE)
     await start(world, "undo", UNDO)
     (job,) = await world.jobs("undo")
-    undo = task(job).undo
+    undo = task_of(job).undo
     assert (undo.transaction, undo.apply, undo.skip_conflicts, undo.skip_tables) == (771, True, True, ("log",))
     assert not job["spec"]["suspend"]
     assert (await gather(world.namespace, "orders", world.env)).choosing == "undo"
 
     assert (await start(world, "whole", {"inPlace": {"confirm": "orders"}}))["status"]["phase"] == "Running"
-    assert condition(await world.reconcile("Restore", "undo"), "Failed") == ("True", "AnotherRestore")
+    assert status_and_reason(await world.reconcile("Restore", "undo"), "Failed") == ("True", "AnotherRestore")
 
 
 async def test_an_undo_without_confirmation_only_reads(world: World) -> None:
     await prepare(world, **ARCHIVE)
     options = {"transaction": "771", "since": "2026-03-01T02:00:00Z", "limit": 3, "reportTokenSha256": "a" * 64}
     await start(world, "preview", {"undo": options})
-    undo = task((await world.jobs("undo"))[0]).undo
+    undo = task_of((await world.jobs("undo"))[0]).undo
     assert (undo.apply, undo.limit, undo.report_token_sha256) == (False, 3, "a" * 64)
 
 
@@ -86,9 +86,9 @@ async def test_a_span_reaches_the_job_only_if_it_is_complete(world: World) -> No
     until = "2026-03-01T02:00:00.000002+00:00"
     span = {"all": True, "since": since, "until": until, "tables": ["User"], "confirm": "orders"}
     for number, bad in enumerate(({"all": True}, {"columns": ["a"], "database": "b"}, {**span, "transaction": "7"})):
-        assert condition(await start(world, f"bad-{number}", {"undo": bad}), "Failed") == ("True", "Refused")
+        assert status_and_reason(await start(world, f"bad-{number}", {"undo": bad}), "Failed") == ("True", "Refused")
     await start(world, "span", {"undo": {**span, "columns": ["name"], "deleteInserted": True}})
-    (undo,) = (task(job).undo for job in await world.jobs("undo"))
+    (undo,) = (task_of(job).undo for job in await world.jobs("undo"))
     assert (undo.since, undo.until, undo.database, undo.tables, undo.columns) == (
         since,
         until,
@@ -113,7 +113,7 @@ async def test_refusals_start_no_job(world: World) -> None:
         ({}, "TargetExists"),  # what an older CRD or controller leaves of `tables` and `undo`
     ]
     for number, (spec, reason) in enumerate(cases):
-        assert condition(await start(world, f"case-{number}", spec), "Failed") == ("True", reason), spec
+        assert status_and_reason(await start(world, f"case-{number}", spec), "Failed") == ("True", reason), spec
     with pytest.raises(Invalid):  # and what it leaves of `database`
         await start(world, "pruned", {"inPlace": {"confirm": "orders/shop"}})
     assert await world.jobs("verify") == await world.jobs("undo") == []
@@ -122,15 +122,15 @@ async def test_refusals_start_no_job(world: World) -> None:
 async def test_a_mistyped_database_fails_before_clients_are_disconnected(world: World) -> None:
     await prepare(world)
     await start(world, "one", {"database": "shpo", "inPlace": {"confirm": "orders/shpo"}}, "dump")
-    failed = await finish(world, "one", "verify", checked(LOGICAL))
-    assert (failed["status"]["step"], condition(failed, "Failed")) == ("verify", ("True", "BadSpec"))
+    failed = await finish(world, "one", "verify", verify_result(LOGICAL))
+    assert (failed["status"]["step"], status_and_reason(failed, "Failed")) == ("verify", ("True", "BadSpec"))
 
 
 async def test_the_job_loads_only_the_selected_database(world: World) -> None:
     await prepare(world)
     await start(world, "one", {"database": "shop", "target": {"cluster": "copy"}}, "dump")
-    await finish(world, "one", "verify", checked(LOGICAL))
+    await finish(world, "one", "verify", verify_result(LOGICAL))
     await world.serve("copy")
     await world.serve_authority("copy")
     await world.reconcile("Restore", "one")
-    assert task((await world.jobs("restore"))[0]).restore.databases == ("shop",)
+    assert task_of((await world.jobs("restore"))[0]).restore.databases == ("shop",)

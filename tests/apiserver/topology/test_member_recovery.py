@@ -12,9 +12,9 @@ from matriarch.controller.topology.recovery import periodic, points
 from matriarch.kube.errors import Invalid
 from matriarch.resources import names
 from matriarch.topology import restore_points
-from tests.apiserver.backup_world import KEY_TEXT, S3, backup_result, task, world
+from tests.apiserver.backup_world import KEY_TEXT, S3, backup_result, task_of, world
 from tests.apiserver.cluster_world import SPEC, ClusterWorld
-from tests.apiserver.recovery_world import file_of
+from tests.apiserver.recovery_world import backup_file
 from tests.apiserver.topology.scripted import DONE, SHARDED, back_up, engine, settle
 from tests.unit.support.member_folders import SHARDS, MemberFolders, minutes_ago, position
 from tests.unit.support.stored_backups import SYSTEM
@@ -99,7 +99,7 @@ async def advance(world, store, name):
         await reconcile(world, "Restore", name)
         for job in await world.jobs("locate"):
             if "conditions" not in job["status"]:
-                await world.finish(job, store.run(task(job).locate))
+                await world.finish(job, store.run(task_of(job).locate))
     conditions = (await world.kube.get("Restore", world.namespace, name))["status"]["conditions"]
     return next(c["reason"] for c in conditions if c["type"] == "Ready")
 
@@ -108,7 +108,7 @@ async def pass_checks(world, *restores):
     for name in restores:
         await reconcile(world, "Restore", name, 3)
         (job,) = (job for job in await world.jobs("verify") if "conditions" not in job["status"])
-        await world.finish(job, backup_result(file_of(2), task="verify"))
+        await world.finish(job, backup_result(backup_file(2), task="verify"))
         await reconcile(world, "Restore", name, 2)
 
 

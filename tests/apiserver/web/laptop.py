@@ -23,7 +23,7 @@ from dev.host import PROJECT
 from dev.servers.apiserver import ApiServer
 from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT
 from tests.apiserver.backup_world import World
-from tests.apiserver.web.routes import MockMonitor, bind, instances, monitor_tls
+from tests.apiserver.web.routes import MockMonitor, bind_role, instance_statuses, monitor_tls
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,9 @@ class Laptop:
         assert (process.returncode, b"Traceback" in errors) == (0, False), errors
 
     async def allow_proxy(self, account: str) -> None:
-        await bind(self.world, {"name": account, "namespace": self.world.namespace}, "Role", "database-monitor-reader")
+        await bind_role(
+            self.world, {"name": account, "namespace": self.world.namespace}, "Role", "database-monitor-reader"
+        )
 
 
 async def own_address() -> str:
@@ -113,7 +115,7 @@ async def laptop(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncIt
     for kind, name, status in (
         ("Pod", "orders-1", {"podIP": address, "podIPs": [{"ip": address}]}),
         # Without an address, the monitor is reachable only through the API server.
-        ("DatabaseCluster", "orders", {"primary": "orders-1", "instanceStatuses": instances("")}),
+        ("DatabaseCluster", "orders", {"primary": "orders-1", "instanceStatuses": instance_statuses("")}),
     ):
         await world.kube.patch(kind, world.namespace, name, {"status": status}, subresource="status")
     mock.router.add_get("/{path:.*}", monitor.handle)

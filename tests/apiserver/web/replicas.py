@@ -62,7 +62,7 @@ class Replicas:
             return Answer(answer.status, await answer.json(), answer.headers)
 
 
-def kubeconfig(server: ApiServer, kubectl: Kubectl, namespace: str, account: str, path: Path) -> Path:
+def write_kubeconfig(server: ApiServer, kubectl: Kubectl, namespace: str, account: str, path: Path) -> Path:
     """Write a kubeconfig with what a Pod would have mounted: a token, the CA and the namespace."""
     token = kubectl.run("create", "token", account, "-n", namespace).strip()
     cluster = {"server": server.url, "certificate-authority": str(server.folder / "pki" / "ca.crt")}
@@ -77,7 +77,7 @@ def kubeconfig(server: ApiServer, kubectl: Kubectl, namespace: str, account: str
 
 
 @contextmanager
-def process(config: Path, log: Path, port: int, **env: str) -> Iterator[subprocess.Popen[bytes]]:
+def web_process(config: Path, log: Path, port: int, **env: str) -> Iterator[subprocess.Popen[bytes]]:
     environment = {**os.environ, "KUBECONFIG": str(config), "MATRIARCH_LISTEN": str(port), **env}
     environment["PYTHONPATH"] = str(PROJECT / "operator")
     with log.open("ab") as output:
@@ -100,10 +100,10 @@ def web(api_server: ApiServer, kubectl: Kubectl, tmp_path_factory: pytest.TempPa
     )
     ours = "app.kubernetes.io/component=web"
     kubectl.run("apply", "--server-side", "--force-conflicts", "-l", ours, "-f", "-", stdin=rendered.stdout)
-    config = kubeconfig(api_server, kubectl, HOME, "matriarch-web", folder / "kubeconfig")
+    config = write_kubeconfig(api_server, kubectl, HOME, "matriarch-web", folder / "kubeconfig")
     log = folder / "log"
     ports = (free_port("127.0.0.1"), free_port("127.0.0.1"))
-    with process(config, log, ports[0]), process(config, log, ports[1]):
+    with web_process(config, log, ports[0]), web_process(config, log, ports[1]):
         wait(
             "two that serve",
             lambda: log.read_text().count("serving on port") == 2 or None,
@@ -114,7 +114,7 @@ def web(api_server: ApiServer, kubectl: Kubectl, tmp_path_factory: pytest.TempPa
         yield Replicas(ports, log, found["data"]["ca.crt"])
 
 
-async def complete(world: World, name: str, file: str) -> Object:
+async def create_completed_backup(world: World, name: str, file: str) -> Object:
     """A Backup that has succeeded."""
     await world.make("Backup", name, {"cluster": "orders"})
     status = {
@@ -128,11 +128,11 @@ async def complete(world: World, name: str, file: str) -> Object:
     return await world.kube.apply_status(obj, manager="test")
 
 
-def ago(seconds: float) -> str:
+def seconds_ago(seconds: float) -> str:
     return f"{datetime.now(UTC) - timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%S.%f}Z"
 
 
 async def write_lease(world: World, holder: str, epoch: int) -> None:
     state = LeaseState(epoch, Member(holder, "a" * 16), "orders-1")
     place = {"cluster": "orders", "namespace": world.namespace, "labels": names.labels("orders")}
-    await world.kube.create(to_manifest(state, **place, renew_time=ago(0), resource_version=""))
+    await world.kube.create(to_manifest(state, **place, renew_time=seconds_ago(0), resource_version=""))

@@ -29,7 +29,7 @@ from matriarch.web.api import application
 from matriarch.web.kubernetes.backend import Kubernetes
 from matriarch.web.kubernetes.monitors import Monitors
 from tests.apiserver.backup_world import World
-from tests.apiserver.web.replicas import complete, kubeconfig
+from tests.apiserver.web.replicas import create_completed_backup, write_kubeconfig
 
 SAMPLE_ROLES = (PROJECT / "manifests/samples/api-roles.yaml").read_text()
 ROLES = {
@@ -90,12 +90,12 @@ class Api:
         await self.world.kube.patch("DatabaseCluster", self.world.namespace, "orders", patch, subresource="status")
 
 
-def instances(address: str = "127.0.0.1") -> list[Object]:
+def instance_statuses(address: str = "127.0.0.1") -> list[Object]:
     common = {"state": "running", "ready": True, "voter": True, "address": address}
     return [{"name": f"orders-{n}", "role": "primary" if n == 1 else "replica", **common} for n in (1, 2, 3)]
 
 
-async def bind(world: World, account: Object, kind: str, role: str) -> None:
+async def bind_role(world: World, account: Object, kind: str, role: str) -> None:
     """Bind a Role or a ClusterRole, and wait until the API server has noticed."""
     name = f"{account['namespace']}-{account['name']}-{role}"
     metadata = {"name": name} | ({"namespace": account["namespace"]} if kind == "Role" else {})
@@ -132,7 +132,7 @@ async def make_callers(world: World) -> dict[str, str]:
         account = {"name": name, "namespace": other if name == "outsider" else world.namespace}
         await world.kube.create({"kind": "ServiceAccount", "metadata": account})
         for role in roles:
-            await bind(world, account, "Role", f"database-{role}")
+            await bind_role(world, account, "Role", f"database-{role}")
         tokens[name] = world.kubectl.run("create", "token", name, "-n", account["namespace"]).strip()
     return tokens
 
@@ -155,7 +155,7 @@ async def api(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncItera
     tokens = await make_callers(world)
     monitor = MockMonitor()
     await world.cluster()
-    await complete(world, "nightly", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
+    await create_completed_backup(world, "nightly", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     await world.make("Restore", "nightly", {"source": {"backup": {"name": "nightly"}}, "target": {"cluster": "old"}})
     await world.kube.patch(
         "DatabaseCluster", world.namespace, "orders", {"metadata": {"annotations": {names.SYNC: "orders-3@1"}}}
@@ -166,11 +166,11 @@ async def api(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncItera
     secure = TestServer(mock)
     await plain.start_server()
     await secure.start_server(ssl=await monitor_tls(world, tmp_path))
-    own = connection(kubeconfig(api_server, world.kubectl, world.namespace, "default", tmp_path / "kubeconfig"))
+    own = connection(write_kubeconfig(api_server, world.kubectl, world.namespace, "default", tmp_path / "kubeconfig"))
     monitors = Monitors(allow_loopback=True, metrics_port=plain.port or 0, queries_port=secure.port or 0)
     async with plain, secure, TestClient(TestServer(application(Kubernetes(own, monitors).backend_for))) as client:
         api = Api(client, world, tokens, monitor)
         true = {"status": "True", "reason": "Fine", "lastTransitionTime": "2026-03-01T02:00:00Z"}
         conditions = [{"type": kind, **true} for kind in ("Ready", "Available", "BackupHealthy")]
-        await api.set_status(primary="orders-1", instanceStatuses=instances(), conditions=conditions)
+        await api.set_status(primary="orders-1", instanceStatuses=instance_statuses(), conditions=conditions)
         yield api

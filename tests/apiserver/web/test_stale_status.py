@@ -13,7 +13,7 @@ from dev.servers.apiserver import ApiServer
 from matriarch.cli.terminal import Exit
 from matriarch.kube.lease import LOCK, WATCHES_LABEL
 from tests.apiserver.backup_world import World
-from tests.apiserver.web.replicas import ago, write_lease
+from tests.apiserver.web.replicas import seconds_ago, write_lease
 from tests.apiserver.web.routes import Api, api
 
 __all__ = ["api"]
@@ -37,7 +37,9 @@ async def test_the_primary_comes_from_the_lease_if_the_caller_may_read_it(
 
     monkeypatch.setenv("PYTHONPATH", str(PROJECT / "operator"))
     monkeypatch.setenv("KUBECONFIG", str(api_server.kubeconfig))
-    healthy = [{"type": t, "status": "True", "reason": t, "lastTransitionTime": ago(0)} for t in ("Ready", "Available")]
+    healthy = [
+        {"type": t, "status": "True", "reason": t, "lastTransitionTime": seconds_ago(0)} for t in ("Ready", "Available")
+    ]
     await api.set_status(phase="Ready", leadership={"epoch": 1, "holder": "orders-1"}, conditions=healthy)
     assert (await run("status", "orders"))[0] == 0
     await write_lease(world, "orders-3", 14)
@@ -60,13 +62,13 @@ async def test_the_primary_comes_from_the_lease_if_the_caller_may_read_it(
 
 
 async def test_the_status_is_stale_while_no_operator_is_active(api: Api, world: World) -> None:
-    await api.set_status(phase="Ready", reportedAt=ago(600))
+    await api.set_status(phase="Ready", reportedAt=seconds_ago(600))
     metadata = {"name": LOCK, "namespace": world.namespace, "labels": {WATCHES_LABEL: world.namespace}}
     for holder, renewed, phase in [
-        ("one", ago(25), "Ready"),
-        ("one", ago(60), "StatusStale"),
-        ("", ago(0), "Ready"),
-        ("", ago(25), "StatusStale"),
+        ("one", seconds_ago(25), "Ready"),
+        ("one", seconds_ago(60), "StatusStale"),
+        ("", seconds_ago(0), "Ready"),
+        ("", seconds_ago(25), "StatusStale"),
         ("one", "9999-12-31T23:59:59.000000Z", "Ready"),
     ]:
         spec = {"holderIdentity": holder, "leaseDurationSeconds": 45, "renewTime": renewed}

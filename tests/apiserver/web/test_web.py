@@ -18,7 +18,7 @@ from matriarch.common.errors import Refused
 from matriarch.kube.client import Object
 from matriarch.kube.config import connection
 from tests.apiserver.backup_world import World
-from tests.apiserver.web.replicas import HOME, Replicas, complete, web
+from tests.apiserver.web.replicas import HOME, Replicas, create_completed_backup, web
 
 __all__ = ["web"]
 
@@ -101,7 +101,7 @@ async def test_requests_use_the_permissions_of_the_caller(world: World, web: Rep
 
 async def test_backups_are_listed_and_their_health_is_reported(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
-    await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
+    await create_completed_backup(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     found = await web.ask("GET", f"{BACKUPS}?action=list", callers.editor)
     assert (found.status, found.body["total"]) == (200, 1)
     assert found.body["backups"][0]["backupId"] == "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc"
@@ -139,8 +139,8 @@ async def test_in_place_restore_resolves_the_backup_id_and_sets_the_application_
     world: World, web: Replicas, callers: Callers
 ) -> None:
     await world.cluster()
-    await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
-    await complete(world, "nightly-2", "backup-2024-01-15T12:40:00.000Z-k3aaaaaaaa.sql.gz.enc")
+    await create_completed_backup(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
+    await create_completed_backup(world, "nightly-2", "backup-2024-01-15T12:40:00.000Z-k3aaaaaaaa.sql.gz.enc")
     created = await web.ask(
         "POST", BACKUPS, callers.editor,
         {"action": "restore", "backupId": "backup-2024-01-15-123456", "application": {"app": "shop"}},
@@ -167,7 +167,7 @@ async def test_in_place_restore_resolves_the_backup_id_and_sets_the_application_
 
 async def test_a_restore_into_a_new_cluster(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
-    await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
+    await create_completed_backup(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     request: Object = {"action": "restore", "backupId": "k3vq7m2xw4", "target": "copy", "overrides": {"instances": 1}}
     created = await web.ask("POST", BACKUPS, callers.editor, request)
     assert (created.status, created.body["cluster"], created.body["inPlace"]) == (202, "copy", False)
@@ -183,12 +183,12 @@ async def test_a_restore_into_a_new_cluster(world: World, web: Replicas, callers
 
 async def test_a_repeated_request_makes_no_second_restore(world: World, web: Replicas, callers: Callers) -> None:
     await world.cluster()
-    await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
+    await create_completed_backup(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     request = {"action": "restore", "backupId": "latest"}
     both = await asyncio.gather(
         *(web.ask("POST", BACKUPS, callers.editor, request, port=port, Idempotency_Key="monday") for port in (0, 1))
     )
-    await complete(world, "nightly-2", "backup-2024-01-16T12:34:56.789Z-zzzzzzzzzz.sql.gz.enc")
+    await create_completed_backup(world, "nightly-2", "backup-2024-01-16T12:34:56.789Z-zzzzzzzzzz.sql.gz.enc")
     await world.cluster("copy")  # as after a restore into a new cluster: the cluster is now ambiguous
     later = await web.ask("POST", BACKUPS, callers.editor, request, Idempotency_Key="monday")
     assert [a.status for a in (*both, later)] == [202] * 3
@@ -248,7 +248,7 @@ async def test_the_log_has_the_request_and_not_the_token(world: World, web: Repl
 
 async def test_command_line_accepts_the_same_backup_ids(world: World, api_server: ApiServer) -> None:
     await world.cluster()
-    await complete(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
+    await create_completed_backup(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     arguments = (
         "restore",
         "orders",

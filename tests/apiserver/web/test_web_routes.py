@@ -18,7 +18,17 @@ from matriarch.postgres.monitoring import TOKEN_HEADER
 from matriarch.resources import names
 from matriarch.web.kubernetes.monitors import MAX_RESPONSE
 from matriarch.web.routes import ACTIVITY, BACKUPS, REPLICATION
-from tests.apiserver.web.routes import INSIGHTS, PATH_VALUES, QUERY, REPORT, ROLES, Api, api, bind, instances
+from tests.apiserver.web.routes import (
+    INSIGHTS,
+    PATH_VALUES,
+    QUERY,
+    REPORT,
+    ROLES,
+    Api,
+    api,
+    bind_role,
+    instance_statuses,
+)
 from tests.web.support import fuzz
 
 __all__ = ["api"]
@@ -107,7 +117,7 @@ async def test_cluster_list_and_events_are_scoped_to_the_caller(api: Api) -> Non
     assert await fleet("viewer") == (False, ["orders"])
     assert await fleet("outsider") == (False, [])
     assert await api.refusal("nobody", "/api/clusters") == (403, "Forbidden")
-    await bind(world, {"name": "nobody", "namespace": world.namespace}, "ClusterRole", "cluster-admin")
+    await bind_role(world, {"name": "nobody", "namespace": world.namespace}, "ClusterRole", "cluster-admin")
     assert await fleet("nobody") == (True, ["orders"])
 
     await world.make("Backup", "orders-copy-1", {"cluster": "orders-copy"})
@@ -155,7 +165,7 @@ async def test_only_a_valid_monitor_response_is_forwarded(api: Api) -> None:
     other = pki.create_ca("other", "other", datetime.now(UTC)).certificate
     await api.world.kube.patch("Secret", api.world.namespace, "orders-insights", {"stringData": {"ca.crt": other}})
     assert await api.refusal("reader", INSIGHTS) == (502, "MonitorUnavailable")
-    await api.set_status(instanceStatuses=instances("localhost"))
+    await api.set_status(instanceStatuses=instance_statuses("localhost"))
     assert await api.refusal("viewer", INSIGHTS) == (502, "NoPrimary")
     assert api.monitor.requests == []
 

@@ -14,7 +14,7 @@ from matriarch.jobs.comparison_spec import Comparison, Finding
 from matriarch.jobs.result import Result
 from matriarch.resources.names import COMPARE, REPAIR
 from matriarch.topology.engine import Operation
-from tests.apiserver.backup_world import World, task
+from tests.apiserver.backup_world import World, task_of
 from tests.apiserver.cluster_world import ControllerCrash, cluster_world
 from tests.apiserver.topology.scripted import engine, settle
 
@@ -57,7 +57,7 @@ async def finish_job(world, name, comparison):
     job = await world.get("Job", name)
     result = Result(ok=True, task="compare", reason="Compared", message="Done.", comparison=comparison)
     await World(world.kube, world.env, world.namespace, None).finish(job, result)
-    return task(job).compare
+    return task_of(job).compare
 
 
 async def end_backup(world, name, phase):

@@ -18,7 +18,7 @@ from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters.ownership import own_namespace
 from dev.host import DevError
 from dev.servers import s3
-from tests.e2e.aged import TIMEOUT, age, recycle_wal
+from tests.e2e.aged import TIMEOUT, age_cluster, recycle_wal
 from tests.e2e.bootstrap.lost_namespace import core_object
 from tests.e2e.inside import PSQL, VOLUME, PodShell, condition_of, wait_condition
 
@@ -55,7 +55,7 @@ def shop(kubectl, operator, store):
     cluster = Cluster(kubectl, namespace, "shop")
     backup = {"stores": [s3_store("offsite", BUCKET, store.endpoint, "s3")], "walArchive": {"store": "offsite"}}
     cluster.apply(size="4Gi", backup=backup, parameters={"wal_keep_size": "48MB"})
-    age(cluster, store)
+    age_cluster(cluster, store)
     cluster.database().execute("CREATE TABLE orders (id serial)")
     yield cluster
     kubectl.run("delete", "databasecluster", "--all", "-n", namespace, timeout=120)

@@ -28,7 +28,7 @@ from dev.clients.product import Cluster, cluster_manifest, s3_store
 from dev.clusters.cluster import Nodes
 from dev.host import DevError
 from dev.servers import s3
-from tests.e2e.aged import age
+from tests.e2e.aged import age_cluster
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
 from tests.e2e.inside import PodShell
 
@@ -146,7 +146,7 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
     rng = random.Random(SEED)
     injected = Counter[str]()
     history.apply(BUCKETS[0])
-    history.key["stringData"]["key"] = age(shop, history.store).key
+    history.key["stringData"]["key"] = age_cluster(shop, history.store).key
     PodShell(shop, shop.primary).sql(SET_UP)
 
     with Load(shop.database(), tmp_path / "load.log", clients=1, interval=0.25) as load:

@@ -14,7 +14,7 @@ from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import condition_of
-from tests.support.own_certificates import company_ca, dns_names, issue, tls_secret
+from tests.support.own_certificates import company_ca, dns_names, issue_certificate, tls_secret
 
 pytestmark = pytest.mark.timeout(800)
 
@@ -61,7 +61,9 @@ def test_own_certificate_rules_and_locale_with_backups_and_a_failover(
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
     kubectl.apply(secret, namespace=namespace)
-    kubectl.apply(tls_secret("shop-server", namespace, issue(ca, dns_names("shop", namespace))), namespace=namespace)
+    kubectl.apply(
+        tls_secret("shop-server", namespace, issue_certificate(ca, dns_names("shop", namespace))), namespace=namespace
+    )
     cluster = Cluster(kubectl, namespace, "shop")
     cluster.apply(
         instances=2,

@@ -13,7 +13,7 @@ from dev.containers import images
 from dev.host import run
 from dev.toolchain import debian
 from matriarch.common import pki
-from tests.e2e.operations import drill
+from tests.e2e.operations import run_drill
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
@@ -102,7 +102,7 @@ def test_library_and_passwords_work_through_restores_and_a_drill(kube_cluster, k
         restore = {"source": {"backup": {"name": method}}, "target": {"cluster": method}}
         kubectl.apply(resource("Restore", method, restore), namespace=namespace)
     wait("a login with the new password", works_with_new_password, timeout=WAIT)
-    last = drill(kubectl, namespace, "weekly")["status"]["lastDrill"]
+    last = run_drill(kubectl, namespace, "weekly")["status"]["lastDrill"]
     assert (last["result"], last.get("queries")) == ("Passed", 1), last
 
     for copy in ("logical", "physical"):

@@ -17,7 +17,7 @@ from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters.cluster import KubeCluster
 from matriarch.common.architecture import node_architecture
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import PodShell, events, wait_archived, wait_condition
+from tests.e2e.inside import PodShell, event_messages, wait_archived, wait_condition
 
 pytestmark = [pytest.mark.timeout(840), pytest.mark.beside]
 
@@ -148,7 +148,7 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     cluster.patch({"hibernate": False})
     status = cluster.wait_ready(timeout=240)["status"]
     assert (status["primary"], status["timeline"], status.get("lastFailoverAt")) == (primary, 1, None)
-    assert events(cluster, "FailedOver") == []
+    assert event_messages(cluster, "FailedOver") == []
     log = kubectl.run("logs", primary, "-n", namespace, "-c", "postgres")
     assert "database system was shut down at" in log
     cluster.database().execute("INSERT INTO t VALUES (1002)")

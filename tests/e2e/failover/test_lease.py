@@ -15,7 +15,7 @@ from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
-from tests.e2e.inside import VOLUME, PodShell, condition_of, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, condition_of, event_messages, wait_condition
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -74,7 +74,7 @@ def test_a_lost_lease_is_written_again_under_load(orders: Cluster, artifacts: Pa
     assert orders.primary == primary
     assert (after["holder"], after["voters"], after["k"]) == (before["holder"], before["voters"], before["k"])
     orders.wait_ready(timeout=120)
-    assert events(orders, "LeaseLost" if fault == "deleted" else "LeaseUnreadable")
+    assert event_messages(orders, "LeaseLost" if fault == "deleted" else "LeaseUnreadable")
 
 
 def test_lease_rollback_does_not_undo_a_failover(orders: Cluster, nodes: Nodes, artifacts: Path) -> None:
@@ -97,7 +97,7 @@ def test_lease_rollback_does_not_undo_a_failover(orders: Cluster, nodes: Nodes, 
     assert orders.primary == primary
     assert after["holder"][0] == primary
     orders.wait_ready(timeout=120)
-    assert events(orders, "LeaseRolledBack")
+    assert event_messages(orders, "LeaseRolledBack")
 
 
 def test_former_primary_named_in_a_stale_lease_stays_a_replica(orders: Cluster, operator: Operator) -> None:

@@ -10,7 +10,7 @@ import pytest
 from bench.common.processes import pod_processes
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster
-from tests.e2e.inside import PSQL, VOLUME, PodShell, events
+from tests.e2e.inside import PSQL, VOLUME, PodShell, event_messages
 
 pytestmark = [pytest.mark.timeout(600, func_only=True), pytest.mark.usefixtures("nodes")]
 
@@ -45,10 +45,10 @@ def test_clone_outlasts_the_slot_limit_and_takes_over(kubectl, namespace, operat
     os.kill(pid, signal.SIGCONT)
 
     cluster.wait_ready(timeout=180)
-    assert events(cluster, "ReplicaCopied") == []
+    assert event_messages(cluster, "ReplicaCopied") == []
     assert "pgdata.spool" not in replica.run("ls", VOLUME)
     cluster.hand_over(replica.instance)
     cluster.wait_primary(replica.instance)
     cluster.wait_ready()
     assert replica.sql("SELECT count(*) FROM t") == str(ROWS + SEGMENTS)
-    assert events(cluster, "FailedOver") == []
+    assert event_messages(cluster, "FailedOver") == []

@@ -12,7 +12,7 @@ import pytest
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, s3_store
 from tests.e2e.bootstrap.lost_namespace import core_object
-from tests.e2e.inside import VOLUME, PodShell, condition_of, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, condition_of, event_messages, wait_condition
 
 MB = 1 << 20
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
@@ -78,7 +78,7 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     inside.run(*libpq, "-c", "SET default_transaction_read_only = off", "-c", "DROP TABLE unneeded")
     with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
         cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
-    wait("its Event", lambda: any("volume" in m for m in events(cluster, "VolumeFull")) or None, timeout=60)
+    wait("its Event", lambda: any("volume" in m for m in event_messages(cluster, "VolumeFull")) or None, timeout=60)
 
     cluster.patch({"storage": {"size": "700Mi"}})
     cluster.wait_ready(timeout=120)
@@ -101,7 +101,7 @@ def test_primary_switches_over_to_a_replica_with_free_space(kubectl: Kubectl, na
     try:
         wait("another primary", lambda: (cluster.status().get("primary") or before) != before or None, timeout=60)
         cluster.database().execute("INSERT INTO t VALUES (1001)")
-        assert any("switching over to" in m for m in events(cluster, "VolumeFull"))
+        assert any("switching over to" in m for m in event_messages(cluster, "VolumeFull"))
         assert condition_of(cluster, "VolumePressure")["status"] == "True"
     finally:
         inside.vacate()

@@ -13,7 +13,7 @@ from bench.availability.faults import Nodes
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
 from matriarch.postgres.lsn import parse_lsn, segment_start
-from tests.e2e.inside import VOLUME, PodShell, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, event_messages, wait_condition
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -76,8 +76,8 @@ def test_replica_whose_wal_is_gone_is_recloned(cluster: Cluster, nodes: Nodes) -
     # A small database is cloned within seconds, so polling could miss the condition. The Events record the cause.
     wait("another copy", lambda: replica.status().get("incarnation") not in (None, "", before) or None, timeout=200)
     _wait_until_healthy(cluster, replica)
-    assert any("WAL" in m for m in events(cluster, "ReplicaRepair"))
-    assert len(events(cluster, "ReplicaCopied")) >= 2, "expected Events for the start and the end"
+    assert any("WAL" in m for m in event_messages(cluster, "ReplicaRepair"))
+    assert len(event_messages(cluster, "ReplicaCopied")) >= 2, "expected Events for the start and the end"
 
 
 def _oldest_wal_lsn(primary: PodShell) -> int:
@@ -96,7 +96,7 @@ def test_standby_that_crashes_in_recovery_is_recloned(cluster: Cluster) -> None:
     replica.signal("startup", signal.SIGKILL)
     wait("another copy", lambda: replica.status().get("incarnation") not in (None, "", before) or None, timeout=200)
     _wait_until_healthy(cluster, replica)
-    assert any("exited" in m for m in events(cluster, "ReplicaRepair"))
+    assert any("exited" in m for m in event_messages(cluster, "ReplicaRepair"))
 
 
 def test_unreadable_data_directory_is_recloned(cluster: Cluster) -> None:
@@ -114,7 +114,7 @@ def test_a_paused_replay_is_resumed(cluster: Cluster) -> None:
     replica.sql("SELECT pg_wal_replay_pause()")
     wait(
         "the repair",
-        lambda: any("paused" in m and replica.instance in m for m in events(cluster, "ReplicaRepair")) or None,
+        lambda: any("paused" in m and replica.instance in m for m in event_messages(cluster, "ReplicaRepair")) or None,
         timeout=120,
     )
     _wait_until_healthy(cluster, replica)
@@ -129,7 +129,8 @@ def test_stalled_wal_receiver_causes_a_restart_and_no_reclone(cluster: Cluster) 
     wait(
         "the repair",
         lambda: (
-            any("remedy: restart." in m and replica.instance in m for m in events(cluster, "ReplicaRepair")) or None
+            any("remedy: restart." in m and replica.instance in m for m in event_messages(cluster, "ReplicaRepair"))
+            or None
         ),
         timeout=150,
     )

@@ -12,7 +12,7 @@ from dev.clients.kubectl import wait
 from dev.clients.product import Cluster
 from dev.kubebox import provisioner
 from matriarch.postgres.monitoring import METRICS_PORT
-from tests.e2e.inside import VOLUME, PodShell, events, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, event_messages, wait_condition
 
 pytestmark = [pytest.mark.timeout(900, func_only=True), pytest.mark.usefixtures("nodes")]
 
@@ -76,7 +76,7 @@ def test_three_instances_on_three_nodes_move_to_directory_volumes(kubectl, names
     print(f"switchover: {switchover}\nreplacement: {replacement}")
     assert list(claims(cluster).values()) == [(DIRECTORY, "1Gi")] * 3
     assert replacement.lost == ()
-    assert (cluster.epoch(), events(cluster, "FailedOver")) == (epoch + 1, [])
+    assert (cluster.epoch(), event_messages(cluster, "FailedOver")) == (epoch + 1, [])
     assert replacement.gap.seconds < switchover.gap.seconds + 2  # two switchovers differ on a busy machine
 
     assert cluster.database().value("SHOW max_slot_wal_keep_size") == "204MB"

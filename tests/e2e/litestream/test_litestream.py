@@ -14,7 +14,14 @@ from dev.clusters.install import CHART, RELEASE, Helm
 from dev.containers import litestream
 from dev.host import DevError
 from tests.e2e.fixtures import Operator
-from tests.e2e.sqlite_cluster.application import NOTES, TIMEOUT, Application, bucket, create, run
+from tests.e2e.sqlite_cluster.application import (
+    NOTES,
+    TIMEOUT,
+    Application,
+    bucket,
+    create_sqlite_cluster,
+    run_to_completion,
+)
 
 __all__ = ["bucket"]
 
@@ -46,7 +53,7 @@ def wait_shipping(cluster: Cluster) -> None:
 @pytest.mark.usefixtures("_litestream_image")
 def test_restores_to_points_in_time_and_keeps_shipping(kubectl: Kubectl, namespace: str, bucket: Object) -> None:
     backup = {"stores": [bucket], "shipping": {"unencrypted": "i-accept-plaintext-backups"}}
-    cluster, application = create(
+    cluster, application = create_sqlite_cluster(
         kubectl, namespace, bucket, backup=backup, replication={"syncIntervalMilliseconds": 1000}
     )
     wait_shipping(cluster)
@@ -56,14 +63,14 @@ def test_restores_to_points_in_time_and_keeps_shipping(kubectl: Kubectl, namespa
 
     application.deploy(runAsGroup=1000)
     application.sql(NOTES)
-    run(cluster, "Backup", "base", {"cluster": "notes"})
+    run_to_completion(cluster, "Backup", "base", {"cluster": "notes"})
     application.sql("INSERT INTO notes VALUES ('second')")
     before_mistake = now()
     application.sql("DELETE FROM notes")
 
     def restore(name: str, **spec: object) -> Object:
         whole = {"source": {"backup": {"name": "base"}}, "target": {"cluster": "notes"}, **spec}
-        status: Object = run(cluster, "Restore", name, whole)["status"]
+        status: Object = run_to_completion(cluster, "Restore", name, whole)["status"]
         return status
 
     future = (datetime.now(UTC) + timedelta(hours=1)).isoformat()

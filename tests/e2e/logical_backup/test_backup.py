@@ -20,7 +20,7 @@ from dev.clusters import cluster as dev_cluster
 from dev.codepal import data, schema
 from dev.servers import s3
 from tests.e2e.fixtures import Operator
-from tests.e2e.operations import application
+from tests.e2e.operations import idle_deployment
 
 BUCKET = "e2e-backups"
 MISSING_BUCKET = "e2e-no-such-bucket"
@@ -221,7 +221,7 @@ class Writer(threading.Thread):
 def test_in_place_restore_takes_a_safety_backup_with_all_acknowledged_writes(shop: Shop) -> None:
     database = shop.cluster.database()
     database.execute("CREATE TABLE written (n int primary key)")
-    shop.kubectl.apply(application(2), namespace=shop.namespace)
+    shop.kubectl.apply(idle_deployment(2), namespace=shop.namespace)
     database.execute('CREATE TABLE IF NOT EXISTS "marks" (id int primary key, what text)')
     database.execute("INSERT INTO marks VALUES (1, 'before') ON CONFLICT DO NOTHING")
     status = shop.backup("for-place", format="directory", jobs=8, maxRate="4Mi")["status"]

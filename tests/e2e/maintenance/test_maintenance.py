@@ -10,7 +10,7 @@ import pytest
 
 from dev.clients.kubectl import condition, wait
 from dev.clients.product import Cluster, resource
-from tests.e2e.operations import maintain, window
+from tests.e2e.operations import maintenance_window, run_maintain
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
@@ -64,17 +64,17 @@ def test_postgresql_waits_for_the_window_and_then_restarts_and_cleans_up(kubectl
     shop.apply(instances=1)
     shop.wait_ready()
     shop.database().execute(POSTGRES_SESSIONS)
-    schedule(shop, window=window(is_open=False), holdRestarts=True)
+    schedule(shop, window=maintenance_window(is_open=False), holdRestarts=True)
     shop.patch({"parameters": {"max_connections": "77"}})
     wait("the pending restart", lambda: shop.status().get("pendingRestart"), timeout=120, show=shop.describe)
     shop.wait_ready()
 
-    dry_run = maintain(shop, "--task", "cleanup", "--dry-run")
+    dry_run = run_maintain(shop, "--task", "cleanup", "--dry-run")
     assert (dry_run["result"], dry_run["gains"]) == ("Clean", {})
     assert shop.database().value('SELECT count(*) FROM "Session"') == 1210
     assert shop.database().value("SHOW max_connections") != "77"
 
-    schedule(shop, window=window(is_open=True), holdRestarts=True)
+    schedule(shop, window=maintenance_window(is_open=True), holdRestarts=True)
     tasks = scheduled_report(shop)
     assert [name for name, task in tasks.items() if task["outcome"] not in ("done", "skipped")] == []
     assert tasks["cleanup"]["gains"] == {"rowsDeleted": 1200}
@@ -99,12 +99,12 @@ def check_that_a_suspended_run_reports_its_work_and_continues(shop):
         return shop.kubectl.need("maintenanceschedule", "shop", shop.namespace)["status"].get("reports")
 
     shop.database().execute(POSTGRES_SESSIONS.replace("BEGIN", "BEGIN PERFORM pg_sleep(0.1);"))
-    spec = {"window": window(is_open=True)}
+    spec = {"window": maintenance_window(is_open=True)}
     schedule(shop, **spec, batchSize=1)
     wait("the first deletes", lambda: remaining() < 1208 or None, timeout=180, show=shop.describe)
     schedule(shop, **spec, suspend=True)
     assert wait("the report", reports, timeout=120)[0]["result"] == "Unfinished"
-    deleted = maintain(shop, "--last")["gains"]["rowsDeleted"]
+    deleted = run_maintain(shop, "--last")["gains"]["rowsDeleted"]
     assert deleted <= 1210 - remaining() <= deleted + 1  # The stop can come between a commit and its reply.
 
     schedule(shop, **spec)
@@ -120,13 +120,13 @@ def test_a_clean_up_sees_all_tenants_and_keeps_a_log_without_an_age(kubectl, nam
     log = {"table": "log", "column": "at", "unit": "seconds"}
     schedule(shop, suspend=True, cleanup=[*CLEANUP, log, {**log, "olderThanDays": 0, "task": "old-data"}])
 
-    (task,) = maintain(shop, "--task", "cleanup")["tasks"]
+    (task,) = run_maintain(shop, "--task", "cleanup")["tasks"]
     assert (task["outcome"], task["gains"]) == ("failed", {"rowsDeleted": 1199}), task
     assert {finding["id"] for finding in task["findings"]} == {"cleanup-blocked", "cleanup-no-age"}
     assert shop.database().value('SELECT count(*) FROM "Session"') == 0  # The policy hides the other 11.
     assert shop.database().rows("SELECT DISTINCT name FROM deleted_by") == [("matriarch_as_cleanup",)]
     assert shop.database().value("SELECT count(*) FROM pg_roles WHERE rolname = 'matriarch_as_cleanup'") == 0
-    assert maintain(shop, "--task", "old-data")["gains"] == {"rowsDeleted": 1}
+    assert run_maintain(shop, "--task", "old-data")["gains"] == {"rowsDeleted": 1}
 
 
 def test_the_log_reviews_cover_all_instances_and_the_pooler(kubectl, namespace):
@@ -143,7 +143,7 @@ def test_the_log_reviews_cover_all_instances_and_the_pooler(kubectl, namespace):
         login = subprocess.run([sys.executable, "-c", LOGIN, url], capture_output=True, timeout=60, check=False)
         assert b"asyncpg.exceptions." in login.stderr
 
-    report = maintain(shop, "--task", "error-log,security-review")
+    report = run_maintain(shop, "--task", "error-log,security-review")
     print(json.dumps(report, indent=1))
     security, errors = ("\n".join(task["lines"]) for task in report["tasks"])
     assert "hunter2" not in json.dumps(report)
@@ -168,7 +168,7 @@ def test_sqlite_is_maintained_on_request_and_by_its_schedule_with_a_drill(kubect
     kubectl.apply(resource("BackupSchedule", "notes", backups), namespace=namespace)
 
     def outcome():
-        return maintain(notes, "--task", "performance")["tasks"][0]["outcome"]
+        return run_maintain(notes, "--task", "performance")["tasks"][0]["outcome"]
 
     # The Pod is ready before its monitor has started and taken a sample.
     wait("a review of the first sample", lambda: outcome() == "done", timeout=60, show=outcome)
@@ -179,10 +179,10 @@ def test_sqlite_is_maintained_on_request_and_by_its_schedule_with_a_drill(kubect
 
     wait("the first backup", backed_up, timeout=180, show=notes.describe)
     kubectl.apply(resource("BackupSchedule", "notes", {**backups, "suspend": True}), namespace=namespace)
-    schedule(notes, window=window(is_open=True))
+    schedule(notes, window=maintenance_window(is_open=True))
     tasks = scheduled_report(notes)
     assert [name for name, task in tasks.items() if task["outcome"] not in ("done", "skipped")] == []
     assert sql("SELECT id FROM Session") == [["c"]]
     assert (tasks["restore-drill"]["outcome"], tasks["restore-drill"]["findings"]) == ("done", [])
     assert kubectl.need("backupschedule", "notes", namespace)["status"]["lastDrill"]["result"] == "Passed"
-    assert maintain(notes, "--last")["gains"]["rowsDeleted"] == 2
+    assert run_maintain(notes, "--last")["gains"]["rowsDeleted"] == 2

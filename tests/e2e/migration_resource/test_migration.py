@@ -8,7 +8,7 @@ from dev.clients.kubectl import condition, holds, wait
 from dev.clients.product import Cluster, resource, s3_store
 from dev.containers import images
 from tests.e2e.migration_resource.shop import TIMEOUT, Shop, steps
-from tests.e2e.operations import application
+from tests.e2e.operations import idle_deployment
 
 pytestmark = pytest.mark.beside
 
@@ -96,7 +96,7 @@ def test_refusals_a_failure_and_its_resolution(make_shop, application_image):
 
 def test_a_failed_command_is_followed_by_a_restore_while_the_application_is_stopped(make_shop, application_image):
     shop = make_shop(instances=1)
-    shop.kubectl.apply(application(1), namespace=shop.namespace)
+    shop.kubectl.apply(idle_deployment(1), namespace=shop.namespace)
     shop.cluster.wait_ready(timeout=TIMEOUT)
     shop.cluster.database().execute(CREATE + "INSERT INTO item VALUES (1, 'kept', 'x')")
     # The Secret's value reaches only the deploy, which makes the command fail there and not in the rehearsal.
@@ -220,7 +220,7 @@ def test_a_restart_waits_for_a_deploy_and_hibernation_for_queued_backups(make_sh
 
 def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
     shop = make_shop(engine="sqlite")
-    shop.kubectl.apply(application(1), namespace=shop.namespace)
+    shop.kubectl.apply(idle_deployment(1), namespace=shop.namespace)
     safeguards = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
     files = {"001_init": CREATE + "INSERT INTO item VALUES (1, 'same', 'x'), (2, 'same', 'y');"}
     shop.deploy("UpToDate", files, rehearse=True)
@@ -241,7 +241,7 @@ def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
 
 def test_a_physical_backup_is_incremental_after_the_stop_and_restores_the_last_write(make_shop):
     shop = make_shop(instances=1)
-    shop.kubectl.apply(application(1), namespace=shop.namespace)
+    shop.kubectl.apply(idle_deployment(1), namespace=shop.namespace)
     files = {"001_init": CREATE + "INSERT INTO item VALUES (1, 'same');"}
     shop.deploy("UpToDate", files, backup={"enabled": False})
 
@@ -270,7 +270,7 @@ def test_another_database_is_migrated_as_its_owner_and_restored_alone(make_shop)
     shop = make_shop(instances=1)
     role = resource("DatabaseRole", "author", {"cluster": "shop", "name": "author", "login": False})
     database = resource("Database", "preview", {"cluster": "shop", "name": "pr-7", "owner": "author"})
-    for manifest in (application(1), role, database):
+    for manifest in (idle_deployment(1), role, database):
         shop.kubectl.apply(manifest, namespace=shop.namespace)
     identity = "DO $$ BEGIN ASSERT current_user = 'author' AND current_database() = 'pr-7'; END $$;"
     files = {"001_init": CREATE + identity}

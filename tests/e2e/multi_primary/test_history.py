@@ -7,7 +7,7 @@ import pytest
 
 from dev.clients.kubectl import condition, holds, wait
 from dev.clients.product import Cluster, cluster_manifest
-from tests.e2e.multi_primary.writers import wait_for_writers, writer
+from tests.e2e.multi_primary.writers import wait_for_writers, writer_cluster
 from tests.topology.pglogical.migration_history import HISTORY
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
@@ -33,13 +33,13 @@ def test_one_edit_of_the_cluster_completes_the_migration(kubectl, namespace) -> 
     assert "member, team" in condition(migration(), "Ready")["message"]
     assert migration()["status"]["history"]["appliedCount"] == len(HISTORY)
     with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
-        writer(cluster, "w1").database().execute(ADD)
+        writer_cluster(cluster, "w1").database().execute(ADD)
 
     cluster.patch({"replication": {"multiPrimary": {"homeWriter": "w1"}}})
 
     wait("the Migration", lambda: holds(migration(), "Ready"), timeout=180, show=lambda: str(migration()))
     wait_for_writers(cluster, "w1", "w2")
-    first, second = (writer(cluster, name).database() for name in ("w1", "w2"))
+    first, second = (writer_cluster(cluster, name).database() for name in ("w1", "w2"))
     first.execute(ADD)
     members = "SELECT array_agg(m::text ORDER BY name) FROM member m"
     wait("equal writers", lambda: first.value(members) == second.value(members), timeout=30)

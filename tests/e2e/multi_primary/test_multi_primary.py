@@ -16,7 +16,7 @@ from dev.clients.kubectl import Kubectl, condition, holds, wait
 from dev.clients.product import Cluster, cluster_manifest
 from dev.codepal.schema import migrations
 from tests.e2e.inside import PodShell
-from tests.e2e.multi_primary.writers import wait_for_writers, writer
+from tests.e2e.multi_primary.writers import wait_for_writers, writer_cluster
 
 pytestmark = [pytest.mark.timeout(850), pytest.mark.beside]
 
@@ -38,7 +38,7 @@ def writing(cluster: Cluster, *names: str) -> Iterator[set[str]]:
             await session.execute("SELECT pg_sleep(0.05)")
 
     def write(name: str) -> None:
-        database = writer(cluster, name).database()
+        database = writer_cluster(cluster, name).database()
         while not stop.wait(0.1):
             with contextlib.suppress(asyncpg.PostgresError, asyncpg.InterfaceError, OSError):
                 database.run(add_some, timeout=15)
@@ -58,7 +58,7 @@ def writing(cluster: Cluster, *names: str) -> Iterator[set[str]]:
 def assert_everywhere(cluster: Cluster, keys: set[str], *names: str) -> None:
     query = 'SELECT count(*) FROM "Project" WHERE id = ANY ($1)'
     for name in names:
-        database = writer(cluster, name).database()
+        database = writer_cluster(cluster, name).database()
         wait(f"all rows on {name}", lambda: database.value(query, list(keys)) == len(keys), timeout=30)  # noqa: B023
 
 
@@ -96,7 +96,7 @@ def fail_over(member: Cluster) -> None:
 
 def test_codepal_keeps_every_write_through_a_failover_a_join_and_a_leave(kubectl, namespace) -> None:
     cluster = deploy_sample(kubectl, namespace)
-    first, second = (writer(cluster, name).database() for name in ("w1", "w2"))
+    first, second = (writer_cluster(cluster, name).database() for name in ("w1", "w2"))
     first.value(ADD_USER, "ada")
     with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
         second.value(ADD_USER, "grace")
@@ -106,8 +106,8 @@ def test_codepal_keeps_every_write_through_a_failover_a_join_and_a_leave(kubectl
     table = second.value("""SELECT '"Project"'::regclass::oid""")
 
     with writing(cluster, "w1", "w2") as acknowledged:
-        fail_over(writer(cluster, "w1"))
-        writer(cluster, "w1").wait_ready()
+        fail_over(writer_cluster(cluster, "w1"))
+        writer_cluster(cluster, "w1").wait_ready()
         wait_for_writers(cluster, "w1", "w2")
         assert second.value("""SELECT '"Project"'::regclass::oid""") == table, "w2 did not have to join again"
         cluster.patch({"replication": {"multiPrimary": {"writers": 3}}})

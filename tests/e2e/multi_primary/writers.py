@@ -6,7 +6,7 @@ from dev.clients.kubectl import holds, wait
 from dev.clients.product import Cluster
 
 
-def writer(cluster: Cluster, name: str) -> Cluster:
+def writer_cluster(cluster: Cluster, name: str) -> Cluster:
     return Cluster(cluster.kubectl, cluster.namespace, f"{cluster.name}-{name}")
 
 

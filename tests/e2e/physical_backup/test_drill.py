@@ -12,7 +12,7 @@ from dev.clusters import cluster as dev_cluster
 from dev.servers.s3 import S3Server
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import wait_archived, wait_condition
-from tests.e2e.operations import drill
+from tests.e2e.operations import run_drill
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
@@ -76,7 +76,7 @@ def test_drill_reports_metrics_and_fails_for_a_damaged_backup(
     wait_condition(cluster, "ArchivingWal", "Archiving", timeout=120)
     wait_archived(cluster)
 
-    schedule = drill(kubectl, namespace, "files")
+    schedule = run_drill(kubectl, namespace, "files")
     last = schedule["status"]["lastDrill"]
     assert last["result"] == "Passed", last
     assert condition(schedule, "Restorable")["status"] == "True"
@@ -89,7 +89,7 @@ def test_drill_reports_metrics_and_fails_for_a_damaged_backup(
 
     assert not kubectl.list("pvc", namespace, "matriarch.dev/job=drill")
     name = damage(server, prefix, last["backupId"])
-    schedule = drill(kubectl, namespace, "files")
+    schedule = run_drill(kubectl, namespace, "files")
     last = schedule["status"]["lastDrill"]
     assert (last["result"], last["reason"]) == ("Failed", "ObjectCorrupt"), last
     assert name in last["message"]

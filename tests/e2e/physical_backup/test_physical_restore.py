@@ -17,7 +17,7 @@ from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from dev.servers import s3
-from tests.e2e.aged import age
+from tests.e2e.aged import age_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import VOLUME, PodShell, wait_archived
 
@@ -90,7 +90,7 @@ def ledger(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, operator: Op
     cluster.wait_ready(timeout=TIMEOUT)
     database = cluster.database()
     database.execute("CREATE TABLE marks (n int PRIMARY KEY); CREATE TABLE bulk AS SELECT generate_series(1, 50000) g")
-    backup = age(cluster, server).backup
+    backup = age_cluster(cluster, server).backup
     for n in range(MARKS):
         database.execute(f"INSERT INTO marks VALUES ({n})")
         time.sleep(random.uniform(0, 0.2))

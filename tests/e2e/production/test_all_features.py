@@ -15,7 +15,7 @@ from dev.applications.prisma_shop import SHOP, PrismaShop
 from dev.clients.kubectl import holds, wait
 from dev.clients.product import Cluster, Database, s3_store
 from tests.e2e.migration_resource.shop import Shop, steps
-from tests.e2e.operations import application, maintain, window
+from tests.e2e.operations import idle_deployment, maintenance_window, run_maintain
 
 pytestmark = pytest.mark.timeout(1800)
 
@@ -52,11 +52,11 @@ class Production:
             ),
             core_object("Secret", "encryption", stringData={"key": base64.b64encode(os.urandom(32)).decode()}),
             *yaml.safe_load_all(Path(__file__).with_name("shop.yaml").read_text()),
-            application(1),
+            idle_deployment(1),
         ]
         s3.make_bucket(BUCKET)
         self.spec("DatabaseCluster")["backup"]["stores"] = [s3_store("main", BUCKET, s3.endpoint, "s3")]
-        self.spec("MaintenanceSchedule")["window"] = window(is_open=False)
+        self.spec("MaintenanceSchedule")["window"] = maintenance_window(is_open=False)
         self.rows = {}
         self.backfilled = 0
 
@@ -143,7 +143,7 @@ def rotation_and_cleanup(shop):
     password = shop.cluster.credentials()["password"]
     shop.kubectl.run("annotate", "-n", shop.namespace, "databaserole/owner", "matriarch.dev/rotate=1")
     wait("a new password", lambda: shop.cluster.credentials()["password"] != password, timeout=TIMEOUT)
-    assert maintain(shop.cluster, "--task", "cleanup")["gains"] == {"rowsDeleted": 12}
+    assert run_maintain(shop.cluster, "--task", "cleanup")["gains"] == {"rowsDeleted": 12}
     shop.rows["Session"] = [row for row in shop.rows["Session"] if row["token"].startswith("live")]
 
 

@@ -10,7 +10,7 @@ from dev.clients.kubectl import holds, wait
 from dev.clients.product import Cluster, Database
 from dev.host import PROJECT
 from matriarch.common.units import quantity
-from tests.e2e.operations import drill, maintain, pick_replica, window
+from tests.e2e.operations import maintenance_window, pick_replica, run_drill, run_maintain
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -34,7 +34,7 @@ def test_the_production_sample(kube_cluster, kubectl, namespace):
     store["endpoint"] = s3.endpoint
     del store["region"]
     s3.make_bucket(store["bucket"])
-    manifests["MaintenanceSchedule"]["spec"]["window"] = window(is_open=False)
+    manifests["MaintenanceSchedule"]["spec"]["window"] = maintenance_window(is_open=False)
     kubectl.apply(
         secret("orders-s3", ACCESS_KEY_ID=s3.access_key, SECRET_ACCESS_KEY=s3.secret_key),
         secret("orders-encryption", key=base64.b64encode(os.urandom(32)).decode()),
@@ -59,9 +59,9 @@ def test_the_production_sample(kube_cluster, kubectl, namespace):
         return str(schedule()["status"])
 
     wait("the first backup", lambda: schedule()["status"].get("lastSuccess"), timeout=TIMEOUT, show=show)
-    drill(kubectl, namespace, "orders-nightly")
+    run_drill(kubectl, namespace, "orders-nightly")
     wait("a passed drill", lambda: holds(schedule(), "Restorable"), timeout=60, show=show)
-    assert [task["outcome"] for task in maintain(cluster, "--task", "analyze")["tasks"]] == ["done"]
+    assert [task["outcome"] for task in run_maintain(cluster, "--task", "analyze")["tasks"]] == ["done"]
 
     instance = cluster.pod("orders-1")["spec"]
     pooler = kubectl.need("deployment", "orders-pooler-rw", namespace)["spec"]["template"]["spec"]

@@ -17,8 +17,8 @@ from dev.clients.kubectl import condition, holds, wait
 from dev.clients.product import Cluster
 from dev.host import PROJECT
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace
-from tests.e2e.inside import events
-from tests.e2e.operations import window
+from tests.e2e.inside import event_messages
+from tests.e2e.operations import maintenance_window
 
 REBUILDS = int(os.environ.get("REBUILDS", "2"))
 
@@ -35,7 +35,7 @@ def sample_manifests(s3):
     store["endpoint"] = s3.endpoint
     del store["region"]
     s3.make_bucket(store["bucket"])
-    manifests["MaintenanceSchedule"]["spec"]["window"] = window(is_open=False)
+    manifests["MaintenanceSchedule"]["spec"]["window"] = maintenance_window(is_open=False)
     access = {"ACCESS_KEY_ID": s3.access_key, "SECRET_ACCESS_KEY": s3.secret_key}
     return [
         core_object("Secret", "orders-s3", stringData=access),
@@ -92,7 +92,7 @@ def rebuild_with_bad_placement(cluster, manifests):
     blocker = by_node[restored["metadata"]["annotations"]["volume.kubernetes.io/selected-node"]]
 
     cluster.wait_ready(timeout=TIMEOUT)
-    (deleted,) = events(cluster, "VolumeDeleted")
+    (deleted,) = event_messages(cluster, "VolumeDeleted")
     assert deleted.startswith(f"Volume {blocker} ")
 
 
@@ -101,7 +101,7 @@ def rebuild(cluster, manifests):
     cluster.wait_ready(timeout=TIMEOUT)
     scheduled = condition(cluster.pod("orders-1"), "PodScheduled")["lastTransitionTime"]
     assert all(cluster.pod(name)["metadata"]["creationTimestamp"] >= scheduled for name in ("orders-2", "orders-3"))
-    assert events(cluster, "VolumeDeleted") == []
+    assert event_messages(cluster, "VolumeDeleted") == []
 
 
 def write_until_recoverable(cluster):

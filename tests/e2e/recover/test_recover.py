@@ -24,7 +24,7 @@ from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import PodShell, condition_of, wait_condition
-from tests.e2e.sqlite_cluster.application import NOTES, Application, create
+from tests.e2e.sqlite_cluster.application import NOTES, Application, create_sqlite_cluster
 
 pytestmark = pytest.mark.timeout(420)
 
@@ -312,7 +312,7 @@ def test_site_restores_from_the_store_without_a_replica_cluster(shop: Shop, tmp_
 
 
 def test_a_damaged_sqlite_file_is_restored_into_a_copy(kubectl: Kubectl, shop_namespace: str) -> None:
-    notes, application = create(kubectl, shop_namespace, {"name": "disk", "local": {"size": "300Mi"}})
+    notes, application = create_sqlite_cluster(kubectl, shop_namespace, {"name": "disk", "local": {"size": "300Mi"}})
     application.deploy()
     application.sql(NOTES)
     one_shot(kubectl, resource("Backup", "notes", {"cluster": "notes"}), shop_namespace, timeout=180)

@@ -60,7 +60,9 @@ class Application:
         return json.loads(kubectl.run("exec", pod, "-n", namespace, "--", "python", "-c", QUERY, statement))
 
 
-def create(kubectl: Kubectl, namespace: str, store: Object, **spec: object) -> tuple[Cluster, Application]:
+def create_sqlite_cluster(
+    kubectl: Kubectl, namespace: str, store: Object, **spec: object
+) -> tuple[Cluster, Application]:
     whole = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": {"stores": [store]}, **spec}
     kubectl.apply(resource("DatabaseCluster", "notes", whole), namespace=namespace)
     cluster = Cluster(kubectl, namespace, "notes")
@@ -68,7 +70,7 @@ def create(kubectl: Kubectl, namespace: str, store: Object, **spec: object) -> t
     return cluster, Application(cluster)
 
 
-def run(cluster: Cluster, kind: str, name: str, spec: Object) -> Object:
+def run_to_completion(cluster: Cluster, kind: str, name: str, spec: Object) -> Object:
     return one_shot(cluster.kubectl, resource(kind, name, spec), cluster.namespace, timeout=TIMEOUT)
 
 

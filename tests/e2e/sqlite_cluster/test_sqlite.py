@@ -8,8 +8,16 @@ from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
 from dev.clients.product import Cluster, resource
 from tests.e2e.fixtures import Operator
 from tests.e2e.logical_backup.caller import BACKUPS, NAME, Caller
-from tests.e2e.operations import drill
-from tests.e2e.sqlite_cluster.application import NOTES, TIMEOUT, Application, bucket, create, matriarch, run
+from tests.e2e.operations import run_drill
+from tests.e2e.sqlite_cluster.application import (
+    NOTES,
+    TIMEOUT,
+    Application,
+    bucket,
+    create_sqlite_cluster,
+    matriarch,
+    run_to_completion,
+)
 
 __all__ = ["bucket"]
 
@@ -21,16 +29,16 @@ pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 def test_an_application_writes_before_and_after_a_restore_in_place(
     kubectl: Kubectl, namespace: str, bucket: Object
 ) -> None:
-    cluster, application = create(kubectl, namespace, bucket)
+    cluster, application = create_sqlite_cluster(kubectl, namespace, bucket)
     application.deploy(runAsGroup=1000)
     application.sql(NOTES)
-    backup = run(cluster, "Backup", "before", {"cluster": "notes"})["status"]
+    backup = run_to_completion(cluster, "Backup", "before", {"cluster": "notes"})["status"]
     assert (backup["tables"], backup["rows"], backup["encrypted"]) == (1, 1, True)
     application.sql("INSERT INTO notes VALUES ('mistake')")
 
     in_place = {"confirm": "notes", "applicationSelector": {"matchLabels": {"app": "notes"}}}
     spec = {"source": {"backup": {"name": "before"}}, "target": {"cluster": "notes"}, "inPlace": in_place}
-    restore = run(cluster, "Restore", "undo", spec)["status"]
+    restore = run_to_completion(cluster, "Restore", "undo", spec)["status"]
 
     assert kubectl.need("backup", restore["safetyBackup"], namespace)["status"]["rows"] == 2
     written = application.sql("INSERT INTO notes VALUES ('second'); SELECT text FROM notes; PRAGMA journal_mode")
@@ -39,14 +47,14 @@ def test_an_application_writes_before_and_after_a_restore_in_place(
 
 def test_a_new_cluster_from_a_local_store_grows_and_is_deleted(kubectl: Kubectl, namespace: str) -> None:
     store = {"name": "volume", "local": {"size": "300Mi"}}
-    cluster, application = create(kubectl, namespace, store, deletionPolicy="Delete")
+    cluster, application = create_sqlite_cluster(kubectl, namespace, store, deletionPolicy="Delete")
     application.deploy(runAsGroup=2000, fsGroup=2000)
     application.sql(NOTES)
     backup = matriarch(cluster, "backup", "notes")
     assert backup.returncode == 0, backup.stderr
     assert matriarch(cluster, "switchover", "notes").returncode != 0
 
-    run(
+    run_to_completion(
         cluster,
         "Restore",
         "copy",
@@ -69,7 +77,7 @@ def test_a_new_cluster_from_a_local_store_grows_and_is_deleted(kubectl: Kubectl,
 
 
 def test_a_schedule_expires_old_backups_and_drills_the_newest(kubectl: Kubectl, namespace: str, bucket: Object) -> None:
-    cluster, application = create(kubectl, namespace, bucket)
+    cluster, application = create_sqlite_cluster(kubectl, namespace, bucket)
     application.deploy()
     application.sql(NOTES)
     query = {"name": "notes", "sql": "SELECT count(*) FROM notes", "expect": "1"}
@@ -91,7 +99,7 @@ def test_a_schedule_expires_old_backups_and_drills_the_newest(kubectl: Kubectl, 
 
     assert wait("an expired backup", expired, timeout=TIMEOUT, show=lambda: str(schedule()))["kept"] == 1
     kubectl.patch("backupschedule", "often", namespace, {"spec": {"suspend": True}})
-    last = drill(kubectl, namespace, "often")["status"]["lastDrill"]
+    last = run_drill(kubectl, namespace, "often")["status"]["lastDrill"]
     assert (last["result"], last.get("tables"), last.get("queries")) == ("Passed", 1, 1), last
     wait("an intact store", lambda: holds(cluster.get(), "StoreIntact") or None, timeout=120, show=cluster.describe)
     assert holds(cluster.get(), "BackupHealthy")
@@ -100,7 +108,7 @@ def test_a_schedule_expires_old_backups_and_drills_the_newest(kubectl: Kubectl, 
 def test_a_damaged_file_is_reported_and_restored(
     kubectl: Kubectl, namespace: str, bucket: Object, operator: Operator
 ) -> None:
-    cluster, application = create(kubectl, namespace, bucket)
+    cluster, application = create_sqlite_cluster(kubectl, namespace, bucket)
     application.deploy()
     application.sql(NOTES)
     kubectl.run("create", "serviceaccount", "app", "-n", namespace)
@@ -126,7 +134,7 @@ def test_a_damaged_file_is_reported_and_restored(
 
     in_place = {"confirm": "notes", "skipSafetyBackup": True}
     spec = {"source": {"backup": {"name": backup["name"]}}, "target": {"cluster": "notes"}, "inPlace": in_place}
-    run(cluster, "Restore", "repair", spec)
+    run_to_completion(cluster, "Restore", "repair", spec)
     assert holds(cluster.wait_ready(), "ReplacedDataKept")
     application.deploy()
     assert application.sql("SELECT text FROM notes") == [["first"]]

@@ -14,7 +14,7 @@ from dev.clients.product import Cluster
 from dev.host import DevError
 from dev.kubebox import cgroups
 from matriarch.decide.ha.failover_cause import describe_cause
-from tests.e2e.inside import PSQL, PodShell, condition_of, events
+from tests.e2e.inside import PSQL, PodShell, condition_of, event_messages
 from tests.postgres.monitor.monitored import Scrape
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
@@ -55,7 +55,7 @@ def test_failover_causes(kubectl, namespace):
     with pytest.raises(DevError):
         PodShell(cluster, old).sql("SELECT length(repeat('private', 140000000))")
     wait_for_cause(cluster, old, "memory" if cgroups.is_v2() else "process-memory")
-    assert "private" not in str([cluster.status(), events(cluster, "FailedOver")])
+    assert "private" not in str([cluster.status(), event_messages(cluster, "FailedOver")])
 
     old = cluster.primary
     PodShell(cluster, old).signal("checkpointer", signal.SIGKILL)

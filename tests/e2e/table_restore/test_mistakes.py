@@ -14,7 +14,7 @@ from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster
 from dev.demo import tunnels
 from dev.demo.load import Load
-from tests.e2e.sqlite_cluster.application import NOTES, bucket, create, matriarch, run
+from tests.e2e.sqlite_cluster.application import NOTES, bucket, create_sqlite_cluster, matriarch, run_to_completion
 
 __all__ = ["bucket"]
 
@@ -52,7 +52,7 @@ def test_two_transactions_are_undone_and_a_dropped_table_is_restored(
     load = Load(cluster)
     with tunnels.to_primary(cluster) as uri:
         site = Wagtail(uri, tmp_path).create()
-        run(cluster, "Backup", "base", {"cluster": "site", "method": "physical"})
+        run_to_completion(cluster, "Backup", "base", {"cluster": "site", "method": "physical"})
         load.start(cluster.status()["effective"]["image"])
         started = load.now()
         before = {table: rows(cluster, table) for table in TABLES}
@@ -93,10 +93,10 @@ def test_two_transactions_are_undone_and_a_dropped_table_is_restored(
 def test_a_sqlite_table_is_restored_while_the_application_has_the_file_open(
     kubectl: Kubectl, namespace: str, bucket: Object
 ) -> None:
-    cluster, application = create(kubectl, namespace, bucket)
+    cluster, application = create_sqlite_cluster(kubectl, namespace, bucket)
     application.deploy(runAsGroup=1000)
     application.sql(NOTES)
-    run(cluster, "Backup", "base", {"cluster": "notes"})
+    run_to_completion(cluster, "Backup", "base", {"cluster": "notes"})
     application.sql("UPDATE notes SET text = 'mistake'")
     command(cluster, "restore", "--table", "notes", "--into-schema", "old")
     assert application.sql("SELECT * FROM notes, old_notes") == [["mistake", "first"]]

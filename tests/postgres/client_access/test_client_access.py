@@ -17,7 +17,7 @@ from matriarch.postgres.config.client_rules import normalize_rules
 from matriarch.postgres.config.locale import ClusterLocale
 from tests.postgres.pgbox import Box, Member, eventually, streaming
 from tests.postgres.pgpooler import Pooler, pair, pooler, service
-from tests.support.own_certificates import company_ca, issue
+from tests.support.own_certificates import company_ca, issue_certificate
 from tests.unit.postgres.config.samples import GOOD
 
 __all__ = ["pair", "pooler", "service"]
@@ -74,7 +74,7 @@ async def test_clients_and_replicas_verify_an_own_certificate_whose_ca_signs_no_
     postmaster = one.server.postmaster()
     cluster_ca = (one.paths.secret / "ca.crt").read_text()
     for member in (one, two):
-        mount(member, issue(ca, ["db.example.com", "*.orders-members.test.svc"]), cluster_ca)
+        mount(member, issue_certificate(ca, ["db.example.com", "*.orders-members.test.svc"]), cluster_ca)
     (tmp_path / "ca.crt").write_text(ca.certificate)
     verified = f"host=db.example.com sslmode=verify-full sslrootcert={tmp_path}/ca.crt"
     assert await one.server.lifecycle.reload_tls()
@@ -102,7 +102,7 @@ async def test_clients_and_replicas_verify_an_own_certificate_whose_ca_signs_no_
 
 async def test_the_pooler_presents_a_renewed_certificate_and_keeps_its_clients(pooler: Pooler) -> None:
     client = await pooler.connect()
-    values = issue(company_ca(), ["db.example.com"])
+    values = issue_certificate(company_ca(), ["db.example.com"])
     (pooler.folder / "server.crt").write_text(values["tls.crt"])
     (pooler.folder / "server.key").write_text(values["tls.key"])
     await pooler.console.query("RELOAD")

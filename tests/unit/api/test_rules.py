@@ -17,13 +17,13 @@ from matriarch.api.model import Model, Resource, refusals
 from matriarch.common.units import quantity
 from matriarch.postgres.config.reserved_parameters import IN_FORCE, OWNED, refusal
 from tests.specs.api_cases import BAD, GOOD
-from tests.specs.api_manifests import Bad, manifest
+from tests.specs.api_manifests import InvalidManifest, manifest
 
 MODELS: dict[str, type[Resource]] = {m.__name__: m for m in KINDS}
 
 
 @pytest.mark.parametrize("case", [b for b in BAD if b.twin], ids=lambda b: b.what)
-def test_invalid_spec_is_refused_with_api_server_message(case: Bad) -> None:
+def test_invalid_spec_is_refused_with_api_server_message(case: InvalidManifest) -> None:
     found = refusals(MODELS[case.kind].model_validate(manifest(case.kind, case.change, case.name)))
     assert found == [f"{case.field}: {case.message}"]
 

@@ -10,7 +10,7 @@ import yaml
 
 from dev.generate.files import KINDS
 from dev.host import PROJECT
-from tests.support.condition_rows import ROWS, Row, condition
+from tests.support.condition_rows import ROWS, Row, condition_entry
 
 lupa = pytest.importorskip("lupa", reason="lupa has no wheel for Python 3.15")
 
@@ -46,9 +46,9 @@ def test_conditions_that_need_attention_are_shown() -> None:
     silent = {"Ready", "Stalled", "Advice", "ReplacedDataKept", "Hibernated"}
     assert len(types) > len(silent)
     for name in sorted(types):
-        ready = condition("Ready", "True", "AllInstancesReady", "fine")
+        ready = condition_entry("Ready", "True", "AllInstancesReady", "fine")
         results = {
-            health(Row("", _status(ready, condition(name, value, "Why", "Look.")), "", "", "").object())
+            health(Row("", _status(ready, condition_entry(name, value, "Why", "Look.")), "", "", "").object())
             for value in ("True", "False")
         }
         assert (("Healthy", "fine Look.") in results) is (name not in silent), name

@@ -8,7 +8,7 @@ import pytest
 
 from matriarch.controller.metrics.backup import backup_gauges
 from matriarch.controller.metrics.registry import Metrics
-from tests.support.metric_samples import samples
+from tests.support.metric_samples import sample_values
 
 STATUS = {
     "conditions": [{"type": "ArchivingWal", "status": "False"}],
@@ -26,7 +26,7 @@ def test_only_known_values_are_exported() -> None:
         STATUS, summary, [FAILED, {}, {"status": {"phase": "Complete"}}], ("False", "LastBackupFailed")
     )
     text = Metrics(clusters={("prod", "orders"): found, ("prod", "new"): backup_gauges({}, {}, [])}).text({}, {})
-    assert samples(text, namespace="prod", cluster="orders") == {
+    assert sample_values(text, namespace="prod", cluster="orders") == {
         "matriarch_backup_failed": 1,
         "matriarch_backup_running": 0,
         "matriarch_backup_last_success_timestamp_seconds": 1795564810,

@@ -14,7 +14,7 @@ from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS, Metrics
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS, resync
-from tests.support.metric_samples import samples
+from tests.support.metric_samples import sample_values
 
 ORDERS = ("prod", "orders")
 
@@ -48,9 +48,9 @@ async def send_event(body: dict[str, Any], kind: str = "MODIFIED") -> None:
 def test_conditions_and_gauges_are_exported() -> None:
     text = Metrics(seen={ORDERS: cluster_gauges(cluster())}).text({}, {})
     orders = {"namespace": "prod", "cluster": "orders"}
-    serves = samples(text, **orders, type="Available", status="True", reason="PrimaryServes")
+    serves = sample_values(text, **orders, type="Available", status="True", reason="PrimaryServes")
     assert serves == {"matriarch_cluster_condition": 1}
-    assert samples(text, **orders) == {
+    assert sample_values(text, **orders) == {
         "matriarch_cluster_epoch": 4,
         "matriarch_cluster_instances_ready": 2,
         "matriarch_cluster_instances_wanted": 3,
@@ -71,9 +71,9 @@ def test_counters_keep_their_names_and_have_no_created_series() -> None:
     metrics.events["Pod"] += 3
     metrics.reconciles["Backup", "ok"] += 2
     text = metrics.text({"matriarch_controller_active": 1}, {})
-    assert samples(text, kind="Pod") == {"matriarch_controller_events_total": 3}
-    assert samples(text, kind="Backup", result="ok") == {"matriarch_controller_reconciles_total": 2}
-    assert samples(text) == {"matriarch_controller_active": 1}
+    assert sample_values(text, kind="Pod") == {"matriarch_controller_events_total": 3}
+    assert sample_values(text, kind="Backup", result="ok") == {"matriarch_controller_reconciles_total": 2}
+    assert sample_values(text) == {"matriarch_controller_active": 1}
     assert "# TYPE matriarch_controller_events_total counter" in text.splitlines()
     assert "# TYPE matriarch_controller_active gauge" in text.splitlines()
 
@@ -144,7 +144,9 @@ async def test_resync_removes_metrics_after_missed_deletion(
 
 def test_label_values_are_escaped() -> None:
     text = Metrics().text({}, {Key("Restore", "prod", 'x"\n\\'): 1})
-    assert samples(text, kind="Restore", namespace="prod", name='x"\n\\') == {"matriarch_reconcile_failing_seconds": 1}
+    assert sample_values(text, kind="Restore", namespace="prod", name='x"\n\\') == {
+        "matriarch_reconcile_failing_seconds": 1
+    }
 
 
 def test_a_parent_reports_its_links_and_leaves_instances_to_its_members() -> None:

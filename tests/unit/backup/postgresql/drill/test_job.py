@@ -23,7 +23,7 @@ from matriarch.postgres.config.catalogue_17 import PARAMETERS
 from matriarch.repository import records
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job
-from tests.support.metric_samples import samples
+from tests.support.metric_samples import sample_values
 from tests.unit.support.sample_jobs import JOB_TEMPLATE
 
 DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 << 30))
@@ -151,7 +151,7 @@ def test_schedule_exports_drill_metrics() -> None:
     assert drill_gauges({}, asked=False, overdue=False) == {}, "no drill was asked for"
     found = drill_gauges({"lastDrill": FAILED, "drills": [FAILED, GOOD]}, asked=True, overdue=True)
     metrics = Metrics(schedules={("prod", "orders", "nightly"): found})
-    exported = samples(metrics.text({}, {}), namespace="prod", cluster="orders", schedule="nightly")
+    exported = sample_values(metrics.text({}, {}), namespace="prod", cluster="orders", schedule="nightly")
     expected = {
         "failed": 1, "overdue": 1, "last_success_timestamp_seconds": 1795564810, "download_seconds": 3.5,
         "replay_seconds": 9, "check_seconds": 2, "rto_seconds": 12.5, "rpo_seconds": 41,
