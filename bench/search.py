@@ -28,7 +28,7 @@ from dev.containers import rootfs
 from dev.host import DevError, say
 from dev.servers import opensearch
 from tests.postgres.pgbox import POSTGRES_VERSION, make_box
-from tests.postgres.search.pipeline import ITEMS, Pipeline, until
+from tests.postgres.search.pipeline import ITEMS, Pipeline, wait_until
 
 
 async def measure(pipeline: Pipeline, rows: int, rate: int, seconds: int) -> dict[str, float]:
@@ -73,7 +73,7 @@ async def _probe(pipeline: Pipeline) -> float:
     key = await pipeline.server.value("INSERT INTO items (id) SELECT least(min(id), 0) - 1 FROM items RETURNING id")
     committed = time.monotonic()
     path = f"/{pipeline.index}/_mget"
-    await until(lambda: pipeline.engine.request("POST", path, {"ids": [key]})["docs"][0]["found"], "the new row")
+    await wait_until(lambda: pipeline.engine.request("POST", path, {"ids": [key]})["docs"][0]["found"], "the new row")
     return committed
 
 

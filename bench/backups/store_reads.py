@@ -52,9 +52,9 @@ def emulated_stores(folder: Path) -> Iterator[dict[str, Store]]:
         gcs_server.make_bucket("backups")
         azure_server.make_container("backups")
         yield {
-            "s3": bed.s3(s3_server, "backups", folder / "s3-credentials"),
-            "gcs": gcsbed.gcs(gcs_server, "backups"),
-            "azure": azurebed.azure(azure_server, folder / "azure-credentials", "backups"),
+            "s3": bed.s3_store(s3_server, "backups", folder / "s3-credentials"),
+            "gcs": gcsbed.gcs_store(gcs_server, "backups"),
+            "azure": azurebed.azure_store(azure_server, folder / "azure-credentials", "backups"),
         }
 
 

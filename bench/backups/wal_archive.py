@@ -27,7 +27,7 @@ from bench.common.commandline import positive
 from dev.containers import rootfs
 from dev.servers import s3 as s3_server
 from matriarch.repository.spec import StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.backup.bed import Postgres, install_tools, s3_spec
 from tests.postgres.pgbox import _ENTER
 
@@ -40,8 +40,8 @@ def fill(server: Postgres, segments: int) -> set[str]:
     subprocess.run(["pgbench", "-i", "-q", "-s", "20", *where], check=True, capture_output=True)
     # The WAL of the initial load is archived first and not counted.
     server.sql("SELECT pg_switch_wal()", "CHECKPOINT")
-    before = ready(server)
-    while len(new_segments := {n for n in ready(server) - before if len(n) == 24}) < segments:
+    before = pending_wal_files(server)
+    while len(new_segments := {n for n in pending_wal_files(server) - before if len(n) == 24}) < segments:
         subprocess.run(["pgbench", "-n", "-c", "8", "-j", "2", "-T", "10", *where], check=True, capture_output=True)
         print(f"{len(new_segments)} of {segments} segments", file=sys.stderr)
     return before
@@ -74,7 +74,7 @@ def measure(segments: int, level: int) -> dict[str, float]:
             server.stop()
             archiver = Archiver.create(folder / "a", spec, server.folder / "data", level=level)
             # Checkpoint often, because most WAL consists of full-page images.
-            archiving(server, archiver, "synchronous_commit = off", "max_wal_size = 96MB")
+            configure_archiving(server, archiver, "synchronous_commit = off", "max_wal_size = 96MB")
             server.start()
             try:
                 return _archive(server, archiver, fill(server, segments))
@@ -86,16 +86,16 @@ def measure(segments: int, level: int) -> dict[str, float]:
 def _archive(server: Postgres, archiver: Archiver, before: set[str]) -> dict[str, float]:
     archiver.start()
     # The initialisation's segments warm it up.
-    wait(lambda: not before & ready(server), "what came before is archived", within=600)
+    wait_until(lambda: not before & pending_wal_files(server), "what came before is archived", within=600)
     archiver.stop()
-    counted = {n for n in ready(server) if len(n) == 24}
+    counted = {n for n in pending_wal_files(server) if len(n) == 24}
     began = time.monotonic()
     archiver.start()
     started = time.monotonic()
-    wait(lambda: archiver.status()["stored"] >= len(counted), "all is stored", within=900)
+    wait_until(lambda: archiver.status()["stored"] >= len(counted), "all is stored", within=900)
     stored = time.monotonic() - started
     status = archiver.status()
-    wait(lambda: not counted & ready(server), "PostgreSQL knows", within=900)
+    wait_until(lambda: not counted & pending_wal_files(server), "PostgreSQL knows", within=900)
     known = time.monotonic() - began
     assert archiver.process is not None
     cpu, peak = cpu_and_memory(archiver.process.pid)

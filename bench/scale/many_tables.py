@@ -28,7 +28,7 @@ from dev.host import PROJECT
 from tests.migrations.project import KEY
 from tests.migrations.wide_database import TABLES_PER_TENANT, for_tenants
 from tests.postgres.backup.bed import Postgres, install_tools
-from tests.postgres.backup.traffic import counting
+from tests.postgres.backup.traffic import count_traffic
 
 COMMANDS = {
     "pg_dump": "pg_dump --format=custom --file {archive} {source}",
@@ -98,7 +98,7 @@ def measure(name: str, source: Postgres, target: Postgres, database: str) -> Cos
     """Run a command in the current directory, with an empty target. Raises SystemExit if it fails."""
     target.sql(f"DROP DATABASE IF EXISTS {database} WITH (FORCE)", f"CREATE DATABASE {database} OWNER app")
     cpu_before = session_cpu(source) + session_cpu(target)
-    with counting(source.folder) as to_source, counting(target.folder) as to_target:
+    with count_traffic(source.folder) as to_source, count_traffic(target.folder) as to_target:
         line = COMMANDS[name].format(
             source=to_source.url(database, "app"),
             target=to_target.url(database, "app"),

@@ -92,7 +92,7 @@ class Box:
     root: Path
     bin: Path
     port: int
-    ca: Authority
+    ca: CertificateAuthority
     template: Path
     members: list[Member] = field(default_factory=list)
 
@@ -131,7 +131,7 @@ class Box:
         )
         await member.server.cloning.clone(member.upstream(source))
         await member.server.lifecycle.start_standby(member.upstream(source))
-        await streaming(source, member)
+        await wait_streaming(source, member)
         return member
 
 
@@ -234,7 +234,7 @@ class Member:
             pass
 
 
-class Authority:
+class CertificateAuthority:
     """A certificate authority like the one that the controller keeps for a cluster."""
 
     def __init__(self) -> None:
@@ -294,10 +294,10 @@ def make_box(rootfs: Path, template: Path, version: str = POSTGRES_VERSION) -> B
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
-    return Box(root, bin_folder, port, Authority(), template)
+    return Box(root, bin_folder, port, CertificateAuthority(), template)
 
 
-async def streaming(primary: Member, *members: Member) -> None:
+async def wait_streaming(primary: Member, *members: Member) -> None:
     """Waits until each of `members` streams from `primary`."""
     wanted = {m.name for m in members}
 

@@ -17,7 +17,7 @@ from matriarch.agent.pooler.console import Console
 from matriarch.agent.pooler.gate import Gate
 from matriarch.agent.pooler.primary import connect_to_primary
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 
 class Service:
@@ -136,7 +136,7 @@ async def pair(box: Box) -> tuple[Member, Member]:
     two = await box.standby(2, one, standby_names="")
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)")
     await one.sql("ALTER TABLE t OWNER TO app")
-    await streaming(one, two)
+    await wait_streaming(one, two)
     return one, two
 
 

@@ -42,10 +42,10 @@ from matriarch.postgres.config.preload import GateMode
 from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
 from tests.postgres.pgbox import Box, Member, eventually
-from tests.postgres.replica_cluster.credentials import mount
+from tests.postgres.replica_cluster.credentials import mount_source_secret
 
 
-class Api:
+class FakeLeaseApi:
     """A fake API server that holds one cluster's Lease.
 
     The next `responses_to_lose` writes are applied, but their responses are lost. While `unavailable` is set, every
@@ -152,7 +152,7 @@ class Site:
     """An instance and the agent that drives it; most clusters here have one."""
 
     def __init__(
-        self, member: Member, api: Api, replica: ReplicaConfig, cluster: dict[str, Site] | None = None
+        self, member: Member, api: FakeLeaseApi, replica: ReplicaConfig, cluster: dict[str, Site] | None = None
     ) -> None:
         self.member = member
         self.api = api
@@ -290,7 +290,7 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     assert status is not None
     assert await one.server.lifecycle.stop("fast")
     for member in (one, two):
-        mount(member, box.ca)
+        mount_source_secret(member, box.ca)
 
     def source(of: Member, *, enabled: bool) -> ReplicaConfig:
         return ReplicaConfig(enabled, of.address, box.port, ssl_mode="verify-ca")
@@ -298,8 +298,8 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     files = MemberFiles(one.paths.volume / "member")
     me = Named(one.instance, files.ensure_incarnation("claim").id)
     leads = LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True)
-    home = Site(one, Api(leads), source(two, enabled=False))
-    away = Site(two, Api(following.initial(two.instance)), source(one, enabled=True))
+    home = Site(one, FakeLeaseApi(leads), source(two, enabled=False))
+    away = Site(two, FakeLeaseApi(following.initial(two.instance)), source(one, enabled=True))
     try:
         yield home, away
     finally:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from dev.machine.ports import free_port
-from tests.postgres.archive.archivebed import wait
+from tests.postgres.archive.archivebed import wait_until
 from tests.sql.programs import Programs
 from tests.sql.proxy import FORWARDED, filtering_proxy
 
@@ -77,7 +77,7 @@ class SqlServer:
             process = subprocess.Popen(command, stderr=output, cwd="/", env=self._environment, **self.programs.account)
             stack.callback(process.wait, 60)
             stack.callback(process.send_signal, signal.SIGQUIT)
-            wait(lambda: "ready to accept" in log.read_text() or process.poll() is not None, "the server starts")
+            wait_until(lambda: "ready to accept" in log.read_text() or process.poll() is not None, "the server starts")
             assert process.poll() is None, log.read_text()
             self._ports |= {mode: stack.enter_context(filtering_proxy(self.port, mode)) for mode in FORWARDED}
             yield self

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgres.archive.archivebed import wait
+from tests.postgres.archive.archivebed import wait_until
 from tests.sql.command import CommandError, matriarch
 from tests.sql.copies import staging, traces
 
@@ -116,11 +116,11 @@ def test_a_killed_copy_leaves_nothing_readable(target, secret, command, tmp_path
 
     with subprocess.Popen([sys.executable, "-m", "matriarch.cli.main", *command("SELECT pg_sleep(600)")]) as process:
         try:
-            wait(lambda: sessions("wait_event = 'PgSleep'"), "the scrub runs")
+            wait_until(lambda: sessions("wait_event = 'PgSleep'"), "the scrub runs")
             assert staging(target, "SELECT to_regclass('person') IS NULL", "postgres") == ["t"]
         finally:
             process.kill()
-    wait(lambda: not sessions("usename = 'dev'"), "the server rolls back")
+    wait_until(lambda: not sessions("usename = 'dev'"), "the server rolls back")
     assert traces(target, secret) == []
     assert {file.suffix for file in tmp_path.glob("scratch/*/logical/*")} <= {".enc"}
     matriarch(*command())

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgres.backup.commands import decrypt
+from tests.postgres.backup.commands import run_decryptor
 from tests.postgres.backup.logical.passphrase_command import matriarch
 
 KEY = "ab" * 32
@@ -26,7 +26,7 @@ def test_rotation_to_and_from_a_passphrase(old: str, new: str, tmp_path: Path, m
         matriarch(old, "backup", "--url", f"file:{database}", "--store", store)
     (tmp_path / "old").write_text(old + "\n")
     (tmp_path / "new").write_text(new + "\n")
-    decrypt("verify", tmp_path / "new", store, fails=True)
+    run_decryptor("verify", tmp_path / "new", store, fails=True)
 
     matriarch(old, "keys", "rotate", "--store", store, "--new-key", tmp_path / "new")
     monkeypatch.setenv("MATRIARCH_PASSPHRASE", "for the bundle only")
@@ -34,7 +34,7 @@ def test_rotation_to_and_from_a_passphrase(old: str, new: str, tmp_path: Path, m
     matriarch(new, "restore", "--store", store, "--to", f"file:{tmp_path}/restored.db")
     copies = [tmp_path / "restored.db"]
     for key in (tmp_path / "old", tmp_path / "new", bundle):
-        decrypt("backup", key, store, key.with_suffix(".out"))
+        run_decryptor("backup", key, store, key.with_suffix(".out"))
         copies.append(key.with_suffix(".out") / "backup.db")
     for copy in copies:
         with closing(sqlite3.connect(copy)) as connection:
@@ -42,5 +42,5 @@ def test_rotation_to_and_from_a_passphrase(old: str, new: str, tmp_path: Path, m
 
     (stored,) = (store / "logical").glob("*.db.gz.enc")
     stored.write_bytes(stored.read_bytes()[:-1])
-    decrypt("backup", tmp_path / "new", store, tmp_path / "damaged", fails=True)
+    run_decryptor("backup", tmp_path / "new", store, tmp_path / "damaged", fails=True)
     assert list((tmp_path / "damaged").iterdir()) == []

@@ -8,7 +8,7 @@ from pathlib import Path
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import history_file
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 
@@ -28,7 +28,7 @@ def back_up_old_server(folder: Path) -> Archiver:
     (data / "pg_wal" / history_file(TIMELINE)).write_text(history)
     (folder / "store").mkdir()
     archiver = Archiver.create(folder / "archiver", StoreSpec(local=LocalStore(path=str(folder / "store"))), data)
-    archiving(server, archiver, "track_commit_timestamp = on")
+    configure_archiving(server, archiver, "track_commit_timestamp = on")
     try:
         archiver.start()
         server.start()
@@ -36,7 +36,7 @@ def back_up_old_server(folder: Path) -> Archiver:
         physical_backup(archiver.store, server)
         for mark in MARKS:
             server.sql(f"INSERT INTO marks VALUES ({mark})", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all WAL is archived")
+        wait_until(lambda: not pending_wal_files(server), "all WAL is archived")
     finally:
         server.stop()
         archiver.stop()

@@ -78,7 +78,7 @@ class Servers:
     def __init__(self, rootfs: Path, template: Path) -> None:
         self.rootfs = rootfs
         self.template = template
-        self.ca = pgbox.Authority()
+        self.ca = pgbox.CertificateAuthority()
         self.superuser_password = "super'secret"
         self.owner_password = "secret"
         self.journal = MemoryJournal()

@@ -22,7 +22,15 @@ from matriarch.postgres.import_route import Route
 from matriarch.resources import names
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 from tests.postgres.import_resource.conftest import source, target
-from tests.postgres.import_resource.pooler_pod import HOST, LEFTOVERS, TABLE, execute, free_port, pooler_pod, writing
+from tests.postgres.import_resource.pooler_pod import (
+    HOST,
+    LEFTOVERS,
+    TABLE,
+    background_writes,
+    execute,
+    free_port,
+    pooler_pod,
+)
 from tests.postgres.pgbox import eventually
 
 __all__ = ["box", "pg_rootfs", "pg_template", "source", "target"]
@@ -152,7 +160,7 @@ async def test_both_poolers_switch_and_return_although_the_worker_dies(imports, 
     async with (
         pooler_of(running, "source", "old", source) as old,
         pooler_of(running, "target", "shop", target) as new,
-        writing(await old.connect(), await new.connect(password="new")) as load,
+        background_writes(await old.connect(), await new.connect(password="new")) as load,
     ):
         assert await running.command("cutover", "--yes") == (0, "CutOver")
         assert running.started == 2
@@ -263,8 +271,8 @@ async def test_further_database_moves_while_both_databases_take_writes(imports, 
     assert await running.command("start") == (0, "Following")
     async with (
         pooler_of(running, "target", "shop", target) as pooler,
-        writing(await pooler.connect(password="new")) as application,
-        writing(await pooler.connect("seller", database="web-store")) as store,
+        background_writes(await pooler.connect(password="new")) as application,
+        background_writes(await pooler.connect("seller", database="web-store")) as store,
     ):
         await store.continues()
         assert await running.command("cutover", "--yes") == (0, "CutOver")

@@ -3,5 +3,5 @@
 RESTORING = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
 
 
-async def replicas(world):
+async def application_replicas(world):
     return (await world.kube.get("Deployment", world.namespace, "works"))["spec"]["replicas"]

@@ -12,7 +12,7 @@ from matriarch.controller.queue import Key
 from matriarch.controller.restore import application as workloads
 from matriarch.postgres.temporary_login import TOOL_LOGIN
 from tests.apiserver.backup_world import status_and_reason, task_of
-from tests.apiserver.migration_resource.application import RESTORING, replicas
+from tests.apiserver.migration_resource.application import RESTORING, application_replicas
 from tests.apiserver.migration_resource.driver import IMAGE, migration_result, reconcile_until, start_migration
 
 
@@ -26,19 +26,19 @@ async def test_a_run_survives_a_controller_crash_after_every_write(world):
     assert jobs["backup"].server.prefer == "primary-only"
     assert jobs["rehearse"].rehearse.options.source_digest == jobs["deploy"].migrate.options.source_digest == "d1"
     assert {step["state"] for step in found["status"]["steps"]} == {"done"}
-    assert await replicas(world) == 2
+    assert await application_replicas(world) == 2
 
 
 async def test_the_application_stays_stopped_until_the_migration_is_deleted(world):
     await start_migration(world, **RESTORING)
     await reconcile_until(world, "Deploying")
     await workloads.restart_workloads(world.env, None)  # as in the periodic resync
-    assert await replicas(world) == 0
+    assert await application_replicas(world) == 0
 
     await world.kube.delete("Migration", world.namespace, "shop")
     world.env.queue.add(Key("Migration", world.namespace, "shop"))
     await world.run()
-    assert await replicas(world) == 2
+    assert await application_replicas(world) == 2
 
 
 async def test_a_failure_sets_the_metric_and_waits_for_a_retry(world):

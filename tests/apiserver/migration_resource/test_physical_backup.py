@@ -3,7 +3,7 @@
 from tests.apiserver.backup_world import status_and_reason, task_of
 from tests.apiserver.jobs.backup_sources import create_instances
 from tests.apiserver.jobs.schedules import complete_backup, start_hourly_schedule
-from tests.apiserver.migration_resource.application import replicas
+from tests.apiserver.migration_resource.application import application_replicas
 from tests.apiserver.migration_resource.driver import IMAGE, migration_result, reconcile_until, start_migration
 
 PHYSICAL = {"backup": {"method": "physical"}, "applicationSelector": {"matchLabels": {"app": "works"}}}
@@ -14,7 +14,7 @@ async def test_only_an_incremental_backup_follows_the_stop_despite_controller_cr
     await create_instances(world)
     rehearsing = await reconcile_until(world, "Rehearsing", crash=True)
     assert "backup" not in rehearsing["status"]
-    assert await replicas(world) == 2
+    assert await application_replicas(world) == 2
 
     status = (await reconcile_until(world, "UpToDate", migration_result(0), crash=True))["status"]
 

@@ -25,7 +25,7 @@ TIMEOUT = 300.0  # seconds for each Backup and Restore
 def server(kube_cluster: dev_cluster.KubeCluster, tmp_path: Path) -> Iterator[azurite.AzuriteServer]:
     """Azurite listens on loopback. Pods reach it through a proxy on the S3 server's address."""
     address = kube_cluster.s3().address
-    with azurite.temporary(tmp_path / "azurite") as real, faultproxy.before(real, address=address) as proxy:
+    with azurite.temporary(tmp_path / "azurite") as real, faultproxy.in_front_of(real, address=address) as proxy:
         real.make_container("backups")
         yield replace(proxy.server, address=address)
 

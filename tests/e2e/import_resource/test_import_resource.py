@@ -11,7 +11,7 @@ from dev.applications.prisma_shop import PrismaShop
 from dev.clients.imports import Import, as_superuser, hosted_database, pooled
 from dev.clients.kubectl import condition, holds, wait
 from dev.clients.product import Cluster, Database, resource
-from tests.postgres.import_resource.pooler_pod import LEFTOVERS, TABLE, writing
+from tests.postgres.import_resource.pooler_pod import LEFTOVERS, TABLE, background_writes
 
 pytestmark = pytest.mark.timeout(600, func_only=True)
 
@@ -34,7 +34,7 @@ def under_load(scenario, *clusters):
                     uri = cluster.credentials()["pooler-uri"]
                     clients.append(await asyncpg.connect(uri, host=address, command_timeout=40))
                     stack.push_async_callback(clients[-1].close, timeout=5)
-            async with writing(*clients) as load:
+            async with background_writes(*clients) as load:
                 await load.continues()
                 await asyncio.to_thread(scenario)
             return sorted(load.acknowledged)

@@ -58,5 +58,5 @@ class Shop:
         return {row[0] for row in self.cluster.database().rows(query)}
 
 
-def steps(status):
+def step_names(status):
     return [step["name"] + "!" * (step["state"] == "failed") for step in status["steps"]]

@@ -7,7 +7,7 @@ import pytest
 from dev.clients.kubectl import condition, holds, wait
 from dev.clients.product import Cluster, resource, s3_store
 from dev.containers import images
-from tests.e2e.migration_resource.shop import TIMEOUT, Shop, steps
+from tests.e2e.migration_resource.shop import TIMEOUT, Shop, step_names
 from tests.e2e.operations import idle_deployment
 
 pytestmark = pytest.mark.beside
@@ -55,7 +55,7 @@ def test_a_migration_is_backed_up_rehearsed_and_deployed(make_shop):
     files["002_drop"] = "ALTER TABLE item DROP COLUMN legacy;"
     status = shop.deploy("UpToDate", files, rehearse=True, allowDestructive=["002_drop"])
 
-    assert steps(status) == ["Check", "Backup", "Rehearse", "Deploy"]
+    assert step_names(status) == ["Check", "Backup", "Rehearse", "Deploy"]
     assert shop.columns() == {"id", "name"}
     assert status["history"] == {"appliedCount": 2, "latest": "002_drop", "pendingCount": 0}
     assert "Destructive" in {finding["kind"] for finding in status["findings"]}
@@ -80,7 +80,7 @@ def test_refusals_a_failure_and_its_resolution(make_shop, application_image):
         "001_init": f"{CREATE}\n",
         "002_unique": "ALTER TABLE item ADD note text; CREATE UNIQUE INDEX ON item (name);",
     }
-    assert steps(shop.deploy("RehearsalFailed", files, rehearse=True)) == ["Check", "Backup", "Rehearse!"]
+    assert step_names(shop.deploy("RehearsalFailed", files, rehearse=True)) == ["Check", "Backup", "Rehearse!"]
     assert shop.cluster.database().value("SELECT count(*) FROM _prisma_migrations") == 1
 
     assert shop.deploy("MigrationFailed", files, **no_backup)["history"]["failed"] == ["002_unique"]
@@ -118,7 +118,15 @@ def test_a_failed_command_is_followed_by_a_restore_while_the_application_is_stop
     assert shop.kubectl.need("deployment", "works", shop.namespace)["spec"]["replicas"] == 0
     status = shop.ended("CommandFailed")
 
-    assert steps(status) == ["Check", "StopApplication", "Backup", "Rehearse", "Deploy!", "Restore", "StartApplication"]
+    assert step_names(status) == [
+        "Check",
+        "StopApplication",
+        "Backup",
+        "Rehearse",
+        "Deploy!",
+        "Restore",
+        "StartApplication",
+    ]
     assert shop.cluster.database().rows("SELECT * FROM item") == [(1, "kept", "x")]
     assert shop.kubectl.need("deployment", "works", shop.namespace)["spec"]["replicas"] == 1
 
@@ -176,7 +184,7 @@ def test_a_failover_and_a_deleted_job_end_in_a_true_status(make_shop):
     shop.kubectl.delete("job", shop.get()["status"]["job"], shop.namespace)
     status = shop.ended("DeployInterrupted")
     assert time.monotonic() - began < 110, "the server rolled the migration back without finishing its sleep"
-    assert steps(status) == ["Check", "Deploy!", "Inspect"]
+    assert step_names(status) == ["Check", "Deploy!", "Inspect"]
     assert status["history"]["pending"] == ["003_slow"]
     assert shop.columns() == {"id", "name", "legacy", "a"}
 
@@ -227,7 +235,7 @@ def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
 
     files |= {"002_note": "ALTER TABLE item ADD note text;", "003_unique": "CREATE UNIQUE INDEX u ON item (name);"}
     status = shop.deploy("MigrationFailed", files, **safeguards)
-    assert steps(status)[3:] == ["Deploy!", "Restore", "StartApplication", "Inspect"]
+    assert step_names(status)[3:] == ["Deploy!", "Restore", "StartApplication", "Inspect"]
     assert (status["history"]["pending"], status["history"].get("failed")) == (["002_note", "003_unique"], None)
 
     code = (
@@ -248,11 +256,11 @@ def test_a_physical_backup_is_incremental_after_the_stop_and_restores_the_last_w
     files |= {"002_note": "ALTER TABLE item ADD note text;", "003_unique": "CREATE UNIQUE INDEX ON item (name);"}
     safeguards = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
     shop.apply(files, backup={"method": "physical"}, rehearse=True, **safeguards)
-    shop.until("the rehearsal", lambda found: "Rehearse" in steps(found["status"]))
+    shop.until("the rehearsal", lambda found: "Rehearse" in step_names(found["status"]))
     shop.cluster.database().execute("INSERT INTO item VALUES (2, 'same')")  # The copy lacks this duplicate.
     status = shop.ended("MigrationFailed")
 
-    assert steps(status)[1:8] == [
+    assert step_names(status)[1:8] == [
         "BaseBackup",
         "Rehearse",
         "CatchUp",

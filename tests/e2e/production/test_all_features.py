@@ -14,7 +14,7 @@ import yaml
 from dev.applications.prisma_shop import SHOP, PrismaShop
 from dev.clients.kubectl import holds, wait
 from dev.clients.product import Cluster, Database, s3_store
-from tests.e2e.migration_resource.shop import Shop, steps
+from tests.e2e.migration_resource.shop import Shop, step_names
 from tests.e2e.operations import idle_deployment, maintenance_window, run_maintain
 
 pytestmark = pytest.mark.timeout(1800)
@@ -161,14 +161,14 @@ def backup_and_drill(shop):
 def backfill(shop):
     shop.files["20260103_backfill"] = BACKFILL
     shop.apply()
-    assert "Rehearse" in steps(shop.migration.ended("UpToDate"))
+    assert "Rehearse" in step_names(shop.migration.ended("UpToDate"))
     shop.backfilled = len(shop.rows["Order"])
 
 
 def failed_deploy(shop):
     shop.spec("Migration")["rehearse"] = False  # A rehearsal would stop this deploy before it does harm.
     shop.apply(FAILING)
-    assert {"Deploy!", "Restore", "StartApplication"} <= set(steps(shop.migration.ended("MigrationFailed")))
+    assert {"Deploy!", "Restore", "StartApplication"} <= set(step_names(shop.migration.ended("MigrationFailed")))
     shop.spec("Migration")["rehearse"] = True
     shop.apply()
     shop.migration.ended("UpToDate")
@@ -188,7 +188,7 @@ def loss_of_the_namespace(shop):
     shop.kubectl.delete("namespace", shop.namespace, timeout=TIMEOUT)
     shop.kubectl.run("create", "namespace", shop.namespace)
     shop.apply()
-    assert "Deploy" not in steps(shop.migration.ended("UpToDate"))
+    assert "Deploy" not in step_names(shop.migration.ended("UpToDate"))
 
 
 def test_rows_and_tenant_isolation_survive_every_step(kube_cluster, kubectl, namespace):

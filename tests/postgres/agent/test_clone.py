@@ -17,7 +17,7 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.timeline import follows
 from tests.postgres.agent.cloning import cloning_agent
-from tests.postgres.pgbox import POSTGRES_VERSION, Box, Member, eventually, streaming
+from tests.postgres.pgbox import POSTGRES_VERSION, Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -59,7 +59,7 @@ async def test_a_clone_killed_at_any_time_starts_over(box: Box) -> None:
     else:
         await two.server.cloning.clone(two.upstream(one))
     await two.server.lifecycle.start_standby(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)
     assert await two.value("SELECT count(*) FROM t") == 40000
 
 
@@ -80,7 +80,7 @@ async def test_the_tools_of_a_dead_agent_are_ended(box: Box) -> None:
     os.kill(checkpointer, signal.SIGCONT)
     await two.server.cloning.clone(two.upstream(one))
     await two.server.lifecycle.start_standby(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)
 
 
 async def test_clone_reports_progress_and_aborts_when_stalled(box: Box) -> None:
@@ -98,7 +98,7 @@ async def test_clone_reports_progress_and_aborts_when_stalled(box: Box) -> None:
     os.kill(checkpointer, signal.SIGCONT)
     assert processes.find_orphaned_tools(two.paths.pgdata) == []
     await two.server.lifecycle.start_standby(two.upstream(one))  # the previous data is intact
-    await streaming(one, two)
+    await wait_streaming(one, two)
 
 
 async def test_a_damaged_clone_is_thrown_away(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,7 +137,7 @@ async def test_partly_deleted_old_data_is_never_used(box: Box, monkeypatch: pyte
     assert list(two.paths.volume.iterdir()) == []
     await two.server.cloning.clone(two.upstream(one), keep_old=False)
     await two.server.lifecycle.start_standby(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)
 
 
 async def test_failed_replacement_is_discarded(box: Box) -> None:
@@ -210,7 +210,7 @@ async def test_a_rewind_killed_half_way_is_never_started(box: Box) -> None:
     await one.server.cloning.clone(one.upstream(two))
     assert sorted(p.name for p in one.paths.volume.iterdir()) == ["pgdata"]
     await one.server.lifecycle.start_standby(one.upstream(two))
-    await streaming(two, one)
+    await wait_streaming(two, one)
 
 
 async def test_a_rewind_that_cannot_work_changes_nothing(box: Box) -> None:
@@ -256,7 +256,7 @@ async def test_a_rewind_that_gets_no_connection_can_be_tried_again(box: Box) -> 
     rewind.write_text(original)
     assert (await one.server.cloning.rewind(one.upstream(two))).done
     await one.server.lifecycle.start_standby(one.upstream(two))
-    await streaming(two, one)
+    await wait_streaming(two, one)
 
 
 async def test_data_without_checksums_can_be_rewound(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -269,7 +269,7 @@ async def test_data_without_checksums_can_be_rewound(box: Box, monkeypatch: pyte
     result = await one.server.cloning.rewind(one.upstream(two))
     assert result.done, result.reason
     await one.server.lifecycle.start_standby(one.upstream(two))
-    await streaming(two, one)
+    await wait_streaming(two, one)
 
 
 async def test_directory_swap_is_completed_after_a_crash(box: Box) -> None:
@@ -371,5 +371,5 @@ async def test_unreplayed_wal_past_the_fork_needs_a_second_rewind(box: Box) -> N
     second = await two.server.cloning.rewind(two.upstream(three))
     assert (second.done, second.needless) == (True, False)
     await two.server.lifecycle.start_standby(two.upstream(three), line=promotion.line)
-    await streaming(three, two)
+    await wait_streaming(three, two)
     assert await two.value("SELECT to_regclass('lost')::text") is None

@@ -14,7 +14,7 @@ import pytest
 from matriarch.agent.postgres import processes
 from matriarch.common.errors import Unavailable
 from tests.postgres.agent.cloning import cloning_agent
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 LIMIT_SEGMENTS = 4
 SEGMENTS = 5 * LIMIT_SEGMENTS + 1
@@ -72,7 +72,7 @@ async def clone_with_backlog(one: Member, two: Member, segments: int, *, slot: b
 
 
 async def assert_caught_up(one: Member, two: Member) -> None:
-    await streaming(one, two)
+    await wait_streaming(one, two)
     expected = await one.value(ROWS)
 
     async def has_all_rows() -> bool:
@@ -154,7 +154,7 @@ async def test_receiver_of_a_dead_agent_is_ended_beside_a_running_server(box: Bo
     await two.restart_agent()
     assert processes.find_orphaned_tools(two.paths.pgdata) == []
     assert not two.server.datadir.sibling("spool").exists()
-    await streaming(one, two)
+    await wait_streaming(one, two)
 
 
 @pytest.mark.parametrize("options", [{"volume": 1 << 50}, {"delayed": True}], ids=["short of space", "delayed"])

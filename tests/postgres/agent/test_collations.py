@@ -22,10 +22,10 @@ from matriarch.sql.reindex import collations
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.conftest import short_folder, tools
 from tests.postgres.backup.physbed import physical_backup
-from tests.postgres.drill.drillbed import drill
+from tests.postgres.drill.drillbed import run_checked_drill
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgsites import Site, two_sites
-from tests.postgres.replica_cluster.credentials import mount
+from tests.postgres.replica_cluster.credentials import mount_source_secret
 
 __all__ = ["short_folder", "tools"]
 pytestmark = pytest.mark.timeout(240)
@@ -156,7 +156,7 @@ async def run_when_up(member: Member, statement: str) -> None:
 async def test_standbys_refuse_clients_only_while_an_index_is_affected(sites: tuple[Site, Site], box: Box) -> None:
     home, away = sites
     replica = Site(box.member(3), home.api, home.replica, home.cluster)
-    mount(replica.member, box.ca)
+    mount_source_secret(replica.member, box.ca)
     home.instance.config = replace(home.instance.config, instances=tuple(sorted(home.cluster)), number=1)
     home.instance.addresses[replica.member.instance] = replica.member.address
     await run(home.member, OTHER_VERSION, database="postgres")
@@ -222,5 +222,7 @@ def test_a_drill_rebuilds_the_indexes_as_a_restore_would(server: Postgres, tmp_p
     store = local(tmp_path / "store")
     backup = physical_backup(store, server)
     query = DrillQuery(name="words", sql=FOUND, database="app", expect="2500")
-    result = drill(StoreSpec(local=LocalStore(path=store.address)), tmp_path / "drill", backup, queries=(query,))
+    result = run_checked_drill(
+        StoreSpec(local=LocalStore(path=store.address)), tmp_path / "drill", backup, queries=(query,)
+    )
     assert result.drill is not None, result.message

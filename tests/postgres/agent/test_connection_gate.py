@@ -11,7 +11,7 @@ import pytest
 
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.preload import CLOSED, GATE_LIBRARY
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -144,7 +144,7 @@ async def test_gate_is_closed_from_server_start(one: Member) -> None:
 
 async def test_cluster_members_bypass_the_gate(box: Box, one: Member) -> None:
     two = await box.standby(2, one, preload=(GATE_LIBRARY,))
-    await streaming(one, two)
+    await wait_streaming(one, two)
     assert not (two.paths.pgdata / CLOSED).exists()  # the clone's own gate is open
     await (await _log_in(two)).close()
 

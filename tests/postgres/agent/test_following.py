@@ -16,7 +16,7 @@ from matriarch.agent.primary import demotion
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha import member as decided
 from matriarch.postgres.timeline import WalPosition
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
@@ -148,7 +148,7 @@ async def test_stream_stays_cut_across_server_and_agent_restarts(box: Box) -> No
     await asyncio.sleep(0.5)
     assert two.children("walreceiver") == []
     await two.server.following.attach(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)
 
 
 async def test_attach_follows_another_upstream_live(box: Box) -> None:
@@ -158,7 +158,7 @@ async def test_attach_follows_another_upstream_live(box: Box) -> None:
     await two.server.slots.ensure_slots({three.slot: None})
     postmaster = three.server.postmaster()
     await three.server.following.attach(three.upstream(two))  # cascade, so that the upstream is a standby
-    await streaming(two, three)
+    await wait_streaming(two, three)
     lsn = await one.server.quorum.write_record()
     await two.server.quorum.confirm_flushed(lsn, [three.name], 1)
     assert three.server.postmaster() == postmaster
@@ -215,7 +215,7 @@ async def test_renewed_certificate_is_loaded_without_restart(box: Box) -> None:
     await two.server.lifecycle.reload_tls()
     assert not (two.paths.stream / "tls.key").exists()
     await two.server.following.attach(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)
 
 
 async def _count(member: Member, rows: int) -> bool:

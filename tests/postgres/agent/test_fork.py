@@ -8,8 +8,8 @@ import signal
 import pytest
 
 from matriarch.postgres.standby_names import render_names
-from tests.postgres.agent.torn_record import _lsn, dies_in_the_middle_of_a_record
-from tests.postgres.pgbox import Box, eventually, streaming
+from tests.postgres.agent.torn_record import _lsn, crash_mid_record
+from tests.postgres.pgbox import Box, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -18,8 +18,8 @@ async def test_flush_report_is_ignored_if_standby_lacks_start_of_new_timeline(bo
     one = await box.primary()
     successor = await box.standby(2, one)
     other = await box.standby(3, one)
-    await streaming(one, successor, other)
-    end = await dies_in_the_middle_of_a_record(one, successor, other)
+    await wait_streaming(one, successor, other)
+    end = await crash_mid_record(one, successor, other)
     for member in (successor, other):
         await member.server.following.cut_stream()
         await member.server.following.vote_position()

@@ -20,8 +20,8 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member as Name
 from matriarch.postgres.standby_names import render_names
 from matriarch.postgres.timeline import Switch, WalPosition
-from tests.postgres.agent.torn_record import dies_in_the_middle_of_a_record
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.agent.torn_record import crash_mid_record
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -113,7 +113,7 @@ async def test_rewound_standby_streams_its_missing_wal(box: Box) -> None:
     with pytest.raises(Unavailable, match="still starting"):
         await one.server.lifecycle.start_standby(None, timeout=3)
     assert await _poll_until_attached(one, two, lease, within=20)
-    await streaming(two, one)
+    await wait_streaming(two, one)
     await eventually(one.server.queries.status, "it is consistent")
 
 
@@ -144,8 +144,8 @@ async def test_end_of_wal_from_files_matches_recovery(box: Box) -> None:
         assert reported.lsn >= end
         await two.sql("CHECKPOINT")  # recycles old segments, which keep their stale pages
         await two.server.following.attach(two.upstream(one))
-        await streaming(one, two)
-    await dies_in_the_middle_of_a_record(one, two)
+        await wait_streaming(one, two)
+    await crash_mid_record(one, two)
     reported, found = await _reported_and_scanned_end(two)
     assert reported == found
     await two.server.promotion.promote(TIMELINE)

@@ -19,7 +19,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.config import settings as server_settings
 from matriarch.postgres.conninfo import REWIND_ROLE, STREAM_ROLE
 from matriarch.postgres.standby_names import UNSATISFIABLE
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -155,7 +155,7 @@ async def test_standby_lowers_limits_only_after_primary(box: Box) -> None:
     await eventually(lambda: _pending(two, "70"), "the raised value waits for a restart")
     assert await two.server.lifecycle.stop("fast")
     await two.server.lifecycle.start_standby(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)
     assert await two.value("SHOW max_connections") == "70"
     lowered = {"max_connections": "30"}
     await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
@@ -164,7 +164,7 @@ async def test_standby_lowers_limits_only_after_primary(box: Box) -> None:
     await one.server.lifecycle.configure(replace(one.settings, parameters=lowered))
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
-    await streaming(one, two)
+    await wait_streaming(one, two)
     lsn = await one.server.quorum.write_record()
     await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
     await eventually(lambda: _replayed(two, lsn), "replay continues")
@@ -199,7 +199,7 @@ async def test_a_stop_is_final_before_the_archiver_ends(
     monkeypatch.setattr(server_settings, "_ARCHIVE", {**server_settings._ARCHIVE, "on": slow})
     one = await box.primary(archive="on")
     two = await box.standby(2, one)
-    await streaming(one, two)
+    await wait_streaming(one, two)
     (tmp_path / "slow").touch()
     await one.sql("CREATE TABLE t AS SELECT 1 AS n")
     await one.sql("SELECT pg_switch_wal()")

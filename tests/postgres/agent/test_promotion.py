@@ -18,7 +18,7 @@ from matriarch.decide.instance.disk_space import Space
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
 from matriarch.postgres.standby_names import UNSATISFIABLE, render_names
 from matriarch.postgres.timeline import Switch, WalPosition, follows, history_file
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
@@ -73,14 +73,14 @@ async def test_a_member_with_tombstones_starts_again(box: Box) -> None:
     promotion = await two.server.promotion.promote(4)
     await two.server.slots.ensure_slots({three.slot: None})
     await three.server.following.attach(three.upstream(two), line=promotion.line)
-    await streaming(two, three)
+    await wait_streaming(two, three)
     await two.server.quorum.confirm_flushed(await two.server.quorum.write_record(), [three.name], 1)
     assert _histories(two) == {2, 3, 4} == _histories(three)
     two.kill()
     three.kill()
     await two.server.lifecycle.start_primary()
     await three.server.lifecycle.start_standby(three.upstream(two), line=promotion.line)
-    await streaming(two, three)
+    await wait_streaming(two, three)
     assert (await three.server.following.vote_position()).timeline == 4
 
 
@@ -92,7 +92,7 @@ async def test_standby_restarts_after_interrupted_history_fetch(box: Box) -> Non
     for number in (2, 3):
         (two.paths.pgdata / "pg_wal" / history_file(number)).write_text("# nothing\n")
     await two.server.lifecycle.start_standby(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)
     assert _histories(two) == set()
 
 
@@ -131,7 +131,7 @@ async def test_timeline_of_abandoned_branch_is_skipped(box: Box) -> None:
     result = await two.server.cloning.rewind(two.upstream(three))
     assert result.done, result.reason
     await two.server.lifecycle.start_standby(two.upstream(three), line=promotion.line)
-    await streaming(three, two)
+    await wait_streaming(three, two)
     assert await two.value("SELECT to_regclass('more')::text") is None
 
 
@@ -156,7 +156,7 @@ async def test_standby_leaves_abandoned_branch_for_another_timeline(box: Box) ->
     assert promotion.parent == 1
     assert promotion.switch_lsn >= dead.switch_lsn
     await three.server.following.attach(three.upstream(one), line=promotion.line)
-    await streaming(one, three)
+    await wait_streaming(one, three)
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [three.name], 1)
     assert (await three.server.following.vote_position()).timeline == 3
 
@@ -175,7 +175,7 @@ async def test_attached_standby_votes_with_old_timeline_until_past_the_fork(box:
     await two.server.slots.ensure_slots({three.slot: None})
     assert before.lsn < promotion.switch_lsn
     await three.server.following.attach(three.upstream(two), line=promotion.line)
-    await streaming(two, three)
+    await wait_streaming(two, three)
     await two.server.quorum.confirm_flushed(await two.server.quorum.write_record(), [three.name], 1)
     for _ in range(3):
         await _promise(three)
@@ -222,7 +222,7 @@ async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
     assert result.done, result.reason
     await one.server.lifecycle.configure(replace(one.settings, standby_names=UNSATISFIABLE))
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
-    await streaming(two, one)
+    await wait_streaming(two, one)
     lsn = await two.server.quorum.write_record()
     await two.server.quorum.confirm_flushed(lsn, [one.name], 1)
     await eventually(lambda: _rows(one, [1, 2]), "only the rows of the new timeline")
@@ -242,7 +242,7 @@ async def _rewind_and_follow(one: Member, two: Member, promotion: Promotion) -> 
     result = await one.server.cloning.rewind(one.upstream(two))
     assert result.done, result.reason
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
-    await streaming(two, one)
+    await wait_streaming(two, one)
     assert await one.value("SELECT to_regclass('lost')::text") is None
 
 
@@ -308,7 +308,7 @@ async def test_the_source_removes_a_needed_segment_during_the_rewind(box: Box) -
     assert (await one.server.cloning.rewind(one.upstream(two))).done
     (two.paths.pgdata / "pg_wal" / needed).unlink()
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line, timeout=30)
-    await streaming(two, one)
+    await wait_streaming(two, one)
 
 
 async def _long_checkpoint(one: Member) -> int:
@@ -358,7 +358,7 @@ async def test_old_primary_that_ends_at_the_switch_follows_without_rewind(box: B
     position = await one.server.following.vote_position()
     assert follows(position, 2, promotion.line)
     await one.server.following.attach(one.upstream(two), line=promotion.line)
-    await streaming(two, one)
+    await wait_streaming(two, one)
     await two.server.quorum.confirm_flushed(await two.server.quorum.write_record(), [one.name], 1)
 
 

@@ -16,7 +16,7 @@ from matriarch.agent.postgres.facts import WalSender
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.instance.sync_commit_overrides import SyncCommitOverride, warnings
 from matriarch.postgres.standby_names import UNSATISFIABLE, render_names
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 LOCAL = "127.0.0.1"  # the source address that the kernel uses for connections to any loopback address
 
@@ -76,7 +76,7 @@ async def test_barrier_terminates_walsender_that_has_not_reloaded(box: Box) -> N
     os.kill(stuck, signal.SIGCONT)
     await primary.server.quorum.barrier(names, 2)
     assert stuck not in {s.pid for s in await primary.server.queries.replication()}
-    await streaming(primary, *members)  # the standby reconnects to a walsender with the new setting
+    await wait_streaming(primary, *members)  # the standby reconnects to a walsender with the new setting
 
 
 async def test_barrier_terminates_stream_of_removed_voter(box: Box) -> None:

@@ -10,7 +10,7 @@ import pytest
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.decide.instance.disk_space import GB, MB, Space
 from matriarch.postgres.config.preload import SPACE_GUARD, SYNC_WAIT
-from tests.postgres.agent.filling import INSERT, SORT, occupy
+from tests.postgres.agent.filling import INSERT, SORT, fill_volume
 
 SPACE = Space(total_bytes=2 * GB)
 BULK = INSERT.format(rows=100_000)
@@ -63,7 +63,7 @@ async def assert_usable(member):
     ids=["insert", "unlogged", "with", "batches", "copy", "create table as", "temporary files"],
 )
 async def test_bulk_statement_and_its_retries_fail(primary, statement):
-    occupy(primary, leave=60 * MB)
+    fill_volume(primary, leave=60 * MB)
     session = await primary.connect()
     for _ in range(3):
         with pytest.raises(asyncpg.DiskFullError):
@@ -83,7 +83,7 @@ async def test_bulk_statement_and_its_retries_fail(primary, statement):
 )
 async def test_rewrite_fails(primary, statement):
     await primary.sql(INSERT.format(rows=20_000))
-    occupy(primary, leave=60 * MB)
+    fill_volume(primary, leave=60 * MB)
     with pytest.raises(asyncpg.DiskFullError):
         await primary.sql(statement)
     assert await primary.value("SELECT count(*) FROM big") == 20_000
@@ -92,7 +92,7 @@ async def test_rewrite_fails(primary, statement):
 
 async def test_clients_that_override_read_only_are_stopped_and_resume_with_free_space(primary):
     await primary.server.lifecycle.configure(replace(primary.settings, read_only=True))
-    occupy(primary, leave=60 * MB)
+    fill_volume(primary, leave=60 * MB)
 
     async def write_until_refused():
         session = await primary.connect()
@@ -112,7 +112,7 @@ async def test_clients_that_override_read_only_are_stopped_and_resume_with_free_
 
 
 async def test_small_work_continues_on_a_full_volume_after_a_crash(primary):
-    occupy(primary, leave=60 * MB)
+    fill_volume(primary, leave=60 * MB)
     with pytest.raises(asyncpg.DiskFullError):
         await primary.sql(BULK)
     primary.kill()
@@ -131,7 +131,7 @@ async def test_read_that_writes_wal_is_stopped_before_the_last_segment(primary):
     await primary.sql(INSERT.format(rows=20_000))
     await primary.sql("CHECKPOINT")
     Ballast(primary.paths.volume).release()
-    occupy(primary, leave=40 * MB)
+    fill_volume(primary, leave=40 * MB)
     with pytest.raises(asyncpg.DiskFullError):
         await primary.sql("SELECT count(*) FROM big")  # sets the hint bits of every page
     assert await primary.value("SELECT count(*) FROM kept") == 1000

@@ -16,7 +16,7 @@ import pytest
 
 from matriarch.agent.primary import dirty_pages
 from matriarch.common.errors import Unavailable
-from tests.postgres.pgbox import Box, Member, streaming
+from tests.postgres.pgbox import Box, Member, wait_streaming
 
 STALL = 4.0
 DIRTY = "SELECT count(*) FROM pg_buffercache WHERE isdirty"
@@ -97,5 +97,5 @@ async def test_recovery_before_a_rewind_ends_only_if_it_stalls(box: Box) -> None
         result = await one.server.cloning.rewind(one.upstream(two), timeout=STALL)
     assert result.done, result.reason
     await one.server.lifecycle.start_standby(one.upstream(two))
-    await streaming(two, one)
+    await wait_streaming(two, one)
     assert await one.value("SELECT to_regclass('lost')::text") is None

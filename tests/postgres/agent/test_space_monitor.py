@@ -12,7 +12,7 @@ from matriarch.agent.volume.ballast import Ballast
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.decide.instance.disk_space import MB, Space
 from matriarch.postgres.config.preload import SPACE_GUARD, SYNC_WAIT
-from tests.postgres.agent.filling import INSERT, SORT, occupy
+from tests.postgres.agent.filling import INSERT, SORT, fill_volume
 from tests.postgres.pgbox import eventually
 from tests.unit.support.agent_fakes import FakeInstance
 
@@ -68,7 +68,7 @@ async def test_standby_that_fills_before_its_primary_replays_the_load_and_the_dr
     await primary.sql("CREATE TABLE big (x text STORAGE PLAIN) WITH (fillfactor = 10)")
     await replayed(primary, standby)
     async with monitored(standby, ballast, "standby"):
-        occupy(standby, leave=30 * MB)
+        fill_volume(standby, leave=30 * MB)
         await asyncio.sleep(3)  # longer than the poll interval
         await primary.sql("INSERT INTO big SELECT repeat('x', 800) FROM generate_series(1, 5000)")  # 39 MiB
         await replayed(primary, standby)
@@ -87,7 +87,7 @@ async def test_standby_that_is_short_of_space_removes_its_old_wal(box, ballast):
     await primary.sql("CHECKPOINT")
     await replayed(primary, standby)
     async with monitored(standby, ballast, "standby"):
-        occupy(standby, leave=70 * MB)
+        fill_volume(standby, leave=70 * MB)
         await eventually(lambda: ballast.measure()[1] > 100 * MB, "old WAL is removed", within=20)
 
 
@@ -102,7 +102,7 @@ async def test_autovacuum_of_a_rolled_back_load_leaves_space_for_queries(box, ba
     await primary.sql("CREATE TABLE big (x text STORAGE PLAIN) WITH (autovacuum_enabled = off)")
     await primary.sql(f"DO $$ BEGIN {INSERT.format(rows=20_000)}; ROLLBACK; END $$")
     await primary.sql("CHECKPOINT")
-    occupy(primary, leave=71 * MB)
+    fill_volume(primary, leave=71 * MB)
     async with monitored(primary, ballast, "primary"):
         await primary.sql("ALTER TABLE big RESET (autovacuum_enabled)")
         await eventually(lambda: "terminating autovacuum" in primary.log.read_text(), "autovacuum is stopped")

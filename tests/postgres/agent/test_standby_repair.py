@@ -23,7 +23,7 @@ from matriarch.agent.volume import last_good_config
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 from tests.unit.support.agent_fakes import FakeInstance
 
 pytestmark = pytest.mark.timeout(240)
@@ -35,7 +35,7 @@ async def test_wal_receiver_can_be_restarted(box: Box) -> None:
     (before,) = two.children("walreceiver")
     assert await two.server.repair.restart_receiver()
     await eventually(lambda: two.children("walreceiver") not in ([], [before]), "a new receiver")
-    await streaming(one, two)
+    await wait_streaming(one, two)
     (stuck,) = two.children("walreceiver")
     os.kill(stuck, signal.SIGSTOP)
     try:

@@ -12,7 +12,7 @@ import pytest
 
 from tests.postgres.pgbox import Member, eventually
 from tests.postgres.pgsites import Site
-from tests.postgres.replication.cascade import cascade, lead_by_force, sites, streams, write  # noqa: F401 - a fixture
+from tests.postgres.replication.cascade import configure_cascading, force_takeover, insert_rows, sites, wait_streaming  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -39,17 +39,17 @@ async def _begin(one: Member, *standbys: Member) -> asyncpg.Connection[asyncpg.R
 
 async def _start(site: Site) -> None:
     await site.start()
-    cascade(site, enabled=False)
+    configure_cascading(site, enabled=False)
 
 
 async def test_a_replica_follows_before_it_takes_connections(sites: list[Site]) -> None:  # noqa: F811
     one, two, three = sites
-    cascade(three, enabled=False)
+    configure_cascading(three, enabled=False)
     session = await _begin(one.member, two.member)
     await two.crash()
-    await write(one, 3)
+    await insert_rows(one, 3)
     await _start(two)
-    await streams(one, two)
+    await wait_streaming(one, two)
     with pytest.raises(asyncpg.CannotConnectNowError):
         await two.count()
     await session.execute("COMMIT")
@@ -61,7 +61,7 @@ async def test_a_replica_follows_before_it_takes_connections(sites: list[Site]) 
 async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noqa: F811
     one = sites[0]
     for site in sites:
-        cascade(site, enabled=False, number=1)
+        configure_cascading(site, enabled=False, number=1)
     await eventually(lambda: len(one.api.state.voters) == 2, "both vote", within=60)
     session = await _begin(*(s.member for s in sites))
     for site in sites:
@@ -69,9 +69,9 @@ async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noq
     session.terminate()
     for site in sites:
         await site.start()
-        cascade(site, enabled=False, number=1)
+        configure_cascading(site, enabled=False, number=1)
     await one.leads()
-    await write(one, 3)
+    await insert_rows(one, 3)
     for site in sites:
         await site.counts(3, within=60)
 
@@ -80,19 +80,19 @@ async def test_a_former_primary_past_the_fork_is_rewound_before_it_takes_connect
     sites: list[Site],  # noqa: F811
 ) -> None:
     one, two, three = sites
-    cascade(three, enabled=False)
-    await write(one, 3)
+    configure_cascading(three, enabled=False)
+    await insert_rows(one, 3)
     session = await _begin(one.member)
     for site in (two, three):
         await site.counts(3)
         await site.member.server.following.cut_stream()
-    await write(one, 5)
+    await insert_rows(one, 5)
     await one.crash()
     session.terminate()
-    await lead_by_force(two)
-    await write(two, 1)
+    await force_takeover(two)
+    await insert_rows(two, 1)
     await _start(one)
-    await streams(two, one)
+    await wait_streaming(two, one)
     await two.member.sql("CHECKPOINT")
     for site in (one, three):
         await site.counts(4, within=60)

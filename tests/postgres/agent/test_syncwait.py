@@ -10,7 +10,7 @@ import pytest
 
 from matriarch.postgres.config.preload import SYNC_WAIT
 from matriarch.postgres.standby_names import UNSATISFIABLE, render_names
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -132,7 +132,7 @@ async def test_cancelled_commit_reaches_a_later_standby(box: Box, one: Member) -
     await _cancel_in_the_wait(one, await one.connect(), "INSERT INTO t VALUES (7)")
     two = await box.standby(2, one, preload=LIBRARIES)
     await one.server.quorum.set_standby_names(render_names(1, [two.name]))
-    await streaming(one, two)
+    await wait_streaming(one, two)
     await one.sql("INSERT INTO t VALUES (8)", synchronous_commit="remote_apply")
     assert await _rows(two) == [7, 8]
 

@@ -14,7 +14,7 @@ async def _lsn(member: Member, function: str) -> int:
     return int(str(await member.value(f"SELECT ({function}() - '0/0')::bigint")))
 
 
-async def dies_in_the_middle_of_a_record(one: Member, *standbys: Member) -> int:
+async def crash_mid_record(one: Member, *standbys: Member) -> int:
     """Kill the primary when the standbys have a record only up to a segment's end, and return that LSN.
 
     The record ends in the first page of the next segment, and the WAL writer flushes only whole pages. The transaction

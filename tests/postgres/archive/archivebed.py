@@ -63,7 +63,7 @@ class Archiver:
                 stdout=log,
                 stderr=log,
             )
-        wait(self.is_listening, "the archiver listens")
+        wait_until(self.is_listening, "the archiver listens")
         return self
 
     def is_listening(self) -> bool:
@@ -122,7 +122,7 @@ class Archiver:
         return Archiver(config, folder)
 
 
-def archiving(server: Postgres, archiver: Archiver, *more: str, mode: str = "on") -> None:
+def configure_archiving(server: Postgres, archiver: Archiver, *more: str, mode: str = "on") -> None:
     """Configure the server to archive through `archiver`. This takes effect at its next start."""
     with (server.folder / "data" / "postgresql.conf").open("a") as file:
         file.write(f"archive_mode = {mode}\narchive_command = '{archiver.command('push', '--timeout', '20')}'\n")
@@ -131,14 +131,14 @@ def archiving(server: Postgres, archiver: Archiver, *more: str, mode: str = "on"
         file.write("\n".join(more) + "\n")
 
 
-def wait(condition: Callable[[], object], what: str, *, within: float = 60.0) -> None:
+def wait_until(condition: Callable[[], object], what: str, *, within: float = 60.0) -> None:
     end = time.monotonic() + within
     while not condition():
         assert time.monotonic() < end, f"timed out waiting until: {what}"
         time.sleep(0.05)
 
 
-def load(server: Postgres, megabytes: int) -> None:
+def generate_wal(server: Postgres, megabytes: int) -> None:
     """Generate about `megabytes` of WAL."""
     server.sql(
         f"INSERT INTO load SELECT g, md5(g::text) || repeat(md5((g * 7)::text), 30) FROM "
@@ -168,7 +168,7 @@ def base_backup(server: Postgres, folder: Path) -> None:
         file.write(f"unix_socket_directories = '{folder}'\narchive_mode = off\n")
 
 
-def recover(folder: Path, archiver: Archiver, *more: str) -> Postgres:
+def start_recovery(folder: Path, archiver: Archiver, *more: str) -> Postgres:
     data = folder / "data"
     (data / "recovery.signal").touch()
     with (data / "postgresql.conf").open("a") as file:
@@ -176,12 +176,12 @@ def recover(folder: Path, archiver: Archiver, *more: str) -> Postgres:
     return Postgres(folder)
 
 
-def done(server: Postgres) -> set[str]:
+def archived_wal_files(server: Postgres) -> set[str]:
     """Return the WAL files that PostgreSQL has marked as archived and has not removed yet."""
     folder = server.folder / "data" / "pg_wal" / "archive_status"
     return {f.name.removesuffix(".done") for f in folder.glob("*.done")}
 
 
-def ready(server: Postgres) -> set[str]:
+def pending_wal_files(server: Postgres) -> set[str]:
     folder = server.folder / "data" / "pg_wal" / "archive_status"
     return {f.name.removesuffix(".ready") for f in folder.glob("*.ready")}

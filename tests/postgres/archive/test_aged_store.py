@@ -34,7 +34,7 @@ from matriarch.undo.wal import ArchivedWal
 from tests.postgres.archive.archivebed import KEY
 from tests.postgres.archive.volumes import UID, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
-from tests.postgres.backup.physbed import physical_backup, physical_restore, started
+from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
 from tests.support.aged_server import MARKS, TIMELINE, back_up_old_server
 from tests.support.aged_store import SEGMENT_BYTES, AgedStore
 from tests.support.s3_front import serving
@@ -159,7 +159,7 @@ def test_recovered_server_writes_and_backs_up_again(real, old, place):
     assert overview.read_recent(store, KEYS)[1].backups[0].is_good
     again = volume_in(place)
     physical_restore(store, again / "data")
-    server = started(again)
+    server = start_restored_server(again)
     try:
         assert [row[0] for row in server.sql("SELECT n FROM marks ORDER BY n")] == [*MARKS, 9]
     finally:

@@ -10,13 +10,13 @@ from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import (
     Archiver,
-    archiving,
+    archived_wal_files,
     base_backup,
-    done,
-    load,
-    ready,
-    recover,
-    wait,
+    configure_archiving,
+    generate_wal,
+    pending_wal_files,
+    start_recovery,
+    wait_until,
 )  # fmt: skip
 from tests.postgres.backup.bed import Postgres
 
@@ -25,7 +25,7 @@ def test_a_backlog_is_archived_and_replays_to_the_last_commit(place: Path, store
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     server.start()
     try:
         server.sql("CREATE TABLE load (i int, t text)", "CREATE TABLE marks (n int)")
@@ -34,15 +34,15 @@ def test_a_backlog_is_archived_and_replays_to_the_last_commit(place: Path, store
         archiver.stop()
         segments = 50 if store.s3 is not None else 20
         for n in range(segments):
-            server.sql("SELECT pg_switch_wal()") if n % 2 else load(server, 16)
+            server.sql("SELECT pg_switch_wal()") if n % 2 else generate_wal(server, 16)
             server.sql(f"INSERT INTO marks VALUES ({n})")
         server.sql("SELECT pg_switch_wal()")
-        assert len(ready(server)) >= segments
-        backlog = {n for n in ready(server) if len(n) == 24}
+        assert len(pending_wal_files(server)) >= segments
+        backlog = {n for n in pending_wal_files(server) if len(n) == 24}
         copies = {n: (server.folder / "data" / "pg_wal" / n).read_bytes() for n in sorted(backlog)[::7]}
         archiver.start()
-        wait(lambda: archiver.status()["stored"] >= len(backlog), "all is stored", within=120)
-        wait(lambda: not ready(server), "PostgreSQL marks the backlog as archived", within=120)
+        wait_until(lambda: archiver.status()["stored"] >= len(backlog), "all is stored", within=120)
+        wait_until(lambda: not pending_wal_files(server), "PostgreSQL marks the backlog as archived", within=120)
         status = archiver.status()
         assert (status["pending"], status["error"], status["last_name"]) == (0, "", max(backlog))
         repository = archiver.repository()
@@ -51,7 +51,7 @@ def test_a_backlog_is_archived_and_replays_to_the_last_commit(place: Path, store
             assert found is not None
             assert repository.get(found) == content
         server.sql("INSERT INTO marks VALUES (-1)", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "the last segment is archived")
+        wait_until(lambda: not pending_wal_files(server), "the last segment is archived")
         memory = peak_memory(archiver)
         assert memory < 256, f"the archiver took {memory} MiB"
         archiver.stop()
@@ -61,10 +61,10 @@ def test_a_backlog_is_archived_and_replays_to_the_last_commit(place: Path, store
         server.stop()
         archiver.stop()
     fetcher = archiver.fetch_mode(place / "f", place / "r" / "data").start()
-    restored = recover(place / "r", fetcher)
+    restored = start_recovery(place / "r", fetcher)
     try:
         restored.start()
-        wait(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
+        wait_until(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
         assert restored.sql("SELECT n FROM marks ORDER BY n") == expected
     finally:
         restored.stop()
@@ -83,29 +83,29 @@ def test_a_timeline_switch_archives_its_history_first(place: Path, store: StoreS
     primary.stop()
     archiver = Archiver.create(place / "a", store, place / "b" / "data", leads=False).start()
     first = Archiver.create(place / "o", store, primary.folder / "data").start()
-    archiving(primary, first, mode="always")
+    configure_archiving(primary, first, mode="always")
     primary.start()
     standby = primary.clone(place / "b")
     try:
         standby.stop()
-        archiving(standby, archiver, mode="always")
+        configure_archiving(standby, archiver, mode="always")
         standby.start()
-        wait(lambda: not ready(primary), "the primary has archived all finished segments")
+        wait_until(lambda: not pending_wal_files(primary), "the primary has archived all finished segments")
         first.stop()  # the primary archives nothing from here on
         primary.sql("CREATE TABLE marks (n int)")
         for n in range(4):
             primary.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
         primary.sql("INSERT INTO marks VALUES (99)")  # so that the timeline ends within a segment
-        finished = {n for n in ready(primary) if len(n) == 24}
+        finished = {n for n in pending_wal_files(primary) if len(n) == 24}
         assert finished
-        wait(lambda: finished <= ready(standby), "the standby also retains the unarchived segments")
-        assert not any(n in done(standby) for n in finished)
-        wait(lambda: standby.sql("SELECT n FROM marks WHERE n = 99"), "the standby has replayed the last row")
+        wait_until(lambda: finished <= pending_wal_files(standby), "the standby also retains the unarchived segments")
+        assert not any(n in archived_wal_files(standby) for n in finished)
+        wait_until(lambda: standby.sql("SELECT n FROM marks WHERE n = 99"), "the standby has replayed the last row")
         primary.stop(signal.SIGQUIT)
         standby.sql("SELECT pg_promote()")
         standby.sql("INSERT INTO marks VALUES (100)", "SELECT pg_switch_wal()")
         assert archiver.ask("status leads").startswith("{")
-        wait(lambda: not ready(standby), "all is archived", within=60)
+        wait_until(lambda: not pending_wal_files(standby), "all is archived", within=60)
         keys = {e.key: e.modified for e in archiver.store.list("wal")}
         stored = {k.rpartition("/")[2].removesuffix(".zst.enc") for k in keys}
         assert finished <= stored
@@ -125,19 +125,19 @@ def test_a_server_stops_at_once_while_nothing_can_be_archived(place: Path, store
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data")  # and it is never started
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     server.start()
     server.sql("CREATE TABLE marks (n int)", "SELECT pg_switch_wal()", "INSERT INTO marks VALUES (1)")
     began = time.monotonic()
     server.stop()
     assert time.monotonic() - began < 5
-    kept = ready(server)
+    kept = pending_wal_files(server)
     assert kept
     archiver.start()
-    wait(lambda: archiver.status()["stored"] == len(kept), "the remaining WAL is stored while PostgreSQL is down")
+    wait_until(lambda: archiver.status()["stored"] == len(kept), "the remaining WAL is stored while PostgreSQL is down")
     server.start()
     try:
-        wait(lambda: not ready(server) & kept, "the restarted server marks that WAL as archived")
+        wait_until(lambda: not pending_wal_files(server) & kept, "the restarted server marks that WAL as archived")
     finally:
         server.stop()
         archiver.stop()

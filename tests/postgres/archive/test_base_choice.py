@@ -13,7 +13,7 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget, VerifyTask
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import CLUSTER, Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.archive.volumes import UID, inspect_volume, volume_in
 from tests.postgres.backup import commands
 from tests.postgres.backup.bed import Postgres
@@ -33,7 +33,7 @@ def test_target_before_the_newest_backup_selects_an_older_backup(
     archiver = Archiver.create(
         place / "a", StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), server.folder / "data"
     )
-    archiving(server, archiver, "track_commit_timestamp = on")
+    configure_archiving(server, archiver, "track_commit_timestamp = on")
     archiver.start()
     server.start()
     try:
@@ -48,7 +48,7 @@ def test_target_before_the_newest_backup_selects_an_older_backup(
         server.sql("SELECT pg_switch_wal()")
         xids = dict(server.sql("SELECT n, xmin::text FROM marks"))
         ((commit_time_of_3,),) = server.sql("SELECT pg_xact_commit_timestamp(xmin) FROM marks WHERE n = 3")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()
@@ -96,7 +96,7 @@ def test_accepted_suspect_backup_is_used_only_if_no_good_one_is_known_to_reach_t
     archiver = Archiver.create(
         place / "a", StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), server.folder / "data"
     )
-    archiving(server, archiver, "track_commit_timestamp = on")
+    configure_archiving(server, archiver, "track_commit_timestamp = on")
     archiver.start()
     server.start()
     try:
@@ -115,7 +115,7 @@ def test_accepted_suspect_backup_is_used_only_if_no_good_one_is_known_to_reach_t
         good = physical_backup(archiver.store, server).body.name
         server.sql("INSERT INTO marks VALUES (3)", "SELECT pg_switch_wal()")
         ((later,),) = server.sql("SELECT xmin::text FROM marks WHERE n = 3")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()

@@ -20,7 +20,7 @@ from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
 from tests.postgres.backup.bed import CLUSTER, KEY, local
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -59,7 +59,7 @@ async def test_switchover_and_failover_do_not_wait_for_a_missing_archiver(box: B
     assert "00000005.history" in ready(two)
     await two.server.slots.ensure_slots({one.slot: None})
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
-    await streaming(two, one)
+    await wait_streaming(two, one)
 
     await two.server.quorum.set_standby_names("")
     await switch(two, 2)
@@ -130,7 +130,7 @@ async def test_files_that_replicas_mark_ready_at_a_failover_cause_no_conflict(bo
     await two.server.slots.ensure_slots({m.slot: None for m in (three, four)})
     for member in (three, four):
         await member.server.following.attach(member.upstream(two))
-        await streaming(two, member)
+        await wait_streaming(two, member)
     await two.server.quorum.set_standby_names("")
     await switch(two, 2)
     last = sorted(n for n in ready(two) if n.startswith("00000005") and len(n) == 24)[-1]

@@ -6,7 +6,7 @@ import time
 from matriarch.common.jsonclass import decode
 from matriarch.decide.backup.recoverable import ContinuousWal
 from matriarch.postgres.lsn import parse_lsn
-from tests.postgres.archive.archivebed import Archiver, archiving, wait
+from tests.postgres.archive.archivebed import Archiver, configure_archiving, wait_until
 from tests.postgres.backup.bed import Postgres
 
 
@@ -14,7 +14,7 @@ def test_the_reported_time_follows_the_archived_commits(place, store):
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     server.start()
     try:
         archiver.start()
@@ -26,7 +26,7 @@ def test_the_reported_time_follows_the_archived_commits(place, store):
         def report():
             return json.loads(archiver.ask(f"status leads 1 {flushed}"))["continuous"] or {}
 
-        wait(lambda: report().get("until"), "a recoverable time", within=20)
+        wait_until(lambda: report().get("until"), "a recoverable time", within=20)
         wal = decode(ContinuousWal, report())
         assert before <= wal.until <= after
         assert wal.place == archiver.store.address + (f" at {store.s3.endpoint}" if store.s3 else "")

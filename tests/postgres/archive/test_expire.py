@@ -16,7 +16,7 @@ from matriarch.postgres.lsn import format_lsn, segment_name
 from matriarch.repository import catalog
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
-from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.archive.interrupted_store import InterruptedStore, Killed
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, physical_restore
@@ -41,7 +41,7 @@ def test_old_wal_expires_and_the_retained_backup_replays_to_the_end(
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     server.start()
     archiver.start()
     repository = archiver.store
@@ -50,12 +50,12 @@ def test_old_wal_expires_and_the_retained_backup_replays_to_the_end(
         first = physical_backup(repository, server, key=KEY)
         for n in range(3):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is stored")
+        wait_until(lambda: not pending_wal_files(server), "all is stored")
         assert run(repository) == (WalRetentionStep.MARK, ()), "only WAL before the first backup is marked"
         second = physical_backup(repository, server, key=KEY)
         for n in range(3, 5):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "the remaining WAL is stored")
+        wait_until(lambda: not pending_wal_files(server), "the remaining WAL is stored")
     finally:
         archiver.stop()
         server.stop()
@@ -95,7 +95,7 @@ def test_old_wal_expires_and_the_retained_backup_replays_to_the_end(
     restored = Postgres(place / "r")
     try:
         restored.start()
-        wait(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
+        wait_until(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
         assert restored.sql("SELECT n FROM marks ORDER BY n") == [(n,) for n in range(5)]
     finally:
         restored.stop()

@@ -11,7 +11,14 @@ import pytest
 
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.repository.spec import StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, base_backup, ready, recover, wait
+from tests.postgres.archive.archivebed import (
+    Archiver,
+    base_backup,
+    configure_archiving,
+    pending_wal_files,
+    start_recovery,
+    wait_until,
+)
 from tests.postgres.backup.bed import Postgres
 from tests.unit.support.archive_world import DataFolder, named, wal
 
@@ -68,9 +75,11 @@ def test_fetch_returns_only_the_file_with_the_exact_name(client: Path, archiver:
 def test_prefetch_stays_within_its_limit(client: Path, archiver: Archiver, place: Path) -> None:
     spool = Path(archiver.config.spool)
     assert fetch(client, archiver, NAMES[0], place / "x")[0] == 0
-    wait(lambda: {f.name for f in spool.iterdir()} == {n.text for n in NAMES[1:5]}, "four segments are prefetched")
+    wait_until(
+        lambda: {f.name for f in spool.iterdir()} == {n.text for n in NAMES[1:5]}, "four segments are prefetched"
+    )
     assert fetch(client, archiver, NAMES[6], place / "x")[0] == 0  # the recovery skips ahead
-    wait(lambda: {f.name for f in spool.iterdir()} == {NAMES[7].text}, "the skipped segments are removed")
+    wait_until(lambda: {f.name for f in spool.iterdir()} == {NAMES[7].text}, "the skipped segments are removed")
 
 
 @pytest.mark.parametrize("how", ["altered", "truncated", "empty", "swapped"])
@@ -102,14 +111,14 @@ def test_recovery_stops_at_a_damaged_object_and_resumes_after_repair(place: Path
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data").start()
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     server.start()
     try:
         server.sql("CREATE TABLE marks (n int)")
         base_backup(server, place / "r")
         for n in range(6):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()
@@ -119,7 +128,7 @@ def test_recovery_stops_at_a_damaged_object_and_resumes_after_repair(place: Path
     assert whole is not None
     archiver.store.put(victim, whole[:-1])
     fetcher = archiver.fetch_mode(place / "f", place / "r" / "data").start()
-    restored = recover(place / "r", fetcher)
+    restored = start_recovery(place / "r", fetcher)
     with pytest.raises(AssertionError):  # PostgreSQL exits before it accepts a connection
         restored.start()
     restored.process = None
@@ -127,7 +136,7 @@ def test_recovery_stops_at_a_damaged_object_and_resumes_after_repair(place: Path
     archiver.store.put(victim, whole)
     restored.start()
     try:
-        wait(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
+        wait_until(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
         assert restored.sql("SELECT n FROM marks ORDER BY n") == [(n,) for n in range(6)]
     finally:
         restored.stop()

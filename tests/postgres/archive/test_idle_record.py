@@ -18,12 +18,12 @@ from matriarch.cli.settings.store_url import parse_store
 from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.repository.crypto.keys import Kek
-from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.archive.volumes import World, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
-from tests.postgres.backup.physbed import physical_backup, started
-from tests.postgres.drill.drillbed import drill
+from tests.postgres.backup.physbed import physical_backup, start_restored_server
+from tests.postgres.drill.drillbed import run_checked_drill
 
 pytestmark = pytest.mark.timeout(240)
 SWITCH = "SELECT pg_switch_wal()"
@@ -35,7 +35,9 @@ def source(place):
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", parse_store(str(place / "store"), None), server.folder / "data")
-    archiving(server, archiver, "track_commit_timestamp = on", "max_prepared_transactions = 1", "wal_log_hints = on")
+    configure_archiving(
+        server, archiver, "track_commit_timestamp = on", "max_prepared_transactions = 1", "wal_log_hints = on"
+    )
     archiver.start()
     server.start()
     try:
@@ -80,7 +82,7 @@ def backup_of_a_replica(server, store, folder):
     replica = Postgres(folder).start()
     try:
         ((lsn,),) = server.sql(_CANARY, "CHECKPOINT", _CANARY, "SELECT pg_current_wal_flush_lsn()::text")
-        wait(lambda: replica.sql(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'")[0][0], "the replica catches up")
+        wait_until(lambda: replica.sql(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'")[0][0], "the replica catches up")
         return physical_backup(store, replica)
     finally:
         replica.stop()
@@ -95,7 +97,7 @@ def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base)
     server.sql("INSERT INTO marks VALUES (2)", SWITCH)
     if base == "replica":
         opened = backup_of_a_replica(server, store, place / "s")
-    wait(lambda: not ready(server), "all is archived")
+    wait_until(lambda: not pending_wal_files(server), "all is archived")
     idle = datetime.now(UTC)
     record = inspect_open_segment(server)
     world = World(place, archiver, opened, {}, None)
@@ -124,9 +126,9 @@ def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base)
                 "restore", *where, "--restore-command", fetcher.command("fetch"), "--target-time", time.isoformat()
             )
         server.sql("INSERT INTO marks VALUES (3)", SWITCH)
-        wait(lambda: not ready(server), "a later write is archived")
+        wait_until(lambda: not pending_wal_files(server), "a later write is archived")
         for name, expected in (("idle", [(1,), (2,)]), ("between", [(1,)])):
-            restored = started(place / name)
+            restored = start_restored_server(place / name)
             try:
                 assert restored.sql("SELECT n FROM marks ORDER BY n") == expected
             finally:
@@ -139,9 +141,9 @@ def test_a_drill_does_not_count_the_idle_period_as_lost(source, place, tmp_path)
     server, archiver = source
     opened = physical_backup(archiver.store, server)
     server.sql("INSERT INTO marks VALUES (1)", SWITCH, "SELECT pg_sleep(0.1)")
-    wait(lambda: not ready(server), "all is archived")
+    wait_until(lambda: not pending_wal_files(server), "all is archived")
     write_idle_record(archiver.repository(), record := inspect_open_segment(server))
-    result = drill(parse_store(str(place / "store"), None), tmp_path / "drill", opened, archive=True)
+    result = run_checked_drill(parse_store(str(place / "store"), None), tmp_path / "drill", opened, archive=True)
     assert result.ok, result.message
     expected = datetime.fromisoformat(result.drill.started) - record.until
     assert result.drill.age == pytest.approx(expected.total_seconds(), abs=0.01)
@@ -155,5 +157,5 @@ def test_the_archiver_returns_its_memory_after_a_burst(source):
 
     before = private_mib()
     server.sql(*["INSERT INTO marks VALUES (1)", SWITCH] * 8)
-    wait(lambda: not ready(server), "all is archived")
-    wait(lambda: private_mib() < before + 12, "the buffers are freed", within=15)
+    wait_until(lambda: not pending_wal_files(server), "all is archived")
+    wait_until(lambda: private_mib() < before + 12, "the buffers are freed", within=15)

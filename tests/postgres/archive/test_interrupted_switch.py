@@ -6,7 +6,7 @@ import asyncpg
 import pytest
 
 from tests.postgres.pgbox import eventually
-from tests.postgres.replica_cluster.far_site import RemoteSite, alone, far
+from tests.postgres.replica_cluster.far_site import RemoteSite, far, follow_archive_only
 
 __all__ = ["far"]
 
@@ -32,6 +32,6 @@ async def test_the_unmarked_segment_is_archived_and_can_be_replayed(far: RemoteS
     await eventually(lambda: any(len(n) == 24 and n[8:] > segment[8:] for n in far.stored()), "later WAL", within=60)
     assert not list((home.member.paths.pgdata / "pg_wal" / "archive_status").glob(f"{segment}.*"))
     await eventually(lambda: segment in far.stored(), "the unmarked segment is archived", within=60)
-    alone(far.away)
+    follow_archive_only(far.away)
     await far.away.start()
     await far.brings(2)

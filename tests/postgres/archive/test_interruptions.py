@@ -15,7 +15,14 @@ from dev.servers import s3 as s3_server
 from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.repository.spec import StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, done, load, ready, wait
+from tests.postgres.archive.archivebed import (
+    Archiver,
+    archived_wal_files,
+    configure_archiving,
+    generate_wal,
+    pending_wal_files,
+    wait_until,
+)
 from tests.postgres.backup.bed import Postgres, s3_spec
 
 KEPT = "wal_keep_size = 4GB"  # nothing is recycled, so that everything can be compared in the end
@@ -25,7 +32,7 @@ def compare(server: Postgres, archiver: Archiver) -> int:
     """Compare every file that is marked as archived with its stored copy, and return their number."""
     repository = archiver.repository()
     compared = 0
-    for text in sorted(done(server)):
+    for text in sorted(archived_wal_files(server)):
         name = parse(text)
         assert name is not None
         written = (server.folder / "data" / "pg_wal" / text).read_bytes()
@@ -41,14 +48,14 @@ def test_archived_wal_survives_random_sigkills(place: Path, store: StoreSpec) ->
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver, KEPT)
+    configure_archiving(server, archiver, KEPT)
     server.start()
     server.sql("CREATE TABLE load (i int, t text)")
     ended = threading.Event()
 
     def write() -> None:
         for _ in range(40):
-            load(server, 8)
+            generate_wal(server, 8)
             server.sql("SELECT pg_switch_wal()")
         ended.set()
 
@@ -57,17 +64,17 @@ def test_archived_wal_survives_random_sigkills(place: Path, store: StoreSpec) ->
     kills = 0
     try:
         archiver.start()
-        while not ended.is_set() or (kills < 15 and ready(server)):
+        while not ended.is_set() or (kills < 15 and pending_wal_files(server)):
             time.sleep(rng.uniform(0.05, 0.8))
             archiver.stop(signal.SIGKILL)
             kills += 1
-            for text in done(server):  # before a restart can repair anything
+            for text in archived_wal_files(server):  # before a restart can repair anything
                 name = parse(text)
                 assert name is not None
                 assert archiver.store.size(name.key(encrypted=True)), text
             archiver.start()
         writer.join()
-        wait(lambda: not ready(server), "all is archived in the end", within=120)
+        wait_until(lambda: not pending_wal_files(server), "all is archived in the end", within=120)
         assert compare(server, archiver) >= 40
         assert kills >= 5
     finally:
@@ -88,25 +95,25 @@ def test_archiving_resumes_after_the_store_stops_and_hangs(place: Path, tmp_path
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data", patience=5.0)
-    archiving(server, archiver, KEPT)
+    configure_archiving(server, archiver, KEPT)
     server.start()
     server.sql("CREATE TABLE load (i int, t text)")
     try:
         archiver.start()
-        load(server, 40)
+        generate_wal(server, 40)
         own_server.stop()
-        load(server, 60)
-        wait(lambda: (report := archiver.status())["error"] and report["pending"], "the status reports the error")
+        generate_wal(server, 60)
+        wait_until(lambda: (report := archiver.status())["error"] and report["pending"], "the status reports the error")
         assert archiver.status()["reason"] == "StoreUnavailable"
-        before = done(server)
+        before = archived_wal_files(server)
         time.sleep(3)
-        assert done(server) == before  # nothing is acknowledged that is not stored
+        assert archived_wal_files(server) == before  # nothing is acknowledged that is not stored
         own_server.start()
         own_server.freeze()
         time.sleep(2)
         own_server.thaw()
         server.sql("SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is archived in the end", within=150)
+        wait_until(lambda: not pending_wal_files(server), "all is archived in the end", within=150)
         assert compare(server, archiver) >= 6
         status = archiver.status()
         assert (status["pending"], status["error"], status["oldest_pending"]) == (0, "", 0.0)

@@ -21,7 +21,7 @@ from matriarch.repository import catalog, expire
 from matriarch.repository.spec import ExpectedStore, KnownManifest, ObjectLock, Retention, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.archive.interrupted_store import InterruptedStore, Killed
 from tests.postgres.backup.bed import Postgres, s3_spec
 from tests.postgres.backup.physbed import physical_backup, physical_restore
@@ -45,7 +45,7 @@ def fill_store(place: Path, store: StoreSpec) -> tuple[Postgres, Archiver, list[
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     server.start()
     archiver.start()
     backups = []
@@ -58,7 +58,7 @@ def fill_store(place: Path, store: StoreSpec) -> tuple[Postgres, Archiver, list[
                 backups.append(
                     KnownManifest(id=opened.body.id, sha256=opened.manifest.sha256, sequence=opened.body.sequence)
                 )
-        wait(lambda: not ready(server), "all is stored")
+        wait_until(lambda: not pending_wal_files(server), "all is stored")
     finally:
         archiver.stop()
         server.stop()
@@ -229,7 +229,7 @@ def test_emptied_bucket_is_detected_and_restored_from_object_versions(
     restored = Postgres(place / "r")
     try:
         restored.start()
-        wait(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
+        wait_until(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")
         assert restored.sql("SELECT n FROM marks ORDER BY n") == [(n,) for n in range(6)]
     finally:
         restored.stop()

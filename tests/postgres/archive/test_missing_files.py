@@ -11,7 +11,7 @@ from matriarch.backup.postgresql.wal_archive.restorable import read_archive, req
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.restore.pitr import Target
 from matriarch.repository.spec import StoreSpec
-from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 
@@ -22,7 +22,7 @@ def test_missing_segment_or_history_file_blocks_recovery(place: Path, store: Sto
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data").start()
-    archiving(server, archiver, "track_commit_timestamp = on")
+    configure_archiving(server, archiver, "track_commit_timestamp = on")
     server.start()
     try:
         server.sql("CREATE TABLE marks (n int)")
@@ -33,13 +33,13 @@ def test_missing_segment_or_history_file_blocks_recovery(place: Path, store: Sto
         (server.folder / "data" / "standby.signal").touch()  # looks like a failover in the WAL
         server.start()
         server.sql("SELECT pg_promote()")
-        wait(lambda: not ready(server), "the rest of the old timeline is archived")
+        wait_until(lambda: not pending_wal_files(server), "the rest of the old timeline is archived")
         time.sleep(STORE_CLOCK_TICK)
         server.sql("INSERT INTO marks VALUES (9)")
         ((last,),) = server.sql("SELECT max(pg_xact_commit_timestamp(xmin)) FROM marks")
         time.sleep(STORE_CLOCK_TICK)
         server.sql("SELECT pg_switch_wal()", "INSERT INTO marks VALUES (10)", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()

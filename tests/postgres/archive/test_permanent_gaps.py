@@ -23,7 +23,7 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoveryTarget
 from matriarch.postgres.lsn import format_lsn
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.archive.archivebed import CLUSTER, Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import CLUSTER, Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.archive.volumes import World, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
@@ -42,7 +42,7 @@ def intact(tools, short_folder):
     (place / "store").mkdir()
     store = StoreSpec(local=LocalStore(path=str(place / "store")))
     archiver = Archiver.create(place / "a", store, server.folder / "data").start()
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     try:
         server.start().sql("CREATE TABLE marks (n int)")
         opened = physical_backup(archiver.store, server)
@@ -54,7 +54,7 @@ def intact(tools, short_folder):
             server.sql(f"INSERT INTO marks VALUES ({mark})", "SELECT pg_switch_wal()")
         last_commit = datetime.now(UTC)
         server.sql("SELECT pg_create_restore_point('late')", "INSERT INTO marks VALUES (6)", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()

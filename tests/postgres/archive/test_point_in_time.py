@@ -19,10 +19,10 @@ from dev.servers import azurite
 from dev.servers.gcs import GcsServer
 from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.standalone.backups.physical import wal_socket
-from tests.postgres.archive.archivebed import CLIENT, KEY, Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import CLIENT, KEY, Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
-from tests.postgres.backup.physbed import physical_backup, started
+from tests.postgres.backup.physbed import physical_backup, start_restored_server
 
 pytestmark = pytest.mark.timeout(240)
 SECOND = timedelta(seconds=1)
@@ -58,7 +58,7 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
     server.stop()
     store = parse_store(where, None)
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver, "track_commit_timestamp = on")
+    configure_archiving(server, archiver, "track_commit_timestamp = on")
     archiver.start()
     server.start()
     try:
@@ -73,7 +73,7 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
         insert(server, range(12, 24))
         commits = dict(server.sql("SELECT n, pg_xact_commit_timestamp(xmin) FROM marks"))
         server.sql("SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()
@@ -108,7 +108,7 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
              "--directory", str(folder / "data")],
             env={**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()},
         )  # fmt: skip
-        restored = started(folder)
+        restored = start_restored_server(folder)
         try:
             assert rows(restored) == expected, args
             # The restore point precedes timeline 2, but the restored server must still start timeline 3.

@@ -24,7 +24,7 @@ from matriarch.postgres.lsn import parse_lsn
 from matriarch.postgres.restore_marker import MARK, restored_by
 from matriarch.repository.ownership import OWNER
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.archive.volumes import UID, World, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
@@ -41,7 +41,7 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
     server.stop()
     store = StoreSpec(local=LocalStore(path=str(stored)))
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver, "track_commit_timestamp = on", "max_prepared_transactions = 5")
+    configure_archiving(server, archiver, "track_commit_timestamp = on", "max_prepared_transactions = 5")
     archiver.start()
     server.start()
     try:
@@ -60,7 +60,7 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         commits = dict(server.sql("SELECT n, pg_xact_commit_timestamp(xmin) FROM marks"))
         time.sleep(1.5)
         ((lsn,),) = server.sql("SELECT pg_switch_wal()::text")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()

@@ -21,7 +21,7 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.archive.archivebed import CLUSTER, KEY
-from tests.postgres.backup.faultbed import Place, count, proxy, rounds
+from tests.postgres.backup.faultbed import ProxiedPrefix, count_requests, fault_rounds, proxy
 from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
 from tests.unit.support.archive_world import SYSTEM, named, wal
 
@@ -75,20 +75,20 @@ CALLS: dict[str, Callable[[S3], None]] = {
 
 
 @pytest.fixture
-def fresh(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[str], Place]:
-    filled = Place(proxy, s3server, tmp_path, f"{tmp_path.name}-filled")
+def fresh(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[str], ProxiedPrefix]:
+    filled = ProxiedPrefix(proxy, s3server, tmp_path, f"{tmp_path.name}-filled")
     push(filled.direct)
-    created: list[Place] = []
+    created: list[ProxiedPrefix] = []
 
-    def make(call: str) -> Place:
+    def make(call: str) -> ProxiedPrefix:
         name = f"{tmp_path.name}-{len(created)}"
-        created.append(Place(proxy, s3server, tmp_path, name) if call == "push" else filled.copied(name))
+        created.append(ProxiedPrefix(proxy, s3server, tmp_path, name) if call == "push" else filled.copied(name))
         return created[-1]
 
     return make
 
 
-def assert_all_files_stored(place: Place) -> None:
+def assert_all_files_stored(place: ProxiedPrefix) -> None:
     place.proxy.clear_faults()
     fetch(place.direct)
     assert len([*place.direct.list("wal")]) == len(FILES)
@@ -96,11 +96,11 @@ def assert_all_files_stored(place: Place) -> None:
 
 @pytest.mark.parametrize("share", [25, None], ids=["some", "every"])
 @pytest.mark.parametrize("call", CALLS)
-def test_transient_fault_is_retried(call: str, share: int | None, fresh: Callable[[str], Place]) -> None:
+def test_transient_fault_is_retried(call: str, share: int | None, fresh: Callable[[str], ProxiedPrefix]) -> None:
     place = fresh(call)
-    requests = count(place, lambda: CALLS[call](place.proxied()))
+    requests = count_requests(place, lambda: CALLS[call](place.proxied()))
     assert requests >= len(FILES)
-    for at, fault in rounds(requests, TRANSIENT, share):
+    for at, fault in fault_rounds(requests, TRANSIENT, share):
         place = fresh(call)
         place.proxy.inject(at, fault)
         CALLS[call](place.proxied())
@@ -109,11 +109,11 @@ def test_transient_fault_is_retried(call: str, share: int | None, fresh: Callabl
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_lasting_fault_is_reported_and_a_retry_succeeds(call: str, fresh: Callable[[str], Place]) -> None:
+def test_lasting_fault_is_reported_and_a_retry_succeeds(call: str, fresh: Callable[[str], ProxiedPrefix]) -> None:
     """Acknowledged files stay stored, no file is reported as missing, and a retry recognizes its own uploads."""
     place = fresh(call)
-    requests = count(place, lambda: CALLS[call](place.proxied()))
-    for at, fault in rounds(requests, (Fault.DENIED, Fault.SLOW_DOWN, Fault.LOST), 9):
+    requests = count_requests(place, lambda: CALLS[call](place.proxied()))
+    for at, fault in fault_rounds(requests, (Fault.DENIED, Fault.SLOW_DOWN, Fault.LOST), 9):
         place = fresh(call)
         place.proxy.inject(at, fault, persistent=True)
         kind, reason = (Refused, "CredentialsRefused") if fault is Fault.DENIED else (Unavailable, "StoreUnavailable")
@@ -125,7 +125,7 @@ def test_lasting_fault_is_reported_and_a_retry_succeeds(call: str, fresh: Callab
         assert_all_files_stored(place)
 
 
-def test_split_brain_is_detected_despite_a_lost_response(fresh: Callable[[str], Place]) -> None:
+def test_split_brain_is_detected_despite_a_lost_response(fresh: Callable[[str], ProxiedPrefix]) -> None:
     """A writer that checks whether its upload succeeded must not accept another server's object."""
     for fault in (Fault.LATE_ERROR, Fault.LOST, Fault.STALLED, Fault.SLOW_DOWN):
         place = fresh("fetch")

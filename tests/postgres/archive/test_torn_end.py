@@ -13,7 +13,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_start
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.archive.volumes import World, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
@@ -27,7 +27,7 @@ def test_recovery_restores_up_to_a_gap_at_the_end_of_the_archive(
     server = Postgres(place / "p").create()
     server.stop()
     archiver = Archiver.create(place / "a", StoreSpec(local=LocalStore(path=str(tmp_path))), server.folder / "data")
-    archiving(server, archiver, "track_commit_timestamp = on")
+    configure_archiving(server, archiver, "track_commit_timestamp = on")
     archiver.start()
     server.start()
     try:
@@ -38,7 +38,7 @@ def test_recovery_restores_up_to_a_gap_at_the_end_of_the_archive(
             server.sql(f"INSERT INTO marks VALUES ({n})")
             files += [row[0] for row in server.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")]
             server.sql("SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
     finally:
         server.stop()
         archiver.stop()

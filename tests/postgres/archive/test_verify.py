@@ -22,9 +22,9 @@ from matriarch.repository import lineage, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.archive.archivebed import KEY, Archiver, archiving, ready, wait
-from tests.postgres.backup.bed import Postgres, local, make_backup, s3
-from tests.postgres.backup.incrbed import incremental, summarizing
+from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
+from tests.postgres.backup.bed import Postgres, local, make_backup, s3_store
+from tests.postgres.backup.incrbed import incremental_backup, set_summarize_wal
 
 pytestmark = pytest.mark.timeout(240)
 OTHER = Kek.of(bytes(range(1, 33)))
@@ -57,16 +57,16 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
     server.stop()
     where = StoreSpec(local=LocalStore(path=str(root), prefix=PREFIX))
     archiver = Archiver.create(place / "a", where, server.folder / "data").start()
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     server.start()
     try:
         store = archiver.store
-        summarizing(server)
+        set_summarize_wal(server)
         server.sql("CREATE DATABASE app", "CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 9000) i")
         server.sql("CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 9000) i", database="app")
-        full, _ = incremental(store, server)
+        full, _ = incremental_backup(store, server)
         server.sql("UPDATE t SET w = 'x' WHERE i = 1")
-        changes, increment = incremental(store, server)
+        changes, increment = incremental_backup(store, server)
         assert increment.type == "incremental"
         deleted = make_backup(store, server, servers=[server.server()])
         plain = make_backup(store, server, servers=[server.server()])
@@ -83,7 +83,7 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         server.sql("SELECT pg_promote()")
         time.sleep(0.5)
         server.sql("INSERT INTO t VALUES (0, 'z')", "SELECT pg_switch_wal()")
-        wait(lambda: not ready(server), "all is archived")
+        wait_until(lambda: not pending_wal_files(server), "all is archived")
         key_rotation.rotate(store, [KEY], OTHER)
         other_store = open_store(StoreSpec(local=LocalStore(path=str(root), prefix="prod/other")))
         make_backup(other_store, server, servers=[server.server()])
@@ -131,7 +131,7 @@ def test_verify_works_from_the_root_of_a_bucket(
 ) -> None:
     s3server.make_bucket("everything")
     bucket = Path(s3server.folder) / "data" / "everything"
-    remote_store = s3(s3server, "everything", tmp_path / "c", prefix="")
+    remote_store = s3_store(s3server, "everything", tmp_path / "c", prefix="")
     for entry in (local_store := local(world.root)).list(""):
         remote_store.put(entry.key, local_store.get(entry.key) or b"")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3server.access_key)

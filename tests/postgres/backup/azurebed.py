@@ -21,5 +21,5 @@ def azure_spec(server: AzuriteServer, folder: Path, prefix: str, credential: str
     )
 
 
-def azure(server: AzuriteServer, folder: Path, prefix: str, credential: str | None = None) -> AzureBlob:
+def azure_store(server: AzuriteServer, folder: Path, prefix: str, credential: str | None = None) -> AzureBlob:
     return AzureBlob(azure_spec(server, folder, prefix, credential))

@@ -274,7 +274,7 @@ DATABASES = (
 )
 
 
-def fill(server: Postgres) -> None:
+def create_sample_databases(server: Postgres) -> None:
     """Create roles and two databases, with every important type and objects that are known to break dumps."""
     server.sql(*ROLES, *DATABASES)
     server.sql(*CONTENT, database="app")
@@ -297,7 +297,7 @@ def make_backup(store: Store, source: Postgres, *, key: Kek | None = KEY, **opti
     return opened
 
 
-def do_restore(
+def restore_backup(
     store: Store,
     target: Postgres,
     *,
@@ -322,7 +322,7 @@ def do_restore(
 def load_by_hand(store: LocalDirectory, opened: OpenedManifest, target: Postgres) -> None:
     """Load the SQL of an unencrypted backup with psql alone."""
     conninfo = f"host={target.folder} user=postgres dbname=postgres"
-    path = root(store) / opened.body.object.path
+    path = store_directory(store) / opened.body.object.path
     subprocess.run(["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", conninfo, "-f", path], check=True)
 
 
@@ -339,7 +339,7 @@ def s3_spec(server: Any, bucket: str, credentials: Path, prefix: str = "backups"
     return S3Store(bucket=bucket, prefix=prefix, endpoint=server.endpoint, credentials=str(credentials))
 
 
-def s3(server: Any, bucket: str, credentials: Path, prefix: str = "backups") -> S3:
+def s3_store(server: Any, bucket: str, credentials: Path, prefix: str = "backups") -> S3:
     return S3(s3_spec(server, bucket, credentials, prefix))
 
 
@@ -351,7 +351,7 @@ class OpenS3(S3):
         self.root = Path(server.folder) / "data" / spec.bucket / spec.prefix
 
 
-def root(store: Store) -> Path:
+def store_directory(store: Store) -> Path:
     """Return the directory that holds the store's objects as files."""
     if isinstance(store, OpenS3):
         return store.root
@@ -359,7 +359,7 @@ def root(store: Store) -> Path:
     return Path(store.address)
 
 
-def copy_of(made: Path, kind: str, server: Any, tmp_path: Path) -> Store:
+def copy_store(made: Path, kind: str, server: Any, tmp_path: Path) -> Store:
     """Copy a local store to a new one that a test may damage. `kind` is "local" or "s3"."""
     if kind == "local":
         shutil.copytree(made, tmp_path / "store")
@@ -391,5 +391,5 @@ def job_environment(spec: job_spec.JobSpec, folder: Path, key: LocalKey | None =
     }
 
 
-def rows(server: Postgres) -> int:
+def count_rows(server: Postgres) -> int:
     return int(server.sql("SELECT count(*) FROM t", database="shop")[0][0])

@@ -28,7 +28,7 @@ def matriarch(*args: str, code: int = 0, stderr: bool = False) -> str:
 SCRIPT = Path(__file__).parents[3] / "docs" / "recovery" / "matriarch-decrypt.py"
 
 
-def decrypt(*args: Any, fails: bool = False) -> str:
+def run_decryptor(*args: Any, fails: bool = False) -> str:
     """Run the decryptor and return its output. With -I and another working directory, it cannot import Matriarch."""
     ran = subprocess.run([sys.executable, "-I", SCRIPT, *args], capture_output=True, text=True, check=False, cwd="/")
     assert (ran.returncode != 0) == fails, ran.stdout + ran.stderr

@@ -16,7 +16,7 @@ from dev.servers import s3 as s3_server
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.postgres.sql import quote
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import Postgres, fill, install_tools, local, make_backup
+from tests.postgres.backup.bed import Postgres, create_sample_databases, install_tools, local, make_backup
 
 
 @pytest.fixture(scope="session")
@@ -43,7 +43,7 @@ def source(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     """A filled server. Tests that change it change it back."""
     server = Postgres(short_folder / "source")
     try:
-        fill(server.create())
+        create_sample_databases(server.create())
         yield server
     finally:
         server.stop()

@@ -16,7 +16,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.repository.stores import s3 as s3_module
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.bed import s3, s3_spec
+from tests.postgres.backup.bed import s3_spec, s3_store
 from tests.postgres.backup.faultproxy import Fault, FaultProxy
 
 if TYPE_CHECKING:
@@ -37,14 +37,14 @@ class FastRetries(StopFlag):
 def proxy(s3server: S3Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultProxy]:
     monkeypatch.setattr(s3_module, "READ_TIMEOUT", READ_TIMEOUT)
     monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.01)
-    with faultproxy.before(s3server) as found:
+    with faultproxy.in_front_of(s3server) as found:
         yield found
 
 
 _clients: dict[tuple[int, str], S3Client] = {}  # by port and access key: another server may get a port again
 
 
-class Place:
+class ProxiedPrefix:
     """A prefix of the bucket that can be reached directly and through the proxy."""
 
     def __init__(self, proxy: FaultProxy, real: S3Server, folder: Path, name: str) -> None:
@@ -52,7 +52,7 @@ class Place:
         self._real = real
         self._folder = folder
         self.prefix = name
-        self.direct: S3 = s3(real, "backups", folder / "credentials", prefix=name)
+        self.direct: S3 = s3_store(real, "backups", folder / "credentials", prefix=name)
         cache_key = (real.port, real.access_key)
         self.direct._made = _clients.get(cache_key) or _clients.setdefault(cache_key, self.direct.client)
 
@@ -64,9 +64,9 @@ class Place:
         store._made = _clients.get(cache_key) or _clients.setdefault(cache_key, store.client)
         return store
 
-    def copied(self, name: str) -> Place:
+    def copied(self, name: str) -> ProxiedPrefix:
         """Copy the objects to another prefix."""
-        other = Place(self.proxy, self._real, self._folder, name)
+        other = ProxiedPrefix(self.proxy, self._real, self._folder, name)
         client = self.direct.client
         for entry in self.direct.list(""):
             source = {"Bucket": "backups", "Key": f"{self.prefix}/{entry.key}"}
@@ -83,7 +83,7 @@ def seeded_random() -> random.Random:
     return random.Random(seed)
 
 
-def count(place: Place, work: Callable[[], object]) -> int:
+def count_requests(place: ProxiedPrefix, work: Callable[[], object]) -> int:
     """Return how many requests `work` makes without faults."""
     place.proxy.clear_faults()
     # Use a new client with a long timeout. A retry after a slow response would count as another request.
@@ -92,7 +92,7 @@ def count(place: Place, work: Callable[[], object]) -> int:
     return len(place.proxy.seen)
 
 
-def rounds(requests: int, faults: Iterable[Fault], share: int | None = None) -> list[tuple[int, Fault]]:
+def fault_rounds(requests: int, faults: Iterable[Fault], share: int | None = None) -> list[tuple[int, Fault]]:
     """Return every pair of request number and fault, or a random sample of `share` pairs."""
     every = [(at, fault) for at in range(1, requests + 1) for fault in faults]
     if share is None or share >= len(every):

@@ -181,7 +181,7 @@ def error_response(status: str, code: str, *, bodiless: bool = False) -> bytes:
 
 
 @contextmanager
-def before(
+def in_front_of(
     real: S3Server | GcsServer | AzuriteServer, kind: type[FaultProxy] = FaultProxy, *, address: str = ""
 ) -> Iterator[FaultProxy]:
     """Run a proxy on a free port. If the real server uses TLS, so does the proxy, with the same certificate.

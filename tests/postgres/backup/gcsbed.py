@@ -34,7 +34,7 @@ def gcs_spec(server: GcsServer, bucket: str, prefix: str = "backups", credential
     return GcsStore(bucket=bucket, prefix=prefix, endpoint=server.endpoint, credentials=credentials)
 
 
-def gcs(server: GcsServer, bucket: str, prefix: str = "backups") -> Gcs:
+def gcs_store(server: GcsServer, bucket: str, prefix: str = "backups") -> Gcs:
     return Gcs(gcs_spec(server, bucket, prefix))
 
 
@@ -140,7 +140,7 @@ def _bytes(text: str) -> bytes:
 
 
 @contextmanager
-def tokens() -> Iterator[Tokens]:
+def token_service() -> Iterator[Tokens]:
     service = Tokens()
 
     class Handler(http.server.BaseHTTPRequestHandler):

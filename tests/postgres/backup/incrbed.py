@@ -16,11 +16,11 @@ from tests.postgres.backup.physbed import physical_backup
 MAX = 6
 
 
-def summarizing(server: Postgres, on: bool = True) -> None:
+def set_summarize_wal(server: Postgres, on: bool = True) -> None:
     server.sql(f"ALTER SYSTEM SET summarize_wal = {'on' if on else 'off'}", "SELECT pg_reload_conf()")
 
 
-def incremental(store: Store, source: Postgres, **options: object) -> tuple[OpenedManifest, Lineage]:
+def incremental_backup(store: Store, source: Postgres, **options: object) -> tuple[OpenedManifest, Lineage]:
     """Take an incremental backup, which may fall back to a full one. Return its manifest and lineage."""
     options.setdefault("max_increments", MAX)
     opened = physical_backup(store, source, **options)  # type: ignore[arg-type]  # handed on
@@ -30,7 +30,7 @@ def incremental(store: Store, source: Postgres, **options: object) -> tuple[Open
     return opened, lineage
 
 
-def content(server: Postgres) -> dict[str, object]:
+def logged_content(server: Postgres) -> dict[str, object]:
     """Dump every database without unlogged rows, and count each logged table with an index-only scan.
 
     The counts reveal a visibility map that wrongly marks pages as all-visible.

@@ -47,9 +47,9 @@ from matriarch.repository.names import BackupName
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
-from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, job_environment, s3_spec
-from tests.postgres.backup.physbed import physical_restore, started
+from tests.postgres.archive.archivebed import Archiver, archived_wal_files, configure_archiving, wait_until
+from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, install_tools, job_environment, restore_backup, s3_spec
+from tests.postgres.backup.physbed import physical_restore, start_restored_server
 from tests.postgres.pgbox import POSTGRES_VERSION
 
 KEPT = 6  # complete backups to keep; older ones are deleted, as by retention
@@ -117,7 +117,7 @@ class BackupEnvironment:
         self.durations[method] = time.monotonic() - began
 
 
-def check(bed: BackupEnvironment) -> None:
+def assert_store_intact(bed: BackupEnvironment) -> None:
     """Assert that all complete backups and all archived WAL files are intact in the store."""
     store = bed.store
     known = catalog.read_catalog(store)
@@ -135,7 +135,7 @@ def check(bed: BackupEnvironment) -> None:
     missing = bed.reported - {m.body.id for m in known.manifests}
     assert not missing, f"{missing} was reported as complete and is not there"
     repository = bed.archiver.repository()
-    for text in sorted(done(bed.server) - bed.compared):
+    for text in sorted(archived_wal_files(bed.server) - bed.compared):
         name = parse(text)
         assert name is not None
         written = (bed.server.folder / "data" / "pg_wal" / text).read_bytes()
@@ -151,10 +151,10 @@ def restore_all(bed: BackupEnvironment) -> None:
         try:
             if manifest.body.kind == "physical":
                 physical_restore(bed.store, folder / "data", backup=manifest.body.id)
-                server = started(folder)
+                server = start_restored_server(folder)
             else:
                 server = Postgres(folder / "p").create()
-                do_restore(bed.store, server, backup=manifest.body.id)
+                restore_backup(bed.store, server, backup=manifest.body.id)
             try:
                 assert server.sql("SELECT count(*), sum(i) FROM t", database="small") == [(5000, 12502500)]
                 if manifest.body.kind == "physical":
@@ -177,7 +177,7 @@ def kill_a_job(bed: BackupEnvironment, method: str) -> None:
     process.wait(30)
     found = bed.result()
     bed.counts[f"{method} {'was done before' if finished else 'killed'}"] += 1
-    check(bed)
+    assert_store_intact(bed)
     stored_ids = {m.body.id for m in catalog.read_catalog(bed.store).manifests}
     own_ids = {i for i in stored_ids if i.startswith(name.id)}
     if found is not None and found.ok:
@@ -190,7 +190,7 @@ def kill_a_job(bed: BackupEnvironment, method: str) -> None:
         again = {m.body.id for m in catalog.read_catalog(bed.store).manifests if m.body.id.startswith(name.id)}
         assert len(again) == 1, f"the second attempt of one Job left {again}"
         assert not own_ids or again == own_ids, "a second attempt made another backup beside the finished one"
-        check(bed)
+        assert_store_intact(bed)
     prune(bed)
 
 
@@ -198,7 +198,7 @@ def kill_the_archiver(bed: BackupEnvironment) -> None:
     time.sleep(bed.rng.uniform(0.02, 1.0))
     bed.archiver.stop(signal.SIGKILL)
     bed.counts["archiver killed"] += 1
-    check(bed)
+    assert_store_intact(bed)
     bed.archiver.start()
 
 
@@ -209,7 +209,7 @@ def prune(bed: BackupEnvironment) -> None:
 
 
 @contextlib.contextmanager
-def writing(server: Postgres) -> Iterator[None]:
+def background_writes(server: Postgres) -> Iterator[None]:
     """Keep writing rows and switching segments, slowly enough not to overload the machine."""
     ended = threading.Event()
 
@@ -231,7 +231,7 @@ def writing(server: Postgres) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def make(place: Path, s3server: S3Server, seed: int) -> Iterator[BackupEnvironment]:
+def backup_environment(place: Path, s3server: S3Server, seed: int) -> Iterator[BackupEnvironment]:
     """Set up the test bed. `place` must be short enough for sockets, and the image's programs must be on PATH."""
     store = StoreSpec(s3=s3_spec(s3server, "backups", place / "credentials", prefix=f"kills-{seed}"))
     server = Postgres(place / "p").create()
@@ -245,17 +245,17 @@ def make(place: Path, s3server: S3Server, seed: int) -> Iterator[BackupEnvironme
     )
     server.stop()
     archiver = Archiver.create(place / "a", store, server.folder / "data")
-    archiving(server, archiver, "wal_keep_size = 2GB")
+    configure_archiving(server, archiver, "wal_keep_size = 2GB")
     archiver.start()
     server.start()
     bed = BackupEnvironment(place, server, store, archiver, random.Random(seed))
     try:
-        with writing(server):
+        with background_writes(server):
             for method in ("logical", "directory", "physical"):
                 bed.run_to_completion(bed.spec(method, BackupName(datetime.now(UTC), names.new_id())))
-            check(bed)
+            assert_store_intact(bed)
             yield bed
-            wait(lambda: done(server), "something is archived")
+            wait_until(lambda: archived_wal_files(server), "something is archived")
     finally:
         server.stop(signal.SIGQUIT)
         archiver.stop()
@@ -289,7 +289,7 @@ def _run(kills: int, folder: Path, seed: int, minutes: float) -> None:
             while left > 0 and time.monotonic() < end:  # each round gets a new server, so that nothing piles up
                 home = place / f"{left}"
                 home.mkdir()
-                with make(home, s3server, seed + left) as bed:
+                with backup_environment(home, s3server, seed + left) as bed:
                     number = 0
                     while number < min(left, KILLS_PER_ROUND) and time.monotonic() < end:
                         kill_random_process(bed)

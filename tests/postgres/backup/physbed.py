@@ -44,7 +44,7 @@ def physical_restore(
     )
 
 
-def started(folder: Path) -> Postgres:
+def start_restored_server(folder: Path) -> Postgres:
     """Start a server on the restored directory `folder`/data, and wait for its recovery to end."""
     with (folder / "data" / "postgresql.auto.conf").open("a") as file:  # overrides what the restore wrote
         file.write(f"unix_socket_directories = '{folder}'\n")
@@ -69,7 +69,7 @@ def amcheck(server: Postgres) -> None:
 
 
 @contextmanager
-def load(server: Postgres, table: str = "ledger") -> Iterator[list[int]]:
+def background_writes(server: Postgres, table: str = "ledger") -> Iterator[list[int]]:
     """Insert and update rows in the background. The list holds every id that was acknowledged."""
     server.sql(
         f"DROP TABLE IF EXISTS {table}", f"CREATE TABLE {table} (id bigint PRIMARY KEY, n int NOT NULL, filler text)"

@@ -56,7 +56,7 @@ def _relay(client: socket.socket, server: socket.socket, traffic: Traffic, lock:
 
 
 @contextlib.contextmanager
-def counting(socket_folder: Path) -> Iterator[Traffic]:
+def count_traffic(socket_folder: Path) -> Iterator[Traffic]:
     traffic = Traffic(socket_folder / "counted")
     traffic.folder.mkdir(exist_ok=True)
     path = traffic.folder / _SOCKET

@@ -15,7 +15,7 @@ from matriarch.common import pki
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.client_rules import normalize_rules
 from matriarch.postgres.config.locale import ClusterLocale
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 from tests.postgres.pgpooler import Pooler, pair, pooler, service
 from tests.support.own_certificates import company_ca, issue_certificate
 from tests.unit.postgres.config.samples import GOOD
@@ -84,7 +84,7 @@ async def test_clients_and_replicas_verify_an_own_certificate_whose_ca_signs_no_
     await one.server.slots.ensure_slots({two.slot: None})
     await two.server.cloning.clone(upstream)
     await two.server.lifecycle.start_standby(upstream)
-    await streaming(one, two)
+    await wait_streaming(one, two)
 
     superuser = pki.issue(ca, "postgres", (), datetime.now(UTC), server=False)
     (tmp_path / "client.crt").write_text(superuser.certificate)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import stat
 
-from tests.postgres.pgbox import Box, Member, streaming
+from tests.postgres.pgbox import Box, Member, wait_streaming
 
 
 def apply_fs_group(member: Member) -> None:
@@ -21,4 +21,4 @@ async def test_a_primary_and_its_standby_start_and_stream(box: Box) -> None:
         apply_fs_group(member)
     await one.server.lifecycle.start_primary()
     await two.server.lifecycle.start_standby(two.upstream(one))
-    await streaming(one, two)
+    await wait_streaming(one, two)

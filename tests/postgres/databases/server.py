@@ -26,7 +26,7 @@ ROLES = (
 )
 
 
-def reason(outcome):
+def reason_of(outcome):
     return overall_verdict(outcome).reason
 
 

@@ -13,7 +13,7 @@ TABLE = "CREATE TABLE notes (id int PRIMARY KEY, tenant text); INSERT INTO notes
 AS_ANN = "SET app.tenant = 'ann'"
 
 
-def secured(using="tenant = current_setting('app.tenant', true)", **policy):
+def row_security_spec(using="tenant = current_setting('app.tenant', true)", **policy):
     return {"rowSecurity": [{"table": "notes", "policies": [{"name": "own", "using": using, **policy}]}]}
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.controller.database import apply
 from matriarch.decide.database.audit import EXPIRY_BATCH
-from tests.postgres.databases.server import reason
+from tests.postgres.databases.server import reason_of
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -20,7 +20,7 @@ COUNT = "SELECT count(*) FROM audit.audit_log"
 
 @pytest.fixture
 def audited(database):
-    assert reason(database.attempt(audit=AUDIT)) == "WaitingForTables"
+    assert reason_of(database.attempt(audit=AUDIT)) == "WaitingForTables"
     database.sql('CREATE TABLE "User" (id int PRIMARY KEY, name text, secret text)')
     database.apply(audit=AUDIT)
     return database
@@ -121,7 +121,7 @@ def test_partitions_are_logged_under_their_table_with_a_composite_key(database):
 
 def test_a_renamed_table_stays_audited_and_the_log_outlives_the_triggers(audited):
     audited.sql('ALTER TABLE "User" RENAME TO person')
-    assert reason(audited.attempt(audit=AUDIT)) == "WaitingForTables"
+    assert reason_of(audited.attempt(audit=AUDIT)) == "WaitingForTables"
     audited.sql("INSERT INTO person VALUES (1)")
     audited.apply()
     assert audited.sql("INSERT INTO person VALUES (2)", COUNT) == [(1,)]
@@ -129,7 +129,7 @@ def test_a_renamed_table_stays_audited_and_the_log_outlives_the_triggers(audited
 
 def test_a_misspelt_redacted_column_and_the_applications_own_schema_are_reported(database):
     database.sql('CREATE TABLE "User" (id int, secret text)', "CREATE SCHEMA audit")
-    assert reason(database.attempt(audit=AUDIT)) == "SchemaTaken"
+    assert reason_of(database.attempt(audit=AUDIT)) == "SchemaTaken"
     outcome = database.attempt(audit={**AUDIT, "schema": "trail", "redact": ["Secret"]})
     assert [item.subject for item in outcome.pending] == ["redaction of Secret"]
 

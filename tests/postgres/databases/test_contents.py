@@ -11,7 +11,7 @@ from matriarch.controller.database.apply import drop_database
 from matriarch.postgres.sql import quote
 from tests.migrations.project import wait_until
 from tests.postgres.backup.bed import in_loop
-from tests.postgres.databases.server import Managed, reason
+from tests.postgres.databases.server import Managed, reason_of
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -91,13 +91,13 @@ def test_an_extension_is_updated_only_to_a_listed_version(database):
     ],
 )
 def test_init_sql_does_not_run_while_something_before_it_is_missing(database, spec, expected):
-    assert reason(database.attempt(**spec, initSql="CREATE TABLE t ()")) == expected
+    assert reason_of(database.attempt(**spec, initSql="CREATE TABLE t ()")) == expected
     assert database.sql("SELECT to_regclass('t')") == [(None,)]
     assert database.recorded == {"plpgsql"}
 
 
 def test_a_missing_application_database_is_not_replaced_by_an_empty_one(plain_server):
-    assert reason(Managed(plain_server, "app").attempt()) == "DatabaseMissing"
+    assert reason_of(Managed(plain_server, "app").attempt()) == "DatabaseMissing"
 
 
 def test_init_sql_runs_once_even_if_it_is_edited(database):
@@ -113,7 +113,7 @@ def test_init_sql_runs_once_even_if_it_is_edited(database):
     ["SELECT 1 / 0", "COMMIT; SELECT 1", "RESET ROLE; ALTER ROLE app SUPERUSER", "SET ROLE postgres"],
 )
 def test_failed_init_sql_leaves_nothing_and_can_be_corrected(database, rest):
-    assert reason(database.attempt(initSql=f"CREATE TABLE t (); {rest}")) == "InitSqlFailed"
+    assert reason_of(database.attempt(initSql=f"CREATE TABLE t (); {rest}")) == "InitSqlFailed"
     assert database.apply(initSql="CREATE TABLE t ()") == ["initSql"]
 
 

@@ -9,11 +9,11 @@ import pytest
 
 from matriarch.decide.database.report import extra_conditions, overall_verdict
 from tests.postgres.databases.server import Managed
-from tests.postgres.databases.tenants import TABLE, apply_role, secured
+from tests.postgres.databases.tenants import TABLE, apply_role, row_security_spec
 
 pytestmark = pytest.mark.timeout(180)
 
-SPEC = {"extensions": [{"name": "pg_cron"}], "initSql": TABLE, **secured()}
+SPEC = {"extensions": [{"name": "pg_cron"}], "initSql": TABLE, **row_security_spec()}
 HELPERS = """
     CREATE TABLE open (id int); CREATE VIEW recent AS TABLE notes; CREATE MATERIALIZED VIEW totals AS TABLE recent;
     CREATE PROCEDURE purge() BEGIN ATOMIC DELETE FROM recent; END;
@@ -58,7 +58,7 @@ def test_only_the_jobs_that_miss_rows_are_reported(preloaded):
     for name, command in (FILTERED | UNAFFECTED).items():
         schedule(preloaded, name, command)
     assert reported(preloaded, **SPEC) == set(FILTERED)
-    assert reported(preloaded, **SPEC | secured("true", roles=["app"])) == set()
+    assert reported(preloaded, **SPEC | row_security_spec("true", roles=["app"])) == set()
     preloaded.sql("ALTER ROLE app SET app.tenant = 'ann'", user="postgres")
     assert reported(preloaded, **SPEC) == set()
 
@@ -75,7 +75,7 @@ def test_a_job_of_a_role_that_bypasses_policies_deletes_the_rows(preloaded):
 
 def test_a_job_is_reported_for_the_database_in_which_it_runs(preloaded):
     other = Managed(preloaded.server, "other")
-    spec = {"initSql": TABLE, **secured()}
+    spec = {"initSql": TABLE, **row_security_spec()}
     other.apply(**spec)  # pg_cron's database does not exist yet.
     preloaded.apply(**SPEC)
     assert reported(other, **spec) == set()

@@ -17,9 +17,9 @@ from matriarch.sql.server import Server
 from tests.maintenance.support import run
 from tests.migrations.project import Project
 from tests.migrations.rehearsals import back_up_and_rehearse
-from tests.postgres.backup.bed import KEY, do_restore, in_loop, local, make_backup
+from tests.postgres.backup.bed import KEY, in_loop, local, make_backup, restore_backup
 from tests.postgres.databases.server import Managed
-from tests.postgres.drill.drillbed import drill
+from tests.postgres.drill.drillbed import run_checked_drill
 from tests.postgres.move.databases import Databases
 
 pytestmark = pytest.mark.timeout(240)
@@ -69,7 +69,7 @@ def assert_partitions_protected(database):
 def test_a_logical_restore_keeps_the_partitions_protected(partitioned, database, target, tmp_path, form):
     store = local(tmp_path / "store")
     make_backup(store, database.server, task={"form": form})
-    do_restore(store, target)
+    restore_backup(store, target)
 
     restored = Managed(target, database.name)
     assert_partitions_protected(restored)
@@ -92,7 +92,7 @@ def test_the_owner_backs_up_and_restores_protected_partitions_in_place(partition
 
 def test_a_drill_passes_with_protected_partitions(partitioned, database, tmp_path):
     backup = make_backup(local(tmp_path / "store"), database.server)
-    result = drill(StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), tmp_path / "drill", backup)
+    result = run_checked_drill(StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), tmp_path / "drill", backup)
     assert result.ok, result
 
 
@@ -136,7 +136,7 @@ def test_a_logical_restore_keeps_the_policies_the_log_and_the_mark_of_init_sql(d
     database.sql("SET app.tenant = 'ann'", "UPDATE notes SET id = 3")
     store = local(tmp_path / "store")
     make_backup(store, database.server)
-    do_restore(store, target)
+    restore_backup(store, target)
 
     restored = Managed(target, database.name)
     assert restored.sql("SET app.tenant = 'bob'", "UPDATE notes SET id = 4 RETURNING tenant") == [("bob",)]

@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.insights.postgresql.catalog import read_catalog
 from tests.postgres.backup.bed import in_loop
-from tests.postgres.databases.tenants import AS_ANN, LAYOUTS, NOTES, PARTITIONED, ROWS, apply_role, secured
+from tests.postgres.databases.tenants import AS_ANN, LAYOUTS, NOTES, PARTITIONED, ROWS, apply_role, row_security_spec
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -47,12 +47,12 @@ def warnings(outcome):
 @pytest.mark.parametrize("layout", LAYOUTS)
 def test_existing_partitions_get_and_lose_the_policies_of_their_table(database, layout):
     database.sql(LAYOUTS[layout], "SELECT")
-    database.apply(**secured())
+    database.apply(**row_security_spec())
     apply_role(database, "clerk", preset="read-write")
     for table in ("notes", "early", '"Leaf"'):
         for user in ("app", "clerk"):
             assert_isolated(database, table, user)
-    database.apply(**secured("tenant = 'bob'"))
+    database.apply(**row_security_spec("tenant = 'bob'"))
     assert tenants(database, '"Leaf"') == {"bob"}
     database.apply(rowSecurity=[{"table": "notes", "enabled": False}])
     assert (tenants(database, '"Leaf"'), database.sql("TABLE pg_policy")) == ({"ann", "bob"}, [])
@@ -62,13 +62,13 @@ def test_existing_partitions_get_and_lose_the_policies_of_their_table(database, 
 def test_a_new_partition_is_protected_without_the_operator(database, addition):
     tables, statement = ADDITIONS[addition]
     database.sql(tables, "SELECT")
-    database.apply(**secured())
+    database.apply(**row_security_spec())
     apply_role(database, "clerk", preset="read-write")
     database.sql("SET TimeZone = 'Asia/Tokyo'; SET quote_all_identifiers = on", statement, "SELECT")
     database.sql("INSERT INTO later (id, tenant) VALUES (21, 'ann'), (22, 'bob')", user="postgres")
     for user in ("app", "clerk"):
         assert_isolated(database, "later", user)
-    assert database.apply(**secured()) == []
+    assert database.apply(**row_security_spec()) == []
 
 
 @pytest.mark.parametrize(
@@ -82,9 +82,9 @@ def test_a_new_partition_is_protected_without_the_operator(database, addition):
 )
 def test_drift_of_a_partition_is_corrected(database, drift):
     database.sql(PARTITIONED, ROWS)
-    database.apply(**secured())
+    database.apply(**row_security_spec())
     database.sql(drift, "SELECT", user="postgres")
-    database.apply(**secured())
+    database.apply(**row_security_spec())
     assert_isolated(database, '"Leaf"')
     assert database.sql("CREATE TABLE later PARTITION OF notes DEFAULT", "SELECT row_security_active('later')")[0][0]
 
@@ -92,7 +92,7 @@ def test_drift_of_a_partition_is_corrected(database, drift):
 def test_the_operator_protects_partitions_where_event_triggers_are_off(database):
     database.sql(f"ALTER DATABASE {database.name} SET event_triggers = off", user="postgres")
     database.sql(PARTITIONED, ROWS)
-    database.apply(**secured())
+    database.apply(**row_security_spec())
     assert_isolated(database, '"Leaf"')
 
 
@@ -113,7 +113,7 @@ def test_each_kind_of_policy_is_copied(database):
     with pytest.raises(asyncpg.RaiseError):
         database.sql(f"ALTER POLICY {copy} ON early TO PUBLIC")
 
-    database.apply(**secured("to_jsonb(notes) ->> 'tenant' = 'ann'"))
+    database.apply(**row_security_spec("to_jsonb(notes) ->> 'tenant' = 'ann'"))
     assert tenants(database, "notes") == {"ann"}
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
         tenants(database, "early")
@@ -121,7 +121,7 @@ def test_each_kind_of_policy_is_copied(database):
 
 def test_a_partition_with_policies_or_an_entry_of_its_own_keeps_them(database):
     database.sql(PARTITIONED, ROWS)
-    (entry,) = secured()["rowSecurity"]
+    (entry,) = row_security_spec()["rowSecurity"]
     database.apply(rowSecurity=[entry])
     database.sql("CREATE POLICY own ON early USING (tenant = 'bob')")
     assert database.apply(rowSecurity=[entry]) == []
@@ -134,20 +134,20 @@ def test_a_partition_with_policies_or_an_entry_of_its_own_keeps_them(database):
 
 def test_lifting_force_on_the_table_shows_the_rows_of_its_partitions(database):
     database.sql(PARTITIONED, ROWS)
-    database.apply(**secured())
+    database.apply(**row_security_spec())
     database.sql(
         """ALTER TABLE notes NO FORCE ROW LEVEL SECURITY; ALTER TABLE early DETACH PARTITION "Leaf";
            CREATE TABLE later PARTITION OF early DEFAULT; INSERT INTO notes SELECT * FROM "Leaf"; DROP TABLE "Leaf";
            ALTER TABLE notes FORCE ROW LEVEL SECURITY""",
         "ALTER TABLE early DETACH PARTITION later",
     )
-    assert database.apply(**secured()) == []
+    assert database.apply(**row_security_spec()) == []
     assert_isolated(database, "later")
 
 
 def test_partitions_that_cannot_have_policies_are_reported(database):
     database.sql(NOTES, "SELECT")
-    assert warnings(database.attempt(**secured())) == []
+    assert warnings(database.attempt(**row_security_spec())) == []
     database.sql(
         "CREATE TABLE theirs () INHERITS (notes)",
         "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w",
@@ -155,14 +155,17 @@ def test_partitions_that_cannot_have_policies_are_reported(database):
         "SELECT",
         user="postgres",
     )
-    outcome = database.attempt(**secured("true"))
+    outcome = database.attempt(**row_security_spec("true"))
     assert (outcome.pending, warnings(outcome)) == ([], [("PartitionsProtected", "False")])
-    assert database.apply(**secured("true")) == []
-    assert "public.remote, public.theirs" in database.attempt(**secured("true")).warnings[0].message
+    assert database.apply(**row_security_spec("true")) == []
+    assert "public.remote, public.theirs" in database.attempt(**row_security_spec("true")).warnings[0].message
 
 
 def test_pg_partman_sees_all_rows_and_its_partitions_are_protected(preloaded):
-    policies = [*secured()["rowSecurity"][0]["policies"], {"name": "all", "using": "id < 0", "restrictive": True}]
+    policies = [
+        *row_security_spec()["rowSecurity"][0]["policies"],
+        {"name": "all", "using": "id < 0", "restrictive": True},
+    ]
     spec = {"extensions": [{"name": "pg_partman"}], "rowSecurity": [{"table": "notes", "policies": policies}]}
     create = (
         f"{NOTES} PARTITION BY RANGE (id); SELECT partman.create_parent('public.notes', 'id', '10', p_premake := 1)"
@@ -180,7 +183,7 @@ def test_pg_partman_sees_all_rows_and_its_partitions_are_protected(preloaded):
 
 
 def test_a_hypertable_is_reported_and_a_grant_does_not_reach_its_chunks(preloaded):
-    spec = {"extensions": [{"name": "timescaledb"}], "initSql": f"{HYPERTABLE}; {ROWS}", **secured()}
+    spec = {"extensions": [{"name": "timescaledb"}], "initSql": f"{HYPERTABLE}; {ROWS}", **row_security_spec()}
     preloaded.apply(**spec)
     assert warnings(preloaded.attempt(**spec)) == [("PartitionsProtected", "False")]
     preloaded.sql(AS_ANN, "ALTER TABLE notes ADD title text", "INSERT INTO notes VALUES (3, 'ann'), (50, 'ann')")

@@ -6,7 +6,7 @@ import asyncpg
 import pytest
 
 from tests.postgres.backup.bed import Postgres, install_extensions
-from tests.postgres.databases.server import ROLES, Managed, reason
+from tests.postgres.databases.server import ROLES, Managed, reason_of
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -61,7 +61,7 @@ def test_the_advice_for_the_geocoder_works(maps):
     extensions = [{"name": "postgis_tiger_geocoder"}]
     statement = "CREATE EXTENSION postgis_tiger_geocoder"
     outcome = maps.attempt(extensions=extensions)
-    assert reason(outcome) == "StatementFailed"
+    assert reason_of(outcome) == "StatementFailed"
     assert statement in outcome.pending[0].verdict.message
     maps.sql(statement)
     assert maps.apply(extensions=extensions) == []

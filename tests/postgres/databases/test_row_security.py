@@ -7,17 +7,17 @@ import contextlib
 import asyncpg
 import pytest
 
-from tests.postgres.databases.server import reason
-from tests.postgres.databases.tenants import AS_ANN, TABLE, secured
+from tests.postgres.databases.server import reason_of
+from tests.postgres.databases.tenants import AS_ANN, TABLE, row_security_spec
 
 pytestmark = pytest.mark.timeout(120)
 
 
 @pytest.fixture
 def notes(database):
-    assert reason(database.attempt(**secured())) == "WaitingForTables"
+    assert reason_of(database.attempt(**row_security_spec())) == "WaitingForTables"
     database.sql(TABLE, "SELECT")
-    assert database.apply(**secured()) == ["row security of notes"]
+    assert database.apply(**row_security_spec()) == ["row security of notes"]
     return database
 
 
@@ -44,20 +44,20 @@ def test_a_tenant_cannot_see_or_change_anothers_rows_even_as_the_owner(notes):
 )
 def test_drift_is_corrected(notes, drift):
     notes.sql(drift)
-    assert notes.apply(**secured()) == ["row security of notes"]
+    assert notes.apply(**row_security_spec()) == ["row security of notes"]
     assert notes.sql(AS_ANN, "SELECT id FROM notes") == [(1,)]
 
 
 def test_a_policy_waits_for_a_renamed_column(notes):
-    spec = secured("account = 'bob'")
-    assert reason(notes.attempt(**spec)) == "WaitingForTables"
+    spec = row_security_spec("account = 'bob'")
+    assert reason_of(notes.attempt(**spec)) == "WaitingForTables"
     notes.sql("ALTER TABLE notes RENAME tenant TO account")
     assert notes.apply(**spec) == ["row security of notes"]
     assert notes.sql("SELECT id FROM notes") == [(2,)]
 
 
 def test_a_changed_policy_is_applied_and_only_an_explicit_entry_ends_the_protection(notes):
-    notes.apply(**secured("id = 2"))
+    notes.apply(**row_security_spec("id = 2"))
     assert notes.apply() == []
     assert notes.sql("SELECT id FROM notes") == [(2,)]
     notes.apply(rowSecurity=[{"table": "notes", "enabled": False}])
@@ -67,15 +67,15 @@ def test_a_changed_policy_is_applied_and_only_an_explicit_entry_ends_the_protect
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        (secured("added_later = 1"), "WaitingForTables"),
-        (secured("id IN (TABLE added_later)"), "WaitingForTables"),
-        (secured("tenant = 1"), "StatementFailed"),
-        (secured("true); DROP TABLE notes; SELECT (1"), "StatementFailed"),
-        (secured("true", roles=["missing_role"]), "MissingRole"),
+        (row_security_spec("added_later = 1"), "WaitingForTables"),
+        (row_security_spec("id IN (TABLE added_later)"), "WaitingForTables"),
+        (row_security_spec("tenant = 1"), "StatementFailed"),
+        (row_security_spec("true); DROP TABLE notes; SELECT (1"), "StatementFailed"),
+        (row_security_spec("true", roles=["missing_role"]), "MissingRole"),
     ],
 )
 def test_a_policy_that_cannot_be_applied_leaves_the_earlier_one(notes, spec, expected):
-    assert reason(notes.attempt(**spec)) == expected
+    assert reason_of(notes.attempt(**spec)) == expected
     assert notes.sql(AS_ANN, "SELECT id FROM notes") == [(1,)]
 
 

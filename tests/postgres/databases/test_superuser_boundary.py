@@ -10,7 +10,7 @@ import pytest
 from matriarch.common.errors import Refused
 from matriarch.controller.role.server import drop_role
 from tests.postgres.backup.bed import in_loop
-from tests.postgres.databases.server import reason
+from tests.postgres.databases.server import reason_of
 from tests.postgres.databases.tenants import apply_role
 
 pytestmark = pytest.mark.timeout(240)
@@ -41,7 +41,7 @@ def test_a_role_with_access_to_the_server_is_neither_an_owner_nor_adopted(databa
         f"CREATE ROLE via_{group} IN ROLE {group}", f"CREATE ROLE {member} NOINHERIT IN ROLE via_{group}"
     )
     for owner in (group, member):
-        assert reason(database.attempt(owner=owner, initSql="CREATE TABLE t ()")) == "OwnerIsSuperuser"
+        assert reason_of(database.attempt(owner=owner, initSql="CREATE TABLE t ()")) == "OwnerIsSuperuser"
     assert database.sql("SELECT to_regclass('t')") == [(None,)]
 
     assert apply_role(database, member, memberOf=[f"via_{group}"]).failure.reason == "SuperuserRefused"
@@ -96,7 +96,7 @@ def test_extensions_keep_their_tables_and_schemas_from_ordinary_roles(preloaded)
         user="clerk",
     ) == [(False, 0)]
 
-    assert reason(preloaded.attempt(schemas=[{"name": "cron", "owner": "app"}])) == "SchemaTaken"
+    assert reason_of(preloaded.attempt(schemas=[{"name": "cron", "owner": "app"}])) == "SchemaTaken"
     with pytest.raises(asyncpg.PostgresError, match="superuser"):
         preloaded.sql("SELECT cron.schedule('0 0 * * *', 'SELECT')", user="postgres")
 

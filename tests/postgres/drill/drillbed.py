@@ -17,12 +17,12 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, s3_spec
 from tests.postgres.backup.physbed import physical_backup
 
 
-def spec_of(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> JobSpec:
+def drill_job_spec(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> JobSpec:
     """Return the spec that the controller would give the Job for this backup."""
     task: dict[str, Any] = {
         "backup": backup.body.file,
@@ -35,17 +35,17 @@ def spec_of(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any)
     return JobSpec(task="drill", cluster=CLUSTER, store=store, keys=("k",), drill=DrillTask(**task))
 
 
-def drill(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> Result:
+def run_checked_drill(store: StoreSpec, folder: Path, backup: OpenedManifest, **more: Any) -> Result:
     """Run a drill in this process, and fail the test if it changes the store or leaves anything behind."""
     folder.mkdir(exist_ok=True)
     keys = folder.with_name(f"{folder.name}-keys")
     keys.mkdir(exist_ok=True)
     (keys / "k").write_bytes(KEY.secret)
-    spec = JobSpec.from_json(spec_of(store, folder, backup, **more).to_json())
+    spec = JobSpec.from_json(drill_job_spec(store, folder, backup, **more).to_json())
     before = list_objects(open_store(store))
     result = in_loop(Job(spec, str(keys)).run())
     assert list_objects(open_store(store)) == before, "a drill changed the store"
-    assert left(folder) == [], "a drill left files or processes behind"
+    assert find_leftovers(folder) == [], "a drill left files or processes behind"
     return Result.from_json(result.to_json())
 
 
@@ -53,7 +53,7 @@ def list_objects(store: Store) -> list[tuple[str, int, Any]]:
     return sorted((e.key, e.size, e.modified) for e in store.list("") if not e.key.startswith(f"{CHECKS}/"))
 
 
-def left(folder: Path) -> list[str]:
+def find_leftovers(folder: Path) -> list[str]:
     """Return the files that remain in the folder, and the processes that still use it."""
     found = [p.name for p in folder.iterdir()]
     for process in Path("/proc").glob("[0-9]*"):
@@ -66,7 +66,7 @@ def left(folder: Path) -> list[str]:
     return found
 
 
-class Archived:
+class ArchivingServer:
     """A server whose WAL goes to an S3 store, and a physical backup of it there."""
 
     def __init__(self, place: Path, server: S3Server, credentials: Path, prefix: str, *settings: str) -> None:
@@ -74,7 +74,7 @@ class Archived:
         self.postgres = Postgres(place / "p").create()
         self.postgres.stop()
         self.archiver = Archiver.create(place / "a", self.spec, self.postgres.folder / "data")
-        archiving(self.postgres, self.archiver, "track_commit_timestamp = on", *settings)
+        configure_archiving(self.postgres, self.archiver, "track_commit_timestamp = on", *settings)
         self.archiver.start()
         self.postgres.start()
 
@@ -89,7 +89,7 @@ class Archived:
         """Switch to a new segment, wait until the old one is archived, and return the LSN at which it ends."""
         (row,) = self.postgres.sql("SELECT pg_walfile_name(pg_switch_wal())")
         end = self.postgres.sql("SELECT pg_current_wal_lsn()::text")[0][0]
-        wait(lambda: not ready(self.postgres) and self.key(row[0]), "all is archived")
+        wait_until(lambda: not pending_wal_files(self.postgres) and self.key(row[0]), "all is archived")
         return str(end)
 
     def key(self, segment: str) -> str:

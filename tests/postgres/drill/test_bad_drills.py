@@ -29,7 +29,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup
-from tests.postgres.drill.drillbed import Archived, drill
+from tests.postgres.drill.drillbed import ArchivingServer, run_checked_drill
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -61,10 +61,10 @@ def test_damaged_or_missing_dump_fails_the_drill(folder_store: StoreSpec, source
     backup = make_backup(open_store(folder_store), source)
     path = tmp_path / "store" / backup.body.object.path
     flip(path)
-    refused(drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, path.name)
+    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, path.name)
     assert failed_depth(folder_store, backup) is Depth.READ
     path.unlink()
-    refused(drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_MISSING, path.name)
+    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_MISSING, path.name)
 
 
 def test_damaged_or_deleted_physical_backup_fails_the_drill(
@@ -74,12 +74,12 @@ def test_damaged_or_deleted_physical_backup_fails_the_drill(
     backup = physical_backup(store, source)
     pack = max((tmp_path / "store" / "physical" / backup.body.id).glob("*.pack.*"), key=lambda p: p.stat().st_size)
     flip(pack)
-    refused(drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, pack.name)
-    again = drill(folder_store, tmp_path / "drill", backup, manifest_sha256="0" * 64)
+    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, pack.name)
+    again = run_checked_drill(folder_store, tmp_path / "drill", backup, manifest_sha256="0" * 64)
     refused(again, Reason.MANIFEST_CORRUPT, "altered or rolled back")
     catalog.delete_backup(store, backup.manifest)
     make_backup(store, source)  # the drill must not use this backup instead
-    refused(drill(folder_store, tmp_path / "drill", backup), Reason.BACKUP_NOT_FOUND)
+    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.BACKUP_NOT_FOUND)
 
 
 def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_path: Path) -> None:
@@ -90,12 +90,12 @@ def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_
         server.sql("CREATE DATABASE app")
         empty_message = "the server was empty"
         backup = make_backup(store, server, servers=[server.server()])
-        refused(drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
+        refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
         backup = physical_backup(store, server)
-        refused(drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
+        refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
         server.sql("CREATE TABLE t AS SELECT 1 AS i", database="app")
         for backup in (physical_backup(store, server), make_backup(store, server, servers=[server.server()])):
-            done = drill(folder_store, tmp_path / "drill", backup)
+            done = run_checked_drill(folder_store, tmp_path / "drill", backup)
             assert done.ok, done.message
     finally:
         server.stop()
@@ -116,9 +116,9 @@ def test_index_inconsistent_with_its_table_fails_heapallindexed(
         backup = physical_backup(open_store(folder_store), server)
     finally:
         server.stop()
-    result = drill(folder_store, tmp_path / "drill", backup, amcheck="heapallindexed")
+    result = run_checked_drill(folder_store, tmp_path / "drill", backup, amcheck="heapallindexed")
     refused(result, Reason.VERIFICATION_FAILED, "pg_amcheck", "t_f_idx")
-    assert drill(folder_store, tmp_path / "drill", backup).ok
+    assert run_checked_drill(folder_store, tmp_path / "drill", backup).ok
     assert failed_depth(folder_store, backup) is Depth.HEAPALLINDEXED
 
 
@@ -137,7 +137,7 @@ def test_a_dump_that_does_not_load_is_not_restored_as_the_newest(
             database="app",
         )
         backup = make_backup(store, server, servers=[server.server()])
-        refused(drill(folder_store, tmp_path / "drill", backup), Reason.RESTORE_FAILED)
+        refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.RESTORE_FAILED)
         assert failed_depth(folder_store, backup) is Depth.RESTORE
         task = RestoreTask(backup="latest", mode="in-place", restore_id="r")
         with pytest.raises(Refused) as refusal:
@@ -148,8 +148,8 @@ def test_a_dump_that_does_not_load_is_not_restored_as_the_newest(
 
 
 @pytest.fixture
-def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archived]:
-    archived = Archived(place, s3server, tmp_path / "credentials", tmp_path.name)
+def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[ArchivingServer]:
+    archived = ArchivingServer(place, s3server, tmp_path / "credentials", tmp_path.name)
     try:
         yield archived
     finally:
@@ -161,7 +161,9 @@ def raw(store: Store, key: str) -> bytes:
         return b"".join(bytes(p) for p in pieces)
 
 
-def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(archived: Archived, tmp_path: Path) -> None:
+def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(
+    archived: ArchivingServer, tmp_path: Path
+) -> None:
     store = archived.store
     archived.postgres.sql("CREATE TABLE marks (n int)")
     first = archived.backup()
@@ -177,17 +179,17 @@ def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(arch
     intact = raw(store, key)
     store.put(key, intact[:-1] + bytes([intact[-1] ^ 1]))
     assert chosen() == second.body.id
-    refused(drill(archived.spec, tmp_path / "drill", second), Reason.OBJECT_CORRUPT)
+    refused(run_checked_drill(archived.spec, tmp_path / "drill", second), Reason.OBJECT_CORRUPT)
     assert chosen() == first.body.id
     for segment in archived.segments():
         store.delete(archived.key(segment))
     assert chosen() == second.body.id  # the first one alone would lose writes
     store.put(key, intact)
-    assert drill(archived.spec, tmp_path / "drill", second).ok
+    assert run_checked_drill(archived.spec, tmp_path / "drill", second).ok
     assert failed_depth(archived.spec, second) is None
 
 
-def test_missing_or_damaged_wal_fails_the_drill(archived: Archived, tmp_path: Path) -> None:
+def test_missing_or_damaged_wal_fails_the_drill(archived: ArchivingServer, tmp_path: Path) -> None:
     server = archived.postgres
     store = archived.store
     folder = tmp_path / "drill"
@@ -199,7 +201,7 @@ def test_missing_or_damaged_wal_fails_the_drill(archived: Archived, tmp_path: Pa
         ends.append(archived.switch())
     archived.stop()
     queries = (DrillQuery(name="all", sql="SELECT count(*) FROM marks", database="postgres", expect="4"),)
-    good = drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1], queries=queries)
+    good = run_checked_drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1], queries=queries)
     assert good.ok, good.message
 
     middle = archived.key(archived.segments()[-2])
@@ -207,12 +209,12 @@ def test_missing_or_damaged_wal_fails_the_drill(archived: Archived, tmp_path: Pa
     kept = raw(store, middle)
     store.delete(middle)
     name = middle.rpartition("/")[2].partition(".")[0]
-    refused(drill(archived.spec, folder, backup, archive=True), Reason.WAL_MISSING, name)
+    refused(run_checked_drill(archived.spec, folder, backup, archive=True), Reason.WAL_MISSING, name)
 
     damaged = bytearray(kept)
     damaged[len(damaged) // 2] ^= 0x10
     store.put(middle, bytes(damaged), if_absent=True)
-    refused(drill(archived.spec, folder, backup, archive=True), Reason.OBJECT_CORRUPT, name)
+    refused(run_checked_drill(archived.spec, folder, backup, archive=True), Reason.OBJECT_CORRUPT, name)
     assert failed_depth(archived.spec, backup) is None
     store.delete(middle)
     store.put(middle, kept, if_absent=True)
@@ -221,10 +223,13 @@ def test_missing_or_damaged_wal_fails_the_drill(archived: Archived, tmp_path: Pa
     store.delete(last)
     name = last.rpartition("/")[2].partition(".")[0]
     refused(
-        drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1]), Reason.WAL_MISSING, name, ends[-1]
+        run_checked_drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1]),
+        Reason.WAL_MISSING,
+        name,
+        ends[-1],
     )
     short = (DrillQuery(name="all", sql="SELECT count(*) FROM marks", database="postgres", expect="3"),)
-    good = drill(archived.spec, folder, backup, archive=True, archived_to=ends[-2], queries=short)
+    good = run_checked_drill(archived.spec, folder, backup, archive=True, archived_to=ends[-2], queries=short)
     assert good.ok, good.message
 
 
@@ -323,6 +328,6 @@ def test_drill_refuses_an_unencrypted_backup_without_showing_the_key(
     folder_store: StoreSpec, source: Postgres, tmp_path: Path
 ) -> None:
     backup = make_backup(local(tmp_path / "store"), source, key=None)
-    result = drill(folder_store, tmp_path / "drill", backup)
+    result = run_checked_drill(folder_store, tmp_path / "drill", backup)
     refused(result, Reason.UNENCRYPTED)
     assert KEY.secret.hex() not in result.to_json()

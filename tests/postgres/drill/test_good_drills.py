@@ -19,10 +19,17 @@ from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.jobs.result import Result
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.backup.bed import Postgres, do_restore, job_environment, local, make_backup
+from tests.postgres.backup.bed import Postgres, job_environment, local, make_backup, restore_backup
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
-from tests.postgres.drill.drillbed import Archived, drill, left, list_objects, spec_of, wait_until_it_writes
+from tests.postgres.drill.drillbed import (
+    ArchivingServer,
+    drill_job_spec,
+    find_leftovers,
+    list_objects,
+    run_checked_drill,
+    wait_until_it_writes,
+)
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -36,7 +43,7 @@ def test_logical_backup_is_loaded_compared_and_queried(store: StoreSpec, source:
     backup = make_backup(open_store(store), source)
     rows = source.sql("SELECT count(*) FROM shop.everything", database="app")[0][0]
     queries = (q("rows", "SELECT count(*) FROM shop.everything;", expect=str(rows)), q("there", "SELECT true"))
-    result = drill(store, tmp_path / "drill", backup, queries=queries)
+    result = run_checked_drill(store, tmp_path / "drill", backup, queries=queries)
     assert result.ok, result.message
     done = result.drill
     assert done is not None
@@ -64,7 +71,7 @@ def test_restored_database_settings_do_not_fail_the_drill(store: StoreSpec, plac
     finally:
         server.stop()
     for backup in backups:
-        result = drill(store, tmp_path / "drill", backup)
+        result = run_checked_drill(store, tmp_path / "drill", backup)
         assert result.ok, result.message
 
 
@@ -85,7 +92,7 @@ def test_drill_preloads_the_libraries_that_extensions_need(store: StoreSpec, pla
             database="app",
         )
         backup = make_backup(open_store(store), server, servers=[server.server()])
-        result = drill(store, tmp_path / "drill", backup)
+        result = run_checked_drill(store, tmp_path / "drill", backup)
         assert result.ok, result.message
 
         # A restore into a server without the library is refused before it changes anything.
@@ -93,16 +100,16 @@ def test_drill_preloads_the_libraries_that_extensions_need(store: StoreSpec, pla
         settings.write_text(before)
         server.start()
         with pytest.raises(Refused, match="app has the extension pgaudit") as error:
-            do_restore(open_store(store), server, mode="in-place")
+            restore_backup(open_store(store), server, mode="in-place")
         assert error.value.reason == Reason.BAD_SPEC
     finally:
         server.stop()
 
 
 @pytest.fixture
-def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archived]:
+def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[ArchivingServer]:
     """A source whose settings, catalog and clients would keep a naive copy from starting, or cause side effects."""
-    archived = Archived(
+    archived = ArchivingServer(
         place, s3server, tmp_path / "credentials", tmp_path.name,
         "wal_level = logical", "max_connections = 150", "max_prepared_transactions = 90", "max_replication_slots = 20",
     )  # fmt: skip
@@ -112,7 +119,7 @@ def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archiv
         archived.stop()
 
 
-def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archived, tmp_path: Path) -> None:
+def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: ArchivingServer, tmp_path: Path) -> None:
     server = archived.postgres
     server.sql(
         "CREATE TABLE marks (n int PRIMARY KEY)",
@@ -141,8 +148,15 @@ def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archived,
           "postgres"),
         q("subscribed", "SELECT subenabled FROM pg_subscription", "postgres"),
     )  # fmt: skip
-    result = drill(archived.spec, tmp_path / "drill", backup, archive=True, archived_to=end, queries=queries,
-                   amcheck="heapallindexed")  # fmt: skip
+    result = run_checked_drill(
+        archived.spec,
+        tmp_path / "drill",
+        backup,
+        archive=True,
+        archived_to=end,
+        queries=queries,
+        amcheck="heapallindexed",
+    )
     assert result.ok, result.message
     done = result.drill
     assert done is not None
@@ -152,7 +166,9 @@ def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archived,
     assert done.download > 0
     assert done.replay > 0
     # Without the archive, only the backup's own data is restored.
-    result = drill(archived.spec, tmp_path / "drill", backup, queries=(q("none", queries[0].sql, "postgres", "0"),))
+    result = run_checked_drill(
+        archived.spec, tmp_path / "drill", backup, queries=(q("none", queries[0].sql, "postgres", "0"),)
+    )
     assert result.ok, result.message
 
 
@@ -161,7 +177,7 @@ def test_a_stop_at_any_moment_leaves_nothing(store: StoreSpec, source: Postgres,
     before = list_objects(open_store(store))
     folder = tmp_path / "drill"
     folder.mkdir()
-    environment = job_environment(spec_of(store, folder, backup), tmp_path)
+    environment = job_environment(drill_job_spec(store, folder, backup), tmp_path)
     for pause in (0.0, 0.5, 1.5, 3.0):
         process = subprocess.Popen([sys.executable, "-m", "matriarch.drill.job"], env=environment)
         wait_until_it_writes(folder)
@@ -170,13 +186,13 @@ def test_a_stop_at_any_moment_leaves_nothing(store: StoreSpec, source: Postgres,
         code = process.wait(60)
         result = Result.from_json((tmp_path / "termination-log").read_text())
         assert (code, result.reason) in ((143, Reason.CANCELLED), (0, Reason.COMPLETED)), result
-        assert left(folder) == []
+        assert find_leftovers(folder) == []
     assert list_objects(open_store(store)) == before
 
 
 def test_timeout_names_the_step_that_was_running(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(store), source)
-    result = drill(store, tmp_path / "drill", backup, timeout=0.5)
+    result = run_checked_drill(store, tmp_path / "drill", backup, timeout=0.5)
     assert (result.ok, result.reason, result.retryable) == (False, Reason.TIMED_OUT, False)
     assert " s in step " in result.message
 
@@ -192,5 +208,5 @@ def test_cli_runs_a_drill_with_local_programs(source: Postgres, tmp_path: Path) 
     assert "1 query found no fault" in output
     output = matriarch("drill", *where, "--query", "SELECT false", code=1)
     assert "Query 1 failed" in output
-    assert left(work_folder) == []
+    assert find_leftovers(work_folder) == []
     assert "SCHEDULE" in matriarch("drill", "nightly", "--store", str(place), code=2)

@@ -7,7 +7,7 @@ from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import Postgres, make_backup
 from tests.postgres.backup.physbed import physical_backup, physical_restore
-from tests.postgres.drill.drillbed import drill
+from tests.postgres.drill.drillbed import run_checked_drill
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.parametrize("store", ["local"], indirect=True)]
 METHODS = pytest.mark.parametrize("back_up", [make_backup, physical_backup])
@@ -32,7 +32,7 @@ def test_too_little_scratch_space_is_refused_with_the_field(store, server, tmp_p
     backup = back_up(open_store(store), server)
     monkeypatch.setenv("MATRIARCH_SCRATCH_BYTES", "1000")
     monkeypatch.setenv("MATRIARCH_SCRATCH_FIELD", "spec.drill.storage")
-    result = drill(store, tmp_path / "drill", backup)
+    result = run_checked_drill(store, tmp_path / "drill", backup)
     assert (result.reason, result.retryable) == ("NoRoom", False)
     assert "spec.drill.storage.size" in result.message
 
@@ -42,7 +42,7 @@ def test_the_copy_has_the_locks_and_connections_of_its_source(store, server, tmp
     locks = "SELECT count(pg_advisory_xact_lock(n)) > 0 FROM generate_series(1, 60000) n"
     connections = "SELECT current_setting('max_connections')::int >= 60"
     queries = tuple(DrillQuery(name="limit", sql=sql, database="app") for sql in (locks, connections))
-    result = drill(store, tmp_path / "drill", back_up(open_store(store), server), queries=queries)
+    result = run_checked_drill(store, tmp_path / "drill", back_up(open_store(store), server), queries=queries)
     assert result.ok, result.message
 
 
@@ -50,7 +50,7 @@ def test_a_job_that_stalls_ends_itself(store, server, tmp_path, monkeypatch):
     backup = physical_backup(open_store(store), server)
     monkeypatch.setenv("MATRIARCH_STALL_SECONDS", "3")
     query = DrillQuery(name="hangs", sql="SELECT pg_sleep(20)", database="app")
-    result = drill(store, tmp_path / "drill", backup, queries=(query,))
+    result = run_checked_drill(store, tmp_path / "drill", backup, queries=(query,))
     assert (result.reason, result.retryable) == ("TimedOut", False)
 
 

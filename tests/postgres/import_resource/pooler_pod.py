@@ -96,7 +96,7 @@ async def pooler_pod(server, route=None, **settings):
 
 
 @contextlib.asynccontextmanager
-async def writing(*clients):
+async def background_writes(*clients):
     """Insert numbers until the block ends. Any error of a client fails the test."""
     load = SimpleNamespace(acknowledged=[], longest=0.0, is_running=True)
     numbers = itertools.count()

@@ -15,7 +15,14 @@ from matriarch.online_import.worker import poolers
 from matriarch.online_import.worker.access import SideAccess
 from matriarch.postgres.import_route import Route
 from matriarch.postgres.sql import literal
-from tests.postgres.import_resource.pooler_pod import HOST, TABLE, cluster_endpoint, execute, pooler_pod, writing
+from tests.postgres.import_resource.pooler_pod import (
+    HOST,
+    TABLE,
+    background_writes,
+    cluster_endpoint,
+    execute,
+    pooler_pod,
+)
 from tests.postgres.pgbox import eventually
 
 pytestmark = pytest.mark.timeout(120)
@@ -55,7 +62,7 @@ async def test_clients_switch_sides_without_an_error(source, target, route, rout
         probes = [await first.connect(), await second.connect()]
         other = await first.connect(database="postgres")
         router = router_for(first, second)
-        async with writing(*clients) as load:
+        async with background_writes(*clients) as load:
             with pytest.raises(Unavailable, match="route"):
                 await router.pause()
             first.forwarding.set_route(route)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from matriarch.postgres.monitoring import TOKEN_HEADER
-from tests.postgres.pgbox import Authority, eventually
+from tests.postgres.pgbox import CertificateAuthority, eventually
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -67,7 +67,7 @@ async def test_bad_requests_and_a_renewed_certificate(primary, start_monitor):
     assert (await monitor.get("/metrics", headers={"Padding": "x" * 20_000}))[0] == 400
 
     assert (await monitor.get("/metrics", tls=client_context(primary.paths.secret)))[0] == 401
-    Authority().issue(primary.instance, primary.paths.secret)
+    CertificateAuthority().issue(primary.instance, primary.paths.secret)
     assert (await monitor.get("/metrics", tls=client_context(primary.paths.secret)))[0] == 401
 
 

@@ -38,28 +38,30 @@ class Databases:
 
     def start(self, *arguments):
         command = [*self.command, *map(str, arguments)]
-        return subprocess.Popen(command, env=environment(), text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        return subprocess.Popen(
+            command, env=command_environment(), text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        )
 
     def run(self, *arguments, exit_code=0):
         """Return the command's stdout and stderr."""
-        return finish(self.start(*arguments), exit_code)
+        return wait_for_exit(self.start(*arguments), exit_code)
 
     def move(self, *arguments, exit_code=0):
         return json.loads(self.run(*arguments, "-o", "json", exit_code=exit_code)[0])
 
 
-def environment():
+def command_environment():
     return os.environ | {"PYTHONPATH": str(Path(matriarch.__file__).parents[1]), "TZ": "America/St_Johns"}
 
 
-def finish(process, exit_code):
+def wait_for_exit(process, exit_code):
     output, errors = process.communicate(timeout=120)
     assert "Traceback" not in errors, errors
     assert process.returncode == exit_code, output + errors
     return output, errors
 
 
-def summarize(findings):
+def summarize_findings(findings):
     """Return each finding as (reason, table, column, values of the keys...)."""
     return {
         (each["reason"], each["table"], each["column"], *(value for key in each["keys"] for value in key.values()))

@@ -8,7 +8,7 @@ import apsw
 import asyncpg
 import pytest
 
-from tests.postgres.move.databases import summarize
+from tests.postgres.move.databases import summarize_findings
 
 LIBRARY = """
     CREATE TABLE [Reader] (
@@ -76,7 +76,7 @@ def test_only_missing_tables_are_created(databases):
     databases.sqlite("CREATE TABLE Kept AS SELECT 1 AS Id; CREATE TABLE NewOne (MyId INT, UNIQUE (MyId, MyId))")
     databases.postgres("CREATE TABLE kept (id text)")
 
-    assert summarize(databases.move("--create-schema", "--names", "lower")["notices"]) == {
+    assert summarize_findings(databases.move("--create-schema", "--names", "lower")["notices"]) == {
         ("TableExists", "Kept", None)
     }
 
@@ -88,7 +88,7 @@ def test_a_check_or_a_failed_move_creates_nothing(databases):
     assert databases.move("--create-schema", "--check")["outcome"] == "CheckPassed"
     databases.sqlite("UPDATE Reader SET Mentor = 7, Born = 631152000 WHERE ReaderID = 2")
     problems = databases.move("--create-schema", exit_code=1)["problems"]
-    assert summarize(problems) == {("Orphan", "Reader", "Mentor", 2), ("AmbiguousUnit", "Reader", "Born", 2)}
+    assert summarize_findings(problems) == {("Orphan", "Reader", "Mentor", 2), ("AmbiguousUnit", "Reader", "Born", 2)}
     databases.sqlite("CREATE TABLE box (xmin)")
     assert "--rename box.xmin=" in databases.run("--create-schema", exit_code=2)[1]
     assert databases.postgres(TABLES) == []
@@ -121,7 +121,7 @@ def test_a_column_gets_the_closest_type_that_holds_its_values(databases):
 
     types = databases.postgres(f"SELECT {', '.join(f'pg_typeof(c{n})::text' for n in range(len(cases)))} FROM t")
     assert types == [tuple(case[2] for case in cases)]
-    assert summarize(notices) == {("TypeChanged", "t", f"c{n}") for n in (1, 2, 4, 5, 6, 7, 8, 10, 12)}
+    assert summarize_findings(notices) == {("TypeChanged", "t", f"c{n}") for n in (1, 2, 4, 5, 6, 7, 8, 10, 12)}
 
 
 def test_everything_without_a_translation_is_listed(databases):

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from tests.postgres.move.databases import finish
+from tests.postgres.move.databases import wait_for_exit
 from tests.postgres.move.paused import WAITING, paused_move
 
 
@@ -36,7 +36,7 @@ def test_an_interrupted_move_leaves_nothing_and_can_run_again(shop, number, exit
             shop.postgres(f"SELECT pg_terminate_backend(pid) {WAITING}")
         else:
             process.send_signal(number)
-        finish(process, exit_code)
+        wait_for_exit(process, exit_code)
 
     assert shop.server.dump("app") == before
     assert shop.move()["outcome"] == "Moved"
@@ -47,7 +47,7 @@ def test_writes_during_the_move_are_reported_and_not_mixed_into_the_snapshot(sho
     with paused_move(shop) as process:
         shop.sqlite("INSERT INTO a VALUES (3); INSERT INTO c VALUES (3)")
 
-    result = json.loads(finish(process, 1)[0])
+    result = json.loads(wait_for_exit(process, 1)[0])
 
     assert (result["outcome"], result["sourceChanged"]) == ("Moved", True)
     assert shop.postgres("SELECT (SELECT max(id) FROM a), (SELECT max(id) FROM c)") == [(2, 1)]
@@ -59,5 +59,5 @@ def test_a_row_written_to_the_target_after_the_check_is_kept(shop):
     with paused_move(shop, "INSERT INTO c VALUES (99)") as process:
         pass
 
-    assert "[TargetNotEmpty]" in finish(process, 1)[1]
+    assert "[TargetNotEmpty]" in wait_for_exit(process, 1)[1]
     assert shop.postgres("SELECT id FROM c UNION ALL SELECT id FROM a") == [(99,)]

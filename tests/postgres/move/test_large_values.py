@@ -8,7 +8,7 @@ import sys
 import apsw
 import pytest
 
-from tests.postgres.move.databases import environment, summarize
+from tests.postgres.move.databases import command_environment, summarize_findings
 
 # A child's peak memory starts at that of its parent, so a small process starts the command.
 MEASURE = """import resource, subprocess, sys
@@ -33,7 +33,9 @@ def test_a_value_of_200_mb_needs_at_most_three_times_its_size(databases, kind, l
     databases.postgres(f"CREATE TABLE t (id int, v {kind})")
 
     peak = int(
-        subprocess.check_output([sys.executable, "-c", MEASURE, *databases.command], env=environment(), timeout=500)
+        subprocess.check_output(
+            [sys.executable, "-c", MEASURE, *databases.command], env=command_environment(), timeout=500
+        )
     )
 
     print(f"peak memory: {peak / 1e6:.0f} MB")
@@ -59,7 +61,7 @@ def test_large_and_small_rows_mix_and_a_changed_byte_is_found(databases, encodin
     assert hash(tuple(databases.postgres("TABLE t ORDER BY id"))) == hash(tuple(rows))
     assert databases.move()["outcome"] == "AlreadyMoved"
     databases.postgres("UPDATE t SET data = set_byte(data, 4000000, 0) WHERE id = 5000")
-    assert summarize(databases.move(exit_code=1)["problems"]) == {("TargetNotEmpty", "t", None)}
+    assert summarize_findings(databases.move(exit_code=1)["problems"]) == {("TargetNotEmpty", "t", None)}
 
 
 @pytest.mark.core
@@ -68,7 +70,7 @@ def test_the_check_names_large_values_that_cannot_move(databases):
     insert(databases, (LONG + "\0", LONG, LONG), (LONG.encode() + b"\xc3", f'{{"a":"{"x" * 5_000_000}","a":1}}', "a"))
     databases.postgres("CREATE TABLE t (body text, doc jsonb, code varchar(3))")
 
-    assert summarize(databases.move(exit_code=1)["problems"]) == {
+    assert summarize_findings(databases.move(exit_code=1)["problems"]) == {
         ("NulCharacter", "t", "body", 1),
         ("InvalidValue", "t", "doc", 1),
         ("TooLong", "t", "code", 1),

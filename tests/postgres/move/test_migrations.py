@@ -6,7 +6,7 @@ import asyncpg
 import pytest
 
 from dev.codepal import data, schema, sqlite
-from tests.postgres.move.databases import summarize
+from tests.postgres.move.databases import summarize_findings
 
 
 def test_codepal_arrives_as_if_it_had_been_loaded_into_postgresql(databases):
@@ -46,7 +46,7 @@ def test_seeded_rows_are_kept_if_equal_and_otherwise_need_replace(databases, tmp
     write_migration(history, "1_seed", seed)
     databases.sqlite(f"{seed} INSERT INTO member VALUES (NULL)")
 
-    assert summarize(databases.move("--migrations", history, exit_code=1)["problems"]) == {
+    assert summarize_findings(databases.move("--migrations", history, exit_code=1)["problems"]) == {
         ("TargetNotEmpty", "member", None)
     }
     result = databases.move("--migrations", history, "--replace", "member")

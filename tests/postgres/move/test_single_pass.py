@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.postgres.move.databases import finish, summarize
+from tests.postgres.move.databases import summarize_findings, wait_for_exit
 from tests.postgres.move.paused import paused_move
 
 ROWS = 3000  # several batches
@@ -36,7 +36,10 @@ def test_a_late_problem_undoes_the_load_and_all_problems_are_listed_once(notes, 
 
     result = notes.move(exit_code=1)
 
-    assert summarize(result["problems"]) == {("WrongType", "b", "size", 1500, ROWS), ("InvalidValue", "c", "body", 7)}
+    assert summarize_findings(result["problems"]) == {
+        ("WrongType", "b", "size", 1500, ROWS),
+        ("InvalidValue", "c", "body", 7),
+    }
     assert [table["rows"] for table in result["tables"]] == [ROWS] * 3
     assert notes.server.dump("app") == before
     assert notes.postgres("SELECT pg_relation_size('a'), pg_relation_size('b')") == [(0, 0)]
@@ -80,5 +83,5 @@ def test_an_interruption_with_two_sessions_leaves_nothing(notes, fault, exit_cod
                 (True,)
             ]
 
-    finish(process, exit_code)
+    wait_for_exit(process, exit_code)
     assert notes.server.dump("app") == before

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.postgres.move.databases import summarize
+from tests.postgres.move.databases import summarize_findings
 
 SHOUT = """CREATE FUNCTION shout() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN NEW.name = upper(NEW.name); RETURN NEW; END'"""
@@ -52,7 +52,7 @@ def test_tables_and_columns_without_a_target_need_skip(roles):
     roles.sqlite("CREATE TABLE cache (k); ALTER TABLE role ADD legacy")
     roles.postgres("ALTER TABLE role ADD rank integer NOT NULL")
 
-    assert summarize(roles.move(exit_code=1)["problems"]) == {
+    assert summarize_findings(roles.move(exit_code=1)["problems"]) == {
         ("NoTarget", "cache", None),
         ("NoTarget", "role", "legacy"),
         ("NoSource", "role", "rank"),
@@ -60,7 +60,7 @@ def test_tables_and_columns_without_a_target_need_skip(roles):
 
     roles.postgres("ALTER TABLE role ALTER rank SET DEFAULT 7")
     roles.run("--skip", "cahce", exit_code=2)
-    assert summarize(roles.move("--skip", "cache", "--skip", "role.legacy")["notices"]) == {
+    assert summarize_findings(roles.move("--skip", "cache", "--skip", "role.legacy")["notices"]) == {
         ("LeftOut", "cache", None),
         ("LeftOut", "role", "legacy"),
         ("NotInSource", "role", "rank"),
@@ -71,7 +71,7 @@ def test_tables_and_columns_without_a_target_need_skip(roles):
 def test_the_tables_of_litestream_and_of_the_sql_runner_are_left_out(roles):
     roles.sqlite("CREATE TABLE _litestream_seq (id); CREATE TABLE _matriarch_migrations (id)")
 
-    assert summarize(roles.move()["notices"]) == {
+    assert summarize_findings(roles.move()["notices"]) == {
         ("LeftOut", "_litestream_seq", None),
         ("LeftOut", "_matriarch_migrations", None),
     }
@@ -97,10 +97,10 @@ def test_a_finished_move_is_compared_and_not_repeated(roles):
 def test_different_rows_in_the_target_are_deleted_only_with_replace(roles):
     roles.postgres("INSERT INTO role VALUES (1, 'b'), (2, 'a')")
 
-    assert summarize(roles.move(exit_code=1)["problems"]) == {("TargetNotEmpty", "role", None)}
+    assert summarize_findings(roles.move(exit_code=1)["problems"]) == {("TargetNotEmpty", "role", None)}
     assert roles.postgres("TABLE role") == [(1, "b"), (2, "a")]
 
-    assert summarize(roles.move("--replace", "role")["notices"]) == {("Replaced", "role", None)}
+    assert summarize_findings(roles.move("--replace", "role")["notices"]) == {("Replaced", "role", None)}
     assert roles.postgres("TABLE role") == [(1, "a"), (2, "b")]
 
 
@@ -120,7 +120,7 @@ def test_triggers_need_a_flag_and_work_again_afterwards(roles):
         SHOUT,
         "CREATE TRIGGER shout BEFORE INSERT ON role FOR EACH ROW EXECUTE FUNCTION shout()",
     )
-    assert summarize(roles.move(exit_code=1)["problems"]) == {("Trigger", "role", None)}
+    assert summarize_findings(roles.move(exit_code=1)["problems"]) == {("Trigger", "role", None)}
 
     roles.move("--disable-triggers")
 
@@ -158,7 +158,7 @@ def test_a_row_that_violates_a_check_constraint_is_named_without_its_values(role
 
 def test_a_table_of_another_owner_is_reported(roles):
     roles.server.sql("ALTER TABLE role OWNER TO postgres", database="app")
-    assert summarize(roles.move(exit_code=1)["problems"]) == {("NotOwner", "role", None)}
+    assert summarize_findings(roles.move(exit_code=1)["problems"]) == {("NotOwner", "role", None)}
 
 
 def test_the_schema_of_the_url_is_used_and_names_stay_names(databases):
@@ -222,7 +222,10 @@ def test_one_skip_covers_a_virtual_table_of_an_extension_and_its_storage(roles):
         CREATE TABLE v_vector_chunks00 (a); CREATE TABLE v_labels (a); PRAGMA writable_schema = ON;
         INSERT INTO sqlite_schema VALUES ('table', 'v', 'v', 0, 'CREATE VIRTUAL TABLE v USING vec0(e float[2])');
     """)
-    assert summarize(roles.move(exit_code=1)["problems"]) == {("Unreadable", "v", None), ("NoTarget", "v_labels", None)}
+    assert summarize_findings(roles.move(exit_code=1)["problems"]) == {
+        ("Unreadable", "v", None),
+        ("NoTarget", "v_labels", None),
+    }
     assert roles.move("--skip", "v", "--skip", "v_labels")["verified"]
 
 
@@ -234,7 +237,7 @@ def test_forced_row_security_hides_no_row_and_stays_in_force(roles):
         "ALTER TABLE role ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
         "CREATE POLICY first ON role USING (id = 1)",
     )
-    assert summarize(roles.move(exit_code=1)["problems"]) == {("TargetNotEmpty", "role", None)}
+    assert summarize_findings(roles.move(exit_code=1)["problems"]) == {("TargetNotEmpty", "role", None)}
 
     roles.move("--replace", "role", "--skip", "member")
     assert roles.move()["verified"]  # The foreign key refers to a hidden row of a table that is not written.

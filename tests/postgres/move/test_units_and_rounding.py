@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import apsw
 import pytest
 
-from tests.postgres.move.databases import summarize
+from tests.postgres.move.databases import summarize_findings
 
 
 def create_row(databases, cases):
@@ -56,7 +56,7 @@ def test_ambiguous_numbers_stop_the_check_until_their_unit_is_stated(databases):
 def test_milliseconds_need_no_option_but_seconds_among_them_are_named(databases):
     databases.sqlite("CREATE TABLE t (at); INSERT INTO t VALUES (1735689600), (864000000), (-5e10 | 0), (157766400000)")
     databases.postgres("CREATE TABLE t (at timestamp)")
-    assert summarize(databases.move(exit_code=1)["problems"]) == {("AmbiguousUnit", "t", "at", 1)}
+    assert summarize_findings(databases.move(exit_code=1)["problems"]) == {("AmbiguousUnit", "t", "at", 1)}
 
     databases.sqlite("UPDATE t SET at = at * 1000 WHERE rowid = 1")
     databases.move()
@@ -110,7 +110,9 @@ def test_values_that_postgresql_would_alter_need_round(databases):
     problems = databases.move("--no-verify", "--round", "t.c1", exit_code=1)["problems"]
 
     assert {each["column"] for each in problems if f"--round t.{each['column']}" in each["message"]} == columns - {"c1"}
-    assert summarize(databases.move("--round", "t")["notices"]) == {("Rounded", "t", name, 1) for name in columns}
+    assert summarize_findings(databases.move("--round", "t")["notices"]) == {
+        ("Rounded", "t", name, 1) for name in columns
+    }
     assert_stored(databases, cases)
 
 
@@ -148,9 +150,9 @@ def test_local_times_are_read_in_the_stated_zone(databases):
     databases.sqlite("""CREATE TABLE t (at);
         INSERT INTO t VALUES ('2024-10-27 01:30'), ('2024-10-27 02:30'), ('2024-10-27 01:30Z'), ('2024-10-27 03:30')""")
     databases.postgres("CREATE TABLE t (at timestamptz)")
-    assert summarize(databases.move("--check")["notices"]) == {("AssumedUtc", "t", "at")}
+    assert summarize_findings(databases.move("--check")["notices"]) == {("AssumedUtc", "t", "at")}
     problems = databases.move("--time-zone", "Europe/Berlin", exit_code=1)["problems"]
-    assert summarize(problems) == {("LostPrecision", "t", "at", 2)}
+    assert summarize_findings(problems) == {("LostPrecision", "t", "at", 2)}
 
     databases.move("--time-zone", "Europe/Berlin", "--round", "t.at")
 

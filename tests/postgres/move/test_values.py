@@ -6,7 +6,7 @@ from decimal import Decimal
 
 import pytest
 
-from tests.postgres.move.databases import summarize
+from tests.postgres.move.databases import summarize_findings
 
 
 def test_virtual_tables_and_the_history_are_named_as_left_out(databases):
@@ -24,7 +24,7 @@ def test_virtual_tables_and_the_history_are_named_as_left_out(databases):
     result = databases.move()
 
     left_out = {"_prisma_migrations", "terms", "words", "words_config", "words_data", "words_docsize", "words_idx"}
-    assert summarize(result["notices"]) == {("LeftOut", table, None) for table in left_out}
+    assert summarize_findings(result["notices"]) == {("LeftOut", table, None) for table in left_out}
     assert databases.postgres("TABLE recipe") == [("tea", "boil the water")]
     assert databases.postgres("TABLE _prisma_migrations") == []
 
@@ -39,7 +39,10 @@ def test_nul_and_invalid_utf8_stop_the_move_and_other_text_is_unchanged(database
 
     result = databases.move(exit_code=1)
 
-    assert summarize(result["problems"]) == {("NulCharacter", "memo", "body", 2), ("InvalidUtf8", "memo", "body", 3)}
+    assert summarize_findings(result["problems"]) == {
+        ("NulCharacter", "memo", "body", 2),
+        ("InvalidUtf8", "memo", "body", 3),
+    }
     assert result["rows"] == 7
     assert databases.postgres("TABLE memo") == []
 
@@ -63,7 +66,7 @@ def test_every_form_of_date_becomes_utc_and_the_mix_is_reported(databases):
     instants = [datetime.fromisoformat(text) for text in expected]
     rows = databases.postgres('SELECT at, zoned FROM "Visit" ORDER BY id')
     assert rows == [(instant, instant.replace(tzinfo=UTC)) for instant in instants] + [(None, None)]
-    assert ("MixedDateFormats", "Visit", "at") in summarize(result["notices"])
+    assert ("MixedDateFormats", "Visit", "at") in summarize_findings(result["notices"])
 
 
 @pytest.mark.core
@@ -108,7 +111,7 @@ def test_one_check_names_every_value_that_postgresql_would_refuse(databases):
 
     result = databases.move(exit_code=1)
 
-    assert summarize(result["problems"]) == {
+    assert summarize_findings(result["problems"]) == {
         ("Orphan", "Player", "teamId", 2),
         ("OutOfRange", "Player", "score", 3),
         ("WrongType", "Player", "score", 4),
@@ -144,7 +147,7 @@ def test_types_that_postgresql_normalizes_are_verified(databases):
     ]
     databases.sqlite("INSERT INTO t (uid, ip, positive) VALUES ('cuid', '10.0.0.256', 0)")
     problems = databases.move("--replace", "t", exit_code=1)["problems"]
-    assert summarize(problems) == {("InvalidValue", "t", column, 2) for column in ("uid", "ip", "positive")}
+    assert summarize_findings(problems) == {("InvalidValue", "t", column, 2) for column in ("uid", "ip", "positive")}
 
 
 def test_keys_are_compared_as_postgresql_will_compare_them(databases):
@@ -159,7 +162,7 @@ def test_keys_are_compared_as_postgresql_will_compare_them(databases):
         "CREATE TABLE child (a text, b integer, FOREIGN KEY (a, b) REFERENCES parent)",
     )
 
-    assert summarize(databases.move(exit_code=1)["problems"]) == {
+    assert summarize_findings(databases.move(exit_code=1)["problems"]) == {
         ("Orphan", "child", "a,b", 2, 3),
         ("Duplicate", "parent", "mail", "x", 1, "y", 2),
     }

@@ -219,7 +219,7 @@ class Load:
 
     async def progress(self) -> None:
         goal = len(self.acknowledged) + 5
-        await until(lambda: len(self.acknowledged) >= goal)
+        await wait_until(lambda: len(self.acknowledged) >= goal)
 
     async def assert_complete(self, database: Database) -> None:
         tokens = await database.column("SELECT token FROM ledger")
@@ -244,14 +244,14 @@ class Load:
                 await asyncio.sleep(0.03)
 
 
-async def until(condition: Callable[[], Any]) -> None:
+async def wait_until(condition: Callable[[], Any]) -> None:
     deadline = time.monotonic() + 30
     while not (await result if inspect.isawaitable(result := condition()) else result):
         assert time.monotonic() < deadline
         await asyncio.sleep(0.05)
 
 
-async def refusal(operation: Awaitable[object]) -> str:
+async def refusal_reason(operation: Awaitable[object]) -> str:
     """Return the reason for which the operation fails."""
     with pytest.raises((Refused, Unavailable)) as caught:
         await operation
@@ -259,7 +259,7 @@ async def refusal(operation: Awaitable[object]) -> str:
     return caught.value.reason
 
 
-async def findings(pair: Pair, severity: str, **options: Any) -> dict[str, str]:
+async def findings_by_reason(pair: Pair, severity: str, **options: Any) -> dict[str, str]:
     """Return the check's messages of one severity, by reason."""
     found = [each for each in (await pair.importer(**options).check()).findings if each.severity == severity]
     print(*found, sep="\n")

@@ -8,7 +8,7 @@ import asyncpg
 import pytest
 
 from matriarch.online_import.model import OBSTACLES, WRONG_PHASE
-from tests.postgres.online_import.servers import Pair, refusal
+from tests.postgres.online_import.servers import Pair, refusal_reason
 
 ROW_SECURITY = """
     CREATE TABLE rls (id int PRIMARY KEY); INSERT INTO rls SELECT generate_series(1, 10);
@@ -63,7 +63,7 @@ async def test_every_obstacle_is_named_and_nothing_changes(pair):
         ("warning", "UncappedWal", "source"),
     ]:
         assert [f["severity"] for f in findings if f["reason"] == reason and name in f["message"]] == [severity], name
-    assert await refusal(pair.importer().start()) == OBSTACLES
+    assert await refusal_reason(pair.importer().start()) == OBSTACLES
     assert (pair.source.dump("--create"), pair.target.dump("--create")) == before
 
 
@@ -99,18 +99,26 @@ async def test_consent_and_cancel(pair):
 async def test_wrong_urls_and_wrong_order(pair, new_pair):
     source = pair.source
     target = pair.target
-    assert await refusal(Pair(source, replace(source, login="postgres")).importer().start()) == "BadSpec"
+    assert await refusal_reason(Pair(source, replace(source, login="postgres")).importer().start()) == "BadSpec"
     assert [f.reason for f in (await Pair(target, source).importer().check()).obstacles] == ["VersionUnsupported"]
-    assert await refusal(pair.importer().cutover()) == WRONG_PHASE
+    assert await refusal_reason(pair.importer().cutover()) == WRONG_PHASE
     await pair.importer().start()
-    assert await refusal(pair.importer(offline=True).start()) == WRONG_PHASE
+    assert await refusal_reason(pair.importer(offline=True).start()) == WRONG_PHASE
     other = new_pair(source.server, target.server)
     for wrong in (Pair(target, source), Pair(source, other.target), Pair(other.source, target)):
-        assert await refusal(wrong.importer().start()) == await refusal(wrong.importer().cutover()) == WRONG_PHASE
-    assert await refusal(pair.importer().finish()) == await refusal(pair.importer().rollback()) == WRONG_PHASE
+        assert (
+            await refusal_reason(wrong.importer().start())
+            == await refusal_reason(wrong.importer().cutover())
+            == WRONG_PHASE
+        )
+    assert (
+        await refusal_reason(pair.importer().finish())
+        == await refusal_reason(pair.importer().rollback())
+        == WRONG_PHASE
+    )
     await pair.importer().cutover()
     for operation in (pair.importer().cancel, pair.importer().start, Pair(source, other.target).importer().cancel):
-        assert await refusal(operation()) == WRONG_PHASE
+        assert await refusal_reason(operation()) == WRONG_PHASE
     assert await pair.writable() == ["target"]
 
 

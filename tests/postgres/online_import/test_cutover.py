@@ -12,7 +12,7 @@ from matriarch.cli.serve.postgresql import PostgresDatabase
 from matriarch.online_import import guard
 from matriarch.online_import.model import BUSY, DIFFERS, NO_ROLLBACK, OPEN_TRANSACTIONS, Phase
 from matriarch.sql.server import Server
-from tests.postgres.online_import.servers import Load, refusal
+from tests.postgres.online_import.servers import Load, refusal_reason
 
 
 @dataclass
@@ -46,20 +46,22 @@ async def test_a_change_after_the_verification_reopens_the_source(pair):
         ("ALTER TABLE ledger ALTER token TYPE int USING token + 1", "SELECT"),
     ]:
         hook = Hook(lambda change=change: pair.source.execute(change))
-        assert await refusal(pair.importer(hook).cutover()) in (DIFFERS, "ImportFailed"), change
+        assert await refusal_reason(pair.importer(hook).cutover()) in (DIFFERS, "ImportFailed"), change
         assert "pause" in hook.calls
         assert "target" not in hook.calls
         assert hook.calls[-1] == "resume"
         assert await pair.writable() == ["source"]
         assert await pair.target.column("SELECT slot_name FROM pg_replication_slots") == []
         await pair.source.execute(undo)
-    assert await refusal(pair.importer().cutover()) == DIFFERS  # The rewrite changed a value without replicating it.
+    assert (
+        await refusal_reason(pair.importer().cutover()) == DIFFERS
+    )  # The rewrite changed a value without replicating it.
     await pair.importer().start()
     await pair.importer().cutover()
     assert await pair.target.column("SELECT token FROM ledger") == [2]
 
     await pair.target.execute("ALTER TABLE ledger ADD note text; UPDATE ledger SET note = 'new'")
-    assert await refusal(pair.importer().rollback()) == DIFFERS
+    assert await refusal_reason(pair.importer().rollback()) == DIFFERS
     assert await pair.writable() == ["target"]
     await pair.source.execute("ALTER TABLE ledger ADD note text")
     await pair.importer().rollback()
@@ -76,7 +78,7 @@ async def test_open_and_prepared_transactions_are_not_lost(pair):
             ("CREATE TABLE hidden AS SELECT 1", "ROLLBACK"),
         ]:
             hook = Hook(lambda begin=begin: session.execute(f"BEGIN; {begin}"))
-            assert await refusal(pair.importer(hook, timeout=2).cutover()) == OPEN_TRANSACTIONS
+            assert await refusal_reason(pair.importer(hook, timeout=2).cutover()) == OPEN_TRANSACTIONS
             assert await pair.writable() == ["source"]
             await session.execute(end)
         await session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE ledger")
@@ -111,7 +113,7 @@ async def test_verification_disturbs_no_writer(pair, monkeypatch):
 
 async def test_a_second_command_is_refused(pair):
     async def compete():
-        assert await refusal(pair.importer().cancel()) == BUSY
+        assert await refusal_reason(pair.importer().cancel()) == BUSY
         assert (await pair.importer().status()).phase == Phase.CUTTING_OVER
 
     await pair.importer().start()
@@ -124,7 +126,7 @@ async def test_a_promised_rollback_is_not_dropped_silently(pair):
     await pair.command("cutover", "--yes", "--to-peer", replace(pair.target, name="missing").url(), code=1)
     assert await pair.writable() == ["source"]
     await pair.command("cutover", "--yes", "--no-rollback")
-    assert await refusal(pair.importer().rollback()) == NO_ROLLBACK
+    assert await refusal_reason(pair.importer().rollback()) == NO_ROLLBACK
     await pair.command("finish", "--yes")
     assert await pair.writable() == ["target"]
     await pair.source.execute("CALL matriarch_import.reopen()")

@@ -7,7 +7,7 @@ import pytest
 
 from matriarch.online_import.model import WRONG_PHASE
 from matriarch.postgres.providers import LeftOut
-from tests.postgres.online_import.servers import Load, findings, refusal
+from tests.postgres.online_import.servers import Load, findings_by_reason, refusal_reason
 
 PROVIDER = Path(__file__).with_name("provider.sql").read_text()
 SIGN_UP = """WITH u AS (INSERT INTO auth.users DEFAULT VALUES RETURNING id), s AS (INSERT INTO auth.sessions TABLE u)
@@ -24,7 +24,7 @@ async def test_a_hosted_database_arrives_with_the_proposed_options(server, new_p
     assert {obstacle.reason for obstacle in report.obstacles} == {"MissingExtension", "NotOwner"}
     assert report.proposed_options == LeftOut(("_Host", "vacuum"), (), ("google_vacuum",)).arguments
     assert "vacuum.limits" in await pair.command("start", "--yes", *report.proposed_options)
-    assert await refusal(pair.importer(left_out=LeftOut()).start()) == WRONG_PHASE
+    assert await refusal_reason(pair.importer(left_out=LeftOut()).start()) == WRONG_PHASE
     await source.execute(f'{SIGN_UP}; CREATE TABLE "_Host".later ()', "postgres")
 
     status = await pair.importer().cutover()
@@ -52,10 +52,10 @@ async def test_what_depends_on_an_exclusion_is_named(pair):
         CREATE TABLE "Long" (id int PRIMARY KEY CONSTRAINT link REFERENCES "Lo*g", mail citext, note text);
         CREATE INDEX alike ON "Long" USING gin (note gin_trgm_ops); COMMENT ON INDEX alike IS 'search';
         CREATE VIEW recent AS TABLE "Lo*g"; CREATE VIEW newest AS TABLE recent; GRANT SELECT ON newest TO web""")
-    found = await findings(pair, "obstacle", left_out=LeftOut(tables=("typo",), extensions=("citext",)))
+    found = await findings_by_reason(pair, "obstacle", left_out=LeftOut(tables=("typo",), extensions=("citext",)))
     assert ("typo" in found["UnknownExclusion"], "mail" in found["ExclusionNeeded"]) == (True, True)
     left_out = LeftOut(tables=("Lo*g",), extensions=("pg_trgm",))
-    dependents = (await findings(pair, "consent", left_out=left_out))["LeftOut"]
+    dependents = (await findings_by_reason(pair, "consent", left_out=left_out))["LeftOut"]
     assert [name for name in ("link", "alike", "recent", "newest") if name not in dependents] == []
     assert "public.part" in " ".join((await pair.importer(left_out=left_out).start()).warnings)
     await pair.importer().cutover()
@@ -74,7 +74,7 @@ async def test_tables_that_cannot_be_replicated_are_copied_in_both_pauses(server
         CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql
         AS $$BEGIN INSERT INTO holders VALUES (NEW.id); INSERT INTO documents VALUES ('{}'); RETURN NULL; END$$;
         CREATE TRIGGER hold AFTER INSERT ON locks FOR EACH ROW EXECUTE FUNCTION hold()""")
-    assert (await findings(pair, "consent")).keys() == {"UnloggedTables", "NoReplicaIdentity"}
+    assert (await findings_by_reason(pair, "consent")).keys() == {"UnloggedTables", "NoReplicaIdentity"}
     async with Load(pair, "INSERT INTO locks (entry) VALUES (currval('ledger_id_seq'))").running() as load:
         assert (await pair.importer().start()).problems == ()
         assert (await pair.importer().cutover()).problems == ()
@@ -87,12 +87,16 @@ async def test_tables_that_cannot_be_replicated_are_copied_in_both_pauses(server
 
 async def test_a_table_that_the_login_can_only_read(pair):
     await pair.source.execute("CREATE TABLE plans (id serial); GRANT SELECT ON plans TO admin", "postgres")
-    assert (await findings(pair, "consent")).keys() == {"OtherOwner", "UnguardedTables", "UnreadableSequences"}
+    assert (await findings_by_reason(pair, "consent")).keys() == {
+        "OtherOwner",
+        "UnguardedTables",
+        "UnreadableSequences",
+    }
     await pair.importer().start()
     await pair.source.execute("INSERT INTO plans DEFAULT VALUES", "postgres")
     await pair.importer().cutover()
     assert await pair.target.column("INSERT INTO plans DEFAULT VALUES RETURNING id") == [2]
-    assert await refusal(pair.importer().rollback()) == "PermissionDenied"
+    assert await refusal_reason(pair.importer().rollback()) == "PermissionDenied"
     assert await pair.writable() == ["target"]
 
 
@@ -107,7 +111,7 @@ async def test_the_configuration_of_pg_partman_and_pg_cron_arrives(server, new_p
         SELECT create_parent('public.events', 'id', '10')""",
         "postgres",
     )
-    assert "part_config" in (await findings(pair, "consent"))["ExtensionRows"]
+    assert "part_config" in (await findings_by_reason(pair, "consent"))["ExtensionRows"]
     await pair.importer().start()
     assert await pair.target.column("TABLE cron.job") == []
     await pair.source.execute("UPDATE part_config SET premake = 7", "postgres")

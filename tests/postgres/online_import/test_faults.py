@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from matriarch.online_import.model import DIFFERS, SLOT_LOST, Phase
-from tests.postgres.online_import.servers import Load, refusal, until
+from tests.postgres.online_import.servers import Load, refusal_reason, wait_until
 
 BEFORE_COMMIT = "switch._prepare", "guard.close", "switch._close_live_side", "switch._drain", "switch._copy_sequences"
 ORDERS = """
@@ -77,18 +77,18 @@ async def test_failover_of_the_target(server, new_pair, synchronous):
                 caught_up = (
                     f"SELECT pg_last_wal_replay_lsn() >= '{primary.sql('SELECT pg_current_wal_lsn()::text')[0][0]}'"
                 )
-                await until(lambda: replica.sql(caught_up)[0][0])
+                await wait_until(lambda: replica.sql(caught_up)[0][0])
                 replica.stop()
                 await load.progress()
                 (position,) = await pair.source.column("SELECT pg_current_wal_insert_lsn()::text")
                 passed = f"SELECT 1 FROM pg_replication_slots WHERE confirmed_flush_lsn > '{position}'"
-                await until(lambda: pair.source.column(passed))
+                await wait_until(lambda: pair.source.column(passed))
             primary.stop(signal.SIGQUIT)
             pair.target.server = replica if synchronous else replica.start()
             replica.sql("SELECT pg_promote()")
             assert "Unverified" in [problem.reason for problem in (await pair.importer().status()).problems]
             if not synchronous:
-                assert await refusal(pair.importer().cutover()) == DIFFERS
+                assert await refusal_reason(pair.importer().cutover()) == DIFFERS
                 await pair.importer().start()
             await pair.importer().cutover()
         await load.assert_complete(pair.target)
@@ -117,7 +117,7 @@ async def test_the_source_is_protected_while_the_target_is_down(pair):
     assert not await pair.importer(max_retained_bytes=1 << 30).enforce_wal_cap()
     assert await pair.importer(max_retained_bytes=1 << 20).enforce_wal_cap()
     pair.target.server.start()
-    assert await refusal(pair.importer().cutover()) == SLOT_LOST
+    assert await refusal_reason(pair.importer().cutover()) == SLOT_LOST
     await pair.importer().start()
     assert (await pair.importer().verify()).rows == 20000
 

@@ -7,8 +7,8 @@ import pytest
 
 from matriarch.common.progress import ProgressTracker
 from matriarch.online_import.model import DIFFERS
-from tests.postgres.backup.bed import do_restore, local, make_backup
-from tests.postgres.online_import.servers import Database, until
+from tests.postgres.backup.bed import local, make_backup, restore_backup
+from tests.postgres.online_import.servers import Database, wait_until
 
 UNLOGGED = "SET log_statement = none"
 REOPEN = "CALL matriarch_import.reopen()"
@@ -113,7 +113,7 @@ async def test_reopening_by_hand_issues_no_id_twice(pair, login):
         await pair.source.execute(REOPEN, login)
     pair.target.server.stop()
     try:
-        await until(lambda: pair.source.column("SELECT 1 FROM pg_stat_subscription WHERE received_lsn IS NULL"))
+        await wait_until(lambda: pair.source.column("SELECT 1 FROM pg_stat_subscription WHERE received_lsn IS NULL"))
         await pair.source.execute(REOPEN, login)
     finally:
         pair.target.server.start()
@@ -132,7 +132,7 @@ async def test_a_restored_copy_of_the_closed_side_is_reported_and_can_be_reopene
     tracker = ProgressTracker()
     copy = Database(server(18, "cluster_name = restored"), pair.target.name, "postgres")
     await asyncio.to_thread(make_backup, store, target, servers=[target.server()], task={"databases": (copy.name,)})
-    await asyncio.to_thread(do_restore, store, copy.server, tracker=tracker, amcheck=False)
+    await asyncio.to_thread(restore_backup, store, copy.server, tracker=tracker, amcheck=False)
     assert not await copy.is_writable()
     assert REOPEN in " ".join(tracker.warnings)
     await copy.execute(f"{REOPEN}; {write}", "postgres")

@@ -3,14 +3,14 @@
 import asyncio
 
 from tests.postgres.databases.server import Managed
-from tests.postgres.databases.tenants import AS_ANN, LAYOUTS, secured
+from tests.postgres.databases.tenants import AS_ANN, LAYOUTS, row_security_spec
 
 
 async def test_audit_trail_and_policies_keep_working(pair):
     source = pair.source
     target = pair.target
     source.login = "postgres"
-    spec = {"owner": "admin", "audit": {"tables": ["notes"], "redact": ["tenant"]}, **secured()}
+    spec = {"owner": "admin", "audit": {"tables": ["notes"], "redact": ["tenant"]}, **row_security_spec()}
     await source.execute(LAYOUTS["partitioned"])
     await asyncio.to_thread(Managed(source.server, source.name).apply, **spec)
     await pair.importer().start()

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from matriarch.online_import.model import OBSTACLES
-from tests.postgres.online_import.servers import CHANGES, VARIED, Load, findings, refusal, until
+from tests.postgres.online_import.servers import CHANGES, VARIED, Load, findings_by_reason, refusal_reason, wait_until
 from tests.postgres.pgbox import POSTGRES_VERSION
 from tests.sql.command import matriarch
 
@@ -34,7 +34,7 @@ async def test_cutover_and_rollback_wait_for_a_lagging_subscriber(server, new_pa
         try:
             await live.execute(f"INSERT INTO ledger (token) VALUES (1); {CHANGES}")
             switch = asyncio.create_task(getattr(importer, action)())
-            await until(partial(marker_is_in_transit, pair))
+            await wait_until(partial(marker_is_in_transit, pair))
             await asyncio.wait([switch], timeout=1.5)  # After half a second, the import looks for the cause.
         finally:
             os.kill(worker, signal.SIGCONT)
@@ -56,8 +56,8 @@ async def test_wal_level_replica_is_enough_in_both_directions(server, new_pair):
 
 async def test_import_into_a_version_of_the_operator_is_refused(server, new_pair):
     pair = new_pair(server(19), server(18))
-    assert "DatabaseCluster" in (await findings(pair, "obstacle"))["VersionUnsupported"]
-    assert await refusal(pair.importer().start()) == OBSTACLES
+    assert "DatabaseCluster" in (await findings_by_reason(pair, "obstacle"))["VersionUnsupported"]
+    assert await refusal_reason(pair.importer().start()) == OBSTACLES
     assert await pair.source.replication_objects() == []
 
 

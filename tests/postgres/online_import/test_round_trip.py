@@ -3,7 +3,7 @@
 import pytest
 
 from matriarch.online_import.model import NO_ROLLBACK, OBSTACLES, Phase
-from tests.postgres.online_import.servers import CHANGES, PASSWORD, VARIED, Load, refusal
+from tests.postgres.online_import.servers import CHANGES, PASSWORD, VARIED, Load, refusal_reason
 
 SETTINGS = (
     "DateStyle = 'SQL, DMY'",
@@ -70,12 +70,12 @@ async def test_the_targets_owner_takes_over(server, new_pair):
 async def test_offline_copy_has_the_writes_up_to_the_cutover(server, new_pair):
     pair = new_pair(server(17, "wal_level = replica"), server(18))
     await pair.source.execute(VARIED + "CREATE UNLOGGED TABLE cache AS SELECT point(1, 2)")
-    assert await refusal(pair.importer().start()) == OBSTACLES
+    assert await refusal_reason(pair.importer().start()) == OBSTACLES
     async with Load(pair).running() as load:
         await pair.command("start", "--offline")
         assert load.errors == []
         await pair.importer().cutover()
     await load.assert_complete(pair.target)
     assert await pair.target.column("SELECT point::text FROM cache") == ["(1,2)"]
-    assert await refusal(pair.importer().rollback()) == NO_ROLLBACK
+    assert await refusal_reason(pair.importer().rollback()) == NO_ROLLBACK
     assert await pair.writable() == ["target"]

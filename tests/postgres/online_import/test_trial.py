@@ -1,7 +1,7 @@
 """What the check learns by loading the schema and the roles, and what the status shows of a failed start."""
 
 from matriarch.online_import.model import FAILED
-from tests.postgres.online_import.servers import PASSWORD, findings, refusal
+from tests.postgres.online_import.servers import PASSWORD, findings_by_reason, refusal_reason
 
 
 async def test_what_the_target_rejects_is_an_obstacle(server, new_pair):
@@ -13,7 +13,11 @@ async def test_what_the_target_rejects_is_an_obstacle(server, new_pair):
         "postgres",
     )
     before = pair.target.dump("--create")
-    assert (await findings(pair, "obstacle")).keys() == {"MissingExtension", "MissingCollation", "SchemaRejected"}
+    assert (await findings_by_reason(pair, "obstacle")).keys() == {
+        "MissingExtension",
+        "MissingCollation",
+        "SchemaRejected",
+    }
     assert pair.target.dump("--create") == before
 
 
@@ -21,7 +25,7 @@ async def test_a_schema_with_too_many_locks_is_not_checked_but_arrives(server, n
     pair = new_pair(server(17), server(18, "max_locks_per_transaction = 10\nmax_connections = 10"))
     for batch in range(4):
         await pair.source.execute("".join(f"CREATE TYPE t{batch}_{n} AS (n int);" for n in range(700)))
-    assert "NotChecked" in await findings(pair, "warning")
+    assert "NotChecked" in await findings_by_reason(pair, "warning")
     assert (await pair.importer().start()).problems == ()
 
 
@@ -38,7 +42,10 @@ async def test_the_advised_search_path_works(pair):
 
 
 async def test_a_failed_start_shows_in_the_status(pair):
-    assert await refusal(pair.importer(source_conninfo=f"host={pair.source.server.folder} port=1").start()) == FAILED
+    assert (
+        await refusal_reason(pair.importer(source_conninfo=f"host={pair.source.server.folder} port=1").start())
+        == FAILED
+    )
     (problem,) = (await pair.importer().status()).problems
     assert (problem.reason, "--from-peer" in problem.message) == (FAILED, True)
     assert (await pair.importer().start()).problems == ()
@@ -46,7 +53,7 @@ async def test_a_failed_start_shows_in_the_status(pair):
     assert not [line for line in pair.source.dump("-npublic") if "matriarch" in line]
     pair.target.server.stop()
     try:
-        assert await refusal(pair.importer().status()) == "TargetUnavailable"
+        assert await refusal_reason(pair.importer().status()) == "TargetUnavailable"
     finally:
         pair.target.server.start()
 
@@ -58,7 +65,7 @@ async def test_only_the_databases_roles_arrive_and_differences_are_named(pair):
     source.server.sql("CREATE ROLE clerks", "CREATE ROLE clerk LOGIN IN ROLE clerks, pg_signal_backend")
     target.server.sql("CREATE ROLE clerk LOGIN IN ROLE pg_write_all_data")
     await source.execute("GRANT SELECT ON ledger TO clerks")
-    found = await findings(pair, "warning")
+    found = await findings_by_reason(pair, "warning")
     assert await target.column("SELECT to_regrole('clerks')") == [None]
     assert ("blog" in found["MissingLogins"], "clerk" in found["NoPassword"]) == (True, True)
     assert ("pg_signal_backend" in found["LoginRights"], "public.ledger" in found["LoginRights"]) == (True, True)

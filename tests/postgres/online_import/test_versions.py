@@ -4,7 +4,7 @@ import pytest
 
 from matriarch.online_import.guard import STILL_INSTALLED
 from matriarch.online_import.model import DIFFERS, NO_IDENTITY, OPEN_TRANSACTIONS
-from tests.postgres.online_import.servers import CHANGES, VARIED, findings, refusal
+from tests.postgres.online_import.servers import CHANGES, VARIED, findings_by_reason, refusal_reason
 
 ON_JSON = """
     CREATE FUNCTION size(json, json[]) RETURNS int LANGUAGE sql AS 'SELECT 1';
@@ -29,7 +29,7 @@ async def test_a_view_that_prints_differently_needs_consent(server, new_pair):
     for limit, action in enumerate(("cutover", "rollback")):
         view = f"CREATE OR REPLACE VIEW large AS SELECT id FROM ledger WHERE token > {limit}"
         await pair.source.execute(view)
-        assert await refusal(getattr(pair.importer(), action)()) == DIFFERS
+        assert await refusal_reason(getattr(pair.importer(), action)()) == DIFFERS
         await pair.target.execute(view)
         assert (await pair.command(action, code=2)).count(f'"token" > {limit}') == 2
         await getattr(pair.importer(), action)()
@@ -54,7 +54,7 @@ async def test_replacing_a_unique_index_keeps_the_table_writable(server, new_pai
 async def test_dropping_a_primary_key(pair, login):
     pair.source.login = login
     drop = "ALTER TABLE ledger DROP CONSTRAINT ledger_pkey"
-    warning = (await findings(pair, "warning")).get("UnwatchedKeys")
+    warning = (await findings_by_reason(pair, "warning")).get("UnwatchedKeys")
     assert (warning in (await pair.importer().start()).warnings) == (login == "admin")
     await pair.source.execute(drop)
     await pair.target.execute(drop)
@@ -83,7 +83,7 @@ async def test_a_locked_table_delays_only_its_own_replica_identity(pair):
         assert (problem.reason, "public.tags" in problem.message) == (NO_IDENTITY, True)
         assert await pair.source.column("SELECT relname FROM pg_class WHERE relreplident = 'i'") == ["unused"]
         await pair.target.execute("UPDATE tags SET n = 1")
-        assert await refusal(pair.importer(timeout=0.1).verify()) == OPEN_TRANSACTIONS
+        assert await refusal_reason(pair.importer(timeout=0.1).verify()) == OPEN_TRANSACTIONS
     assert (await pair.importer().verify()).differences == ()
     assert (await pair.importer().status()).problems == ()
 
@@ -93,7 +93,7 @@ async def test_an_extension_that_needs_a_search_path_only_on_the_source(server, 
     await pair.source.execute("CREATE EXTENSION earthdistance VERSION '1.1' CASCADE", "postgres")
     await pair.source.execute("""CREATE TABLE places (n float8 PRIMARY KEY CHECK (ll_to_earth(n, n) IS NOT NULL));
                                  INSERT INTO places VALUES (1)""")
-    assert "RollbackUnavailable" in await findings(pair, "warning")
+    assert "RollbackUnavailable" in await findings_by_reason(pair, "warning")
     await pair.importer().start()
     await pair.source.execute("INSERT INTO places VALUES (2)")
     assert (await pair.importer().verify()).differences == ()

@@ -24,10 +24,10 @@ from matriarch.postgres.minimum_versions import find_outdated
 from matriarch.postgres.version import IMAGE_EXTENSIONS, MAJOR_VERSIONS, MajorVersion
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.agent.test_lifecycle import test_a_stop_is_final_before_the_archiver_ends as stop_is_final
-from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, do_restore, install_tools, local, make_backup
+from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, install_tools, local, make_backup, restore_backup
 from tests.postgres.backup.conftest import short_folder, source, tools
-from tests.postgres.backup.physbed import physical_backup, physical_restore, started
-from tests.postgres.drill.drillbed import spec_of
+from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
+from tests.postgres.drill.drillbed import drill_job_spec
 from tests.postgres.pgbox import make_box
 
 __all__ = ["short_folder", "source", "tools"]
@@ -141,7 +141,7 @@ def test_the_image_drills_and_recovers_backups_of_17(image: rootfs.Rootfs, sourc
     for name in ("drill", "volume"):
         (tmp_path / name).mkdir()
     for backup in (physical, logical):
-        result = run_job(image, "matriarch.drill.job", spec_of(inside, Path("/tmp/job/drill"), backup), tmp_path)
+        result = run_job(image, "matriarch.drill.job", drill_job_spec(inside, Path("/tmp/job/drill"), backup), tmp_path)
         assert result.drill.backup_id == backup.body.id
     task = RecoverTask(
         backup=physical.body.file, restore_id=str(uuid.uuid4()), volume="/tmp/job/volume", moment=RecoveryTarget()
@@ -156,7 +156,7 @@ def test_a_logical_backup_of_17_loads_into_18(source: Postgres, tmp_path: Path, 
     store = local(tmp_path)
     make_backup(store, source)
     target = request.getfixturevalue("postgres_18")
-    do_restore(store, target)
+    restore_backup(store, target)
     rows = "SELECT e::text FROM shop.everything e ORDER BY id"
     assert target.sql(rows, database="app") == source.sql(rows, database="app") != []
 
@@ -180,7 +180,7 @@ def test_a_backup_of_another_timescaledb_is_refused_and_not_called_damaged(
         old.stop()
     target = preload(request.getfixturevalue("postgres_18"))
     with pytest.raises(Refused, match="extension"):
-        do_restore(store, target)
+        restore_backup(store, target)
     assert target.databases() == ["postgres"]
 
 
@@ -220,7 +220,7 @@ def test_the_new_kinds_of_columns_and_constraints_survive_a_logical_backup(
     before = postgres_18.dump("shop")
     make_backup(store, postgres_18, servers=[postgres_18.server()], task={"form": form})
     postgres_18.sql("DROP DATABASE shop")
-    do_restore(store, postgres_18)
+    restore_backup(store, postgres_18)
     assert postgres_18.dump("shop") == before
 
 
@@ -239,7 +239,7 @@ def test_a_copy_starts_with_more_replication_origins_than_the_default(postgres_1
     physical_backup(store, postgres_18)
     copy.mkdir()
     physical_restore(store, copy / "data", alone=True)
-    server = started(copy)
+    server = start_restored_server(copy)
     try:
         assert server.sql("SELECT count(*) FROM pg_replication_origin_status") == [(12,)]
     finally:

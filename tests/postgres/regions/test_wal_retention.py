@@ -17,7 +17,7 @@ from matriarch.decide.replica_cluster.wal_retention import MARGIN, SiteSlot, slo
 from matriarch.insights.postgresql import health_collectors
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import Site, two_sites
-from tests.postgres.replica_cluster.credentials import mount
+from tests.postgres.replica_cluster.credentials import mount_source_secret
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -52,7 +52,7 @@ async def slots_become(site: Site, lost_by_name: dict[str | None, bool]) -> None
 async def add_instance(to: Site, box: Box, number: int) -> Site:
     added = Site(box.member(number), to.api, to.replica, to.cluster)
     added.wal_hours = to.wal_hours
-    mount(added.member, box.ca)
+    mount_source_secret(added.member, box.ca)
     assert to.instance.config is not None
     to.instance.config = replace(to.instance.config, instances=tuple(sorted(to.cluster)), number=1)
     to.instance.addresses[added.member.instance] = added.member.address

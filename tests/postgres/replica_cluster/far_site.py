@@ -135,6 +135,6 @@ async def far(
         yield sites
 
 
-def alone(site: Site) -> None:
+def follow_archive_only(site: Site) -> None:
     """Remove the source's host, so that `site` can follow only the archive."""
     site.replica = ReplicaConfig(enabled=True, host="", archive=site.replica.archive)

@@ -18,7 +18,7 @@ from matriarch.postgres.config import settings
 from tests.postgres.archive.archivebed import CLIENT
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import eventually
-from tests.postgres.replica_cluster.far_site import alone, far
+from tests.postgres.replica_cluster.far_site import far, follow_archive_only
 
 __all__ = ["far", "s3server", "short_folder", "tools"]
 
@@ -46,7 +46,7 @@ async def test_only_writes_close_segments(tools, far, monkeypatch):
         await home.member.sql("VACUUM ANALYZE")
         await far.back_up()
         away.archive = None
-        alone(away)
+        follow_archive_only(away)
         await away.start()
         await far.replays()
         await far.writes(1)

@@ -14,8 +14,8 @@ from matriarch.decide.replica_cluster.source import SourceStatus, verdict
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
 from matriarch.postgres.timeline import WalPosition
-from tests.postgres.pgbox import Authority, Box, Member, eventually, streaming
-from tests.postgres.replica_cluster.credentials import mount
+from tests.postgres.pgbox import Box, CertificateAuthority, Member, eventually, wait_streaming
+from tests.postgres.replica_cluster.credentials import mount_source_secret
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -31,7 +31,7 @@ def external_upstream(member: Member, source: Member, **overrides: object) -> Up
 
 async def clone_from_source(box: Box, number: int, source: Member) -> Member:
     member = box.member(number)
-    mount(member, box.ca)
+    mount_source_secret(member, box.ca)
     await member.server.cloning.clone(external_upstream(member, source))
     await member.server.lifecycle.start_standby(external_upstream(member, source))
     await eventually(lambda: _streams(member), f"{member.instance} streams from the source")
@@ -45,7 +45,7 @@ async def clone_cascading(box: Box, number: int, source: Member) -> Member:
     upstream = replace(member.upstream(source), copies_slots=False)
     await member.server.cloning.clone(upstream)
     await member.server.lifecycle.start_standby(upstream)
-    await streaming(source, member)
+    await wait_streaming(source, member)
     return member
 
 
@@ -97,14 +97,14 @@ async def test_cutting_the_stream_also_removes_source_credentials(box: Box) -> N
 async def test_identify_returns_source_status_or_connection_error(box: Box) -> None:
     one = await box.primary()
     two = box.member(2)
-    mount(two, box.ca)
+    mount_source_secret(two, box.ca)
     source_status = await two.server.source.identify(external_upstream(two, one))
     control = await one.server.queries.status()
     assert control is not None
     assert source_status == SourceStatus(control.system_identifier, 1)
     with pytest.raises(Unavailable, match="rejects replication connection"):
         await two.server.source.identify(external_upstream(two, one, role="nobody"))
-    mount(two, Authority())  # another cluster's CA
+    mount_source_secret(two, CertificateAuthority())  # another cluster's CA
     with pytest.raises(Unavailable, match="SSL error"):
         await two.server.source.identify(external_upstream(two, one))
     await one.server.lifecycle.stop("fast")
@@ -218,7 +218,7 @@ async def test_old_primary_follows_without_rewind_after_clean_stop(box: Box) -> 
     assert position.timeline == control.timeline
     assert position.lsn > control.checkpoint
 
-    mount(one, ca)
+    mount_source_secret(one, ca)
     await one.server.datadir.recover_interrupted()
     await one.server.lifecycle.start_standby(None)
     assert await one.server.following.vote_position() == position  # nothing was written at this start

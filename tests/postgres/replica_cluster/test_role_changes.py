@@ -14,7 +14,7 @@ from matriarch.agent.standby import follow
 from matriarch.decide.instance import replica_repair
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import Site, two_sites
-from tests.postgres.replica_cluster.credentials import mount
+from tests.postgres.replica_cluster.credentials import mount_source_secret
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -192,7 +192,7 @@ async def test_demotion_is_refused_if_source_is_another_database(sites: tuple[Si
 async def _start_third(two: Site, box: Box) -> Site:
     """Start another instance at the replica site."""
     three = Site(box.member(3), two.api, two.replica, two.cluster)
-    mount(three.member, box.ca)
+    mount_source_secret(three.member, box.ca)
     await two.crash()
     await two.start()  # so that its configuration lists both instances
     await two.follows()

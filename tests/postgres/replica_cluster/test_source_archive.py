@@ -14,8 +14,8 @@ from tests.postgres.backup.bed import KEY
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually
 from tests.postgres.pgsites import Site
-from tests.postgres.replica_cluster.credentials import mount
-from tests.postgres.replica_cluster.far_site import RemoteSite, alone, far
+from tests.postgres.replica_cluster.credentials import mount_source_secret
+from tests.postgres.replica_cluster.far_site import RemoteSite, far, follow_archive_only
 
 __all__ = ["far", "s3server", "short_folder", "tools"]
 
@@ -28,7 +28,7 @@ async def test_archive_only_replica_follows_and_can_be_force_promoted(far: Remot
     await far.writes(1)
     await far.back_up()
     await far.writes(2)
-    alone(away)
+    follow_archive_only(away)
     await away.start()
     await far.brings(2)
     await far.replays()
@@ -71,7 +71,7 @@ async def test_promotion_by_token_works_through_the_archive(far: RemoteSite) -> 
     away = far.away
     await far.writes(1)
     await far.back_up()
-    alone(away)
+    follow_archive_only(away)
     await away.start()
     await far.replays()
     await far.writes(2, finished=False)
@@ -126,7 +126,7 @@ async def test_wrong_archive_folder_and_missing_key_are_reported(far: RemoteSite
     away = far.away
     await far.writes(1)
     await far.back_up()
-    alone(away)
+    follow_archive_only(away)
     good = away.replica.archive
     assert good is not None
     other_folder = replace(good.bucket, prefix=f"{good.prefix}0")
@@ -153,7 +153,7 @@ async def test_initial_restore_recovers_from_a_crash(far: RemoteSite, appears: s
     await far.writes(1)
     await far.back_up()
     await far.writes(2)
-    alone(away)
+    follow_archive_only(away)
     await away.start()
     folder = away.member.paths.volume / appears
     await eventually((folder / "base").exists, "it is copied", within=60)
@@ -168,7 +168,7 @@ async def test_archive_gap_is_reported_and_fixed_by_restoring_newer_backup(far: 
     away = far.away
     await far.writes(1)
     await far.back_up()
-    alone(away)
+    follow_archive_only(away)
     await away.start()
     await far.brings(1)
     await away.crash()
@@ -202,10 +202,10 @@ async def test_cascading_instance_takes_over_archive_replay(far: RemoteSite, box
     two = far.away
     await far.writes(1)
     await far.back_up()
-    alone(two)
+    follow_archive_only(two)
     three = Site(box.member(3), two.api, two.replica, two.cluster)
     three.archive = two.archive
-    mount(three.member, box.ca)
+    mount_source_secret(three.member, box.ca)
     far.mount(three)
     await two.start()
     await far.replays()

@@ -28,7 +28,7 @@ from matriarch.postgres.config.settings import ServerSettings
 from matriarch.postgres.conninfo import Upstream
 from tests.postgres import pgsites
 from tests.postgres.pgbox import Box, eventually
-from tests.postgres.pgsites import Api, Site, StandIn
+from tests.postgres.pgsites import FakeLeaseApi, Site, StandIn
 
 
 class Unfenced(StandIn):
@@ -86,7 +86,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     assert status is not None
     assert await one.server.lifecycle.stop("fast")
     me = Named(one.instance, MemberFiles(one.paths.volume / "member").ensure_incarnation("claim").id)
-    api = Api(LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True))
+    api = FakeLeaseApi(
+        LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True)
+    )
     cluster: dict[str, Site] = {}
     no_source = ReplicaConfig(enabled=False, host="")
     made = [
@@ -95,7 +97,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     ]
     try:
         for site in made:
-            await start(site)
+            await start_cascading(site)
             await (site.leads() if site is made[0] else site.counts(0, within=60))
         yield made
     finally:
@@ -103,19 +105,19 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
             await site.crash()
 
 
-async def start(site: Site) -> None:
+async def start_cascading(site: Site) -> None:
     await site.start()
-    cascade(site, enabled=True)
+    configure_cascading(site, enabled=True)
 
 
-def cascade(site: Site, *, enabled: bool, number: int = 0) -> None:
+def configure_cascading(site: Site, *, enabled: bool, number: int = 0) -> None:
     """Set the cascading configuration of `site`. By default (`number` = 0), the primary has no voters."""
     assert site.instance.config is not None
     cascading = {"orders-3": "orders-2"} if enabled else {}
     site.instance.config = replace(site.instance.config, number=number, cascading=cascading)
 
 
-async def streams(upstream: Site, member: Site) -> None:
+async def wait_streaming(upstream: Site, member: Site) -> None:
     """Wait until `member` streams from `upstream`."""
 
     async def is_streaming() -> bool:
@@ -127,11 +129,11 @@ async def streams(upstream: Site, member: Site) -> None:
     await eventually(is_streaming, f"{member.member.instance} streams from {upstream.member.instance}", within=60)
 
 
-async def write(site: Site, rows: int) -> None:
+async def insert_rows(site: Site, rows: int) -> None:
     await site.member.sql(f"INSERT INTO t SELECT generate_series(1, {rows})")
 
 
-async def lead_by_force(site: Site) -> None:
+async def force_takeover(site: Site) -> None:
     epoch = site.api.state.epoch
 
     async def taken() -> bool:

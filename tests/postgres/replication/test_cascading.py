@@ -18,7 +18,14 @@ from matriarch.decide.ha import lease_changes
 from matriarch.decide.instance import replica_repair
 from tests.postgres.pgbox import eventually
 from tests.postgres.pgsites import Site
-from tests.postgres.replication.cascade import cascade, lead_by_force, sites, start, streams, write
+from tests.postgres.replication.cascade import (
+    configure_cascading,
+    force_takeover,
+    insert_rows,
+    sites,
+    start_cascading,
+    wait_streaming,
+)
 
 __all__ = ["sites"]
 
@@ -50,8 +57,8 @@ async def has_no_copy(site: Site) -> bool:
 
 async def test_replica_streams_from_relay_and_survives_its_loss(sites: list[Site]) -> None:
     one, two, three = sites
-    await streams(two, three)
-    await write(one, 10)
+    await wait_streaming(two, three)
+    await insert_rows(one, 10)
     await three.counts(10)
     names = [s.application_name for s in await one.member.server.queries.replication()]
     assert str(three.instance.me) not in names, "the replica must not stream from the primary"
@@ -83,39 +90,39 @@ async def test_replica_streams_from_relay_and_survives_its_loss(sites: list[Site
     await eventually(slots_are_free, "no slot retains WAL that the replica has", within=40)
 
     await two.crash()
-    await streams(one, three)
+    await wait_streaming(one, three)
     await eventually(lambda: "orders-2 does not answer" in three.instance.report.reason, "the reason is reported")
-    await write(one, 5)
+    await insert_rows(one, 5)
     await three.counts(15)
-    await start(two)
-    await streams(two, three)
-    await write(one, 5)
+    await start_cascading(two)
+    await wait_streaming(two, three)
+    await insert_rows(one, 5)
     await three.counts(20)
 
 
 async def test_replica_follows_failover_to_and_from_its_relay(sites: list[Site]) -> None:
     one, two, three = sites
-    await streams(two, three)
-    await write(one, 10)
+    await wait_streaming(two, three)
+    await insert_rows(one, 10)
     await three.counts(10)
     await one.crash()
-    await lead_by_force(two)
-    await write(two, 1)
+    await force_takeover(two)
+    await insert_rows(two, 1)
     await three.counts(11)
-    await streams(two, three)
+    await wait_streaming(two, three)
     assert three.instance.standby.following is not None
     assert three.instance.standby.following[0] == two.instance.me
-    await start(one)
+    await start_cascading(one)
     await one.counts(11, within=60)
 
     await two.crash()
-    await lead_by_force(one)
-    await write(one, 1)
+    await force_takeover(one)
+    await insert_rows(one, 1)
     await three.counts(12)
-    await streams(one, three)
-    await start(two)
-    await streams(two, three)
-    await write(one, 1)
+    await wait_streaming(one, three)
+    await start_cascading(two)
+    await wait_streaming(two, three)
+    await insert_rows(one, 1)
     for site in sites:
         await site.counts(13, within=60)
 
@@ -124,12 +131,12 @@ async def test_replica_follows_failover_to_and_from_its_relay(sites: list[Site])
 async def test_relay_and_replica_discard_wal_that_new_primary_lacks(sites: list[Site]) -> None:
     """A lagging fourth instance becomes primary. The test edits the Lease, because a takeover would be refused."""
     one, two, three, lagging = sites
-    await streams(two, three)
-    await write(one, 10)
+    await wait_streaming(two, three)
+    await insert_rows(one, 10)
     await lagging.counts(10)
     async with lagging.instance.control:  # its agent would attach it again
         await lagging.member.server.following.cut_stream()
-        await write(one, 5)
+        await insert_rows(one, 5)
         await three.counts(15)
         await one.crash()
         winner = lagging.instance.me
@@ -139,25 +146,25 @@ async def test_relay_and_replica_discard_wal_that_new_primary_lacks(sites: list[
             lambda s: lease_changes.force_takeover(s, winner, s.epoch + 1, position, new_nonce())
         )
     await lagging.leads()
-    await write(lagging, 2)
+    await insert_rows(lagging, 2)
     for site in (two, three):
         await site.counts(12, within=90)
-    await streams(two, three)
-    await write(lagging, 1)
+    await wait_streaming(two, three)
+    await insert_rows(lagging, 1)
     await three.counts(13)
     assert three.api.state.holder == winner
 
 
 async def test_a_replica_that_begins_to_cascade_gives_up_its_copies_of_logical_slots(sites: list[Site]) -> None:
     one, two, three = sites
-    await streams(two, three)
-    cascade(three, enabled=False)
-    await streams(one, three)
+    await wait_streaming(two, three)
+    configure_cascading(three, enabled=False)
+    await wait_streaming(one, three)
     await create_synced_slot(one, three)
-    cascade(three, enabled=True)
+    configure_cascading(three, enabled=True)
     await eventually(lambda: has_no_copy(three), "the copy is gone", within=60)
-    await streams(two, three)
-    await write(one, 3)
+    await wait_streaming(two, three)
+    await insert_rows(one, 3)
     await three.counts(3)
     assert await has_no_copy(three)
 
@@ -166,26 +173,26 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
     """The voter gets the new configuration first, but streams from the primary until it is no longer a voter."""
     one, two, three = sites
     for site in sites:
-        cascade(site, enabled=False, number=1)
+        configure_cascading(site, enabled=False, number=1)
     await eventually(lambda: len(one.api.state.voters) == 2, "both vote", within=60)
     await create_synced_slot(one, three)
     postmaster = three.member.server.postmaster()
-    cascade(three, enabled=True, number=1)
+    configure_cascading(three, enabled=True, number=1)
     await asyncio.sleep(follow.SLOTS_INTERVAL / SECOND + 2)
-    await streams(one, three)
+    await wait_streaming(one, three)
     assert three.member.server.postmaster() == postmaster, "commits may wait for it"
     assert [s.name for s in await three.member.server.logical.failover_slots() if s.synced] == ["cdc"], (
         "it may be elected"
     )
     for site in (one, two):
-        cascade(site, enabled=True, number=1)
-    await streams(two, three)
+        configure_cascading(site, enabled=True, number=1)
+    await wait_streaming(two, three)
     await eventually(lambda: has_no_copy(three), "the copy is gone", within=60)
-    await streams(two, three)
+    await wait_streaming(two, three)
     assert one.api.state.mode == "quorum"
     assert one.api.state.voters == (two.instance.me,)
     assert str(three.instance.me) not in str(await one.member.value("SHOW synchronous_standby_names"))
-    await write(one, 3)
+    await insert_rows(one, 3)
     await three.counts(3)
 
 
@@ -195,7 +202,7 @@ async def test_paused_delayed_replica_stays_paused_across_failover(
     """It may hold the last copy of data deleted by mistake. A replica without a delay is resumed for its readers."""
     monkeypatch.setattr(replica_repair, "PAUSED_FOR", 3 * replica_repair.SECOND)
     one, two, three = sites
-    await write(one, 10)
+    await insert_rows(one, 10)
     await three.counts(10)
     for site in sites:
         assert site.instance.config is not None
@@ -209,8 +216,8 @@ async def test_paused_delayed_replica_stays_paused_across_failover(
     assert await three.count() == 10
 
     await one.crash()
-    await lead_by_force(two)
-    await write(two, 3)
+    await force_takeover(two)
+    await insert_rows(two, 3)
     await asyncio.sleep(follow.STREAM_TIMEOUT / SECOND + 25)  # long enough for every repair of a lost stream
     assert await three.count() == 10
     assert await three.member.value("SELECT pg_postmaster_start_time()") == started

@@ -14,7 +14,7 @@ import pytest
 from matriarch.agent.postgres import processes
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.standby_names import render_names
-from tests.postgres.pgbox import Box, Member, eventually, streaming
+from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -108,7 +108,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     promotion = await two.server.promotion.promote(2)
     await three.server.following.attach(three.upstream(two), line=promotion.line)
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
-    await streaming(two, one, three)
+    await wait_streaming(two, one, three)
     consumer.follow(two)
     await two.sql("INSERT INTO t SELECT generate_series(501, 1000)")
     await eventually(lambda: len(consumer.seen()) >= 1000, "the changes after the switchover arrive")
@@ -131,7 +131,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     await winner.server.quorum.set_standby_names(render_names(1, [other.name, two.name]), slots=[other.slot])
     promotion = await winner.server.promotion.promote(3)
     await other.server.following.attach(other.upstream(winner), line=promotion.line)
-    await streaming(winner, other)
+    await wait_streaming(winner, other)
     consumer.follow(winner)
     await winner.sql("INSERT INTO t SELECT generate_series(1000001, 1000100)")
     await eventually(lambda: 1000100 in consumer.seen(), "the changes after the failover arrive")
@@ -218,7 +218,7 @@ async def test_former_primary_clears_stale_slot_xmin(box: Box) -> None:
     await two.server.slots.ensure_slots({one.slot: None})
     promotion = await two.server.promotion.promote(2)
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
-    await streaming(two, one)
+    await wait_streaming(two, one)
     assert [(s.name, s.stale) for s in await one.server.slots.member_slots()] == [(two.slot, True)]
     await one.server.slots.ensure_slots({two.slot: None})
     (after,) = await one.server.slots.member_slots()

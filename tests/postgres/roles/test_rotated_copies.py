@@ -4,7 +4,7 @@ import asyncpg
 import pytest
 
 from matriarch.common.progress import ProgressTracker
-from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup
+from tests.postgres.backup.bed import Postgres, local, make_backup, restore_backup
 from tests.postgres.backup.conftest import short_folder, target, target_server, tools
 
 __all__ = ["short_folder", "target", "target_server", "tools"]
@@ -55,7 +55,7 @@ def test_a_logical_restore_adds_no_password_to_an_existing_role(source, target, 
     store = local(tmp_path / "store")
     make_backup(store, source)
     tracker = ProgressTracker()
-    do_restore(store, target, tracker=tracker)
+    restore_backup(store, target, tracker=tracker)
 
     query = "SELECT rolname FROM pg_authid WHERE rolpassword IS NOT NULL AND rolname ~ '^(shop|report)' ORDER BY 1"
     assert target.sql(query) == [("report_login_a",), ("shop",), ("shop_login_b",)]

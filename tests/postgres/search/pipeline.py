@@ -32,7 +32,7 @@ INSERT INTO items (id) SELECT generate_series(1, {rows})
 """
 
 
-async def until(condition: Callable[[], object], what: str) -> None:
+async def wait_until(condition: Callable[[], object], what: str) -> None:
     """Poll in a thread, so that the test's writers and servers keep running."""
     for _ in range(900):
         if await asyncio.to_thread(condition):
@@ -56,7 +56,7 @@ class WorkerProcess:
         return Report()
 
     async def reaches(self, *reasons: str) -> None:
-        await until(lambda: self.report().reason in reasons, f"the worker reports {reasons}")
+        await wait_until(lambda: self.report().reason in reasons, f"the worker reports {reasons}")
 
     def peak_memory(self) -> int:
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) * 1024

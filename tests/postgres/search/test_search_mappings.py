@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.postgres.search.pipeline import ITEMS, until
+from tests.postgres.search.pipeline import ITEMS, wait_until
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
@@ -99,7 +99,7 @@ async def test_an_error_in_the_index_deletes_no_document(pipeline):
         before = engine.documents(pipeline.index)
         engine.request("PUT", f"{path}/{endpoint}", {setting: broken})
         await pipeline.execute(change)
-        await until(lambda: (r := worker.report()).stalled or (r.reason, r.rejected) == ("Streaming", 3), setting)
+        await wait_until(lambda: (r := worker.report()).stalled or (r.reason, r.rejected) == ("Streaming", 3), setting)
         assert engine.documents(pipeline.index) == before
         engine.request("PUT", f"{path}/{endpoint}", {setting: repaired})
         await pipeline.converges()
@@ -132,4 +132,4 @@ async def test_unusual_json_does_not_stop_other_rows(pipeline):
         assert not report.stalled, report.message
         return "100" in documents and len(documents) + report.rejected == 21
 
-    await until(is_accounted_for, "every row is indexed or counted")
+    await wait_until(is_accounted_for, "every row is indexed or counted")

@@ -14,7 +14,7 @@ from dev.machine.ports import free_port
 from matriarch.search import publication
 from matriarch.sql import replication
 from tests.postgres.pgbox import eventually
-from tests.postgres.search.pipeline import ITEMS, until
+from tests.postgres.search.pipeline import ITEMS, wait_until
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
@@ -113,7 +113,7 @@ async def test_a_large_transaction_needs_little_memory_and_an_idle_table_retains
         return (await pipeline.as_operator(read_slot)).retained_bytes < 1 << 20
 
     await eventually(is_released, "the slot advances")
-    await until(lambda: pipeline.worker.report().lag_seconds == 0, "the lag ends")
+    await wait_until(lambda: pipeline.worker.report().lag_seconds == 0, "the lag ends")
 
 
 async def test_a_commit_is_read_only_when_it_is_visible(pipeline):
@@ -139,7 +139,7 @@ async def test_rejected_documents_are_reported_until_their_rows_are_corrected(pi
         INSERT INTO items VALUES ('', '3', ''), (repeat('k', 600), '4', ''), ('huge', '5', repeat('x', 9000000))
     """)
     await pipeline.converges(where="id = 'good'")
-    await until(lambda: pipeline.worker.report().rejected == 5, "all are counted")
+    await wait_until(lambda: pipeline.worker.report().rejected == 5, "all are counted")
     pipeline.worker.kill()
     await pipeline.start_worker().reaches("Streaming")
     assert pipeline.worker.report().rejected == 5
@@ -148,7 +148,7 @@ async def test_rejected_documents_are_reported_until_their_rows_are_corrected(pi
 
     await pipeline.execute("DELETE FROM items WHERE length(id) NOT IN (3, 4); UPDATE items SET size = '9', body = ''")
     await pipeline.converges()
-    await until(lambda: pipeline.worker.report().rejected == 0, "none is left")
+    await wait_until(lambda: pipeline.worker.report().rejected == 0, "none is left")
 
 
 async def test_a_lost_slot_or_index_causes_a_copy_that_also_removes_documents(pipeline):
@@ -165,7 +165,7 @@ async def test_a_lost_slot_or_index_causes_a_copy_that_also_removes_documents(pi
         copies = pipeline.copies()
         pipeline.engine.request("DELETE", f"/{pipeline.index}")
         await pipeline.execute(change)
-        await until(lambda before=copies: pipeline.copies() > before, "a new copy")
+        await wait_until(lambda before=copies: pipeline.copies() > before, "a new copy")
         await pipeline.worker.reaches("Streaming")
         await pipeline.converges()
         ((name, index),) = pipeline.engine.request("GET", f"/{pipeline.index}*/_mapping").items()
@@ -261,7 +261,7 @@ async def test_tls_credentials_and_back_pressure(pipeline):
         await pipeline.as_operator(publication.install, "1")
         await pipeline.start_worker().reaches("TargetRefused")
         (folder / "proxy").rename(folder / "target-ca")
-        await until(lambda: "401" in pipeline.worker.report().message, "the certificate is trusted")
+        await wait_until(lambda: "401" in pipeline.worker.report().message, "the certificate is trusted")
         (folder / "credentials").mkdir()
         (folder / "credentials/username").write_text("sync")
         (folder / "credentials/password").write_text("s3cret\n")

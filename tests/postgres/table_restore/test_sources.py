@@ -18,7 +18,7 @@ from matriarch.postgres.server_spec import ServerSpec
 from tests.insights.health.cli import document, matriarch
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup
-from tests.postgres.drill.drillbed import Archived
+from tests.postgres.drill.drillbed import ArchivingServer
 
 TABLES = """
     SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
@@ -81,14 +81,14 @@ def test_a_backup_that_does_not_load_shows_no_row_value(target: Postgres, tmp_pa
 
 
 @pytest.fixture
-def archived(place: Path, s3server, tmp_path: Path) -> Iterator[Archived]:
+def archived(place: Path, s3server, tmp_path: Path) -> Iterator[ArchivingServer]:
     settings = ("shared_preload_libraries = timescaledb", "timescaledb.telemetry_level = off")
-    server = Archived(place, s3server, tmp_path / "credentials", tmp_path.name, *settings)
+    server = ArchivingServer(place, s3server, tmp_path / "credentials", tmp_path.name, *settings)
     yield server
     server.stop()
 
 
-def run_job(archived: Archived, folder: Path, **payload) -> Result:
+def run_job(archived: ArchivingServer, folder: Path, **payload) -> Result:
     (folder / "k").write_bytes(KEY.secret)
     server = ServerSpec(hosts=(str(archived.postgres.folder),), user="postgres", tls=None)
     spec = JobSpec(
@@ -97,7 +97,7 @@ def run_job(archived: Archived, folder: Path, **payload) -> Result:
     return in_loop(Job(JobSpec.from_json(spec.to_json()), str(folder)).run())
 
 
-def test_a_hypertable_as_of_a_time_that_is_not_archived_yet(archived: Archived, tmp_path: Path) -> None:
+def test_a_hypertable_as_of_a_time_that_is_not_archived_yet(archived: ArchivingServer, tmp_path: Path) -> None:
     sql = archived.postgres.sql
     sql("CREATE EXTENSION timescaledb", "CREATE TABLE reading (day date)", "SELECT create_hypertable('reading', 'day')")
     archived.backup()
@@ -117,7 +117,7 @@ def test_a_hypertable_as_of_a_time_that_is_not_archived_yet(archived: Archived, 
     assert sql("SELECT count(*) FROM ONLY old.reading") == [(30,)]
 
 
-def test_the_undo_job_reports_conflicts_without_values(archived: Archived, tmp_path: Path, caplog) -> None:
+def test_the_undo_job_reports_conflicts_without_values(archived: ArchivingServer, tmp_path: Path, caplog) -> None:
     sql = archived.postgres.sql
     sql("CREATE TABLE t (id text PRIMARY KEY, v text)", "INSERT INTO t VALUES ('secret1', 'secret'), ('secret2', 'a')")
     archived.backup()

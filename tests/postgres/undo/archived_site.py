@@ -13,11 +13,11 @@ import asyncpg
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.undo import run
-from tests.postgres.archive.archivebed import Archiver, archiving, ready, wait
+from tests.postgres.archive.archivebed import Archiver, configure_archiving, pending_wal_files, wait_until
 from tests.postgres.backup.bed import KEY, Postgres, in_loop
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.databases.server import ROLES, Managed
-from tests.postgres.drill.drillbed import left
+from tests.postgres.drill.drillbed import find_leftovers
 
 XID = "SELECT pg_current_xact_id()::text::bigint"
 
@@ -34,7 +34,7 @@ class Site:
         self.postgres.sql(*ROLES, "CREATE DATABASE app OWNER app STRATEGY file_copy")
         self.postgres.stop()
         self.archiver = Archiver.create(folder / "a", self.spec, self.postgres.folder / "data")
-        archiving(self.postgres, self.archiver, "wal_level = logical", *settings)
+        configure_archiving(self.postgres, self.archiver, "wal_level = logical", *settings)
         self.database = Managed(self.postgres, "app")
         self.sql = self.database.sql
 
@@ -57,7 +57,7 @@ class Site:
 
     def switch_wal(self) -> str:
         name = self.postgres.sql("SELECT pg_walfile_name(pg_switch_wal() - 1)")[0][0]
-        wait(lambda: not ready(self.postgres), "all WAL is archived")
+        wait_until(lambda: not pending_wal_files(self.postgres), "all WAL is archived")
         return name
 
     @contextmanager
@@ -103,7 +103,7 @@ class Site:
                 asyncio.wait_for(run.undo(self.postgres.server(), self.source, request), 120)
             )
         finally:
-            assert left(self.source.folder) == []
+            assert find_leftovers(self.source.folder) == []
         return result
 
     def conflicts(self) -> set[str]:

@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.main import app
-from tests.postgres.drill.drillbed import Archived
+from tests.postgres.drill.drillbed import ArchivingServer
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -90,7 +90,7 @@ def test_bad_requests_get_a_clear_error(site):
 
 
 def test_an_archive_in_s3(place, s3server):
-    cluster = Archived(place, s3server, place / "credentials", "undo")
+    cluster = ArchivingServer(place, s3server, place / "credentials", "undo")
     try:
         cluster.postgres.sql("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
         cluster.backup()

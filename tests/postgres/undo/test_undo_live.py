@@ -14,7 +14,7 @@ from matriarch.controller.database import apply
 from matriarch.sql.server import Session
 from matriarch.undo import run
 from matriarch.undo.revert import transaction
-from tests.postgres.archive.archivebed import wait
+from tests.postgres.archive.archivebed import wait_until
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -172,7 +172,7 @@ def test_a_write_that_waits_for_a_reinserted_row_is_kept(site, monkeypatch):
 
     async def write_while_a_client_waits(session, table):
         pool.submit(site.commit, "UPDATE t SET note = 'later'")
-        await asyncio.to_thread(wait, lambda: site.postgres.sql(waiting), "the client waits")
+        await asyncio.to_thread(wait_until, lambda: site.postgres.sql(waiting), "the client waits")
         await write(session, table)
 
     monkeypatch.setattr(transaction, "_write", write_while_a_client_waits)
@@ -193,7 +193,7 @@ def test_writers_that_commit_during_the_undo_keep_their_writes(site):
         undoing = pool.submit(site.undo, xid, skip_conflicts=True)
         blocks = "SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
         for writer in (a, b, c, d):
-            wait(lambda writer=writer: undoing.done() or writer(blocks), "the undo waits for the writer")
+            wait_until(lambda writer=writer: undoing.done() or writer(blocks), "the undo waits for the writer")
             site.commit("SET lock_timeout = '1s'; UPDATE parents SET name = 'free' WHERE id = 4")
             writer("COMMIT")
         assert undoing.result().reverted == 1

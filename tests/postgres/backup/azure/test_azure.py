@@ -28,7 +28,7 @@ from matriarch.repository.stores import azure_blob
 from matriarch.repository.stores.azure_blob import AzureBlob
 from matriarch.repository.stores.azure_credentials import CREDENTIAL_FILE, VARIABLES
 from matriarch.repository.stores.base import ObjectExists
-from tests.postgres.backup.azurebed import azure, azure_spec
+from tests.postgres.backup.azurebed import azure_spec, azure_store
 
 WRONG_KEY = base64.b64encode(bytes(64)).decode()
 
@@ -72,7 +72,7 @@ def test_each_kind_of_credential(kind: str, tls_server: AzuriteServer, tmp_path:
         "connection string": tls_server.connection_string,
         "connection string with sas": f"BlobEndpoint={tls_server.account_url}/;SharedAccessSignature={token}",
     }[kind]
-    use_every_call(azure(tls_server, tmp_path / "c", tmp_path.name, credential))
+    use_every_call(azure_store(tls_server, tmp_path / "c", tmp_path.name, credential))
 
 
 def test_bad_settings_are_refused_with_a_reason(tls_server: AzuriteServer, tmp_path: Path) -> None:
@@ -103,7 +103,7 @@ def test_a_missing_container_is_not_a_missing_object(azure_server: AzuriteServer
 
 
 def test_a_replaced_credential_is_used_after_a_refusal(azure_server: AzuriteServer, tmp_path: Path) -> None:
-    store = azure(azure_server, tmp_path / "c", tmp_path.name, WRONG_KEY)
+    store = azure_store(azure_server, tmp_path / "c", tmp_path.name, WRONG_KEY)
     with pytest.raises(Refused):
         store.check()
     (tmp_path / "c" / CREDENTIAL_FILE).write_text(azure_server.key)
@@ -133,7 +133,7 @@ def test_listing_in_pages_and_after_a_key(
     azure_server: AzuriteServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(azure_blob, "_PAGE_SIZE", 2)
-    store = azure(azure_server, tmp_path / "c", tmp_path.name)
+    store = azure_store(azure_server, tmp_path / "c", tmp_path.name)
     keys = ["a/1", "a/2 %41+é", "a/3", "a/4/x", "a/5"]
     for key in (*keys, "b/1"):
         store.put(key, key.encode())
@@ -144,7 +144,7 @@ def test_listing_in_pages_and_after_a_key(
 
 
 def test_of_two_interleaved_uploads_the_first_commit_wins(azure_server: AzuriteServer, tmp_path: Path) -> None:
-    store = azure(azure_server, tmp_path / "c", tmp_path.name)
+    store = azure_store(azure_server, tmp_path / "c", tmp_path.name)
     winner, loser = (store.upload("key", estimate=0, part=4) for _ in range(2))
     for _ in range(3):
         winner.write(b"wwwww")
@@ -157,7 +157,7 @@ def test_of_two_interleaved_uploads_the_first_commit_wins(azure_server: AzuriteS
 
 
 def test_an_upload_whose_blocks_were_discarded_fails(azure_server: AzuriteServer, tmp_path: Path) -> None:
-    store = azure(azure_server, tmp_path / "c", tmp_path.name)
+    store = azure_store(azure_server, tmp_path / "c", tmp_path.name)
     upload = store.upload("key", estimate=0, part=4)
     upload.write(bytes(13))
     store.blob("key").commit_block_list([])
@@ -169,7 +169,7 @@ def test_an_upload_whose_blocks_were_discarded_fails(azure_server: AzuriteServer
 
 @pytest.mark.parametrize("size", [1, 5 << 20])
 def test_an_object_replaced_during_a_read(size: int, azure_server: AzuriteServer, tmp_path: Path) -> None:
-    store = azure(azure_server, tmp_path / "c", tmp_path.name)
+    store = azure_store(azure_server, tmp_path / "c", tmp_path.name)
     store.put("key", bytes(5 << 20))
     with store.read("key") as pieces:
         next(pieces)

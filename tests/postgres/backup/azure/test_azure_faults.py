@@ -15,8 +15,8 @@ from matriarch.repository.stores import azure_blob, azure_client
 from matriarch.repository.stores.azure_blob import AzureBlob
 from matriarch.repository.stores.base import ObjectExists
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.azurebed import azure, azure_spec
-from tests.postgres.backup.faultbed import FastRetries, rounds
+from tests.postgres.backup.azurebed import azure_spec, azure_store
+from tests.postgres.backup.faultbed import FastRetries, fault_rounds
 from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
 from tests.postgres.backup.repository import store_calls as shared
 
@@ -36,7 +36,7 @@ def proxy(azure_server: AzuriteServer, monkeypatch: pytest.MonkeyPatch) -> Itera
     monkeypatch.setattr(azure_client, "READ_TIMEOUT", 1.0)
     for name in ("PIECE", "RANGE", "MAX_RANGE", "PART"):
         monkeypatch.setattr(azure_blob, name, RANGE)
-    with faultproxy.before(azure_server) as found:
+    with faultproxy.in_front_of(azure_server) as found:
         yield found
 
 
@@ -48,7 +48,7 @@ def stores(proxy: FaultProxy, azure_server: AzuriteServer, tmp_path: Path) -> St
     def make() -> tuple[AzureBlob, AzureBlob]:
         prefix = f"{tmp_path.name}-{next(numbers)}"
         proxy.clear_faults()
-        direct = azure(azure_server, tmp_path / "c", prefix)
+        direct = azure_store(azure_server, tmp_path / "c", prefix)
         direct.put("there", shared.SMALL)
         direct.put("big", LARGE)
         return direct, AzureBlob(azure_spec(proxy.server, tmp_path / "c", prefix), FastRetries(), outage=5.0)
@@ -65,7 +65,7 @@ def test_a_transient_fault_changes_no_result(name: str, proxy: FaultProxy, store
     direct, store = stores()
     expected = CALLS[name](store), contents(direct)
     assert proxy.seen
-    for at, fault in rounds(len(proxy.seen), TRANSIENT):
+    for at, fault in fault_rounds(len(proxy.seen), TRANSIENT):
         direct, store = stores()
         proxy.inject(at, fault)
         assert (CALLS[name](store), contents(direct)) == expected, (at, fault)

@@ -11,10 +11,10 @@ import pytest
 from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import ROLES, Postgres, do_restore, make_backup
+from tests.postgres.backup.bed import ROLES, Postgres, make_backup, restore_backup
 from tests.postgres.backup.extensions.samples import COMMON, SAMPLES
-from tests.postgres.backup.physbed import physical_backup, physical_restore, started
-from tests.postgres.drill.drillbed import drill
+from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
+from tests.postgres.drill.drillbed import run_checked_drill
 
 SETTINGS = {
     "shared_preload_libraries": "timescaledb,pg_cron,pglogical,pgaudit,pg_stat_statements,pg_qualstats",
@@ -65,7 +65,7 @@ def test_logical_restore(
     # pglogical does not register its configuration for dumps. Nothing else is left out.
     assert ["in the backup: pglogical." in warning for warning in opened.body.warnings] == [True], opened.body.warnings
     copy = new_server(**SETTINGS)
-    do_restore(store, copy)
+    restore_backup(store, copy)
     assert read_all(copy) == read_all(filled)
     run_script(copy, *(sample.write for sample in SAMPLES.values()))
     copy.stop()
@@ -83,7 +83,7 @@ def test_the_pg_partman_of_earlier_images_runs_and_restores_into_the_current_one
     old.sql(*ROLES[:5], "CREATE DATABASE app OWNER app")
     run_script(old, "CREATE EXTENSION pg_partman VERSION '5.2.4'", sample.fill)
     make_backup(store, old, task={"form": form})
-    do_restore(store, copy)
+    restore_backup(store, copy)
     assert copy.sql(sample.read, database="app") == old.sql(sample.read, database="app")
     for server in (old, copy):
         # This is the call of the current background worker.
@@ -95,7 +95,7 @@ def test_physical_restore(filled: Postgres, store: LocalDirectory) -> None:
     physical_backup(store, filled)
     folder = filled.folder.with_name("copy")
     physical_restore(store, folder / "data")
-    copy = started(folder)
+    copy = start_restored_server(folder)
     try:
         assert read_all(copy) == read_all(filled)
         run_script(copy, *(sample.write for sample in SAMPLES.values()))
@@ -113,6 +113,8 @@ def test_drill(filled: Postgres, store: LocalDirectory, tmp_path: Path, method: 
     workers = "SELECT count(*) FROM pg_stat_activity WHERE backend_type ~* 'cron|timescale|partman|pglogical'"
     assert filled.sql(workers) != [(0,)]
     queries.append(DrillQuery(name="no schedulers", sql=workers, database="app", expect="0"))
-    result = drill(StoreSpec(local=LocalStore(path=store.address)), tmp_path / "drill", opened, queries=tuple(queries))
+    result = run_checked_drill(
+        StoreSpec(local=LocalStore(path=store.address)), tmp_path / "drill", opened, queries=tuple(queries)
+    )
     assert result.drill is not None, result.message
     assert result.drill.queries == len(queries)

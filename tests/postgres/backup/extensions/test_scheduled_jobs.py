@@ -16,8 +16,8 @@ from matriarch.jobs.backup_result import describe
 from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.postgres.config.preload import CLOSED
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.archive.archivebed import wait
-from tests.postgres.backup.bed import KEY, ROLES, Postgres, do_restore, in_loop, make_backup
+from tests.postgres.archive.archivebed import wait_until
+from tests.postgres.backup.bed import KEY, ROLES, Postgres, in_loop, make_backup, restore_backup
 
 TICKS = "SELECT count(*) FROM ticks"
 
@@ -43,7 +43,7 @@ def ticking(new_server: Callable[..., Postgres]) -> Postgres:
         database="app",
         user="app",
     )
-    wait(lambda: value(server, TICKS), "the job runs")
+    wait_until(lambda: value(server, TICKS), "the job runs")
     return server
 
 
@@ -53,14 +53,14 @@ def test_jobs_run_again_after_a_restore_in_place(ticking: Postgres, store: Local
     ticking.sql("UPDATE note SET body = 'overwritten'", "SELECT cron.unschedule('tick')", database="app", user="app")
     (ticking.folder / "data" / CLOSED).write_text("closed")
     tracker = ProgressTracker()
-    done = do_restore(store, ticking, mode="in-place", gate_closed=True, tracker=tracker)
+    done = restore_backup(store, ticking, mode="in-place", gate_closed=True, tracker=tracker)
     assert (done.kept, tracker.warnings, ticking.databases()) == ((), [], ["app", "postgres"])
     assert value(ticking, "SELECT body FROM note") == "original"
     restored = value(ticking, TICKS)
-    wait(lambda: value(ticking, TICKS) != restored, "the restored job runs")
+    wait_until(lambda: value(ticking, TICKS) != restored, "the restored job runs")
     assert value(ticking, "SELECT count(*) FROM ONLY ticks") == 0
     scheduler = "SELECT 1 FROM pg_stat_activity WHERE datname = 'app' AND backend_type ~ 'TimescaleDB.*Scheduler'"
-    wait(lambda: ticking.sql(scheduler), "TimescaleDB's scheduler runs")
+    wait_until(lambda: ticking.sql(scheduler), "TimescaleDB's scheduler runs")
 
 
 def test_a_rehearsal_can_schedule_jobs_but_runs_none(ticking: Postgres, store: LocalDirectory) -> None:
@@ -81,7 +81,7 @@ def test_a_rehearsal_can_schedule_jobs_but_runs_none(ticking: Postgres, store: L
 def test_the_jobs_of_a_renamed_copy_do_not_name_the_original(ticking: Postgres, store: LocalDirectory) -> None:
     make_backup(store, ticking)
     tracker = ProgressTracker()
-    do_restore(store, ticking, restore_id="copy", renamed={"app": "copy"}, tracker=tracker, amcheck=False)
+    restore_backup(store, ticking, restore_id="copy", renamed={"app": "copy"}, tracker=tracker, amcheck=False)
     assert ticking.sql("SELECT database FROM cron.job", database="copy") == [("copy",)]
     assert any("cron.database_name" in warning for warning in tracker.warnings)
     ticking.sql("DROP DATABASE copy WITH (FORCE)")
@@ -93,14 +93,14 @@ def test_a_target_without_the_library_is_left_unchanged(
     make_backup(store, ticking)
     before = target.state()
     with pytest.raises(Refused, match="shared_preload_libraries"):
-        do_restore(store, target)
+        restore_backup(store, target)
     assert target.state() == before
 
 
 def test_a_held_copy_runs_no_job(ticking: Postgres, new_server: Callable[..., Postgres], store: LocalDirectory) -> None:
     assert describe(store, make_backup(store, ticking)).databases[0].preloads == ("pg_cron", "timescaledb")
     copy = new_server(**HOLD_PARAMETERS, **{"pg_partman_bgw.interval": "1", "log_min_messages": "debug1"})
-    do_restore(store, copy, amcheck=False)
+    restore_backup(store, copy, amcheck=False)
     restored = value(copy, TICKS)
     time.sleep(3)
     assert value(copy, TICKS) == restored
@@ -108,7 +108,7 @@ def test_a_held_copy_runs_no_job(ticking: Postgres, new_server: Callable[..., Po
     log = (copy.folder / "log").read_text()
     assert ("pg_partman master" in log, "pg_partman dynamic" in log) == (True, False)
     copy.sql("ALTER SYSTEM SET cron.launch_active_jobs = on", "SELECT pg_reload_conf()")
-    wait(lambda: value(copy, TICKS) != restored, "the released job runs")
+    wait_until(lambda: value(copy, TICKS) != restored, "the released job runs")
 
 
 def test_five_jobs_run_at_once_beside_other_workers(ticking: Postgres) -> None:
@@ -116,6 +116,6 @@ def test_five_jobs_run_at_once_beside_other_workers(ticking: Postgres) -> None:
     ticking.sql(jobs, database="app", user="app")
     try:
         sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-        wait(lambda: value(ticking, sleeping) == 5, "five jobs run")
+        wait_until(lambda: value(ticking, sleeping) == 5, "five jobs run")
     finally:
         ticking.sql("DELETE FROM cron.job WHERE jobname ~ 'slow'", database="app")

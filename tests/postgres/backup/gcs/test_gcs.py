@@ -21,7 +21,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.repository.spec import GcsStore
 from matriarch.repository.stores import gcs as stores_gcs
 from matriarch.repository.stores.gcs import Gcs
-from tests.postgres.backup.gcsbed import Tokens, gcs, gcs_spec, tokens
+from tests.postgres.backup.gcsbed import Tokens, gcs_spec, gcs_store, token_service
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +41,7 @@ def own_server(tmp_path: Path) -> Iterator[GcsServer]:
 
 @pytest.fixture
 def service() -> Iterator[Tokens]:
-    with tokens() as found:
+    with token_service() as found:
         yield found
 
 
@@ -112,7 +112,7 @@ def test_credentials_are_not_sent_without_tls(gcsserver: GcsServer, service: Tok
 
 
 def test_missing_bucket_is_reported_by_name(gcsserver: GcsServer) -> None:
-    error = refusal(gcs(gcsserver, "no-such-bucket"))
+    error = refusal(gcs_store(gcsserver, "no-such-bucket"))
     assert (type(error), error.reason) == (Refused, "BucketMissing")
     assert "no-such-bucket" in str(error)
 
@@ -131,7 +131,7 @@ def test_invalid_endpoint_is_refused() -> None:
 
 
 def test_read_resumes_after_an_outage(own_server: GcsServer) -> None:
-    store = gcs(own_server, "backups")
+    store = gcs_store(own_server, "backups")
     data = bytes(range(256)) * (1 << 18)  # 64 MiB: more than the sockets hold
     upload = store.upload("big", estimate=0)
     upload.write(data)
@@ -144,7 +144,7 @@ def test_read_resumes_after_an_outage(own_server: GcsServer) -> None:
 
 
 def test_an_object_that_changes_under_the_reader_is_noticed(own_server: GcsServer) -> None:
-    store = gcs(own_server, "backups")
+    store = gcs_store(own_server, "backups")
     store.put("big", bytes(40 << 20))
     with store.read("big") as pieces:
         next(pieces)
@@ -158,7 +158,7 @@ def test_an_object_that_changes_under_the_reader_is_noticed(own_server: GcsServe
 def test_lost_upload_session_is_a_retryable_error(own_server: GcsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """The emulator loses its upload sessions when it restarts. The failed upload leaves no object."""
     monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
-    store = gcs(own_server, "backups")
+    store = gcs_store(own_server, "backups")
     upload = store.upload("big", estimate=0)
     upload.write(bytes(12 << 20))
     own_server.stop()
@@ -177,7 +177,7 @@ def test_lost_upload_session_is_a_retryable_error(own_server: GcsServer, monkeyp
 def test_upload_fails_during_a_lasting_outage(own_server: GcsServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
     monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 3.0)
-    store = gcs(own_server, "backups")
+    store = gcs_store(own_server, "backups")
     upload = store.upload("big", estimate=0)
     upload.write(bytes(12 << 20))
     own_server.stop()

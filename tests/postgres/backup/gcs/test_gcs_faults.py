@@ -18,9 +18,9 @@ from matriarch.repository.stores import gcs as gcs_module
 from matriarch.repository.stores import gcs as stores_gcs
 from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.faultbed import FastRetries, rounds
+from tests.postgres.backup.faultbed import FastRetries, fault_rounds
 from tests.postgres.backup.faultproxy import TRANSIENT, Fault, Request
-from tests.postgres.backup.gcsbed import Google, gcs, gcs_spec
+from tests.postgres.backup.gcsbed import Google, gcs_spec, gcs_store
 from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, abort_upload, upload
 
 OUTAGE = 3.0  # seconds that a call waits for an unavailable store
@@ -33,7 +33,7 @@ STATUS_ONLY_CALLS = {"delete"}
 def google(gcsserver: GcsServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Google]:
     monkeypatch.setattr(gcs_module, "READ_TIMEOUT", READ_TIMEOUT)
     monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
-    with faultproxy.before(gcsserver, Google) as found:
+    with faultproxy.in_front_of(gcsserver, Google) as found:
         assert isinstance(found, Google)
         yield found
 
@@ -46,7 +46,7 @@ def fresh(google: Google, gcsserver: GcsServer, tmp_path: Path) -> Callable[[], 
     def make() -> tuple[Gcs, Gcs]:
         prefix = f"{tmp_path.name}-{len(created)}"
         google.clear_faults()
-        direct = gcs(gcsserver, "backups", prefix)
+        direct = gcs_store(gcsserver, "backups", prefix)
         direct.put("there", SMALL)
         direct.put("big", BIG[: 3 << 20])
         created.append(direct)
@@ -72,7 +72,7 @@ def test_transient_fault_changes_no_result(name: str, google: Google, fresh: Cal
     requests = len(google.seen)
     objects = contents(direct)
     assert requests >= 1
-    for at, fault in rounds(requests, TRANSIENT):
+    for at, fault in fault_rounds(requests, TRANSIENT):
         direct, store = fresh()
         google.inject(at, fault)
         got = call(store)

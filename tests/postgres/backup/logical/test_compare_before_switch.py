@@ -20,7 +20,7 @@ from matriarch.repository.manifest_body import Sequence
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.sequences import Position
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, make_backup, rows
+from tests.postgres.backup.bed import KEY, Postgres, count_rows, in_loop, make_backup, restore_backup
 
 
 def test_any_change_to_the_loaded_data_fails_verification(
@@ -51,11 +51,11 @@ def test_any_change_to_the_loaded_data_fails_verification(
         monkeypatch.setattr(restore, "_compare", tamper_then_compare)
         before = shop.state()
         with pytest.raises(Corrupt) as error:
-            do_restore(store, shop, mode="in-place", restore_id=str(number), amcheck=False)
+            restore_backup(store, shop, mode="in-place", restore_id=str(number), amcheck=False)
         assert error.value.reason == "VerificationFailed"
         assert expected_error in str(error.value)
         assert shop.state() == before
-    assert rows(shop) == 500
+    assert count_rows(shop) == 500
 
 
 def test_physical_row_order_is_not_compared(
@@ -71,7 +71,7 @@ def test_physical_row_order_is_not_compared(
         await compare(server, database, place, *more)
 
     monkeypatch.setattr(restore, "_compare", shuffled)
-    do_restore(store, shop, mode="in-place", amcheck=False)
+    restore_backup(store, shop, mode="in-place", amcheck=False)
 
 
 def test_amcheck_finds_a_misordered_index(
@@ -99,7 +99,7 @@ def test_amcheck_finds_a_misordered_index(
     monkeypatch.setattr(restore, "_amcheck", corrupt_then_check)
     before = shop.state()
     with pytest.raises(Corrupt) as error:
-        do_restore(store, shop, mode="in-place")
+        restore_backup(store, shop, mode="in-place")
     assert error.value.reason == "VerificationFailed"
     assert "turn" in str(error.value)
     assert shop.state() == before
@@ -121,13 +121,13 @@ def test_slow_statement_is_not_treated_as_a_stall(
     store: LocalDirectory, slow: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(subprocesses, "STALL_TIMEOUT", 0.2)
-    assert do_restore(store, slow, mode="in-place", amcheck=False).rows == 1
+    assert restore_backup(store, slow, mode="in-place", amcheck=False).rows == 1
 
 
 def test_terminated_connection_is_not_blamed_on_the_backup(store: LocalDirectory, slow: Postgres) -> None:
     loading = "FROM pg_stat_activity WHERE query LIKE '%CREATE INDEX a ON%' AND pid <> pg_backend_pid()"
     with ThreadPoolExecutor() as pool:
-        restoring = pool.submit(do_restore, store, slow, mode="in-place")
+        restoring = pool.submit(restore_backup, store, slow, mode="in-place")
         while not slow.sql(f"SELECT pg_terminate_backend(pid) {loading}"):
             assert not restoring.done()
             time.sleep(0.1)
@@ -150,7 +150,7 @@ def test_psql_error_leaves_the_server_unchanged(
     before = shop.state()
     try:
         with pytest.raises(Corrupt) as error:
-            do_restore(store, shop, mode="in-place")
+            restore_backup(store, shop, mode="in-place")
     finally:
         shop.sql("DROP TABLE t", database="template1")
     assert error.value.reason == "RestoreFailed"
@@ -180,17 +180,17 @@ def test_full_volume_aborts_the_restore_and_changes_nothing(
         with monkeypatch.context() as patch:
             patch.setattr(loading, "_feed", feed_on_full_volume)
             with pytest.raises(MatriarchError) as error:
-                do_restore(store, shop, mode="in-place", amcheck=False)
+                restore_backup(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before
         assert error.value.reason == "NoRoom"
         monkeypatch.setattr(disk_space, "_WRITABLE_TIMEOUT", 1.0)
         with pytest.raises(Refused, match="Writes are stopped"):
-            do_restore(store, shop, mode="in-place", amcheck=False)
+            restore_backup(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before
     finally:
         shop.sql("ALTER SYSTEM RESET default_transaction_read_only", "SELECT pg_reload_conf()")
-    do_restore(store, shop, mode="in-place", amcheck=False)
-    assert rows(shop) == 1000
+    restore_backup(store, shop, mode="in-place", amcheck=False)
+    assert count_rows(shop) == 1000
 
 
 def test_a_live_server_is_compared_with_a_backup(store: LocalDirectory, shop: Postgres) -> None:
@@ -206,7 +206,7 @@ def test_a_live_server_is_compared_with_a_backup(store: LocalDirectory, shop: Po
             await session.close()
 
     assert len(in_loop(differences())) == 2
-    do_restore(store, shop, mode="in-place", amcheck=False)
+    restore_backup(store, shop, mode="in-place", amcheck=False)
     assert in_loop(differences()) == []
 
 

@@ -22,7 +22,16 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import KEY, Postgres, copy_of, do_restore, keys_in, local, make_backup, root
+from tests.postgres.backup.bed import (
+    KEY,
+    Postgres,
+    copy_store,
+    keys_in,
+    local,
+    make_backup,
+    restore_backup,
+    store_directory,
+)
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +45,7 @@ def two_backups(source: Postgres, tmp_path_factory: pytest.TempPathFactory) -> P
 
 @pytest.fixture(params=["local", "s3"])
 def store(request: pytest.FixtureRequest, two_backups: Path, s3server: S3Server, tmp_path: Path) -> Store:
-    return copy_of(two_backups, request.param, s3server, tmp_path)
+    return copy_store(two_backups, request.param, s3server, tmp_path)
 
 
 def refused(
@@ -45,7 +54,7 @@ def refused(
     """Assert that a restore and a verification fail with the same error, and return it."""
     before = target.state()
     with pytest.raises((Corrupt, Refused)) as error:
-        do_restore(store, target, backup=backup, **options)  # type: ignore[arg-type]
+        restore_backup(store, target, backup=backup, **options)  # type: ignore[arg-type]
     assert target.state() == before
     assert error.value.reason == reason
     if "manifest_sha256" not in options:  # only a restore takes this option
@@ -62,7 +71,7 @@ def refused(
 
 
 def data_file(store: Store) -> Path:
-    return root(store) / catalog.find(store, "latest").body.object.path
+    return store_directory(store) / catalog.find(store, "latest").body.object.path
 
 
 def flip(path: Path, position: int) -> None:
@@ -96,15 +105,15 @@ def test_any_changed_byte_in_the_object_is_detected(store: Store, target: Postgr
     for position in (*named, *(rng.randrange(len(whole)) for _ in range(more))):
         flip(path, position)
         with pytest.raises((Corrupt, Refused)) as error:
-            do_restore(store, target, backup="latest")
+            restore_backup(store, target, backup="latest")
         assert error.value.reason == "ObjectCorrupt", position
         path.write_bytes(whole)
     assert target.state() == before
-    do_restore(store, target, amcheck=False)
+    restore_backup(store, target, amcheck=False)
 
 
 def test_any_changed_byte_in_the_manifest_is_detected(store: Store, target: Postgres) -> None:
-    path = root(store) / catalog.find(store, "latest").key
+    path = store_directory(store) / catalog.find(store, "latest").key
     whole = path.read_bytes()
     rng = random.Random(2)
     before = target.state()
@@ -112,7 +121,7 @@ def test_any_changed_byte_in_the_manifest_is_detected(store: Store, target: Post
     for position in (0, 1, len(whole) - 1, *(rng.randrange(len(whole)) for _ in range(more))):
         flip(path, position)
         with pytest.raises(Corrupt) as error:
-            do_restore(store, target, backup="latest")
+            restore_backup(store, target, backup="latest")
         assert error.value.reason == "ManifestCorrupt", position
         path.write_bytes(whole)
     assert target.state() == before
@@ -143,7 +152,7 @@ def test_altered_or_missing_object_is_refused(
 
 def test_manifest_under_another_name_is_refused(store: Store, target: Postgres) -> None:
     """An attacker without the key tries to pass off an old backup as the newest."""
-    first, second = sorted((root(store) / "manifests").iterdir())
+    first, second = sorted((store_directory(store) / "manifests").iterdir())
     second.write_bytes(first.read_bytes())
     refused(store, target, "ManifestCorrupt")
 
@@ -152,7 +161,7 @@ def test_manifest_forged_without_the_key_is_refused(store: Store, target: Postgr
     """The manifest is well-formed and its digest matches, but its HMAC is wrong."""
     import hashlib
 
-    path = root(store) / catalog.find(store, "latest").key
+    path = store_directory(store) / catalog.find(store, "latest").key
     outer = json.loads(path.read_bytes())
     outer["body"]["object"]["text_size"] -= 1
     outer["sha256"] = hashlib.sha256(canonical(outer["body"])).hexdigest()
@@ -165,19 +174,19 @@ def test_unencrypted_backup_cannot_silently_replace_an_encrypted_one(
 ) -> None:
     make_backup(store, source, key=None)
     assert "not encrypted" in str(refused(store, target, "Unencrypted"))
-    do_restore(store, target, allow_unencrypted=True, amcheck=False)
+    restore_backup(store, target, allow_unencrypted=True, amcheck=False)
 
 
 def test_missing_manifest_is_reported(store: Store, target: Postgres) -> None:
     manifest = catalog.find(store, "latest")
-    (root(store) / manifest.key).unlink()
+    (store_directory(store) / manifest.key).unlink()
     refused(store, target, "ManifestMissing", backup=manifest.body.id)
     # The other, intact backup is now the latest.
     assert catalog.find(store, "latest").body.id != manifest.body.id
 
 
 def test_a_damaged_newest_manifest_is_not_skipped(store: Store, target: Postgres) -> None:
-    flip(root(store) / catalog.find(store, "latest").key, 100)
+    flip(store_directory(store) / catalog.find(store, "latest").key, 100)
     refused(store, target, "ManifestCorrupt")
     assert len(catalog.read_catalog(store).broken) == 1
 
@@ -195,7 +204,7 @@ def test_wrong_or_missing_key_is_refused(store: Store, target: Postgres) -> None
     assert KEY.id in message
     assert KEY.id in str(refused(store, target, "KeyMissing", keys=()))
     with pytest.raises(Refused) as error:
-        do_restore(store, target, backup="backup-2001-01-01")
+        restore_backup(store, target, backup="backup-2001-01-01")
     assert error.value.reason == "BackupNotFound"
 
 
@@ -203,7 +212,7 @@ def test_key_added_by_rotation_decrypts_older_backups(store: Store, target: Post
     new = Kek.of(b"n" * 32)
     for _ in range(2):  # rotation is idempotent
         assert not [holder for holder in rotate(store, [KEY], new) if holder.error]
-    assert do_restore(store, target, keys=(new,), amcheck=False).tables
+    assert restore_backup(store, target, keys=(new,), amcheck=False).tables
 
 
 def test_a_backup_without_its_key_writes_nothing(tmp_path: Path, source: Postgres) -> None:

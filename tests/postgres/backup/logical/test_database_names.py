@@ -18,9 +18,9 @@ from matriarch.postgres.config.preload import CLOSED
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, load_by_hand, make_backup
+from tests.postgres.backup.bed import KEY, Postgres, in_loop, load_by_hand, make_backup, restore_backup
 from tests.postgres.backup.commands import matriarch
-from tests.postgres.drill.drillbed import drill
+from tests.postgres.drill.drillbed import run_checked_drill
 
 OPERATOR_OBJECTS = (
     "CREATE ROLE app LOGIN",
@@ -85,7 +85,7 @@ def test_the_operators_objects_alone_are_not_backed_up(cluster: Postgres, store:
 def test_only_users_tables_are_restored(cluster: Postgres, empty: Postgres, store: LocalDirectory, form: str) -> None:
     cluster.sql(CUSTOMERS)
     assert make_backup(store, cluster, task={"form": form}).body.tables == 2
-    assert do_restore(store, empty, amcheck=False).databases == ("app", "postgres_restored")
+    assert restore_backup(store, empty, amcheck=False).databases == ("app", "postgres_restored")
     assert empty.sql(COUNT, database="postgres_restored") == [(3,)]
     assert empty.sql(OPERATOR_SCHEMAS, database="postgres_restored") == []
     assert empty.sql(OPERATOR_ROLES) == [("matriarch_insights", False, []), ("matriarch_monitor", False, [])]
@@ -96,7 +96,7 @@ def test_users_objects_in_the_operators_schemas(cluster: Postgres, empty: Postgr
         "CREATE TABLE matriarch.mine AS SELECT 1", "CREATE VIEW slow AS TABLE matriarch_monitor.pg_stat_statements"
     )
     make_backup(store, cluster)
-    do_restore(store, empty, amcheck=False, renamed={"postgres": "shop"})
+    restore_backup(store, empty, amcheck=False, renamed={"postgres": "shop"})
     found = "SELECT to_regclass('slow') IS NOT NULL, to_regclass('matriarch.restores'), count(*) FROM matriarch.mine"
     assert empty.sql(found, database="shop") == [(True, None, 1)]
 
@@ -108,7 +108,7 @@ def test_in_place_leaves_postgres_and_the_operators_roles(cluster: Postgres, sto
     for restored, rows in (("postgres_restored", 3), ("postgres_restored_2", 2)):  # The second backup has the first.
         make_backup(store, cluster)
         cluster.sql("DELETE FROM customer WHERE id = (SELECT max(id) FROM customer)")
-        do_restore(store, cluster, restore_id=restored, mode="in-place", gate_closed=True, amcheck=False)
+        restore_backup(store, cluster, restore_id=restored, mode="in-place", gate_closed=True, amcheck=False)
         assert (cluster.sql(COUNT, database=restored), cluster.sql(COUNT)) == ([(rows,)], [(rows - 1,)])
     assert (cluster.sql(OPERATOR_SCHEMAS), cluster.sql(OPERATOR_ROLES)) == before
 
@@ -117,7 +117,9 @@ def test_drills_and_rehearsals_find_the_tables(cluster: Postgres, store: LocalDi
     cluster.sql(CUSTOMERS)
     opened = make_backup(store, cluster)
     query = DrillQuery(name="customers", sql=COUNT, database="postgres", expect="3")
-    result = drill(StoreSpec(local=LocalStore(path=store.address)), tmp_path / "drill", opened, queries=(query,))
+    result = run_checked_drill(
+        StoreSpec(local=LocalStore(path=store.address)), tmp_path / "drill", opened, queries=(query,)
+    )
     assert result.ok, result.message
 
     async def count() -> int:
@@ -146,7 +148,7 @@ def test_pg_cron_in_postgres_blocks_no_other_database(
     finally:
         cluster.sql("DROP EXTENSION pg_cron")
     tracker = ProgressTracker()
-    assert do_restore(store, empty, amcheck=False, tracker=tracker).databases == ("app",)
+    assert restore_backup(store, empty, amcheck=False, tracker=tracker).databases == ("app",)
     assert "pg_cron" in tracker.warnings[0]
 
 
@@ -155,7 +157,7 @@ def test_a_server_with_tables_in_postgres_keeps_its_roles(
 ) -> None:
     make_backup(store, cluster)
     empty.sql(CUSTOMERS, "CREATE ROLE app CREATEDB")
-    do_restore(store, empty, amcheck=False)
+    restore_backup(store, empty, amcheck=False)
     assert empty.sql("SELECT rolcreatedb FROM pg_roles WHERE rolname = 'app'") == [(True,)]
 
 
@@ -181,7 +183,7 @@ def test_the_database_in_the_url_is_never_ignored(cluster: Postgres, empty: Post
     assert empty.sql("TABLE item", database="copy") == [(1,)]
     for name in ("copy", "app", "template1", "x" * 64):
         with pytest.raises(Refused) as error:
-            do_restore(store, empty, restore_id=name, renamed={"postgres": name})
+            restore_backup(store, empty, restore_id=name, renamed={"postgres": name})
         assert error.value.reason == ("TargetNotEmpty" if name == "copy" else "BadSpec")
 
 
@@ -234,7 +236,7 @@ def test_missing_locale_or_extension_is_not_reported_as_damage(
     make_backup(store, empty, servers=[empty.server()])
     empty.sql("DROP DATABASE words")
     with pytest.raises(Refused, match="xx_XX") as error:
-        do_restore(store, empty)
+        restore_backup(store, empty)
     assert (error.value.reason, empty.databases()) == ("RestoreFailed", ["postgres"])
 
 

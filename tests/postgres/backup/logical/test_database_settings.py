@@ -15,7 +15,7 @@ from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Session
-from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup, rows
+from tests.postgres.backup.bed import Postgres, count_rows, local, make_backup, restore_backup
 
 
 def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
@@ -39,9 +39,9 @@ def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
         database="shop",
     )
     make_backup(store, target, servers=[target.server()])
-    do_restore(store, target, mode="in-place")
+    restore_backup(store, target, mode="in-place")
     target.sql("ALTER DATABASE shop RESET statement_timeout")
-    assert rows(target) == 1000
+    assert count_rows(target) == 1000
     with pytest.raises(asyncpg.RaiseError, match="not here"):
         target.sql("SET default_transaction_read_only = off", "CREATE TABLE u ()", database="shop")
 
@@ -60,8 +60,8 @@ def test_constraints_are_checked_in_the_time_zone_of_their_database(
     )
     store = local(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
-    do_restore(store, target, mode="in-place")
-    assert rows(target) == 500
+    restore_backup(store, target, mode="in-place")
+    assert count_rows(target) == 500
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
@@ -76,7 +76,7 @@ def test_money_is_restored_into_a_server_with_another_currency(target: Postgres,
     )
     store = local(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form})
-    do_restore(store, target, mode="in-place")
+    restore_backup(store, target, mode="in-place")
     target.sql("INSERT INTO t (i) VALUES (501)", database="shop")
     query = """SELECT sum(price)::numeric, pg_get_expr(indpred, indrelid) FROM t, pg_index
               WHERE indexrelid = 'dear'::regclass GROUP BY 2"""
@@ -108,8 +108,8 @@ def test_functions_called_while_loading_rows_resolve_unqualified_names(
         )
     store = local(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
-    do_restore(store, target, mode="in-place")
-    assert rows(target) == 500
+    restore_backup(store, target, mode="in-place")
+    assert count_rows(target) == 500
     kept = "SELECT datname, setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase"
     assert target.sql(kept) == [("odd", ['search_path="a, b", public'])]
 
@@ -132,8 +132,8 @@ def test_search_path_for_loading_rows_can_come_from_a_role_or_the_server(
         target.sql(f"{whose} SET search_path = deep, public")
         make_backup(store, target, servers=[target.server()])
         target.sql("DROP DATABASE shop", "DROP ROLE keeper")
-        do_restore(store, target, amcheck=False)
-        assert rows(target) == 500
+        restore_backup(store, target, amcheck=False)
+        assert count_rows(target) == 500
     finally:
         target.sql("ALTER SYSTEM RESET search_path")
 
@@ -176,8 +176,8 @@ def test_restored_definitions_bind_to_the_same_functions(
     before = [target.sql("SET search_path = ''", query, database="shop") for query in (_BOUND, sources)]
     store = local(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
-    do_restore(store, target, mode="in-place")
-    assert rows(target) == 500
+    restore_backup(store, target, mode="in-place")
+    assert count_rows(target) == 500
     assert [target.sql("SET search_path = ''", query, database="shop") for query in (_BOUND, sources)] == before
 
 
@@ -203,13 +203,13 @@ def test_functions_in_definitions_resolve_their_nested_calls(target: Postgres, t
     store = local(tmp_path / "own")
     make_backup(store, target, servers=[target.server()])
     tracker = ProgressTracker()
-    do_restore(store, target, mode="in-place", tracker=tracker)
+    restore_backup(store, target, mode="in-place", tracker=tracker)
     (warning,) = tracker.warnings
     assert 'ANALYZE of shop failed for "public"."named"' in warning
     assert "inner_(integer) does not exist" in warning
     analyzed = "SELECT DISTINCT tablename FROM pg_stats WHERE schemaname = 'public' ORDER BY 1"
     assert target.sql(analyzed, database="shop") == [("part",), ("parts",), ("t",)]
-    assert rows(target) == 500
+    assert count_rows(target) == 500
     assert target.sql("SELECT count(*) FROM parts", database="shop") == [(500,)]
     assert target.sql("SELECT proname FROM pg_proc WHERE oid >= 16384 AND proconfig IS NOT NULL", database="shop") == []
 
@@ -224,10 +224,10 @@ def test_template_database_is_restored_as_a_template(target: Postgres, tmp_path:
     try:
         opened = make_backup(store, target, servers=[target.server()])
         assert "not in the backup: shut" in opened.body.warnings[0]
-        assert do_restore(store, target, mode="in-place").kept == ()
+        assert restore_backup(store, target, mode="in-place").kept == ()
         assert target.sql(kind) == [(True,)]
         target.sql("ALTER DATABASE forms IS_TEMPLATE false", "DROP DATABASE forms")
-        do_restore(store, target, restore_id="again")
+        restore_backup(store, target, restore_id="again")
         assert target.sql(kind) == [(True,)]
         assert target.sql("SELECT * FROM form", database="forms") == [(1,)]
     finally:
@@ -249,5 +249,5 @@ def test_search_path_of_all_roles_applies_while_loading_a_new_cluster(target: Po
     store = local(tmp_path / "store")
     make_backup(store, target, servers=[target.server()])
     target.sql("DROP DATABASE shop", "ALTER ROLE ALL RESET search_path")
-    do_restore(store, target, amcheck=False)
-    assert rows(target) == 500
+    restore_backup(store, target, amcheck=False)
+    assert count_rows(target) == 500

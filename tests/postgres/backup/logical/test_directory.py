@@ -37,13 +37,13 @@ from tests.postgres.backup.bed import (
     KEY,
     ODD,
     Postgres,
-    do_restore,
     job_environment,
     keys_in,
     local,
     make_backup,
+    restore_backup,
 )
-from tests.postgres.backup.commands import decrypt
+from tests.postgres.backup.commands import run_decryptor
 from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
@@ -101,7 +101,7 @@ def test_restored_server_matches_the_source(source: Postgres, target: Postgres, 
     assert len(keys_in(store, "logical")) == 1 + len(opened.details.parts)
     assert catalog.is_complete(store, opened.manifest)
 
-    result = do_restore(store, target)
+    result = restore_backup(store, target)
 
     assert (result.tables, result.rows) == (opened.body.tables, opened.body.rows)
     assert target.databases() == source.databases()
@@ -129,8 +129,8 @@ def test_documented_commands_restore_without_matriarch(
     directory_backup(local(tmp_path / "store"), source)
     (tmp_path / "key").write_bytes(KEY.secret)
     out = tmp_path / "sql"
-    decrypt("backup", tmp_path / "key", tmp_path / "store", out)
-    assert ", well" in decrypt("verify", tmp_path / "key", tmp_path / "store")
+    run_decryptor("backup", tmp_path / "key", tmp_path / "store", out)
+    assert ", well" in run_decryptor("verify", tmp_path / "key", tmp_path / "store")
 
     def run(command: str) -> None:
         subprocess.run(["bash", "-euo", "pipefail", "-c", command], check=True, env=environment)
@@ -190,7 +190,7 @@ def test_altered_or_missing_part_is_refused(
     damage(path, parts(store, "rows")[1])
     before = target.state()
     with pytest.raises(Corrupt, match=path.name) as error:
-        do_restore(store, target)
+        restore_backup(store, target)
     assert error.value.reason == reason
     assert target.state() == before
     opened = manifest_reader.find_trusted(store, "latest", (KEY,), allow_unencrypted=False)
@@ -207,7 +207,7 @@ def test_damage_between_the_check_and_the_load_is_detected(
     flip(parts(store, kind)[-1], Path())
     before = target.state()
     with pytest.raises(Corrupt) as error:
-        do_restore(store, target)
+        restore_backup(store, target)
     assert error.value.reason == "ObjectCorrupt"
     assert target.state() == before
 
@@ -216,11 +216,11 @@ def test_in_place_restore_replaces_the_existing_database(store: LocalDirectory, 
     target.sql("CREATE DATABASE big")
     target.sql("CREATE TABLE old (i int)", database="big")
     with pytest.raises(Refused, match="not empty"):
-        do_restore(store, target)
-    done = do_restore(store, target, mode="in-place", keep_old=True, restore_id="2")
+        restore_backup(store, target)
+    done = restore_backup(store, target, mode="in-place", keep_old=True, restore_id="2")
     assert target.sql("SELECT count(*), sum(i) FROM a", database="big") == [(20000, 200010000)]
     assert target.sql("SELECT count(*) FROM old", database=done.kept[0]) == [(0,)]
-    assert do_restore(store, target, mode="in-place", keep_old=True, restore_id="2").already_done
+    assert restore_backup(store, target, mode="in-place", keep_old=True, restore_id="2").already_done
 
 
 def test_server_too_old_for_pg_restore_is_loaded_with_psql(
@@ -235,7 +235,7 @@ def test_server_too_old_for_pg_restore_is_loaded_with_psql(
 
     monkeypatch.setattr(loader.ParallelLoad, "_pg_restore", reject_direct_connection)
     monkeypatch.setattr(Session, "get_server_version", lambda _: ServerVersion(14, 0, 0, "final", 0))
-    do_restore(store, target)
+    restore_backup(store, target)
     assert dump_lines(target, "big") == dump_lines(source, "big")
 
 
@@ -252,7 +252,7 @@ def test_post_data_failure_leaves_the_target_unchanged(
     monkeypatch.setattr(loader.ParallelLoad, "_restore_post_data", break_foreign_key)
     before = target.state()
     with pytest.raises(Corrupt, match="violates foreign key") as error:
-        do_restore(store, target)
+        restore_backup(store, target)
     assert error.value.reason == "RestoreFailed"
     assert target.state() == before
 
@@ -338,7 +338,7 @@ def test_killed_job_leaves_only_intact_backups(source: Postgres, target: Postgre
     catalog.sweep(where)
     assert {key.split("/")[1] for key in keys_in(where, "logical")} == whole
     assert [u.key for u in where.unfinished()] == keys_in(where, "running") == []
-    assert do_restore(where, target).rows == 20002
+    assert restore_backup(where, target).rows == 20002
 
 
 def test_delete_removes_all_parts_and_the_manifest(store: LocalDirectory) -> None:

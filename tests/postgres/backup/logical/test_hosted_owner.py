@@ -22,7 +22,7 @@ from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import CONTENT, KEY, Postgres, do_restore, in_loop, make_backup
+from tests.postgres.backup.bed import CONTENT, KEY, Postgres, in_loop, make_backup, restore_backup
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.logical.hosted_schema import APPLICATION, PROVIDER
 
@@ -215,10 +215,10 @@ def test_a_partial_backup_never_replaces_a_whole_database(hosted: Hosted, form: 
     hosted.owner("ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
     assert any("vault" in warning for warning in hosted.back_up(form).body.warnings)
     with pytest.raises(Refused, match="vault"):
-        do_restore(hosted.store, hosted.server, mode="in-place")
+        restore_backup(hosted.store, hosted.server, mode="in-place")
     with pytest.raises(Refused, match="--in-place"):
         hosted.restore(mode="new")
-    assert do_restore(hosted.store, hosted.server, renamed={"shop": "copy"}).rows == 3
+    assert restore_backup(hosted.store, hosted.server, renamed={"shop": "copy"}).rows == 3
 
 
 def test_a_backup_names_the_omitted_objects_that_it_needs(hosted: Hosted) -> None:

@@ -28,30 +28,30 @@ from tests.postgres.backup.bed import (
     CLUSTER,
     KEY,
     Postgres,
-    do_restore,
+    count_rows,
     in_loop,
     job_environment,
     make_backup,
-    rows,
+    restore_backup,
 )
 
 
 def test_nonempty_database_is_not_replaced_by_default(store: LocalDirectory, shop: Postgres) -> None:
     before = shop.state()
     with pytest.raises(Refused) as error:
-        do_restore(store, shop)
+        restore_backup(store, shop)
     assert error.value.reason == "TargetNotEmpty"
     assert "shop" in str(error.value)
     assert shop.state() == before
-    assert rows(shop) == 500
+    assert count_rows(shop) == 500
 
 
 def test_empty_database_of_the_same_name_is_replaced(store: LocalDirectory, shop: Postgres) -> None:
     """The bootstrap of a new cluster creates such a database."""
     shop.sql("DROP DATABASE shop", "CREATE DATABASE shop")
     shop.sql("CREATE EXTENSION pg_stat_statements", database="shop")
-    do_restore(store, shop, keep_old=True)
-    assert rows(shop) == 1000
+    restore_backup(store, shop, keep_old=True)
+    assert count_rows(shop) == 1000
     assert shop.databases() == ["postgres", "shop"]
 
 
@@ -91,7 +91,7 @@ def test_switch_is_atomic_while_clients_are_connected(store: LocalDirectory, sho
     shop.sql("GRANT SELECT ON t TO keeper", database="shop")
     # The backup lacks this grant. The client sees 500 rows before the switch, and is refused after it.
     assert in_loop(restore_under_load()) <= {500, 1000}
-    assert rows(shop) == 1000
+    assert count_rows(shop) == 1000
     assert shop.databases() == ["postgres", "shop"]
     assert shop.sql("SELECT datallowconn, datconnlimit FROM pg_database WHERE datname = 'shop'") == [(True, -1)]
 
@@ -103,23 +103,23 @@ def test_nothing_is_replaced_after_the_connection_gate_reopens(store: LocalDirec
         while not (sessions := shop.sql(connected)):
             time.sleep(0.1)
         with pytest.raises(Refused, match="accepts client connections again"):
-            do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
+            restore_backup(store, shop, mode="in-place", amcheck=False, gate_closed=True)
         assert shop.sql(connected) == sessions, "a client was disconnected"
         client.communicate()
-    assert rows(shop) == 500
+    assert count_rows(shop) == 500
     assert shop.databases() == ["postgres", "shop"]
     gate_file = shop.folder / "data" / CLOSED
     for gate_state in ("", "refuses"):
         gate_file.write_text(gate_state)
         with pytest.raises(Unavailable, match="just become the primary"):
-            do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
+            restore_backup(store, shop, mode="in-place", amcheck=False, gate_closed=True)
     gate_file.write_text("closed")
-    do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
-    assert rows(shop) == 1000
+    restore_backup(store, shop, mode="in-place", amcheck=False, gate_closed=True)
+    assert count_rows(shop) == 1000
 
 
 def test_replaced_database_can_be_kept(store: LocalDirectory, shop: Postgres) -> None:
-    result = do_restore(store, shop, mode="in-place", keep_old=True)
+    result = restore_backup(store, shop, mode="in-place", keep_old=True)
     (kept,) = result.kept
     assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
     # The next backup skips the kept database, and only superusers can connect to it.
@@ -144,17 +144,17 @@ def test_database_that_a_safety_backup_would_skip_is_not_replaced(
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql("CREATE DATABASE legacy ALLOW_CONNECTIONS false")  # the restore does not touch it
     if why == "kept":
-        (kept,) = do_restore(store, shop, mode="in-place", amcheck=False, keep_old=True).kept
+        (kept,) = restore_backup(store, shop, mode="in-place", amcheck=False, keep_old=True).kept
         shop.sql("DROP DATABASE shop", f'ALTER DATABASE "{kept}" RENAME TO shop')
     else:
         shop.sql(f"ALTER DATABASE shop {why}")
     with pytest.raises(Refused, match='ALTER DATABASE "shop" ALLOW_CONNECTIONS true CONNECTION LIMIT -1') as error:
-        do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
+        restore_backup(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
     assert error.value.reason == "DatabaseClosed"
     shop.sql("ALTER DATABASE shop ALLOW_CONNECTIONS true CONNECTION LIMIT -1")
-    assert rows(shop) == 500
-    do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
-    assert rows(shop) == 1000
+    assert count_rows(shop) == 500
+    restore_backup(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
+    assert count_rows(shop) == 1000
 
 
 LACKING = {
@@ -183,25 +183,25 @@ def test_replaced_database_is_kept_if_a_logical_backup_would_be_incomplete(
 ) -> None:
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql(*LACKING[what], database="shop")
-    done = do_restore(store, shop, mode="in-place", amcheck=False, gate_closed=True)
-    assert rows(shop) == 1000
+    done = restore_backup(store, shop, mode="in-place", amcheck=False, gate_closed=True)
+    assert count_rows(shop) == 1000
     (kept,) = done.kept
     assert done.unsaved == f"{kept} ({description})"
     assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
     # The next restore drops a database that a backup covers, and leaves the kept one alone.
-    again = do_restore(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
+    again = restore_backup(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
     assert (again.kept, again.unsaved) == ((), "")
     assert shop.databases() == ["postgres", "shop", kept]
 
 
 def test_second_run_of_a_finished_restore_only_reports_the_result(store: LocalDirectory, shop: Postgres) -> None:
-    first = do_restore(store, shop, mode="in-place", restore_id="one", amcheck=False)
+    first = restore_backup(store, shop, mode="in-place", restore_id="one", amcheck=False)
     shop.sql("INSERT INTO t VALUES (2000, 'written after the switch')", database="shop")
-    again = do_restore(store, shop, mode="in-place", restore_id="one", amcheck=False)
+    again = restore_backup(store, shop, mode="in-place", restore_id="one", amcheck=False)
     assert again == replace(first, already_done=True)
-    assert rows(shop) == 1001
-    assert not do_restore(store, shop, mode="in-place", restore_id="two", amcheck=False).already_done
-    assert rows(shop) == 1000
+    assert count_rows(shop) == 1001
+    assert not restore_backup(store, shop, mode="in-place", restore_id="two", amcheck=False).already_done
+    assert count_rows(shop) == 1000
 
 
 def restore_job(folder: Path, store: Path, server: Postgres) -> subprocess.Popen[bytes]:
@@ -242,11 +242,11 @@ def test_killed_restore_completes_on_the_next_run(
         time.sleep(took * (0.3 + 0.7 * step / times))
         process.send_signal(number)
         process.wait(60)
-        assert rows(shop) in (500, 1000)
+        assert count_rows(shop) in (500, 1000)
         assert restore_job(tmp_path / "job", tmp_path / "store", shop).wait(200) == 0
         result = Result.from_json((tmp_path / "job" / "termination-log").read_text())
         assert result.ok
-        assert rows(shop) == 1000
+        assert count_rows(shop) == 1000
         left = shop.databases()
         assert [n for n in left if n.startswith("matriarch_restore_")] == []
         assert len(left) == 3  # postgres, shop and what it replaced
@@ -270,7 +270,7 @@ def test_kill_during_the_switch_leaves_the_old_database_open(
         await session.close()
 
     in_loop(kill())
-    assert rows(shop) == 500
+    assert count_rows(shop) == 500
 
 
 def test_failed_switch_changes_nothing(store: LocalDirectory, shop: Postgres, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -279,9 +279,9 @@ def test_failed_switch_changes_nothing(store: LocalDirectory, shop: Postgres, mo
     before = shop.state()
     try:
         with pytest.raises(Unavailable, match="prepared transaction"):
-            do_restore(store, shop, mode="in-place", amcheck=False)
+            restore_backup(store, shop, mode="in-place", amcheck=False)
         assert shop.state() == before
-        assert rows(shop) == 500
+        assert count_rows(shop) == 500
     finally:
         shop.sql("ROLLBACK PREPARED 'held'", database="shop")
 
@@ -295,8 +295,8 @@ def test_session_lost_during_the_switch_changes_nothing(
 
     monkeypatch.setattr(places, "_rename", lost)
     with pytest.raises(Unavailable, match="failed during the restore"):
-        do_restore(store, shop, mode="in-place", amcheck=False)
-    assert rows(shop) == 500
+        restore_backup(store, shop, mode="in-place", amcheck=False)
+    assert count_rows(shop) == 500
 
 
 def test_concurrent_restore_of_the_same_server_is_refused(
@@ -324,7 +324,7 @@ def test_concurrent_restore_of_the_same_server_is_refused(
 
 def test_unknown_database_and_unprivileged_role_are_refused(store: LocalDirectory, shop: Postgres) -> None:
     with pytest.raises(Refused) as error:
-        do_restore(store, replace(shop), backup="latest", databases=("nope",))
+        restore_backup(store, replace(shop), backup="latest", databases=("nope",))
     assert error.value.reason == "BadSpec"
     request = RestoreRequest(
         store=store,

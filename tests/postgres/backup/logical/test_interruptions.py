@@ -33,7 +33,17 @@ from matriarch.repository import catalog, manifest_reader
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, job_environment, keys_in, local, make_backup, s3, s3_spec
+from tests.postgres.backup.bed import (
+    CLUSTER,
+    KEY,
+    Postgres,
+    job_environment,
+    keys_in,
+    local,
+    make_backup,
+    s3_spec,
+    s3_store,
+)
 
 NAME = "backup-2024-01-15T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc"
 
@@ -275,7 +285,7 @@ def test_job_with_a_hanging_store_reports_cancellation_before_it_is_killed(
     tmp_path: Path, source: Postgres, small: str, s3server: S3Server
 ) -> None:
     short_shutdown = ("-c", "from matriarch.jobs import main; main.SHUTDOWN_TIMEOUT = 2; main.main()")
-    with faultproxy.before(s3server) as proxy:
+    with faultproxy.in_front_of(s3server) as proxy:
         proxy.inject(
             1,
             faultproxy.Fault.STALLED,
@@ -314,7 +324,7 @@ def test_store_outage_fails_the_backup(
     monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 2.0)
     with s3_server.temporary(tmp_path / "s3") as server:
         server.make_bucket("backups")
-        store = s3(server, "backups", tmp_path / "c")
+        store = s3_store(server, "backups", tmp_path / "c")
 
         async def dying(*args: Any, **more: Any) -> Any:
             server.stop()

@@ -11,7 +11,7 @@ import pytest
 from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.repository.manifest_body import LargeObjects
-from tests.postgres.backup.bed import Postgres, do_restore, in_loop, local, make_backup
+from tests.postgres.backup.bed import Postgres, in_loop, local, make_backup, restore_backup
 
 PIECE = 4096
 CONTENT_DIFFERS = [Difference("large objects", "their content differs from the backup")]
@@ -64,7 +64,7 @@ def test_large_objects_are_hashed_in_pieces_and_verified_by_a_restore(
     assert (recorded.count, recorded.piece) == (4, PIECE)
     # Another version may have other limits. The comparison uses those recorded in the backup.
     monkeypatch.undo()
-    assert do_restore(store, target, amcheck=False).databases == (films,)
+    assert restore_backup(store, target, amcheck=False).databases == (films,)
     assert differences(target, films, recorded) == []
     for change, undo in (
         ("SELECT lo_put(4, 30001, 'N')", "SELECT lo_put(4, 30001, 'n')"),

@@ -18,7 +18,7 @@ from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.sql import server as server_module
-from tests.postgres.backup.bed import ODD, Postgres, do_restore, in_loop, keys_in, local, make_backup
+from tests.postgres.backup.bed import ODD, Postgres, in_loop, keys_in, local, make_backup, restore_backup
 from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
@@ -78,7 +78,7 @@ def test_the_text_is_what_pg_dump_would_have_written(
 def test_restored_server_matches_the_source(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
     store = local(tmp_path / "store")
     opened = make_backup(store, source)
-    result = do_restore(store, target)
+    result = restore_backup(store, target)
     assert (result.tables, result.rows) == (opened.body.tables, opened.body.rows)
     assert {d.name for d in opened.details.databases} == {"app", ODD, big}
     assert all(d.restricted for d in opened.details.databases)
@@ -110,7 +110,7 @@ def test_interleaved_tables_are_restored_completely(
     assert len(set(heads)) == 2
     store = local(tmp_path / "store")
     make_backup(store, source, task={"databases": (big,)})
-    assert do_restore(store, target).rows == 20002
+    assert restore_backup(store, target).rows == 20002
     assert target.dump(big) == source.dump(big)
 
 
@@ -150,7 +150,7 @@ def test_copy_header_in_a_function_body_does_not_distort_row_counts(
     store = local(tmp_path / "store")
     opened = make_backup(store, source, task={"databases": (big,)})
     assert {t.name: t.rows for t in opened.details.databases[0].tables} == {"a": 20000, "b": 2}
-    assert do_restore(store, target).rows == 20002
+    assert restore_backup(store, target).rows == 20002
 
 
 def test_partitions_loaded_through_their_root_are_left_to_pg_dump(
@@ -169,7 +169,7 @@ def test_partitions_loaded_through_their_root_are_left_to_pg_dump(
     assert set(written_dumps[0].sums) == {("public", "a"), ("public", "b")}
     for number in range(4):  # each with other OIDs
         target.sql("CREATE TYPE waste AS ENUM ()", *number * ["SELECT lo_create(0)"], "DROP TYPE waste")
-        assert do_restore(store, target, restore_id=str(number), mode="in-place").rows == 20402
+        assert restore_backup(store, target, restore_id=str(number), mode="in-place").rows == 20402
     assert target.sql("SELECT k::text, count(*), sum(n) FROM h GROUP BY 1 ORDER BY 1", database=big) == source.sql(
         "SELECT k::text, count(*), sum(n) FROM h GROUP BY 1 ORDER BY 1", database=big
     )
@@ -189,7 +189,7 @@ def test_a_check_that_reads_another_table_gets_pg_dumps_order(
     monkeypatch.setattr(large_tables, "LEAST", 1 << 20)  # z is not big
     make_backup(store, source, task={"databases": (big,)})
     assert written_dumps[0].sums == {}
-    assert do_restore(store, target).rows == 20003
+    assert restore_backup(store, target).rows == 20003
 
 
 def test_lock_on_a_temporary_table_does_not_block_the_backup(

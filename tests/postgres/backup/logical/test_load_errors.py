@@ -6,7 +6,7 @@ import pytest
 
 from matriarch.common.errors import Corrupt
 from tests.insights.health.cli import matriarch
-from tests.postgres.backup.bed import do_restore, make_backup
+from tests.postgres.backup.bed import make_backup, restore_backup
 
 FUNCTION = "CREATE OR REPLACE FUNCTION f(text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN {}; END$$"
 
@@ -29,7 +29,7 @@ def test_an_error_quotes_no_value(target, store, form, use, body):
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE shop")
     with pytest.raises(Corrupt) as error:
-        do_restore(store, target)
+        restore_backup(store, target)
     assert error.value.reason == "RestoreFailed"
     assert "swordfish" not in str(error.value)
 

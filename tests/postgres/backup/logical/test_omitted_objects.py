@@ -13,7 +13,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.sql.server import Session
-from tests.postgres.backup.bed import Postgres, do_restore, in_loop, load_by_hand, local, make_backup
+from tests.postgres.backup.bed import Postgres, in_loop, load_by_hand, local, make_backup, restore_backup
 
 
 def differences(opened: OpenedManifest, server: Postgres) -> list[str]:
@@ -56,7 +56,7 @@ def test_materialized_views_of_foreign_tables_come_back_without_rows(
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     far.unlink()
-    do_restore(store, target, amcheck=False)
+    restore_backup(store, target, amcheck=False)
     query = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname COLLATE \"C\""
     without = [("of Far", False), ("of_near", True), ("of_parts", False), ("of_view", False)]
     assert target.sql(query, database="app") == without
@@ -83,7 +83,7 @@ def test_failed_materialized_view_refresh_does_not_fail_the_restore(
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     tracker = ProgressTracker()
-    do_restore(store, target, amcheck=False, tracker=tracker)
+    restore_backup(store, target, amcheck=False, tracker=tracker)
     query = "SELECT relname, relispopulated FROM pg_class WHERE relkind = 'm' ORDER BY relname"
     assert target.sql(query, database="app") == [("by $1;", False), ("of_view", False), ("well", True)]
     assert target.sql("SELECT i FROM well ORDER BY i", database="app") == [(0,), (1,)]
@@ -110,7 +110,7 @@ def test_columns_with_dangling_oids_are_not_compared(target: Postgres, tmp_path:
     store = local(tmp_path / "store")
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
-    do_restore(store, target, amcheck=False)
+    restore_backup(store, target, amcheck=False)
     names = "SELECT count(*) > 0 FROM logged WHERE what::text !~ '^[0-9]+$'"
     assert target.sql(names, database="app") == [(True,)], "no OID was reused, so the test proves nothing"
     assert {t.name: t.columns for t in opened.details.databases[0].tables} == {
@@ -141,7 +141,7 @@ def test_xml_that_changes_on_every_round_trip_is_not_compared(target: Postgres, 
     store = local(tmp_path / "store")
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
-    do_restore(store, target, amcheck=False)
+    restore_backup(store, target, amcheck=False)
     (warning,) = [w for w in opened.body.warnings if "xml" in w]
     assert "public.logged.p, public.logged.them, public.logged.x" in warning
     target.sql("UPDATE logged SET well = '<b/>' WHERE i = 1", database="app")
@@ -159,7 +159,7 @@ def test_security_label_without_its_provider_is_skipped_with_a_warning(target: P
     make_backup(store, target, servers=[target.server()])
     target.sql("DROP DATABASE app", "DROP ROLE skynet")
     tracker = ProgressTracker()
-    do_restore(store, target, amcheck=False, tracker=tracker)
+    restore_backup(store, target, amcheck=False, tracker=tracker)
     assert target.sql("SELECT rolcanlogin FROM pg_roles WHERE rolname = 'skynet'") == [(True,)]
     label = """SECURITY LABEL FOR "anon" ON ROLE "skynet" IS 'MASKED'"""
     assert tracker.warnings == [f'passed over: {label} (security label provider "anon" is not loaded)']
@@ -192,7 +192,7 @@ def test_a_role_created_during_the_backup_is_restored_without_login(
     assert "without login: Käthe. " in warning
     query = """SELECT pg_get_userbyid(datdba)::text, has_table_privilege('Käthe', 'public.t', 'SELECT'), rolcanlogin
               FROM pg_database, pg_roles WHERE datname = 'app' AND rolname = 'Käthe'"""
-    by_command = partial(do_restore, store, target, keys=(), amcheck=False)
+    by_command = partial(restore_backup, store, target, keys=(), amcheck=False)
     for load in (by_command, partial(load_by_hand, store, opened, target)):
         target.sql("DROP DATABASE app", 'DROP ROLE "Käthe"')
         load()
@@ -218,7 +218,7 @@ def test_superuser_only_objects_are_restored_with_a_superuser_as_owner(
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     tracker = ProgressTracker()
-    do_restore(store, target, amcheck=False, tracker=tracker)
+    restore_backup(store, target, amcheck=False, tracker=tracker)
     query = """SELECT evtowner::regrole::text, fdwowner::regrole::text, obj_description(t.oid, 'pg_event_trigger')
               FROM pg_event_trigger t, pg_foreign_data_wrapper"""
     assert target.sql(query, database="app") == [("postgres", "postgres", "it's here")]
@@ -252,7 +252,7 @@ def test_restore_error_does_not_quote_the_failing_row(target: Postgres, tmp_path
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     with pytest.raises(Corrupt, match='new row for relation "patients" violates check constraint') as error:
-        do_restore(store, target, amcheck=False)
+        restore_backup(store, target, amcheck=False)
     assert "Mustermann" not in str(error.value)
     assert "Mustermann" not in (target.folder / "log").read_text()
 

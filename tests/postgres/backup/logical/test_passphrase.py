@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
+from tests.postgres.archive.archivebed import Archiver, archived_wal_files, configure_archiving, wait_until
 from tests.postgres.backup.bed import Postgres
-from tests.postgres.backup.commands import decrypt
+from tests.postgres.backup.commands import run_decryptor
 from tests.postgres.backup.logical.passphrase_command import matriarch
-from tests.postgres.backup.physbed import started
+from tests.postgres.backup.physbed import start_restored_server
 
 OLD = "passphrase:your-key"
 NEW = "passphrase:purple kettle café orbit seven"
@@ -33,7 +33,7 @@ def test_backups_archive_rotation_and_bundle(
         short_folder / "phrase-a", StoreSpec(local=LocalStore(path=str(store))), server.folder / "data"
     )
     (archiver.folder / "keys" / "k").write_text(OLD + "\n")
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     archiver.start()
     server.start()
     try:
@@ -42,7 +42,7 @@ def test_backups_archive_rotation_and_bundle(
         matriarch(OLD, *backup, "--method", "physical", "--pgdata", server.folder / "data")
         server.sql("INSERT INTO t VALUES (101)", "SELECT pg_switch_wal()", database="app")
         last = server.sql("SELECT pg_walfile_name(pg_current_wal_lsn() - 16777216)")[0][0]
-        wait(lambda: last in done(server), f"{last} is archived")
+        wait_until(lambda: last in archived_wal_files(server), f"{last} is archived")
     finally:
         server.stop(signal.SIGQUIT)
         archiver.stop()
@@ -53,7 +53,7 @@ def test_backups_archive_rotation_and_bundle(
 
     key = tmp_path / "key"
     key.write_bytes(f"{NEW}\r\n".encode("utf-16"))
-    decrypt("verify", key, store, fails=True)
+    run_decryptor("verify", key, store, fails=True)
     matriarch(OLD, "keys", "rotate", "--store", store, "--new-key", key)
     matriarch(NEW, "verify", "--store", store)
     matriarch(NEW, "restore", "--store", store, "--to", target.url())
@@ -62,9 +62,9 @@ def test_backups_archive_rotation_and_bundle(
     monkeypatch.setenv("MATRIARCH_PASSPHRASE", "for the bundle only")
     matriarch(NEW, "keys", "bundle", tmp_path / "bundle", "--store", store)
     assert json.loads((tmp_path / "bundle").read_text())["key"]["id"] == "passphrase"
-    decrypt("wal", tmp_path / "bundle", store, short_folder / "phrase-w")
-    decrypt("backup", key, store, short_folder / "phrase-c" / "data", "--wal", short_folder / "phrase-w")
-    copy = started(short_folder / "phrase-c")
+    run_decryptor("wal", tmp_path / "bundle", store, short_folder / "phrase-w")
+    run_decryptor("backup", key, store, short_folder / "phrase-c" / "data", "--wal", short_folder / "phrase-w")
+    copy = start_restored_server(short_folder / "phrase-c")
     try:
         assert copy.sql("SELECT count(*) FROM t", database="app") == [(101,)]
     finally:
@@ -81,4 +81,4 @@ def test_21_characters_restore_with_and_without_a_newline(source: Postgres, tmp_
     for key in (line, line + "\n"):
         (tmp_path / "key").write_text(key)
         matriarch(key, "verify", "--store", store)
-        assert decrypt("list", tmp_path / "key", store).count("authentic") == 2
+        assert run_decryptor("list", tmp_path / "key", store).count("authentic") == 2

@@ -14,7 +14,7 @@ from matriarch.common.errors import Refused
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, in_loop
 from tests.postgres.backup.commands import matriarch
-from tests.postgres.pgbox import Authority
+from tests.postgres.pgbox import CertificateAuthority
 
 POOL = "schema=shop&connection_limit=5&pool_timeout=2&connect_timeout=15&socket_timeout=5&pgbouncer=true"
 
@@ -24,13 +24,13 @@ def secure(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     """A server that accepts TCP connections only with TLS and a client certificate."""
     server = Postgres(short_folder / "prisma").create()
     folder = server.folder
-    ca = Authority()
+    ca = CertificateAuthority()
     try:
         server.sql("CREATE DATABASE app")
         server.sql("CREATE SCHEMA shop", "CREATE TABLE shop.t AS SELECT generate_series(1, 100) i", database="app")
         server.stop()
         ca.issue("postgres", folder)
-        Authority().issue("other", folder / "other")
+        CertificateAuthority().issue("other", folder / "other")
         key = load_pem_private_key((folder / "tls.key").read_bytes(), None)
         certificate = x509.load_pem_x509_certificate((folder / "tls.crt").read_bytes())
         identity = pkcs12.serialize_key_and_certificates(b"me", key, certificate, None, BestAvailableEncryption(b"pw"))

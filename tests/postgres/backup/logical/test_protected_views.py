@@ -10,7 +10,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, ROLES, Postgres, do_restore, in_loop, make_backup
+from tests.postgres.backup.bed import KEY, ROLES, Postgres, in_loop, make_backup, restore_backup
 
 ODD = '"one\n\'ténant"'
 SCHEMA = (
@@ -44,7 +44,7 @@ def test_each_view_keeps_its_rows(server: Postgres, store: LocalDirectory, form:
     before = contents(server)
     tracker = ProgressTracker()
     make_backup(store, server, task={"form": form})
-    do_restore(store, server, mode="in-place", tracker=tracker)
+    restore_backup(store, server, mode="in-place", tracker=tracker)
     assert (contents(server), tracker.warnings) == (before, [])
     refresh = ("SET app.tenant = 0", "REFRESH MATERIALIZED VIEW CONCURRENTLY totals", "TABLE totals")
     assert server.sql(*refresh, database="app", user="app") == [(0, 5)]

@@ -10,7 +10,7 @@ from matriarch.jobs.spec import RestoreTask
 from matriarch.sql.server import Server
 from tests.migrations.wide_database import create_tenant
 from tests.postgres.backup.bed import KEY, in_loop, make_backup
-from tests.postgres.backup.traffic import counting
+from tests.postgres.backup.traffic import count_traffic
 
 EMPTY_DATABASE = ("DROP DATABASE IF EXISTS wide WITH (FORCE)", "CREATE DATABASE wide OWNER app")
 
@@ -25,11 +25,11 @@ def test_restore_of_100_tables_needs_about_as_few_round_trips_as_pg_restore(targ
     archive = subprocess.check_output(["pg_dump", "--format=custom", target.url("wide")])
 
     target.sql(*EMPTY_DATABASE)
-    with counting(target.folder) as theirs:
+    with count_traffic(target.folder) as theirs:
         subprocess.run(["pg_restore", "--dbname", theirs.url("wide", user)], input=archive, check=True)
     if mode == "new":
         target.sql(*EMPTY_DATABASE)
-    with counting(target.folder) as ours:
+    with count_traffic(target.folder) as ours:
         task = RestoreTask(backup="latest", mode=mode, restore_id="r")
         server = Server.from_url(ours.url("postgres", user))
         result = in_loop(restore(RestoreRequest(store=store, servers=[server], keys=(KEY,), task=task)))

@@ -12,12 +12,12 @@ from matriarch.common.errors import Corrupt
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Session
-from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup
+from tests.postgres.backup.bed import Postgres, local, make_backup, restore_backup
 
 
 def test_roles_that_exist_keep_their_passwords(store: LocalDirectory, shop: Postgres) -> None:
     before = shop.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'keeper'")
-    do_restore(store, shop, mode="in-place", amcheck=False)
+    restore_backup(store, shop, mode="in-place", amcheck=False)
     assert shop.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'keeper'") == before
 
 
@@ -26,7 +26,7 @@ def test_memberships_that_were_revoked_do_not_come_back(store: LocalDirectory, t
     target.sql(*roles, "CREATE DATABASE shop")
     make_backup(store, target, servers=[target.server()])
     target.sql('REVOKE "a b" FROM "still here"', "DROP ROLE gone")
-    do_restore(store, target, mode="in-place", amcheck=False)
+    restore_backup(store, target, mode="in-place", amcheck=False)
     members = "SELECT rolname FROM pg_auth_members JOIN pg_roles r ON r.oid = member WHERE rolname !~ '^pg_'"
     assert target.sql(members) == [("gone",)]
 
@@ -40,10 +40,10 @@ def test_settings_of_all_roles_are_restored_only_into_a_new_cluster(store: Local
         make_backup(store, target, servers=[target.server()])
         before = target.sql(query)
         target.sql("ALTER ROLE ALL RESET ALL")
-        do_restore(store, target, mode="in-place", amcheck=False)
+        restore_backup(store, target, mode="in-place", amcheck=False)
         assert target.sql(query) == []
         target.sql("DROP DATABASE shop")
-        do_restore(store, target, amcheck=False, restore_id="new")
+        restore_backup(store, target, amcheck=False, restore_id="new")
         assert target.sql(query) == before
     finally:
         target.sql("ALTER ROLE ALL RESET ALL")
@@ -69,10 +69,10 @@ def test_parameter_grants_are_restored_only_for_new_roles_or_into_a_new_cluster(
         make_backup(store, target, servers=[target.server()])
         target.sql(revoke, 'DROP OWNED BY "still here"', 'DROP OWNED BY "a b"', 'DROP ROLE "a b"')
         assert target.sql(query) == []
-        do_restore(store, target, mode="in-place", amcheck=False)
+        restore_backup(store, target, mode="in-place", amcheck=False)
         assert target.sql(query) == [row for row in before if row[1] == '"a b"']
         target.sql("DROP DATABASE shop", 'DROP OWNED BY "a b"', 'DROP ROLE "a b"')
-        do_restore(store, target, amcheck=False, restore_id="new")
+        restore_backup(store, target, amcheck=False, restore_id="new")
         assert target.sql(query) == before
     finally:
         target.sql(revoke, "ALTER ROLE ALL RESET ALL")
@@ -94,7 +94,7 @@ def test_grant_on_an_unknown_parameter_is_skipped(store: LocalDirectory, target:
         target.sql("DROP DATABASE shop", "DROP OWNED BY keeper", "DROP ROLE keeper")
         target.sql("REVOKE ALL ON PARAMETER gone_since FROM PUBLIC")
         tracker = ProgressTracker()
-        do_restore(store, target, amcheck=False, tracker=tracker)
+        restore_backup(store, target, amcheck=False, tracker=tracker)
         assert target.sql(query) == [("log_statement", "keeper")]
         assert [warning.split(" (")[0] for warning in tracker.warnings] == [
             'passed over: GRANT ALTER SYSTEM ON PARAMETER "gone_since" TO "keeper"',
@@ -113,7 +113,7 @@ def test_passwords_are_not_logged(store: LocalDirectory, target: Postgres, tmp_p
     log = target.folder / "log"
     before = log.stat().st_size
     try:
-        do_restore(own_store, target, amcheck=False)
+        restore_backup(own_store, target, amcheck=False)
     finally:
         target.sql("ALTER SYSTEM RESET log_statement")
         target.sql("SELECT pg_reload_conf()")
@@ -139,12 +139,12 @@ def test_a_new_clusters_owner_gets_all_but_the_password(store: LocalDirectory, t
     target.sql(*bootstrap, "CREATE DATABASE other")
     target.sql("CREATE TABLE t (i int)", database="other")
     before = target.sql(query)
-    do_restore(store, target, amcheck=False)
+    restore_backup(store, target, amcheck=False)
     assert target.sql(query) == before
 
     target.sql("DROP DATABASE other", *bootstrap, "ALTER ROLE app PASSWORD 'new'")
     password = target.sql(query)[0][-1]
-    do_restore(store, target, amcheck=False, restore_id="new")
+    restore_backup(store, target, amcheck=False, restore_id="new")
     settings = ["search_path=shop, public"]
     assert target.sql(query) == [(True, 7, True, None, settings, "owns it", password)]
 
@@ -163,5 +163,5 @@ def test_failed_restore_drops_only_the_roles_that_it_created(
 
     monkeypatch.setattr(restore, "compare_database", create_role_and_fail)
     with pytest.raises(Corrupt, match="table t"):
-        do_restore(store, shop)
+        restore_backup(store, shop)
     assert shop.sql("SELECT rolname FROM pg_roles WHERE rolname IN ('keeper', 'stranger')") == [("stranger",)]

@@ -10,7 +10,7 @@ from matriarch.backup.postgresql.load import restore
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.errors import Corrupt
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import Postgres, do_restore, local, make_backup, rows
+from tests.postgres.backup.bed import Postgres, count_rows, local, make_backup, restore_backup
 
 
 def test_subscription_workers_do_not_block_the_switch(store: LocalDirectory, shop: Postgres) -> None:
@@ -22,15 +22,15 @@ def test_subscription_workers_do_not_block_the_switch(store: LocalDirectory, sho
         database="shop",
     )
     try:
-        done = do_restore(store, shop, mode="in-place", amcheck=False)
-        assert rows(shop) == 1000
+        done = restore_backup(store, shop, mode="in-place", amcheck=False)
+        assert count_rows(shop) == 1000
         (kept,) = done.kept  # only this database refers to the slot, which the backup does not know
         assert (done.subscriptions, done.left) == ("", f"{kept}.s")
-        again = do_restore(store, shop, mode="in-place", amcheck=False)
+        again = restore_backup(store, shop, mode="in-place", amcheck=False)
         assert (again.kept, again.left) == (done.kept, done.left)
         assert shop.sql(SUBSCRIPTIONS) == [(kept, False, "s")]
         shop.sql("ALTER SUBSCRIPTION s SET (slot_name = NONE)", "DROP SUBSCRIPTION s", database=kept)
-        assert do_restore(store, shop, mode="in-place", amcheck=False).kept == ()
+        assert restore_backup(store, shop, mode="in-place", amcheck=False).kept == ()
     finally:
         shop.sql("ALTER SYSTEM RESET wal_retrieve_retry_interval", "SELECT pg_reload_conf()")
 
@@ -57,7 +57,7 @@ def test_copy_restored_over_other_data_does_not_use_the_slot_of_its_source(
         source.sql("DROP DATABASE news WITH (FORCE)")
     target.sql("CREATE DATABASE news")
     target.sql(CREATE_SUBSCRIPTION.replace("s'", "staging'"), database="news")
-    done = do_restore(store, target, mode="in-place", amcheck=False)
+    done = restore_backup(store, target, mode="in-place", amcheck=False)
     (kept,) = done.kept
     assert target.sql(SUBSCRIPTIONS) == [("news", False, None), (kept, False, "staging")]
     assert (done.subscriptions, done.own, done.left) == ("news.s", False, f"{kept}.s")
@@ -68,12 +68,12 @@ def test_copy_restored_over_other_data_does_not_use_the_slot_of_its_source(
 def test_only_one_subscription_keeps_the_slot_of_the_publisher(store: LocalDirectory, shop: Postgres) -> None:
     shop.sql(CREATE_SUBSCRIPTION, "ALTER SUBSCRIPTION s ENABLE", database="shop")
     make_backup(store, shop, servers=[shop.server()])
-    done = do_restore(store, shop, mode="in-place", amcheck=False, keep_old=True)
+    done = restore_backup(store, shop, mode="in-place", amcheck=False, keep_old=True)
     assert done.subscriptions == "shop.s"
     assert shop.sql(SUBSCRIPTIONS) == [("shop", False, "s"), (*done.kept, False, None)]
     shop.sql("ALTER SUBSCRIPTION s SET (slot_name = NONE)", "DROP SUBSCRIPTION s", database="shop")
     shop.sql("DROP DATABASE shop WITH (FORCE)")
-    done = do_restore(store, shop, amcheck=False, restore_id="again")
+    done = restore_backup(store, shop, amcheck=False, restore_id="again")
     assert done.subscriptions == "shop.s"
     assert shop.sql(SUBSCRIPTIONS)[0] == ("shop", False, None)
     for name in ("shop", *(row[0] for row in shop.sql(SUBSCRIPTIONS) if row[0] != "shop")):
@@ -93,5 +93,5 @@ def test_a_restore_that_fails_leaves_no_database_that_subscribes(
 
     monkeypatch.setattr(restore, "compare_database", differs)
     with pytest.raises(Corrupt):
-        do_restore(store, shop, mode="in-place", amcheck=False)
+        restore_backup(store, shop, mode="in-place", amcheck=False)
     assert shop.state() == before

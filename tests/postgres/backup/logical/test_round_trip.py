@@ -16,9 +16,19 @@ from matriarch.backup.postgresql.logical.sql_statements import Statements
 from matriarch.repository import expire
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
-from tests.postgres.backup.azurebed import azure
-from tests.postgres.backup.bed import KEY, ODD, Postgres, do_restore, keys_in, load_by_hand, local, make_backup, s3
-from tests.postgres.backup.gcsbed import gcs
+from tests.postgres.backup.azurebed import azure_store
+from tests.postgres.backup.bed import (
+    KEY,
+    ODD,
+    Postgres,
+    keys_in,
+    load_by_hand,
+    local,
+    make_backup,
+    restore_backup,
+    s3_store,
+)
+from tests.postgres.backup.gcsbed import gcs_store
 
 
 @pytest.fixture(params=["s3", "gcs", "azure", "local"])
@@ -26,11 +36,11 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "local":
         return local(tmp_path / "store")
     if request.param == "azure":
-        return azure(request.getfixturevalue("azure_server"), tmp_path / "credentials", tmp_path.name)
+        return azure_store(request.getfixturevalue("azure_server"), tmp_path / "credentials", tmp_path.name)
     if request.param == "gcs":
-        return gcs(request.getfixturevalue("gcsserver"), "backups", tmp_path.name)
+        return gcs_store(request.getfixturevalue("gcsserver"), "backups", tmp_path.name)
     s3server: S3Server = request.getfixturevalue("s3server")
-    return s3(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    return s3_store(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
 
 
 @pytest.mark.core
@@ -40,7 +50,7 @@ def test_restored_server_matches_the_source(store: Store, source: Postgres, targ
     assert keys_in(store, "logical") == [opened.body.object.path]
     assert keys_in(store, "running") == []
 
-    result = do_restore(store, target)
+    result = restore_backup(store, target)
 
     assert set(result.databases) == {"app", ODD}
     assert (result.tables, result.rows) == (opened.body.tables, opened.body.rows)
@@ -69,7 +79,7 @@ def test_restore_works_on_a_server_without_the_role_postgres(
         other.sql("ALTER ROLE postgres RENAME TO initial", user="dev")
         as_dev = other.server("dev")
         monkeypatch.setattr(other, "server", lambda: as_dev)
-        do_restore(store, other, amcheck=False)
+        restore_backup(store, other, amcheck=False)
         query = "SELECT evtowner::regrole::text, rolcanlogin FROM pg_event_trigger JOIN pg_roles r ON r.oid = evtowner"
         assert other.sql(query, database="app", user="dev") == [("postgres", False)]
     finally:
@@ -173,4 +183,4 @@ def test_file_name_reflects_compression_and_encryption(
     endings = ".sql" + (".gz" if compression else "") + (".enc" if encryption else "")
     assert opened.body.file == opened.body.name + endings
     assert bool([w for w in opened.body.warnings if "not encrypted" in w]) == (not encryption)
-    assert do_restore(store, target, keys=(key,) if key else ()).rows == opened.body.rows
+    assert restore_backup(store, target, keys=(key,) if key else ()).rows == opened.body.rows

@@ -22,7 +22,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import manifest_reader
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, Postgres, do_restore, in_loop, local, make_backup
+from tests.postgres.backup.bed import KEY, Postgres, in_loop, local, make_backup, restore_backup
 
 pytestmark = pytest.mark.usefixtures("all_tables_large")
 
@@ -62,7 +62,7 @@ def test_a_standby_is_preferred(pair: tuple[Postgres, Postgres], tmp_path: Path,
     assert (opened.body.origin.source, database.source) == ("standby", "standby")
     assert database.unlogged_skipped == ("public.u",)
     assert any("unlogged" in w for w in opened.body.warnings)
-    assert do_restore(store, target).rows == 5000
+    assert restore_backup(store, target).rows == 5000
 
     standby.stop()
     opened = make_backup(store, primary, servers=[standby.server(), primary.server()], prefer="standby")
@@ -102,7 +102,7 @@ def test_recovery_conflict_on_the_standby_falls_back_to_the_primary(
     opened = make_backup(store, primary, servers=[standby.server(), primary.server()], prefer="standby")
     assert roles[0] == "standby"
     assert opened.body.origin.source == "primary"
-    assert do_restore(store, target).rows == 4001
+    assert restore_backup(store, target).rows == 4001
 
 
 def test_database_dropped_during_the_backup_is_skipped(
@@ -194,7 +194,7 @@ def test_backup_under_load_is_consistent(source: Postgres, target: Postgres, tmp
         store = local(tmp_path / "store")
         for number in range(3):
             make_backup(store, source, task={"databases": ("busy",)})
-            do_restore(store, target, restore_id=str(number), mode="in-place", amcheck=False)
+            restore_backup(store, target, restore_id=str(number), mode="in-place", amcheck=False)
             assert target.sql("SELECT sum(money), count(*) FROM account", database="busy") == [(100_000, 1000)]
     finally:
         end.set()

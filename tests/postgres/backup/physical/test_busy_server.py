@@ -17,7 +17,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from tests.postgres.backup.bed import Postgres, keys_in
-from tests.postgres.backup.physbed import amcheck, physical_backup, physical_restore, started
+from tests.postgres.backup.physbed import amcheck, physical_backup, physical_restore, start_restored_server
 
 LIMIT_SEGMENTS = 4
 SEGMENTS = 5 * LIMIT_SEGMENTS + 1
@@ -83,7 +83,7 @@ def throttled_during(action: Callable[[], object]) -> ProgressTracker:
 def restored(store, primary: Postgres, cleanup: ExitStack) -> Postgres:
     folder = primary.folder.parent / "restored"
     physical_restore(store, folder / "data")
-    server = started(folder)
+    server = start_restored_server(folder)
     cleanup.callback(server.stop)
     return server
 

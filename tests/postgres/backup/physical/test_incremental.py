@@ -29,9 +29,15 @@ from matriarch.repository.inventory import inspect_backups
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.base import Store
-from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local, s3
-from tests.postgres.backup.incrbed import Workload, assert_checksums_valid, content, incremental, summarizing
-from tests.postgres.backup.physbed import amcheck, load, physical_restore, started
+from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local, s3_store
+from tests.postgres.backup.incrbed import (
+    Workload,
+    assert_checksums_valid,
+    incremental_backup,
+    logged_content,
+    set_summarize_wal,
+)
+from tests.postgres.backup.physbed import amcheck, background_writes, physical_restore, start_restored_server
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +46,7 @@ def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     server = Postgres(short_folder / "incr")
     try:
         server.create()
-        summarizing(server)
+        set_summarize_wal(server)
         server.sql("CHECKPOINT")
         yield server
     finally:
@@ -64,20 +70,20 @@ def test_random_workload_is_restored_from_its_chain(server: Postgres, folder: Pa
     store = local(tmp_path / "store")
     work = Workload(server, seed)
     work.steps(25)
-    full, _ = incremental(store, server)
+    full, _ = incremental_backup(store, server)
     snapshots = []
     for number in range(1, 4):
         work.steps(12)
-        opened, info = incremental(store, server)
+        opened, info = incremental_backup(store, server)
         assert (info.type, info.because, info.increments) == ("incremental", None, number)
         assert pack_bytes(opened) < pack_bytes(full)
-        snapshots.append((opened, content(server)))
+        snapshots.append((opened, logged_content(server)))
     for number, (opened, expected) in enumerate(snapshots):
         destination = folder / str(number)
         physical_restore(store, destination / "data", backup=opened.body.id)
-        restored = started(destination)
+        restored = start_restored_server(destination)
         try:
-            assert content(restored) == expected
+            assert logged_content(restored) == expected
             amcheck(restored)
         finally:
             restored.stop()
@@ -92,17 +98,17 @@ def test_random_workload_is_restored_from_its_chain(server: Postgres, folder: Pa
 def test_chain_taken_under_load_restores_from_s3(
     server: Postgres, s3server: S3Server, folder: Path, tmp_path: Path
 ) -> None:
-    store = s3(s3server, "backups", tmp_path / "c", prefix=f"incremental-{tmp_path.name}")
+    store = s3_store(s3server, "backups", tmp_path / "c", prefix=f"incremental-{tmp_path.name}")
     server.sql("CREATE TABLE quiet AS SELECT g AS id, repeat(md5(g::text), 8) FROM generate_series(1, 60000) g")
     try:
-        with load(server) as done:
-            full, info = incremental(store, server)
+        with background_writes(server) as done:
+            full, info = incremental_backup(store, server)
             assert (info.type, info.because) == ("full", "There is no physical backup in the store to build on.")
             while len(done) < 200:
                 time.sleep(0.05)
-            first, _ = incremental(store, server)
+            first, _ = incremental_backup(store, server)
             before = len(done)
-            second, info = incremental(store, server)
+            second, info = incremental_backup(store, server)
         assert (info.parent, info.full, info.increments) == (first.body.id, full.body.id, 2)
         assert second.body.physical is not None
         assert second.body.physical.pages == "passed"
@@ -113,7 +119,7 @@ def test_chain_taken_under_load_restores_from_s3(
         below = unpacking.verify(store, second, ProgressTracker(), StopFlag(), keys=(KEY,))
         assert below == (first.body.name, full.body.name)
         physical_restore(store, folder / "data")
-        restored = started(folder)
+        restored = start_restored_server(folder)
         try:
             ids = [r[0] for r in restored.sql("SELECT id FROM ledger ORDER BY id")]
             assert ids == list(range(1, len(ids) + 1))
@@ -143,7 +149,7 @@ def test_changes_recorded_only_as_limit_blocks_are_restored(server: Postgres, fo
     server.sql("UPDATE held SET t = 'three'", database="three")
     server.sql(f"CREATE TABLE waves AS {wide.format(3)}", "CREATE INDEX ON waves (id)", "VACUUM waves")
     try:
-        incremental(store, server)
+        incremental_backup(store, server)
         path = server.sql("SELECT pg_relation_filepath('held')", database="three")
         server.sql("DROP DATABASE three", "CREATE DATABASE three OID 77777 TEMPLATE two STRATEGY file_copy")
         assert server.sql("SELECT pg_relation_filepath('held')", database="three") == path  # the same file, other rows
@@ -152,14 +158,14 @@ def test_changes_recorded_only_as_limit_blocks_are_restored(server: Postgres, fo
             "INSERT INTO waves SELECT g, 'again' FROM generate_series(5000, 9000) g",
             "DELETE FROM waves WHERE id > 8000",
         )  # fmt: skip
-        _, info = incremental(store, server)
+        _, info = incremental_backup(store, server)
         assert info.type == "incremental"
-        expected = content(server)
+        expected = logged_content(server)
         count = ["SET enable_seqscan = off", "SELECT count(id), sum(id) FROM waves"]
         physical_restore(store, folder / "data")
-        restored = started(folder)
+        restored = start_restored_server(folder)
         try:
-            assert content(restored) == expected
+            assert logged_content(restored) == expected
             assert restored.sql(*count) == server.sql(*count)
             amcheck(restored)
         finally:
@@ -177,7 +183,7 @@ def chain(server: Postgres, tmp_path: Path) -> Iterator[tuple[Store, list[Opened
     backups = []
     for n in range(3):
         server.sql(f"UPDATE c SET t = 'n{n}' WHERE id % 50 = {n}")
-        backups.append(incremental(store, server)[0])
+        backups.append(incremental_backup(store, server)[0])
     yield store, backups
     server.sql("DROP TABLE c")
 
@@ -302,7 +308,7 @@ def test_backup_being_deleted_is_not_used_as_a_parent(
     store, made = chain
     tombstone = catalog.tombstone_key(made[2].manifest)
     store.put(tombstone, made[2].manifest.raw)
-    _, info = incremental(store, server)
+    _, info = incremental_backup(store, server)
     assert info.parent == made[1].body.id  # an older backup without a tombstone
     store.delete(tombstone)
     newest = catalog.read_catalog(store).manifests[0]
@@ -317,7 +323,7 @@ def test_backup_being_deleted_is_not_used_as_a_parent(
     with monkeypatch.context() as patch:
         patch.setattr(engine, "_sealing", engine._sealing)
         patch.setattr(engine.Marker, "__aenter__", with_tombstone(engine.Marker.__aenter__))
-        _, info = incremental(store, server)
+        _, info = incremental_backup(store, server)
     assert (info.type, info.because) == ("full", f"{newest.body.id} is being deleted.")
     store.delete(catalog.tombstone_key(newest))
     newest = catalog.read_catalog(store).manifests[0]
@@ -325,7 +331,7 @@ def test_backup_being_deleted_is_not_used_as_a_parent(
     with monkeypatch.context() as patch:
         patch.setattr(engine, "complete", with_tombstone(engine.complete))
         with pytest.raises(Unavailable):
-            incremental(store, server)
+            incremental_backup(store, server)
     assert len(catalog.read_catalog(store).manifests) == known
 
 
@@ -334,60 +340,60 @@ def test_unusable_parent_falls_back_to_a_full_backup_or_an_older_parent(
 ) -> None:
     store, made = chain
     other = Kek.of(b"o" * 32)
-    _, info = incremental(store, server, key=other)
+    _, info = incremental_backup(store, server, key=other)
     assert info.type == "full"
     assert "no key here opens it" in (info.because or "")
-    _, info = incremental(store, server, key=None)
+    _, info = incremental_backup(store, server, key=None)
     assert info.type == "full"
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
-    _, info = incremental(store, server, max_increments=2)
+    _, info = incremental_backup(store, server, max_increments=2)
     assert (info.type, info.parent) == ("full", None)
     assert "which is the most" in (info.because or "")
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
     pack_of(Path(store.address).parent, made[2]).unlink()
-    opened, info = incremental(store, server)
+    opened, info = incremental_backup(store, server)
     assert info.parent == made[1].body.id  # skips the damaged backup
     assert opened.body.physical is not None
 
 
 def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tmp_path: Path) -> None:
     store = local(tmp_path / "store")
-    incremental(store, server)
+    incremental_backup(store, server)
     folder = server.folder / "data" / wal_summaries.FOLDER
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)", "CHECKPOINT", "DROP TABLE more", "CHECKPOINT")
-    opened, info = incremental(store, server)
+    opened, info = incremental_backup(store, server)
     assert info.type == "incremental"
     assert opened.body.physical is not None
     start = opened.body.physical.start_lsn
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)")
-    incremental(store, server)
+    incremental_backup(store, server)
     (first,) = [
         p for s, p in wal_summaries.list_summaries(server.folder / "data").items() if s.start == parse_lsn(start)
     ]
     server.sql("CHECKPOINT", "DROP TABLE more")
-    incremental(store, server)  # now there are summaries on both sides
+    incremental_backup(store, server)  # now there are summaries on both sides
     for newer in catalog.read_catalog(store).manifests[:2]:
         lineage.delete(store, newer)
     content = first.read_bytes()
     first.write_bytes(content[:40] + bytes([content[40] ^ 1]) + content[41:])
-    _, info = incremental(store, server)
+    _, info = incremental_backup(store, server)
     assert info.type == "full"
     assert "damaged" in (info.because or "")
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
     first.unlink()
-    _, info = incremental(store, server)
+    _, info = incremental_backup(store, server)
     assert info.type == "full"
     assert "No WAL summary covers" in (info.because or "")
     server.sql("CHECKPOINT")
-    summarizing(server, on=False)
+    set_summarize_wal(server, on=False)
     try:
         for path in folder.glob("*.summary"):
             path.unlink()
-        _, info = incremental(store, server)
+        _, info = incremental_backup(store, server)
         assert (info.type, info.parent) == ("full", None)
         assert "summarize_wal is off" in (info.because or "")
     finally:
-        summarizing(server)
+        set_summarize_wal(server)
     server.sql("CHECKPOINT")
-    incremental(store, server)
+    incremental_backup(store, server)

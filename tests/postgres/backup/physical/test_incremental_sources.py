@@ -22,8 +22,8 @@ from matriarch.repository.spec import Retention
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, local
 from tests.postgres.backup.commands import matriarch
-from tests.postgres.backup.incrbed import assert_checksums_valid, content, incremental, summarizing
-from tests.postgres.backup.physbed import amcheck, physical_restore, started
+from tests.postgres.backup.incrbed import assert_checksums_valid, incremental_backup, logged_content, set_summarize_wal
+from tests.postgres.backup.physbed import amcheck, physical_restore, start_restored_server
 from tests.postgres.backup.timing import wait_for
 
 
@@ -32,7 +32,7 @@ def primary(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     server = Postgres(short_folder / f"p{time.monotonic_ns() % 10**9}")
     try:
         server.create()
-        summarizing(server)
+        set_summarize_wal(server)
         server.sql("CHECKPOINT", "CREATE TABLE t AS SELECT g AS id, md5(g::text) FROM generate_series(1, 20000) g")
         yield server
     finally:
@@ -42,9 +42,9 @@ def primary(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 def assert_restore_matches(server: Postgres, store: object, folder: Path) -> None:
     """Restore the newest backup, and assert that it has the server's content."""
     physical_restore(store, folder / "data")  # type: ignore[arg-type]  # a store
-    restored = started(folder)
+    restored = start_restored_server(folder)
     try:
-        assert content(restored) == content(server)
+        assert logged_content(restored) == logged_content(server)
         amcheck(restored)
     finally:
         restored.stop()
@@ -57,13 +57,13 @@ def test_chain_continues_across_standbys_and_a_promotion(primary: Postgres, shor
     standby = primary.clone(place / "a")
     late = primary.clone(place / "b")
     try:
-        incremental(store, primary)
+        incremental_backup(store, primary)
         primary.sql("UPDATE t SET md5 = 'one' WHERE id % 100 = 1", "CHECKPOINT")
         wait_for(standby, primary)
-        opened, lineage = incremental(store, standby)
+        opened, lineage = incremental_backup(store, standby)
         assert (opened.body.origin.source, lineage.type, lineage.because) == ("standby", "incremental", None)
         # Nothing was written since: the standby's last checkpoint is the same, and lies before the parent's end.
-        idle, lineage = incremental(store, standby)
+        idle, lineage = incremental_backup(store, standby)
         assert (lineage.type, lineage.increments) == ("incremental", 2)
         assert idle.body.physical is not None
         assert opened.body.physical is not None
@@ -72,19 +72,19 @@ def test_chain_continues_across_standbys_and_a_promotion(primary: Postgres, shor
         late.sql("SELECT pg_wal_replay_pause()")
         primary.sql("UPDATE t SET md5 = 'two' WHERE id % 100 = 2", "CHECKPOINT")
         wait_for(standby, primary)
-        ahead, _ = incremental(store, standby)
-        _, lineage = incremental(store, late)
+        ahead, _ = incremental_backup(store, standby)
+        _, lineage = incremental_backup(store, late)
         assert lineage.parent != ahead.body.id
         expire.delete(store, ["latest"], [KEY], allow_last_good=True)
         # The promoted standby continues the chain. The old primary cannot build on the new timeline.
         standby.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
         standby.sql("UPDATE t SET md5 = 'three' WHERE id % 100 = 3")
         primary.sql("UPDATE t SET md5 = 'lost' WHERE id % 100 = 4")
-        opened, lineage = incremental(store, standby)
+        opened, lineage = incremental_backup(store, standby)
         assert opened.body.physical is not None
         assert (opened.body.physical.timeline, lineage.type, lineage.increments) == (2, "incremental", 4)
         assert_restore_matches(standby, store, place / "r")
-        _, lineage = incremental(store, primary)
+        _, lineage = incremental_backup(store, primary)
         assert lineage.parent != opened.body.id
         assert lineage.type == "incremental"  # its parent is the last backup before the fork
         assert_restore_matches(primary, store, place / "q")
@@ -102,14 +102,14 @@ def test_rolled_back_server_is_backed_up_in_full(primary: Postgres, short_folder
     shutil.copytree(data, snapshot)
     primary.start()
     primary.sql("UPDATE t SET md5 = 'of a time that is gone' WHERE id % 3 = 0", "CHECKPOINT")
-    incremental(store, primary)
+    incremental_backup(store, primary)
     primary.stop()
     shutil.rmtree(data)
     shutil.copytree(snapshot, data)
     primary.start()
     for number in range(6):
         primary.sql(f"UPDATE t SET md5 = 'after {number}' WHERE id % 3 = 1", "CHECKPOINT")
-    _, lineage = incremental(store, primary)
+    _, lineage = incremental_backup(store, primary)
     assert (lineage.type, lineage.parent) == ("full", None)
     assert "no checkpoint at" in str(lineage.because)
     assert_restore_matches(primary, store, short_folder / "back")
@@ -127,23 +127,23 @@ def test_rollback_is_detected_when_another_backup_began_at_the_same_lsn(
     shutil.copytree(data, snapshot)
     primary.start()
     primary.sql("UPDATE t SET md5 = 'of a time that is gone' WHERE id < 100")
-    lost, _ = incremental(store, primary)
+    lost, _ = incremental_backup(store, primary)
     primary.stop()
     shutil.rmtree(data)
     shutil.copytree(snapshot, data)
     primary.start()
     primary.sql("UPDATE t SET md5 = 'after' WHERE id > 19900")
-    other, _ = incremental(local(tmp_path / "other"), primary)
+    other, _ = incremental_backup(local(tmp_path / "other"), primary)
     assert lost.body.physical is not None
     assert other.body.physical is not None
     assert other.body.physical.start_lsn == lost.body.physical.start_lsn
     primary.sql("CREATE TABLE later AS SELECT 1 AS n")
-    _, lineage = incremental(store, primary)
+    _, lineage = incremental_backup(store, primary)
     assert_restore_matches(primary, store, short_folder / f"x{time.monotonic_ns() % 10**9}")
     assert lineage.type == "full"
     assert "was rolled back" in str(lineage.because)
     primary.sql("CREATE TABLE last AS SELECT 1 AS n")
-    _, lineage = incremental(store, primary)
+    _, lineage = incremental_backup(store, primary)
     assert lineage.type == "incremental"
 
 
@@ -152,14 +152,14 @@ def test_changes_at_wal_level_minimal_force_a_full_backup(
 ) -> None:
     """At that level, rows loaded into a table just after its truncation are in neither the WAL nor a summary."""
     store = local(tmp_path / "store")
-    incremental(store, primary)
+    incremental_backup(store, primary)
     usual = {"wal_level": "replica", "max_wal_senders": 10, "summarize_wal": "on"}
     for settings in ({"wal_level": "minimal", "max_wal_senders": 0, "summarize_wal": "off"}, usual):
         primary.sql(*(f"ALTER SYSTEM SET {name} = {value}" for name, value in settings.items()))
         primary.stop()
         primary.start()
         primary.sql("DO $$ BEGIN TRUNCATE t; INSERT INTO t SELECT g, 'x' FROM generate_series(1, 90000) g; END $$")
-    _, lineage = incremental(store, primary)
+    _, lineage = incremental_backup(store, primary)
     assert (lineage.type, lineage.parent) == ("full", None)
     assert_restore_matches(primary, store, short_folder / "minimal")
 
@@ -191,7 +191,7 @@ def test_random_kills_leave_chains_intact(primary: Postgres, short_folder: Path,
         timer.start()
         child.wait()
         timer.cancel()
-    _, lineage = incremental(store, primary, max_increments=20)  # enough even if all killed backups completed
+    _, lineage = incremental_backup(store, primary, max_increments=20)  # enough even if all killed backups completed
     assert lineage.type == "incremental"
     known = catalog.read_catalog(store)
     assert known.broken == ()
@@ -209,9 +209,9 @@ def test_backup_role_can_take_incremental_backups(primary: Postgres, tmp_path: P
     store = local(tmp_path / "store")
     role = Postgres(primary.folder)
     role.server = lambda user="postgres": Server.from_url(primary.url(user="matriarch_backup"))  # type: ignore[method-assign]
-    incremental(store, role)
+    incremental_backup(store, role)
     primary.sql("UPDATE t SET md5 = 'x' WHERE id = 1")
-    _, lineage = incremental(store, role)
+    _, lineage = incremental_backup(store, role)
     assert (lineage.type, lineage.because) == ("incremental", None)
     assert primary.sql(
         "SELECT has_function_privilege('matriarch_backup', 'pg_get_wal_summarizer_state()', 'EXECUTE')"

@@ -20,7 +20,7 @@ from matriarch.postgres.config.preload import GATE_LIBRARY, SYNC_WAIT
 from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import CLUSTER, KEY, local
-from tests.postgres.backup.commands import decrypt, matriarch
+from tests.postgres.backup.commands import matriarch, run_decryptor
 from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION, Box
 
 OTHER_UID = 4321
@@ -78,7 +78,7 @@ async def test_backup_of_a_managed_server_starts_without_the_agent(
 
 def restore_with_decryptor_and_cli(store: Path, folder: Path) -> None:
     (folder / "key").write_bytes(KEY.secret)
-    decrypt("backup", folder / "key", store, folder / "by-reader")
+    run_decryptor("backup", folder / "key", store, folder / "by-reader")
     matriarch("restore", "--store", str(store), "--to-directory", str(folder / "by-command"))
     for data in (folder / "by-reader", folder / "by-command"):
         for number in (1, 2):  # the second start shows that the settings outlast the recovery

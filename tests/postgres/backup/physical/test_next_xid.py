@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from pathlib import Path
 
-from tests.postgres.archive.archivebed import wait
+from tests.postgres.archive.archivebed import wait_until
 from tests.postgres.backup.bed import Postgres, local
 from tests.postgres.backup.physbed import physical_backup
 
@@ -21,8 +21,10 @@ def test_next_xid_follows_a_commit_that_waits_for_a_replica(
         source.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
         waiting = threading.Thread(target=source.sql, args=("INSERT INTO numbers VALUES (1)",))
         waiting.start()
-        wait(lambda: source.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), "the commit waits")
-        wait(lambda: standby.sql("SELECT n FROM numbers"), "the standby has the row")
+        wait_until(
+            lambda: source.sql("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), "the commit waits"
+        )
+        wait_until(lambda: standby.sql("SELECT n FROM numbers"), "the standby has the row")
         found = [physical_backup(store, server).manifest.next_xid for server in (source, standby)]
         source.sql("ALTER SYSTEM RESET synchronous_standby_names", "SELECT pg_reload_conf()")
         waiting.join()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
-from tests.postgres.backup.physbed import started
+from tests.postgres.backup.physbed import start_restored_server
 
 
 def test_cli_backs_up_verifies_and_restores_a_server(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
@@ -40,7 +40,7 @@ def test_cli_backs_up_verifies_and_restores_a_server(source: Postgres, short_fol
     taken = f"{report['bytesTaken']:,} bytes"
     shutil.rmtree(tmp_path / "beside")
     assert taken in matriarch("restore", *reuse_args, str(folder / "data"), stderr=True)
-    server = started(folder)
+    server = start_restored_server(folder)
     try:
         assert server.databases() == source.databases()
     finally:

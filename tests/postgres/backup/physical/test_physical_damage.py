@@ -22,7 +22,7 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import KEY, Postgres, copy_of, do_restore, local, make_backup, root
+from tests.postgres.backup.bed import KEY, Postgres, copy_store, local, make_backup, restore_backup, store_directory
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
@@ -48,12 +48,12 @@ def backup_folder(source: Postgres, tmp_path_factory: pytest.TempPathFactory) ->
 
 @pytest.fixture(params=["local", "s3"])
 def store(request: pytest.FixtureRequest, backup_folder: Path, s3server: S3Server, tmp_path: Path) -> Store:
-    return copy_of(backup_folder, request.param, s3server, tmp_path)
+    return copy_store(backup_folder, request.param, s3server, tmp_path)
 
 
 def packs(store: Store) -> list[Path]:
     """Return the packs of the newest backup, largest first."""
-    folder = root(store) / "physical" / catalog.find(store, "latest").body.id
+    folder = store_directory(store) / "physical" / catalog.find(store, "latest").body.id
     return sorted(folder.glob("*.pack.*"), key=lambda p: -p.stat().st_size)
 
 
@@ -179,7 +179,7 @@ def test_logical_and_physical_backups_are_not_interchangeable(store: Store, tmp_
     kinds = {m.body.kind: m.body.id for m in catalog.read_catalog(store).manifests}
     assert "logical backup" in str(refused(store, tmp_path / "data", "BadSpec", backup=kinds["logical"]))
     with pytest.raises(Refused, match="physical backup") as error:
-        do_restore(store, target, backup=kinds["physical"])
+        restore_backup(store, target, backup=kinds["physical"])
     assert error.value.reason == Reason.BAD_SPEC
 
 

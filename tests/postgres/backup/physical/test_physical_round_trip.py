@@ -13,10 +13,16 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository import catalog
 from matriarch.repository.stores.base import Store
-from tests.postgres.backup.azurebed import azure
-from tests.postgres.backup.bed import KEY, Postgres, keys_in, local, s3
-from tests.postgres.backup.gcsbed import gcs
-from tests.postgres.backup.physbed import amcheck, load, physical_backup, physical_restore, started
+from tests.postgres.backup.azurebed import azure_store
+from tests.postgres.backup.bed import KEY, Postgres, keys_in, local, s3_store
+from tests.postgres.backup.gcsbed import gcs_store
+from tests.postgres.backup.physbed import (
+    amcheck,
+    background_writes,
+    physical_backup,
+    physical_restore,
+    start_restored_server,
+)
 
 
 @pytest.fixture
@@ -24,11 +30,11 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "local":
         return local(tmp_path / "store")
     if request.param == "azure":
-        return azure(request.getfixturevalue("azure_server"), tmp_path / "credentials", tmp_path.name)
+        return azure_store(request.getfixturevalue("azure_server"), tmp_path / "credentials", tmp_path.name)
     if request.param == "gcs":
-        return gcs(request.getfixturevalue("gcsserver"), "backups", tmp_path.name)
+        return gcs_store(request.getfixturevalue("gcsserver"), "backups", tmp_path.name)
     server: S3Server = request.getfixturevalue("s3server")
-    return s3(server, "backups", tmp_path / "c", prefix=f"physical-{tmp_path.name}")
+    return s3_store(server, "backups", tmp_path / "c", prefix=f"physical-{tmp_path.name}")
 
 
 @pytest.mark.parametrize(
@@ -44,7 +50,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     indirect=["store"],
 )
 def test_under_load(source: Postgres, store: Store, short_folder: Path, tmp_path: Path, target: str) -> None:
-    with load(source) as done:
+    with background_writes(source) as done:
         while len(done) < 50:
             time.sleep(0.05)
         before = len(done)
@@ -63,7 +69,7 @@ def test_under_load(source: Postgres, store: Store, short_folder: Path, tmp_path
 
     folder = short_folder / f"r{tmp_path.name[-12:]}"
     physical_restore(store, folder / "data", target=target)
-    server = started(folder)
+    server = start_restored_server(folder)
     try:
         assert server.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")[0][0].startswith("00000002")
         ids = [r[0] for r in server.sql("SELECT id FROM ledger ORDER BY id")]

@@ -28,7 +28,13 @@ from matriarch.common.reasons import Reason
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import Retention
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local
-from tests.postgres.backup.physbed import amcheck, load, physical_backup, physical_restore, started
+from tests.postgres.backup.physbed import (
+    amcheck,
+    background_writes,
+    physical_backup,
+    physical_restore,
+    start_restored_server,
+)
 from tests.postgres.backup.timing import wait_for
 
 
@@ -38,13 +44,13 @@ def test_backup_of_a_standby_under_load_is_consistent(source: Postgres, short_fo
     try:
         # Our replicas use this setting. Without it, and with no standby delay, every row cleanup cancels a query.
         standby.sql("ALTER SYSTEM SET hot_standby_feedback = on", "SELECT pg_reload_conf()")
-        with load(source) as done:
+        with background_writes(source) as done:
             while len(done) < 30:
                 time.sleep(0.05)
             opened = physical_backup(store, standby)
         assert opened.body.origin.source == "standby"
         physical_restore(store, short_folder / "r1" / "data", target="immediate")
-        server = started(short_folder / "r1")
+        server = start_restored_server(short_folder / "r1")
         try:
             ids = [r[0] for r in server.sql("SELECT id FROM ledger ORDER BY id")]
             assert ids == list(range(1, len(ids) + 1))
@@ -81,7 +87,7 @@ def test_promotion_during_a_physical_backup_fails_it(
         assert opened.body.physical is not None
         assert opened.body.physical.wal[0] == "00000002.history"
         physical_restore(store, short_folder / "r2" / "data")
-        started(short_folder / "r2").stop()
+        start_restored_server(short_folder / "r2").stop()
     finally:
         standby.stop()
 
@@ -109,7 +115,7 @@ def test_replica_can_be_backed_up_after_following_a_new_primary(
         assert opened.body.physical is not None
         assert (opened.body.origin.source, opened.body.physical.timeline) == ("standby", 2)
         physical_restore(store, short_folder / "followed" / "data")
-        server = started(short_folder / "followed")
+        server = start_restored_server(short_folder / "followed")
         try:
             assert server.sql("SELECT count(*) FROM kept") == [(100,)]
             assert server.sql("SELECT count(*) FROM since") == [(50,)]
@@ -150,7 +156,7 @@ def test_backup_includes_all_rows_that_were_visible_on_the_standby(
         assert opened.body.physical is not None
         assert opened.body.physical.timeline == 3
         physical_restore(store, short_folder / "shown" / "data")
-        server = started(short_folder / "shown")
+        server = start_restored_server(short_folder / "shown")
         try:
             assert server.sql("SELECT count(*) FROM shown") == [(10,)]
         finally:
@@ -249,7 +255,7 @@ def test_page_check_agrees_with_pg_checksums(source: Postgres, short_folder: Pat
     store = local(tmp_path / "store")
     physical_backup(store, source)
     physical_restore(store, short_folder / "r3" / "data")
-    started(short_folder / "r3").stop()
+    start_restored_server(short_folder / "r3").stop()
     data = short_folder / "r3" / "data"
     assert (bad_pages(data), pg_checksums(data)) == (0, 0)
     victim = max(data.glob("base/*/[1-9]*"), key=lambda p: p.stat().st_size)

@@ -25,9 +25,9 @@ from matriarch.common.throttle import Throttle
 from matriarch.repository import catalog
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import KEY, Postgres, local, root
-from tests.postgres.backup.incrbed import assert_checksums_valid, content, incremental, summarizing
-from tests.postgres.backup.physbed import amcheck, load, physical_restore, started
+from tests.postgres.backup.bed import KEY, Postgres, local, store_directory
+from tests.postgres.backup.incrbed import assert_checksums_valid, incremental_backup, logged_content, set_summarize_wal
+from tests.postgres.backup.physbed import amcheck, background_writes, physical_restore, start_restored_server
 
 PACK = 4 << 20  # bytes; small enough that a small server needs several packs
 
@@ -56,7 +56,7 @@ def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     made = Postgres(short_folder / "reuse")
     try:
         made.create()
-        summarizing(made)
+        set_summarize_wal(made)
         noise = "(SELECT string_agg(uuid_send(gen_random_uuid()), ''::bytea) FROM generate_series(1, 90) WHERE g > 0)"
         made.sql(
             f"CREATE TABLE quiet AS SELECT g AS id, {noise} AS w FROM generate_series(1, 9000) g",
@@ -80,7 +80,7 @@ def small_packs() -> Iterator[None]:
 def made(server: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with one backup in `store`, and its restore without reuse in `plain`."""
     folder = tmp_path_factory.mktemp("reuse")
-    incremental(local(folder / "store"), server)
+    incremental_backup(local(folder / "store"), server)
     physical_restore(local(folder / "store"), folder / "plain")
     return folder
 
@@ -270,7 +270,7 @@ def test_a_pack_of_which_one_piece_differs_is_fetched_whole(
 def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """Every backup of a chain is restored with the live data directory as the source of reuse."""
     folder = tmp_path / "store"
-    backups = [incremental(local(folder), server)[0]]
+    backups = [incremental_backup(local(folder), server)[0]]
     expected: dict[str, object] = {}
     for number in (1, 2):
         server.sql(
@@ -278,9 +278,9 @@ def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_fol
             "CREATE TABLE IF NOT EXISTS more (id int)",
             "INSERT INTO more SELECT g FROM generate_series(1, 50000) g",
         )
-        backups.append(incremental(local(folder), server)[0])
-        expected = content(server)
-    with load(server, "other"):
+        backups.append(incremental_backup(local(folder), server)[0])
+        expected = logged_content(server)
+    with background_writes(server, "other"):
         for backup in backups:
             store = RecordingStore(folder)
             plain = tmp_path / "plain" / backup.body.id
@@ -296,9 +296,9 @@ def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_fol
     here = short_folder / "reused"
     here.mkdir()
     shutil.move(tmp_path / "new" / backups[-1].body.id, here / "data")
-    restored = started(here)
+    restored = start_restored_server(here)
     try:
-        assert content(restored) == expected
+        assert logged_content(restored) == expected
         amcheck(restored)
     finally:
         restored.stop()
@@ -309,10 +309,10 @@ def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_fol
 def test_reusing_the_restored_parent_fetches_only_the_increment(server: Postgres, tmp_path: Path) -> None:
     """The old directory has pages that an increment replaces: only those come from the increment."""
     store = RecordingStore(tmp_path / "store")
-    full, _ = incremental(store, server)
+    full, _ = incremental_backup(store, server)
     physical_restore(store, tmp_path / "old", backup=full.body.id)
     server.sql("UPDATE busy SET n = 9 WHERE id % 900 = 1")
-    newest, _ = incremental(store, server)
+    newest, _ = incremental_backup(store, server)
     physical_restore(store, tmp_path / "plain")
     store.packs = []
     physical_restore(store, tmp_path / "new", reuse=tmp_path / "old")
@@ -340,7 +340,7 @@ def test_a_damaged_pack_is_still_found(store: RecordingStore, old: Path, made: P
     """Damage is detected only in packs that are fetched."""
     copy = RecordingStore(Path(shutil.copytree(made / "store", tmp_path / "copy")))
     pack = next(p for p in packs_of_biggest_file(copy) if p.size == PACK)
-    flip(root(copy) / pack.path, pack.stored_size // 2)
+    flip(store_directory(copy) / pack.path, pack.stored_size // 2)
     physical_restore(copy, tmp_path / "new", reuse=old)
     assert same_files(tmp_path / "new", made / "plain")
     (old / biggest(copy)).unlink()

@@ -12,11 +12,17 @@ import pytest
 from dev.servers.s3 import S3Server
 from matriarch.repository.crypto.keys import PrivateKey
 from matriarch.repository.spec import StoreSpec
-from tests.postgres.archive.archivebed import Archiver, archiving, done, wait
+from tests.postgres.archive.archivebed import Archiver, archived_wal_files, configure_archiving, wait_until
 from tests.postgres.backup.bed import KEY, ODD, Postgres, local, make_backup, s3_spec
-from tests.postgres.backup.commands import decrypt, matriarch
-from tests.postgres.backup.incrbed import Workload, assert_checksums_valid, content, incremental, summarizing
-from tests.postgres.backup.physbed import physical_backup, started
+from tests.postgres.backup.commands import matriarch, run_decryptor
+from tests.postgres.backup.incrbed import (
+    Workload,
+    assert_checksums_valid,
+    incremental_backup,
+    logged_content,
+    set_summarize_wal,
+)
+from tests.postgres.backup.physbed import physical_backup, start_restored_server
 
 PAIR = PrivateKey(bytes(range(7, 39)))
 
@@ -39,14 +45,14 @@ def test_decryptor_restores_backups_and_archived_wal(
 ) -> None:
     """The logical backup uses a symmetric key and the physical one a public key. The archive continues after both."""
     from matriarch.repository.stores.factory import open_store
-    from tests.postgres.backup.bed import fill
+    from tests.postgres.backup.bed import create_sample_databases
 
     spec = StoreSpec(s3=s3_spec(s3server, "backups", tmp_path / "credentials", prefix=f"alone-{tmp_path.name}"))
     server = Postgres(short_folder / "alone").create()
-    fill(server)
+    create_sample_databases(server)
     server.stop()
     archiver = Archiver.create(short_folder / "alone-a", spec, server.folder / "data")
-    archiving(server, archiver)
+    configure_archiving(server, archiver)
     archiver.start()
     server.start()
     try:
@@ -58,7 +64,7 @@ def test_decryptor_restores_backups_and_archived_wal(
         server.sql("CREATE TABLE later AS SELECT generate_series(1, 1000) AS i")
         server.sql("SELECT pg_switch_wal()")
         last = server.sql("SELECT pg_walfile_name(pg_current_wal_lsn() - 16777216)")[0][0]
-        wait(lambda: last in done(server), f"{last} is archived")
+        wait_until(lambda: last in archived_wal_files(server), f"{last} is archived")
         expected = {name: server.dump(name) for name in ("app", ODD)}
     finally:
         server.stop(signal.SIGQUIT)
@@ -68,9 +74,9 @@ def test_decryptor_restores_backups_and_archived_wal(
     (tmp_path / "private").write_text(PAIR.text)
     (tmp_path / "public").write_text(PAIR.public.text)
 
-    assert "authentic" in decrypt("list", tmp_path / "key", store_folder)
-    decrypt("backup", tmp_path / "key", store_folder, tmp_path / "sql", "--id", logical.body.id)
-    assert "public key" in decrypt("backup", tmp_path / "public", store_folder, tmp_path / "no", fails=True)
+    assert "authentic" in run_decryptor("list", tmp_path / "key", store_folder)
+    run_decryptor("backup", tmp_path / "key", store_folder, tmp_path / "sql", "--id", logical.body.id)
+    assert "public key" in run_decryptor("backup", tmp_path / "public", store_folder, tmp_path / "no", fails=True)
     target = Postgres(short_folder / "alone-l").create()
     try:
         where = f"host={target.folder} user=postgres dbname=postgres"
@@ -82,11 +88,11 @@ def test_decryptor_restores_backups_and_archived_wal(
     finally:
         target.stop(signal.SIGQUIT)
 
-    decrypt("wal", tmp_path / "key", store_folder, short_folder / "alone-w")
+    run_decryptor("wal", tmp_path / "key", store_folder, short_folder / "alone-w")
     for number, more in enumerate(((), ("--wal", short_folder / "alone-w"))):
         folder = short_folder / f"alone-{number}"
-        decrypt("backup", tmp_path / "private", store_folder, folder / "data", "--id", physical.body.id, *more)
-        copy = started(folder)
+        run_decryptor("backup", tmp_path / "private", store_folder, folder / "data", "--id", physical.body.id, *more)
+        copy = start_restored_server(folder)
         try:
             later = copy.sql("SELECT to_regclass('later') IS NOT NULL")[0][0]
             assert later == bool(more)
@@ -108,19 +114,19 @@ def test_decryptor_rejects_damage_and_leaves_no_files(source: Postgres, tmp_path
         whole = path.read_bytes()
         for at in (0, 40, len(whole) // 2, len(whole) - 1):
             path.write_bytes(whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :])
-            assert "refused" in decrypt("backup", tmp_path / "key", folder, out, fails=True)
+            assert "refused" in run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
             assert list(out.iterdir()) == []
         for altered in (whole[:-1], whole + b"\0", b"", packs[0].read_bytes() if path != packs[0] else b"x"):
             path.write_bytes(altered)
-            assert "refused" in decrypt("backup", tmp_path / "key", folder, out, fails=True)
+            assert "refused" in run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
         path.unlink()
-        decrypt("backup", tmp_path / "key", folder, out, fails=True)
+        run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
         assert list(out.iterdir()) == []
         path.write_bytes(whole)
-    assert "every check passed" in decrypt("backup", tmp_path / "key", folder, out)
-    assert "is not empty" in decrypt("backup", tmp_path / "key", folder, out, fails=True)
+    assert "every check passed" in run_decryptor("backup", tmp_path / "key", folder, out)
+    assert "is not empty" in run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
     assert (out / "global" / "pg_control").stat().st_size == 8192
-    assert ", well" in decrypt("verify", tmp_path / "key", folder)
+    assert ", well" in run_decryptor("verify", tmp_path / "key", folder)
 
 
 @pytest.mark.timeout(420)
@@ -131,41 +137,41 @@ def test_increments_are_restored_exactly_as_by_the_cli(tools: Path, short_folder
     (tmp_path / "key").write_bytes(KEY.secret)
     server = Postgres(short_folder / "chain").create()
     try:
-        summarizing(server)
+        set_summarize_wal(server)
         server.sql("CHECKPOINT")
         work = Workload(server, 5)
         work.steps(25)
-        backups = [incremental(store, server)[0]]
+        backups = [incremental_backup(store, server)[0]]
         for number in (1, 2):
             work.steps(12)
-            opened, lineage = incremental(store, server)
+            opened, lineage = incremental_backup(store, server)
             assert (lineage.type, lineage.increments) == ("incremental", number)
             backups.append(opened)
-        expected = content(server)
+        expected = logged_content(server)
     finally:
         server.stop()
-    assert decrypt("verify", tmp_path / "key", store_folder).count(", well") == 4  # three backups and the archive
+    assert run_decryptor("verify", tmp_path / "key", store_folder).count(", well") == 4  # three backups and the archive
     for number, which in ((1, ("--id", backups[1].body.id)), (2, ())):
         ours = short_folder / f"chain-{number}"
         theirs = tmp_path / f"command-{number}"
-        decrypt("backup", tmp_path / "key", store_folder, ours / "data", *which)
+        run_decryptor("backup", tmp_path / "key", store_folder, ours / "data", *which)
         matriarch(
             "restore", "--store", str(store_folder), "--backup", backups[number].body.id, "--to-directory", str(theirs)
         )
         assert files(ours / "data") == files(theirs)
-    copy = started(ours)
+    copy = start_restored_server(ours)
     try:
-        assert content(copy) == expected
+        assert logged_content(copy) == expected
     finally:
         copy.stop()
     assert_checksums_valid(ours / "data")
 
     manifest = store_folder / backups[1].manifest.key
     manifest.rename(tmp_path / "taken")
-    assert f"depends on backup {backups[1].body.id}, whose manifest is missing" in decrypt(
+    assert f"depends on backup {backups[1].body.id}, whose manifest is missing" in run_decryptor(
         "backup", tmp_path / "key", store_folder, tmp_path / "no", fails=True
     )
-    assert "whose manifest is missing" in decrypt("verify", tmp_path / "key", store_folder, fails=True)
+    assert "whose manifest is missing" in run_decryptor("verify", tmp_path / "key", store_folder, fails=True)
 
 
 def files(data: Path) -> dict[str, tuple[int, int, bytes]]:

@@ -67,10 +67,10 @@ CALLS: dict[str, Callable[[S3], Any]] = {
 }
 
 
-def completes(request):
+def completes_upload(request):
     return request.method == "POST" and "uploadId" in request.target
 
 
 def creates_object(request):
     """Return whether this is the request that creates the object."""
-    return completes(request) or (request.method == "PUT" and "partNumber" not in request.target)
+    return completes_upload(request) or (request.method == "PUT" and "partNumber" not in request.target)

@@ -20,7 +20,7 @@ def test_backups_and_wal_survive_random_sigkills(tools: Path, s3server: S3Server
     print("seed", seed)
     place = Path(tempfile.mkdtemp(prefix="k", dir="/tmp"))
     try:
-        with killing.make(place, s3server, seed) as bed:
+        with killing.backup_environment(place, s3server, seed) as bed:
             for method in ("logical", "physical", "directory", "physical", "directory"):
                 killing.kill_a_job(bed, method)
             for _ in range(2):

@@ -25,7 +25,7 @@ from matriarch.repository.names import BackupName
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
 from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, keys_in, local, make_backup, s3_spec
-from tests.postgres.backup.physbed import physical_restore, started
+from tests.postgres.backup.physbed import physical_restore, start_restored_server
 
 pytestmark = pytest.mark.timeout(300)
 MIB = 1 << 20
@@ -110,7 +110,7 @@ def test_backup_and_restore_obey_the_rate_limit(
 def restore_and_start(store_spec: StoreSpec, folder: Path, backup: str, rate: int) -> Postgres:
     tracker = ProgressTracker(throttle=Throttle(rate, StopFlag().sleep))
     physical_restore(open_store(store_spec), folder / "data", backup=backup, tracker=tracker)
-    return started(folder)
+    return start_restored_server(folder)
 
 
 def restore_spec(target: Postgres, store_spec: StoreSpec, backup: str, max_rate: int) -> JobSpec:

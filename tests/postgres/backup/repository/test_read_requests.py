@@ -11,10 +11,10 @@ import pytest
 
 from matriarch.repository.stores.base import Store, read_head
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.azurebed import azure
-from tests.postgres.backup.bed import s3
+from tests.postgres.backup.azurebed import azure_store
+from tests.postgres.backup.bed import s3_store
 from tests.postgres.backup.faultproxy import FaultProxy
-from tests.postgres.backup.gcsbed import gcs
+from tests.postgres.backup.gcsbed import gcs_store
 from tests.postgres.backup.repository.store_calls import read
 
 DATA = random.Random(0).randbytes(9 << 20)
@@ -23,17 +23,17 @@ SERVERS = {"s3": "s3server", "gcs": "gcsserver", "azure": "azure_server"}
 
 @pytest.fixture
 def proxy(kind: str, request: pytest.FixtureRequest) -> Iterator[FaultProxy]:
-    with faultproxy.before(request.getfixturevalue(SERVERS[kind])) as found:
+    with faultproxy.in_front_of(request.getfixturevalue(SERVERS[kind])) as found:
         yield found
 
 
 @pytest.fixture
 def store(kind: str, proxy: FaultProxy, tmp_path: Path) -> Store:
     if kind == "azure":
-        return azure(proxy.server, tmp_path / "c", tmp_path.name)
+        return azure_store(proxy.server, tmp_path / "c", tmp_path.name)
     if kind == "gcs":
-        return gcs(proxy.server, "backups", tmp_path.name)
-    return s3(proxy.server, "backups", tmp_path / "c", tmp_path.name)
+        return gcs_store(proxy.server, "backups", tmp_path.name)
+    return s3_store(proxy.server, "backups", tmp_path / "c", tmp_path.name)
 
 
 @pytest.mark.parametrize("kind", SERVERS)

@@ -22,9 +22,9 @@ from matriarch.repository.stores.base import ObjectExists
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.bed import do_restore, make_backup, rows, s3_spec
+from tests.postgres.backup.bed import count_rows, make_backup, restore_backup, s3_spec
 from tests.postgres.backup.faultproxy import Fault
-from tests.postgres.backup.physbed import physical_backup, physical_restore, started
+from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
 from tests.postgres.backup.repository.dialects import RejectsConditions
 from tests.postgres.backup.repository.store_calls import creates_object
 from tests.postgres.backup.repository.test_stores import (
@@ -61,7 +61,7 @@ def seaweedfs(tmp_path_factory):
 
 @pytest.fixture
 def rejecting(s3server):
-    with faultproxy.before(s3server, RejectsConditions) as proxy:
+    with faultproxy.in_front_of(s3server, RejectsConditions) as proxy:
         yield proxy.server
 
 
@@ -186,7 +186,7 @@ def test_a_retry_does_not_overwrite_the_object_of_a_successor(server, spec, stor
             store.put("logical/dump", b"successor", if_absent=True)
         return creates_object(request)
 
-    with faultproxy.before(server) as proxy:
+    with faultproxy.in_front_of(server) as proxy:
         upload = upload_through(proxy, spec, size)
         proxy.inject(1, fault, matching=let_successor_write)
         with pytest.raises(ObjectExists):
@@ -197,7 +197,7 @@ def test_a_retry_does_not_overwrite_the_object_of_a_successor(server, spec, stor
 
 @both_upload_sizes
 def test_a_retry_recognizes_its_own_object(server, spec, store, size):
-    with faultproxy.before(server) as proxy:
+    with faultproxy.in_front_of(server) as proxy:
         upload = upload_through(proxy, spec, size)
         proxy.inject(1, Fault.LOST, matching=creates_object)
         upload.finish()
@@ -226,12 +226,12 @@ def test_simultaneous_first_backups_can_all_be_restored(spec, store, target, sho
 
     for backup in logical:
         target.sql("DROP DATABASE shop")
-        do_restore(store, target, backup=backup.result().body.id, restore_id=backup.result().body.id)
-        assert rows(target) == 1000
+        restore_backup(store, target, backup=backup.result().body.id, restore_id=backup.result().body.id)
+        assert count_rows(target) == 1000
 
     folder = short_folder / "s3-servers"
     physical_restore(store, folder / "data", backup=physical.result().body.id, target="immediate")
-    restored = started(folder)
+    restored = start_restored_server(folder)
     try:
         restored.sql("INSERT INTO t VALUES (0)", database="shop")
         later = make_backup(store, restored, servers=[restored.server()])
@@ -239,8 +239,8 @@ def test_simultaneous_first_backups_can_all_be_restored(spec, store, target, sho
         restored.stop()
         shutil.rmtree(folder)
     target.sql("DROP DATABASE shop")
-    do_restore(store, target, backup=later.body.id)
-    assert rows(target) == 1001
+    restore_backup(store, target, backup=later.body.id)
+    assert count_rows(target) == 1001
 
     for manifest in catalog.read_catalog(store).manifests:
         catalog.delete_backup(store, manifest)

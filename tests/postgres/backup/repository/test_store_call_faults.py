@@ -20,14 +20,14 @@ from matriarch.repository.stores import s3
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.bed import s3_spec
-from tests.postgres.backup.faultbed import FastRetries, Place, count, proxy, rounds
+from tests.postgres.backup.faultbed import FastRetries, ProxiedPrefix, count_requests, fault_rounds, proxy
 from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
 from tests.postgres.backup.repository.store_calls import (
     BIG,
     CALLS,
     SMALL,
     abort_upload,
-    completes,
+    completes_upload,
     creates_object,
     upload,
 )
@@ -36,10 +36,10 @@ __all__ = ["proxy"]
 
 
 @pytest.fixture(scope="module")
-def origin(s3server: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Place:
+def origin(s3server: S3Server, tmp_path_factory: pytest.TempPathFactory) -> ProxiedPrefix:
     folder = tmp_path_factory.mktemp("calls")
-    with faultproxy.before(s3server) as unused:
-        found = Place(unused, s3server, folder, folder.name)
+    with faultproxy.in_front_of(s3server) as unused:
+        found = ProxiedPrefix(unused, s3server, folder, folder.name)
     found.direct.put("there", SMALL)
     found.direct.put("big", BIG[: 3 << 20])
     return found
@@ -47,13 +47,13 @@ def origin(s3server: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Plac
 
 @pytest.fixture
 def fresh(
-    origin: Place, proxy: FaultProxy, s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Callable[[], Place]:
+    origin: ProxiedPrefix, proxy: FaultProxy, s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Callable[[], ProxiedPrefix]:
     """Each call copies `origin` to a new prefix."""
     monkeypatch.setattr(s3, "PART", 5 << 20)
-    made: list[Place] = []
+    made: list[ProxiedPrefix] = []
 
-    def make() -> Place:
+    def make() -> ProxiedPrefix:
         made.append(origin.copied(f"{tmp_path.name}-{len(made)}"))
         made[-1].proxy = proxy
         return made[-1]
@@ -61,7 +61,7 @@ def fresh(
     return make
 
 
-def contents(place: Place) -> dict[str, bytes]:
+def contents(place: ProxiedPrefix) -> dict[str, bytes]:
     found = {}
     for key in place.content():
         with place.direct.read(key) as pieces:
@@ -70,14 +70,14 @@ def contents(place: Place) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_transient_fault_changes_no_result(name: str, fresh: Callable[[], Place]) -> None:
+def test_transient_fault_changes_no_result(name: str, fresh: Callable[[], ProxiedPrefix]) -> None:
     call = CALLS[name]
     place = fresh()
     expected: list[Any] = []
-    requests = count(place, lambda: expected.append(call(place.proxied())))
+    requests = count_requests(place, lambda: expected.append(call(place.proxied())))
     objects = contents(place)
     assert requests >= 1
-    for at, fault in rounds(requests, TRANSIENT):
+    for at, fault in fault_rounds(requests, TRANSIENT):
         place = fresh()
         place.proxy.inject(at, fault)
         got = call(place.proxied())
@@ -88,12 +88,12 @@ def test_transient_fault_changes_no_result(name: str, fresh: Callable[[], Place]
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_denial_is_reported(name: str, fresh: Callable[[], Place]) -> None:
+def test_denial_is_reported(name: str, fresh: Callable[[], ProxiedPrefix]) -> None:
     call = CALLS[name]
     place = fresh()
     before = contents(place)
-    requests = count(place, lambda: call(place.proxied()))
-    for at, fault in rounds(requests, (Fault.DENIED,)):
+    requests = count_requests(place, lambda: call(place.proxied()))
+    for at, fault in fault_rounds(requests, (Fault.DENIED,)):
         place = fresh()
         place.proxy.inject(at, fault)
         if name == "upload in parts, taken" and at == requests:  # the abort, which is left to the sweeper
@@ -108,7 +108,7 @@ def test_denial_is_reported(name: str, fresh: Callable[[], Place]) -> None:
 
 @pytest.mark.parametrize("fault", [*TRANSIENT], ids=lambda f: f.name)
 @pytest.mark.parametrize("name", ["get", "put if absent", "upload in parts", "read", "list", "delete"])
-def test_lasting_outage_is_reported(name: str, fault: Fault, fresh: Callable[[], Place]) -> None:
+def test_lasting_outage_is_reported(name: str, fault: Fault, fresh: Callable[[], ProxiedPrefix]) -> None:
     if fault is Fault.CUT_HEAD and name in ("put if absent", "delete"):
         pytest.skip("the status line alone confirms this call, so a response truncated after it is not a fault")
     place = fresh()
@@ -121,7 +121,7 @@ def test_lasting_outage_is_reported(name: str, fault: Fault, fresh: Callable[[],
 
 
 @pytest.mark.parametrize("fault", [f for f in Fault if f is not Fault.STALLED], ids=lambda f: f.name)
-def test_aborting_an_upload_never_fails(fault: Fault, fresh: Callable[[], Place]) -> None:
+def test_aborting_an_upload_never_fails(fault: Fault, fresh: Callable[[], ProxiedPrefix]) -> None:
     place = fresh()
     place.proxy.inject(1, fault, persistent=True, matching=lambda r: r.method == "DELETE")
     abort_upload(place.proxied())
@@ -136,12 +136,12 @@ def test_aborting_an_upload_never_fails(fault: Fault, fresh: Callable[[], Place]
     assert list(place.direct.unfinished()) == []
 
 
-def test_error_in_a_200_response_to_a_completion_is_detected(fresh: Callable[[], Place]) -> None:
+def test_error_in_a_200_response_to_a_completion_is_detected(fresh: Callable[[], ProxiedPrefix]) -> None:
     place = fresh()
-    place.proxy.inject(1, Fault.ERROR_IN_200, matching=completes)
+    place.proxy.inject(1, Fault.ERROR_IN_200, matching=completes_upload)
     assert upload("new", BIG)(place.proxied()) == "done"
     assert (len(place.proxy.faulted), contents(place)["new"]) == (1, BIG)
-    place.proxy.inject(1, Fault.ERROR_IN_200, persistent=True, matching=completes)
+    place.proxy.inject(1, Fault.ERROR_IN_200, persistent=True, matching=completes_upload)
     with pytest.raises(Unavailable):
         upload("other", BIG)(place.proxied())
     assert "other" not in contents(place)
@@ -155,7 +155,7 @@ def test_error_in_a_200_response_to_a_completion_is_detected(fresh: Callable[[],
 )
 @pytest.mark.parametrize("fault", [Fault.LATE_ERROR, Fault.LOST, Fault.STALLED], ids=lambda f: f.name)
 def test_object_of_another_writer_is_not_mistaken_for_our_own(
-    data: bytes, key: str, fault: Fault, fresh: Callable[[], Place], monkeypatch: pytest.MonkeyPatch
+    data: bytes, key: str, fault: Fault, fresh: Callable[[], ProxiedPrefix], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The outcome of the write is unknown, and another writer stores its object under the key before the retry."""
     place = fresh()
@@ -190,7 +190,7 @@ def tls_server(tmp_path_factory: pytest.TempPathFactory):  # type: ignore[no-unt
 def test_tls_requests_are_retried_after_a_fault(
     fault: Fault, tls_server: S3Server, proxy: FaultProxy, tmp_path: Path
 ) -> None:
-    with faultproxy.before(tls_server) as secured:
+    with faultproxy.in_front_of(tls_server) as secured:
         spec = s3_spec(secured.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         assert tls_server.ca_file is not None
         (tmp_path / "credentials" / "ca.crt").write_bytes(tls_server.ca_file.read_bytes())

@@ -15,7 +15,7 @@ from matriarch.repository.spec import ServerSideEncryption
 from matriarch.repository.stores.base import PART_OF_MANY, delete_all
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup import faultproxy
-from tests.postgres.backup.bed import s3, s3_spec
+from tests.postgres.backup.bed import s3_spec, s3_store
 from tests.postgres.backup.faultproxy import Fault, FaultProxy, error_response
 from tests.postgres.backup.repository.dialects import RejectsConditions, header
 
@@ -51,12 +51,12 @@ class IgnoresConditions(FaultProxy):
 @pytest.mark.parametrize("server", [RejectsConditions, IgnoresConditions])
 @pytest.mark.parametrize("worked_before", [False, True])
 def test_a_server_without_conditional_writes_is_refused_for_wal_at_once(s3server, tmp_path, server, worked_before):
-    direct = s3(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    direct = s3_store(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
     if worked_before:
         ownership.claim(direct, None, "1", "now")
     before = {entry.key: direct.get(entry.key) for entry in direct.list("")}
-    with faultproxy.before(s3server, server) as proxy:
-        store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    with faultproxy.in_front_of(s3server, server) as proxy:
+        store = s3_store(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         started = time.monotonic()
         for _ in range(2):
             with pytest.raises(Refused) as error:
@@ -67,8 +67,8 @@ def test_a_server_without_conditional_writes_is_refused_for_wal_at_once(s3server
 
 
 def test_the_repeated_check_writes_nothing_and_survives_a_lost_response(s3server, tmp_path):
-    with faultproxy.before(s3server) as proxy:
-        store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    with faultproxy.in_front_of(s3server) as proxy:
+        store = s3_store(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         ownership.claim(store, None, "1", "now")
         proxy.clear_faults()
         ownership.claim(store, None, "1", "later")
@@ -89,8 +89,8 @@ class CapitalizesHeaders(FaultProxy):
 
 
 def test_a_completed_upload_is_recognized_by_capitalized_metadata(s3server, tmp_path):
-    with faultproxy.before(s3server, CapitalizesHeaders) as proxy:
-        store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    with faultproxy.in_front_of(s3server, CapitalizesHeaders) as proxy:
+        store = s3_store(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         ownership.claim(store, None, "1", "now")  # The store now repeats a completion without checking the key.
         proxy.inject(1, Fault.LOST, matching=lambda request: request.method == "POST" and "uploadId=" in request.target)
         upload(store, "logical/big")
@@ -106,8 +106,8 @@ class ExpiresUploads(FaultProxy):
 
 
 def test_an_expired_upload_is_named_and_leaves_no_object(s3server, tmp_path):
-    with faultproxy.before(s3server, ExpiresUploads) as proxy:
-        store = s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    with faultproxy.in_front_of(s3server, ExpiresUploads) as proxy:
+        store = s3_store(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         with pytest.raises(Refused, match="stale_uploads_expiry") as error:
             upload(store, "logical/big")
         assert error.value.reason == "StoreRefused"
@@ -127,7 +127,7 @@ class RequiresKms(FaultProxy):
 
 
 def test_a_bucket_that_requires_kms_takes_objects_only_with_the_setting(s3server, tmp_path):
-    with faultproxy.before(s3server, RequiresKms) as proxy:
+    with faultproxy.in_front_of(s3server, RequiresKms) as proxy:
         spec = s3_spec(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
         with pytest.raises(Refused):
             S3(spec).put("small", b"x")
@@ -167,20 +167,20 @@ class FailsEachKey(FaultProxy):
 )
 def test_deletions_are_batched_where_the_server_can(s3server, tmp_path, monkeypatch, server, batches, singles):
     monkeypatch.setattr("matriarch.repository.stores.base.DELETE_BATCH", 10)
-    direct = s3(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
+    direct = s3_store(s3server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
     keys = [f"wal/{number}<&>" for number in range(25)]
     for key in [*keys, "wal/kept"]:
         direct.put(key, b"x")
-    with faultproxy.before(s3server, server) as proxy:
-        delete_all(s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name), keys)
+    with faultproxy.in_front_of(s3server, server) as proxy:
+        delete_all(s3_store(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name), keys)
         methods = [request.method for request in proxy.seen]
     assert (methods.count("POST"), methods.count("DELETE")) == (batches, singles)
     assert [entry.key for entry in direct.list("")] == ["wal/kept"]
 
 
 def test_a_denied_batch_is_reported(s3server, tmp_path):
-    with faultproxy.before(s3server) as proxy:
+    with faultproxy.in_front_of(s3server) as proxy:
         proxy.inject(1, Fault.DENIED, persistent=True)
         with pytest.raises(Refused) as error:
-            delete_all(s3(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name), ["a", "b"])
+            delete_all(s3_store(proxy.server, "backups", tmp_path / "credentials", prefix=tmp_path.name), ["a", "b"])
     assert error.value.reason == "CredentialsRefused"

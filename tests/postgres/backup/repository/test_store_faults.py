@@ -28,8 +28,8 @@ from matriarch.repository.names import BackupName
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.s3 import S3
-from tests.postgres.backup.bed import KEY, ROLES, Postgres, do_restore, make_backup
-from tests.postgres.backup.faultbed import Place, count, proxy, rounds
+from tests.postgres.backup.bed import KEY, ROLES, Postgres, make_backup, restore_backup
+from tests.postgres.backup.faultbed import ProxiedPrefix, count_requests, fault_rounds, proxy
 from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
@@ -55,8 +55,8 @@ def tiny(tools: Path, short_folder: Path) -> Iterator[Postgres]:
 class Bed:
     """The source server, and prefixes with backups that each round copies."""
 
-    logical: Place  # has three backups
-    physical: Place  # has one backup
+    logical: ProxiedPrefix  # has three backups
+    physical: ProxiedPrefix  # has one backup
     tiny: Postgres
     folder: Path
 
@@ -65,10 +65,10 @@ class Bed:
 def origins(tiny: Postgres, s3server: S3Server, tmp_path_factory: pytest.TempPathFactory) -> Bed:
     folder = tmp_path_factory.mktemp("faults")
     no_proxy = FaultProxy(s3server, 0)
-    several = Place(no_proxy, s3server, folder, f"{folder.name}-l")
+    several = ProxiedPrefix(no_proxy, s3server, folder, f"{folder.name}-l")
     for _ in range(3):
         make_backup(several.direct, tiny)
-    one = Place(no_proxy, s3server, folder, f"{folder.name}-p")
+    one = ProxiedPrefix(no_proxy, s3server, folder, f"{folder.name}-p")
     physical_backup(one.direct, tiny)
     return Bed(several, one, tiny, folder)
 
@@ -94,7 +94,7 @@ class Round:
     """One run of an operation under its own prefix, and the state that its check needs."""
 
     bed: Bed
-    place: Place
+    place: ProxiedPrefix
     before: list[str]
     folder: Path  # for this round alone
     name: BackupName
@@ -151,7 +151,7 @@ def check_both_keys_work(r: Round, ids: list[str], completed: bool) -> None:
 
 
 def restore(r: Round, store: S3) -> None:
-    do_restore(store, r.target, amcheck=False, restore_id=r.name.id)
+    restore_backup(store, r.target, amcheck=False, restore_id=r.name.id)
 
 
 def check_database_restored(r: Round, ids: list[str], completed: bool) -> None:
@@ -207,7 +207,7 @@ OPERATIONS: dict[str, tuple[Work, Check, int]] = {  # the last value is the numb
 def new_round(
     origins: Bed, proxy: FaultProxy, tmp_path: Path, target: Postgres, request: pytest.FixtureRequest
 ) -> Callable[[str], Round]:
-    created: list[Place] = []
+    created: list[ProxiedPrefix] = []
 
     def make(operation: str) -> Round:
         origin = origins.physical if operation in PHYSICAL else origins.logical
@@ -229,7 +229,7 @@ def run_without_faults(operation: str, new_round: Callable[[str], Round]) -> int
     """Run and check the operation, and return the number of its requests."""
     work, check, _ = OPERATIONS[operation]
     good = new_round(operation)
-    requests = count(good.place, lambda: work(good, good.place.proxied()))
+    requests = count_requests(good.place, lambda: work(good, good.place.proxied()))
     check(good, verify(good.place.direct), True)
     print(f"{operation}: {requests} requests")
     return requests
@@ -238,7 +238,7 @@ def run_without_faults(operation: str, new_round: Callable[[str], Round]) -> int
 def run_with_transient_faults(operation: str, new_round: Callable[[str], Round], share: int | None) -> None:
     work, check, _ = OPERATIONS[operation]
     faulted = 0
-    for at, fault in rounds(run_without_faults(operation, new_round), TRANSIENT, share):
+    for at, fault in fault_rounds(run_without_faults(operation, new_round), TRANSIENT, share):
         r = new_round(operation)
         r.place.proxy.inject(at, fault)
         try:
@@ -256,7 +256,7 @@ def run_with_transient_faults(operation: str, new_round: Callable[[str], Round],
 def run_with_lasting_faults(operation: str, new_round: Callable[[str], Round], share: int | None) -> None:
     work, check, _ = OPERATIONS[operation]
     faults = (Fault.DENIED, Fault.SLOW_DOWN, Fault.RESET, Fault.LOST)
-    for at, fault in rounds(run_without_faults(operation, new_round), faults, share):
+    for at, fault in fault_rounds(run_without_faults(operation, new_round), faults, share):
         r = new_round(operation)
         r.place.proxy.inject(at, fault, persistent=fault is not Fault.DENIED)
         completed = True

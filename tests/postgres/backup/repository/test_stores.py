@@ -21,9 +21,9 @@ from matriarch.repository.stores.base import ObjectExists, Store
 from matriarch.repository.stores.gcs import Gcs
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.repository.stores.s3 import S3
-from tests.postgres.backup.azurebed import azure
-from tests.postgres.backup.bed import local, s3, s3_spec
-from tests.postgres.backup.gcsbed import gcs
+from tests.postgres.backup.azurebed import azure_store
+from tests.postgres.backup.bed import local, s3_spec, s3_store
+from tests.postgres.backup.gcsbed import gcs_store
 
 
 @pytest.fixture(params=["s3", "local", "gcs", "azure", "s3 over TLS"])
@@ -31,12 +31,12 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "local":
         return local(tmp_path / "store")
     if request.param == "azure":
-        return azure(request.getfixturevalue("azure_server"), tmp_path / "credentials", f"{tmp_path.name}/deep")
+        return azure_store(request.getfixturevalue("azure_server"), tmp_path / "credentials", f"{tmp_path.name}/deep")
     if request.param == "gcs":
-        return gcs(request.getfixturevalue("gcsserver"), "backups", f"{tmp_path.name}/deep")
+        return gcs_store(request.getfixturevalue("gcsserver"), "backups", f"{tmp_path.name}/deep")
     if request.param == "s3":
         s3server: S3Server = request.getfixturevalue("s3server")
-        return s3(s3server, "backups", tmp_path / "credentials", prefix=f"{tmp_path.name}/deep")
+        return s3_store(s3server, "backups", tmp_path / "credentials", prefix=f"{tmp_path.name}/deep")
     server: S3Server = request.getfixturevalue("tls_server")
     found = s3_spec(server, "backups", tmp_path / "credentials", prefix=tmp_path.name)
     assert server.ca_file is not None
@@ -133,7 +133,7 @@ def refusal(store: Store) -> MatriarchError:
 
 def test_bad_bucket_or_credentials_are_reported_with_a_reason(s3server: S3Server, tmp_path: Path) -> None:
     good = s3_spec(s3server, "backups", tmp_path / "c")
-    assert refusal(s3(s3server, "no-such-bucket", tmp_path / "c")).reason == "BucketMissing"
+    assert refusal(s3_store(s3server, "no-such-bucket", tmp_path / "c")).reason == "BucketMissing"
     (tmp_path / "c" / "secret-key").write_text("wrong")
     error = refusal(S3(good))
     assert (type(error), error.reason) == (Refused, "CredentialsRefused")
@@ -153,7 +153,7 @@ def test_absent_credentials_are_reported(s3server: S3Server, tmp_path: Path, mon
 
 
 def test_untrusted_certificate_is_refused(tls_server: S3Server, tmp_path: Path) -> None:
-    error = refusal(s3(tls_server, "backups", tmp_path / "c"))
+    error = refusal(s3_store(tls_server, "backups", tmp_path / "c"))
     assert isinstance(error, Refused)
     assert "not trusted" in str(error)
 
@@ -170,7 +170,7 @@ def test_upload_resumes_after_a_server_restart(
     own_server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(stores_s3, "PART", 5 << 20)
-    store = s3(own_server, "backups", tmp_path / "c")
+    store = s3_store(own_server, "backups", tmp_path / "c")
     data = bytes(range(256)) * (1 << 17)  # 32 MiB
     upload = store.upload("big", estimate=0)
     upload.write(data[: 12 << 20])
@@ -183,7 +183,7 @@ def test_upload_resumes_after_a_server_restart(
 
 
 def test_read_resumes_after_an_outage(own_server: S3Server, tmp_path: Path) -> None:
-    store = s3(own_server, "backups", tmp_path / "c")
+    store = s3_store(own_server, "backups", tmp_path / "c")
     data = bytes(range(256)) * (1 << 18)  # 64 MiB: more than the sockets hold
     upload = store.upload("big", estimate=0)
     upload.write(data)
@@ -196,7 +196,7 @@ def test_read_resumes_after_an_outage(own_server: S3Server, tmp_path: Path) -> N
 
 
 def test_an_object_that_changes_under_the_reader_is_noticed(own_server: S3Server, tmp_path: Path) -> None:
-    store = s3(own_server, "backups", tmp_path / "c")
+    store = s3_store(own_server, "backups", tmp_path / "c")
     store.put("big", bytes(40 << 20))
     with store.read("big") as pieces:
         next(pieces)
@@ -212,7 +212,7 @@ def test_upload_fails_during_a_lasting_outage(
 ) -> None:
     monkeypatch.setattr(stores_s3, "PART", 5 << 20)
     monkeypatch.setattr("matriarch.repository.stores.remote.OUTAGE", 3.0)
-    store = s3(own_server, "backups", tmp_path / "c")
+    store = s3_store(own_server, "backups", tmp_path / "c")
     upload = store.upload("big", estimate=0)
     upload.write(bytes(12 << 20))
     own_server.stop()
