@@ -10,7 +10,7 @@ STRONG = "vN3x-kq81-Zr7w"
 DEFINER = "RETURNS int LANGUAGE sql SECURITY DEFINER"
 
 
-async def run(server, script, **settings):
+async def execute_script(server, script, **settings):
     session = await server.connect(**settings)
     try:
         await session.execute(script)
@@ -18,7 +18,7 @@ async def run(server, script, **settings):
         await session.close()
 
 
-async def audit(server):
+async def run_audit(server):
     session = await server.connect(database="postgres")
     try:
         return await audit_postgresql(session, lambda name: server.connect(database=name))

@@ -10,8 +10,8 @@ import pytest
 
 from matriarch.agent.postgres.monitor_roles import create_monitor_roles, grant_monitor_privileges
 from matriarch.common.documents import to_document
-from tests.audit.support import DEFINER, STRONG, audit, run, set_hba
-from tests.insights.health.cli import document, matriarch
+from tests.audit.support import DEFINER, STRONG, execute_script, run_audit, set_hba
+from tests.insights.health.cli import json_output, matriarch
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.timeout(240)
 @pytest.fixture
 async def server(box):
     primary = await box.primary(parameters={"shared_preload_libraries": "pg_stat_statements,pglogical"})
-    await run(primary, f"ALTER ROLE app PASSWORD '{STRONG}'")
+    await execute_script(primary, f"ALTER ROLE app PASSWORD '{STRONG}'")
     return primary
 
 
@@ -30,7 +30,7 @@ def severities(result):
 async def test_a_new_cluster_has_no_findings(server):
     await create_monitor_roles(server.server.handle.sessions)
     await grant_monitor_privileges(server.server.handle.sessions, "app")
-    await run(
+    await execute_script(
         server,
         f"""
         CREATE EXTENSION pg_stat_statements; CREATE EXTENSION dblink; CREATE EXTENSION pg_partman;
@@ -42,13 +42,13 @@ async def test_a_new_cluster_has_no_findings(server):
         CREATE FUNCTION parsed() {DEFINER} BEGIN ATOMIC SELECT 1; END;
         """,
     )
-    result = await audit(server)
+    result = await run_audit(server)
     depends_on_mirror = ("outdated-vector", "outdated-pg-partman")
     assert ([f for f in result.findings if f.id not in depends_on_mirror], result.not_checked) == ([], ())
 
 
 async def test_roles_and_passwords_are_reported_without_a_password_or_verifier(server):
-    await run(
+    await execute_script(
         server,
         f"""
         CREATE ROLE "boss"";" SUPERUSER LOGIN PASSWORD '{STRONG}'; CREATE ROLE twin LOGIN PASSWORD 'twin';
@@ -59,7 +59,7 @@ async def test_roles_and_passwords_are_reported_without_a_password_or_verifier(s
         CREATE ROLE old LOGIN PASSWORD '{STRONG}'; CREATE ROLE older LOGIN PASSWORD 'qwerty';
         """,
     )
-    result = await audit(server)
+    result = await run_audit(server)
     assert severities(result) == {
         ("superuser", 'boss";'): "warning",
         ("superuser", "matriarch_fake"): "warning",
@@ -78,12 +78,12 @@ async def test_roles_and_passwords_are_reported_without_a_password_or_verifier(s
     output = json.dumps(to_document(result))
     assert not [secret for secret in (STRONG, "changeme", "qwerty", *verifiers) if secret in output]
 
-    await run(server, "".join(finding.sql or "" for finding in result.findings))
-    assert not {"superuser", "no-password"} & {finding.id for finding in (await audit(server)).findings}
+    await execute_script(server, "".join(finding.sql or "" for finding in result.findings))
+    assert not {"superuser", "no-password"} & {finding.id for finding in (await run_audit(server)).findings}
 
 
 async def test_grants_and_functions_are_reported_and_their_fixes_work(server):
-    await run(
+    await execute_script(
         server,
         f"""
         CREATE TABLE "a;b" (id serial, card text); CREATE TABLE cards (id int, card text); CREATE SCHEMA "Open";
@@ -97,7 +97,7 @@ async def test_grants_and_functions_are_reported_and_their_fixes_work(server):
         ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON TABLES TO PUBLIC;
         """,
     )
-    result = await audit(server)
+    result = await run_audit(server)
     assert severities(result) == {
         ("public-grant", 'public."a;b"'): "warning",
         ("public-grant", 'public."a;b_id_seq"'): "warning",
@@ -113,24 +113,24 @@ async def test_grants_and_functions_are_reported_and_their_fixes_work(server):
         ("unsafe-security-definer", "public.open_path()"): "warning",
     }
     assert {finding.database for finding in result.findings} == {"app"}
-    await run(server, "".join(finding.sql for finding in result.findings))
-    assert (await audit(server)).findings == ()
+    await execute_script(server, "".join(finding.sql for finding in result.findings))
+    assert (await run_audit(server)).findings == ()
 
 
 async def test_pglogical_is_reported_if_it_is_older_than_the_fixes(server):
-    await run(server, "CREATE EXTENSION pglogical")
+    await execute_script(server, "CREATE EXTENSION pglogical")
     version = await server.value("SELECT pglogical.pglogical_version()")
     is_old = tuple(map(int, version.split("."))) < (2, 4, 8)
-    found = [(finding.id, finding.evidence) for finding in (await audit(server)).findings]
+    found = [(finding.id, finding.evidence) for finding in (await run_audit(server)).findings]
     assert found == [("outdated-pglogical", {"version": version})] * is_old
 
 
 async def test_pg_partman_is_reported_until_the_database_is_updated(server):
-    await run(server, "CREATE EXTENSION pg_partman VERSION '5.2.4'")
-    assert severities(await audit(server)) == {("outdated-pg-partman", "pg_partman"): "warning"}
-    await run(server, "ALTER EXTENSION pg_partman UPDATE")
+    await execute_script(server, "CREATE EXTENSION pg_partman VERSION '5.2.4'")
+    assert severities(await run_audit(server)) == {("outdated-pg-partman", "pg_partman"): "warning"}
+    await execute_script(server, "ALTER EXTENSION pg_partman UPDATE")
     version = await server.value("SELECT extversion FROM pg_extension WHERE extname = 'pg_partman'")
-    assert bool((await audit(server)).findings) == (version == "5.2.4")  # The mirror may lack the newer source.
+    assert bool((await run_audit(server)).findings) == (version == "5.2.4")  # The mirror may lack the newer source.
 
 
 async def test_rules_and_sessions_without_tls_are_reported(server):
@@ -147,7 +147,7 @@ async def test_rules_and_sessions_without_tls_are_reported(server):
     )
     client = await asyncpg.connect(host=server.address, port=server.box.port, user="app", password=STRONG, ssl=False)
     try:
-        assert severities(await audit(server)) == {
+        assert severities(await run_audit(server)) == {
             ("trust-authentication", "pg_hba.conf:2"): "critical",
             ("tls-not-required", "pg_hba.conf:3"): "critical",
             ("tls-not-required", "pg_hba.conf:4"): "warning",
@@ -161,15 +161,17 @@ async def test_rules_and_sessions_without_tls_are_reported(server):
     with (server.paths.pgdata / "postgresql.auto.conf").open("a") as file:
         file.write("ssl = off\n")
     await set_hba(server, "host all nonsense\n")
-    result = await audit(server)
+    result = await run_audit(server)
     assert severities(result) == {("tls-disabled", "ssl"): "info"}
     assert ["pg_hba" in line for line in result.not_checked] == [True]
 
 
 async def test_the_command_lists_what_an_ordinary_role_cannot_check_and_fails_on_critical_findings(server):
-    await run(server, "CREATE ROLE lazy LOGIN PASSWORD 'changeme'; CREATE TABLE t (); GRANT ALL ON t TO PUBLIC")
+    await execute_script(
+        server, "CREATE ROLE lazy LOGIN PASSWORD 'changeme'; CREATE TABLE t (); GRANT ALL ON t TO PUBLIC"
+    )
     url = f"postgresql://app:{STRONG}@{server.address}:{server.box.port}/app?sslmode=require"
-    result = await asyncio.to_thread(document, "audit", "--url", url)
+    result = await asyncio.to_thread(json_output, "audit", "--url", url)
     assert (result["passed"], [finding["id"] for finding in result["findings"]]) == (True, ["public-grant"])
     for topic in ("passwords (", "pg_hba.conf", "sessions of other roles", "other databases", "failed logins"):
         assert any(topic in line for line in result["notChecked"]), topic
@@ -179,7 +181,7 @@ async def test_the_command_lists_what_an_ordinary_role_cannot_check_and_fails_on
     assert text.index("[weak-password]") < text.index("[public-grant]")
     assert "changeme" not in text
 
-    result = await asyncio.to_thread(document, "audit", "--url", url.replace("/app?", "/missing?"), expect=1)
+    result = await asyncio.to_thread(json_output, "audit", "--url", url.replace("/app?", "/missing?"), expect=1)
     assert [finding["id"] for finding in result["findings"]] == ["audit-incomplete"]
     assert STRONG not in json.dumps(result)
 
@@ -188,8 +190,8 @@ async def test_a_partition_that_bypasses_its_tables_policies_is_reported(box):
     server = await box.primary()
 
     async def reported(script):
-        await run(server, script)
-        found = (await audit(server)).findings
+        await execute_script(server, script)
+        found = (await run_audit(server)).findings
         return [(each.subject, each.evidence["roles"]) for each in found if each.id == "unprotected-partition"]
 
     tables = """

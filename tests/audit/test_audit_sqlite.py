@@ -7,12 +7,12 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from tests.insights.health.cli import document
+from tests.insights.health.cli import json_output
 
 
 def test_files_that_other_users_can_open_are_reported():
     def modes(expect=0):
-        result = document("audit", "--url", "file:./dev.db", cwd=folder, expect=expect)
+        result = json_output("audit", "--url", "file:./dev.db", cwd=folder, expect=expect)
         assert result["notChecked"]
         return {Path(finding["subject"]).name: finding["severity"] for finding in result["findings"]}
 
@@ -28,6 +28,6 @@ def test_files_that_other_users_can_open_are_reported():
 
 
 def test_a_missing_file_does_not_pass_and_is_not_created(tmp_path):
-    result = document("audit", "--url", "file:./missing.db", cwd=tmp_path, expect=1)
+    result = json_output("audit", "--url", "file:./missing.db", cwd=tmp_path, expect=1)
     assert [finding["id"] for finding in result["findings"]] == ["audit-incomplete"]
     assert not list(tmp_path.iterdir())

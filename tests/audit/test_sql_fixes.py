@@ -28,7 +28,7 @@ from matriarch.insights.sqlite import rules
 from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.reports.insights import Finding
 from matriarch.sql.sessions import SETTINGS
-from tests.audit.support import DEFINER, STRONG, audit, run, set_hba
+from tests.audit.support import DEFINER, STRONG, execute_script, run_audit, set_hba
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -158,15 +158,15 @@ class Application:
     async def findings(self, kind, days=0):
         self.now += 900 + days * DAY
         await self.source.sample()
-        found = (*(await self.source.report()).findings, *(await audit(self.server)).findings)
+        found = (*(await self.source.report()).findings, *(await run_audit(self.server)).findings)
         return [finding for finding in found if finding.id == kind]
 
 
 @pytest.fixture
 async def application(box):
     application = Application(await box.primary(parameters={"shared_preload_libraries": "pg_stat_statements"}))
-    await run(application.server, "CREATE EXTENSION pg_stat_statements", database="postgres")
-    await run(application.server, SCHEMA)
+    await execute_script(application.server, "CREATE EXTENSION pg_stat_statements", database="postgres")
+    await execute_script(application.server, SCHEMA)
     for application.login in ("app_login_a", "app_login_b"):
         await application.reconcile_role()
     yield application
@@ -197,7 +197,7 @@ async def test_a_postgresql_fix(application, monkeypatch, case):
 
 
 async def test_a_rotated_owner_is_no_finding_and_survives_nologin(application):
-    assert (await audit(application.server)).findings == ()
+    assert (await run_audit(application.server)).findings == ()
     await application.as_superuser("ALTER ROLE app NOLOGIN; ALTER ROLE app_login_b NOLOGIN")
     await application.check()
 

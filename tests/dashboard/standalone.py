@@ -15,7 +15,7 @@ from dev.machine.ports import free_port
 
 
 @contextmanager
-def serve(folder: Path, url: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
+def serve_dashboard(folder: Path, url: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
     """Run `matriarch serve`, and yield its address and its process."""
     port = free_port("127.0.0.1")
     log = folder / "serve.log"

@@ -16,7 +16,7 @@ import pytest
 from playwright.async_api import Browser, expect
 
 from dev.containers.rootfs import Rootfs
-from tests.dashboard.standalone import serve
+from tests.dashboard.standalone import serve_dashboard
 from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres
 from tests.sqlite.support import NOTES, execute
@@ -49,7 +49,7 @@ async def test_from_a_slow_database_to_the_fix_by_keyboard(
         for owner in range(30):
             await database.fetch(query, owner)
 
-    with serve(tmp_path, url, "--allow-restore") as (address, _):
+    with serve_dashboard(tmp_path, url, "--allow-restore") as (address, _):
         async with open_tab(browser, address) as tab:
             page = tab.page
             keyboard = tab.page.keyboard
@@ -102,7 +102,7 @@ async def test_running_statements_tables_and_skipped_checks(
         f"CREATE TABLE {TABLE} (id int PRIMARY KEY, token text); CREATE TABLE free (a int)", "postgres"
     )
     url = f"postgresql://app@127.0.0.1:{postgres.port}/postgres?sslmode=disable"
-    with serve(tmp_path, url, "--allow-cancel") as (address, _):
+    with serve_dashboard(tmp_path, url, "--allow-cancel") as (address, _):
         async with (
             open_tab(browser, address) as tab,
             postgres.session("postgres", "postgres"),  # hidden from the role app
@@ -151,7 +151,7 @@ async def test_running_statements_tables_and_skipped_checks(
 async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "notes.db")) as database:
         database.executescript("CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept')")
-    with serve(tmp_path, f"file:{tmp_path}/notes.db", "--allow-restore") as (address, process):
+    with serve_dashboard(tmp_path, f"file:{tmp_path}/notes.db", "--allow-restore") as (address, process):
         async with open_tab(browser, address) as tab:
             await tab.page.goto(address)
             await expect(tab.page.locator(".page-header")).to_contain_text("SQLite")
@@ -194,7 +194,7 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
 async def test_one_database_shows_how_to_restore_and_nothing_of_a_cluster(browser: Browser, tmp_path: Path) -> None:
     file = tmp_path / "notes.db"
     execute(file, NOTES)
-    with serve(tmp_path, f"file:{file}") as (address, _):
+    with serve_dashboard(tmp_path, f"file:{file}") as (address, _):
         async with open_tab(browser, address) as tab:
             main = tab.page.locator("main")
             await tab.page.goto(address)

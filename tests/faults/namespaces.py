@@ -46,7 +46,7 @@ def wait_for(condition: Callable[[], T], seconds: float = 10.0) -> T:
     return value
 
 
-def children(pid: int) -> list[int]:
+def child_pids(pid: int) -> list[int]:
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         return [int(p) for p in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
     return []
@@ -58,7 +58,7 @@ def command_line(pid: int) -> str:
     return ""
 
 
-def alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Return whether the process exists and is not a zombie."""
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] not in "ZX"
@@ -133,13 +133,13 @@ class Pod:
 
     @property
     def pid1(self) -> int:
-        return wait_for(lambda: children(self.process.pid))[0]
+        return wait_for(lambda: child_pids(self.process.pid))[0]
 
     def child(self, word: str, *, other_than: int = 0) -> int:
         """The child of PID 1 whose command line holds `word`."""
 
         def find() -> int:
-            lines = {c: command_line(c) for c in children(self.pid1) if c != other_than}
+            lines = {c: command_line(c) for c in child_pids(self.pid1) if c != other_than}
             # Until it has called exec, a child has the supervisor's command line, which names both helpers.
             found = [c for c, line in lines.items() if word in line and "matriarch.agent.supervisor" not in line]
             return found[0] if found else 0

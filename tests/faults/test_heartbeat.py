@@ -16,7 +16,7 @@ from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.heartbeat.messages import HeartbeatState
 from matriarch.decide.ha.election import T_FENCE
 from matriarch.decide.ha.member import Member
-from tests.faults.namespaces import Network, Pod, alive, is_suspended, wait_for
+from tests.faults.namespaces import Network, Pod, is_alive, is_suspended, wait_for
 
 MEMBERS = [Member(f"orders-{n}", f"{n}{n}") for n in range(1, 4)]
 
@@ -155,7 +155,7 @@ def test_hung_heartbeat_is_replaced_and_primary_continues_or_stops_in_time(trio:
     os.kill(former, signal.SIGSTOP)
     trio.pods[0].child("matriarch.agent.heartbeat", other_than=former)
     time.sleep(2)
-    state = trio.pods[0].call("state") if alive(postmaster) else {}
+    state = trio.pods[0].call("state") if is_alive(postmaster) else {}
     assert not state or state["deadline"] > deadline + SECOND
 
 

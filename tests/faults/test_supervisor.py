@@ -21,9 +21,9 @@ from tests.faults.namespaces import (
     ENVIRONMENT,
     USER,
     Pod,
-    alive,
-    children,
+    child_pids,
     command_line,
+    is_alive,
     is_suspended,
     wait_for,
 )
@@ -43,7 +43,7 @@ def start_postmaster(pod: Pod) -> tuple[int, int]:
     """Start a fake postmaster. Return the host PIDs of the postmaster and its backend."""
     pod.call("start_postgres", POSTMASTER, {"PATH": "/usr/bin:/bin"})
     postmaster = pod.child("sleep 1000")
-    return postmaster, wait_for(lambda: children(postmaster))[0]
+    return postmaster, wait_for(lambda: child_pids(postmaster))[0]
 
 
 def test_supervisor_must_be_pid_1() -> None:
@@ -68,7 +68,7 @@ def test_supervisor_starts_helpers_and_starts_postgres_on_request(pod: Pod) -> N
     assert os.getpriority(os.PRIO_PROCESS, postmaster) == 19
     assert os.getpriority(os.PRIO_PROCESS, pod.child("stand_in_heartbeat")) == 0
     assert "already running" in pod.try_call("start_postgres", POSTMASTER, {})["error"]
-    assert alive(backend)
+    assert is_alive(backend)
 
 
 def test_postgres_exit_is_reported_with_its_status(pod: Pod) -> None:
@@ -92,19 +92,19 @@ def test_dead_helper_is_restarted_without_affecting_postgres(pod: Pod, name: str
         pod.child(name, other_than=former)
     pod.forget_agent()
     assert pod.call("state")["postgres"] is not None
-    assert alive(postmaster)
-    assert alive(backend)
+    assert is_alive(postmaster)
+    assert is_alive(backend)
 
 
 def test_subprocesses_are_killed_with_the_agent(pod: Pod) -> None:
     postmaster, _ = start_postmaster(pod)
     pod.call("shell", script="sleep 1002 & wait")
     agent = pod.child("stand_in_agent")
-    tool = wait_for(lambda: children(agent))[0]
-    grandchild = wait_for(lambda: children(tool))[0]
+    tool = wait_for(lambda: child_pids(agent))[0]
+    grandchild = wait_for(lambda: child_pids(tool))[0]
     os.kill(agent, signal.SIGKILL)
-    wait_for(lambda: not alive(tool) and not alive(grandchild))
-    assert alive(postmaster)
+    wait_for(lambda: not is_alive(tool) and not is_alive(grandchild))
+    assert is_alive(postmaster)
 
 
 def test_a_hung_heartbeat_is_replaced(pod: Pod) -> None:
@@ -121,12 +121,12 @@ def test_backends_of_a_dead_postmaster_are_ended_on_request(pod: Pod) -> None:
     agent = pod.child("stand_in_agent")
     os.kill(postmaster, signal.SIGKILL)
     assert pod.call("event", timeout=5)["status"] == -9
-    assert alive(backend)
-    assert children(pod.pid1).count(backend) == 1  # an orphan now
+    assert is_alive(backend)
+    assert child_pids(pod.pid1).count(backend) == 1  # an orphan now
     assert pod.call("kill_others") is True
-    assert not alive(backend)
-    assert alive(heartbeat)
-    assert alive(agent)
+    assert not is_alive(backend)
+    assert is_alive(heartbeat)
+    assert is_alive(agent)
 
 
 def test_not_even_a_process_that_keeps_forking_escapes(pod: Pod) -> None:
@@ -134,7 +134,7 @@ def test_not_even_a_process_that_keeps_forking_escapes(pod: Pod) -> None:
     pod.call("start_postgres", ["/bin/sh", "-c", script], {"PATH": os.environ["PATH"]})
     time.sleep(0.3)
     assert pod.call("kill_others", 10) is True
-    left = [command_line(c) for c in children(pod.pid1)]
+    left = [command_line(c) for c in child_pids(pod.pid1)]
     assert len(left) == 2, left
     assert pod.call("state")["postgres"] is None
 
@@ -162,7 +162,7 @@ def test_missed_deadline_kills_all_processes_and_restarts_in_place(pod: Pod) -> 
     wait_for(lambda: is_suspended(backend) and is_suspended(postmaster))
     assert 0 <= boottime() - deadline < 200e6
     pod.call("extend_suspension", 10**9)
-    wait_for(lambda: not any(map(alive, (backend, postmaster, agent, heartbeat))), 10)
+    wait_for(lambda: not any(map(is_alive, (backend, postmaster, agent, heartbeat))), 10)
     assert boottime() - deadline >= 6e9
     pod.child("stand_in_heartbeat", other_than=heartbeat)
     pod.child("stand_in_agent", other_than=agent)
@@ -198,7 +198,7 @@ def test_thawed_supervisor_reads_pending_deadline_then_fences_immediately(pod: P
     assert pod.call("state")["fences"] == 0
     os.kill(pod.pid1, signal.SIGSTOP)
     wait_for(lambda: boottime() > second + 200e6)
-    assert alive(postmaster)
+    assert is_alive(postmaster)
     os.kill(pod.pid1, signal.SIGCONT)
     wait_for(lambda: is_suspended(postmaster), 0.2)
 
@@ -229,7 +229,7 @@ def test_second_pod_waits_for_the_volume_lock(pod: Pod, tmp_path: Path) -> None:
     second = Pod(tmp_path / "second", lock=pod.folder / "lock")
     try:
         wait_for(lambda: "is locked by another Pod" in second.log_text)
-        assert children(second.pid1) == []
+        assert child_pids(second.pid1) == []
         os.kill(pod.pid1, signal.SIGKILL)
         assert second.call("state")["fences"] == 0
     finally:
@@ -242,7 +242,7 @@ def test_sigterm_lets_agent_finish_and_exits_with_0(pod: Pod) -> None:
     event = pod.call("event", timeout=5)
     assert event["type"] == "TerminationRequested"
     assert 27e9 < event["deadline"] - boottime() < 28.1e9
-    assert alive(backend)
+    assert is_alive(backend)
     # An agent that crashes during shutdown gets the event again.
     former = pod.child("stand_in_agent")
     os.kill(former, signal.SIGKILL)
@@ -252,7 +252,7 @@ def test_sigterm_lets_agent_finish_and_exits_with_0(pod: Pod) -> None:
     with pytest.raises((AssertionError, ConnectionError)):
         pod.call("exit", status=0)
     assert pod.exit_status() == 0
-    assert not alive(backend)
+    assert not is_alive(backend)
 
 
 def test_all_processes_are_killed_after_grace_period(tmp_path: Path) -> None:
@@ -263,7 +263,7 @@ def test_all_processes_are_killed_after_grace_period(tmp_path: Path) -> None:
         os.kill(pod.pid1, signal.SIGTERM)
         assert pod.exit_status() == 0
         assert 0.8 < time.monotonic() - asked < 2
-        assert not alive(backend)
+        assert not is_alive(backend)
     finally:
         pod.close()
 

@@ -9,10 +9,10 @@ import pytest
 from playwright.async_api import expect
 
 from matriarch.insights.history import HistoryStore, Usage
-from tests.dashboard.standalone import serve
+from tests.dashboard.standalone import serve_dashboard
 from tests.dashboard.tab import open_tab
 from tests.forecasts.history import write_past
-from tests.insights.health.cli import document, matriarch
+from tests.insights.health.cli import json_output, matriarch
 
 
 @pytest.fixture
@@ -21,7 +21,7 @@ def url(tmp_path):
     with closing(sqlite3.connect(tmp_path / "dev.db")) as database:
         database.execute("CREATE TABLE orders (id)")
     url = f"file:{tmp_path}/dev.db"
-    assert document("forecast", "--url", url, XDG_STATE_HOME=str(tmp_path))["forecasts"] == []
+    assert json_output("forecast", "--url", url, XDG_STATE_HOME=str(tmp_path))["forecasts"] == []
     (file,) = tmp_path.glob("matriarch/history-*.db")
     total, _, free = shutil.disk_usage(tmp_path)
     with closing(HistoryStore(file)) as store:
@@ -33,7 +33,7 @@ def url(tmp_path):
 
 def test_the_command(url, tmp_path):
     options = {"expect": 1, "XDG_STATE_HOME": str(tmp_path)}
-    result = document("forecast", "--url", url, **options)
+    result = json_output("forecast", "--url", url, **options)
     assert [each["resource"] for each in result["forecasts"] if each["backtest"]["runs"]][-1] == "sequence"
     assert "sequence-forecast" in [each["id"] for each in result["findings"]]
     text = matriarch("forecast", "--url", url, **options)
@@ -42,7 +42,7 @@ def test_the_command(url, tmp_path):
 
 
 async def test_the_dashboard(browser, url, tmp_path):
-    with serve(tmp_path, url) as (address, _):
+    with serve_dashboard(tmp_path, url) as (address, _):
         async with open_tab(browser, address) as tab:
             await tab.page.goto(address)
             await tab.open("Forecasts")

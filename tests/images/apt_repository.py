@@ -20,7 +20,7 @@ def add_to_pool(root: Path, tree: Path) -> str:
     return f"{control}Filename: {file.relative_to(root)}\nSize: {file.stat().st_size}\nSHA256: {digest}\n\n"
 
 
-def sign(root: Path, indexes: dict[str, str]) -> None:
+def write_signed_indexes(root: Path, indexes: dict[str, str]) -> None:
     """Write each suite's index, signed with a new key. Its public part goes to key.asc."""
     if not shutil.which("gpg-agent"):
         run(PROJECT / "dev/setup.sh", "gnupg")

@@ -34,7 +34,7 @@ def execute(database: Path, sql: str, *values: apsw.SQLiteValue) -> list[tuple[a
         return list(db.execute(sql, values))
 
 
-def notes(database: Path) -> list[apsw.SQLiteValue]:
+def read_notes(database: Path) -> list[apsw.SQLiteValue]:
     return [text for (text,) in execute(database, "SELECT text FROM note ORDER BY rowid")]
 
 

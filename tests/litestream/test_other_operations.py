@@ -17,7 +17,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository import catalog, ownership
 from matriarch.repository.stores.factory import open_store
-from tests.litestream.shipping import Shipping, execute, notes, wait_until
+from tests.litestream.shipping import Shipping, execute, read_notes, wait_until
 from tests.migrations.project import Project
 
 
@@ -50,10 +50,10 @@ def test_an_in_place_restore_needs_a_pause_and_keeps_every_earlier_point(to_s3: 
             replace_database(to_s3.database, to_s3.restore(second))
         to_s3.add("fourth")
 
-        assert notes(to_s3.restore(first)) == ["first"]
-        assert notes(to_s3.restore(second)) == ["first", large]
-        assert notes(to_s3.restore(third)) == ["first", "third"]
-        assert notes(to_s3.restore()) == notes(to_s3.database) == ["first", large, "fourth"]
+        assert read_notes(to_s3.restore(first)) == ["first"]
+        assert read_notes(to_s3.restore(second)) == ["first", large]
+        assert read_notes(to_s3.restore(third)) == ["first", "third"]
+        assert read_notes(to_s3.restore()) == read_notes(to_s3.database) == ["first", large, "fourth"]
 
 
 def test_a_file_that_is_replaced_while_the_sidecar_is_down_is_shipped_too(to_directory: Shipping) -> None:
@@ -64,8 +64,8 @@ def test_a_file_that_is_replaced_while_the_sidecar_is_down_is_shipped_too(to_dir
     replace_database(to_directory.database, earlier)
     with to_directory.running():
         to_directory.add("third")
-    assert notes(to_directory.restore()) == ["first", "third"]
-    assert notes(to_directory.restore(second)) == ["first", "second"]
+    assert read_notes(to_directory.restore()) == ["first", "third"]
+    assert read_notes(to_directory.restore(second)) == ["first", "second"]
 
 
 def test_another_page_size_is_reported_instead_of_shipped(to_directory: Shipping) -> None:
@@ -76,7 +76,7 @@ def test_another_page_size_is_reported_instead_of_shipped(to_directory: Shipping
         with shipping_paused(to_directory.database):
             replace_database(to_directory.database, other)
         wait_until(lambda: "8192" in (to_directory.state.error or ""))
-    assert notes(to_directory.restore()) == ["first"]
+    assert read_notes(to_directory.restore()) == ["first"]
 
 
 def test_shipping_continues_after_a_tool_drops_litestreams_tables(to_directory: Shipping) -> None:
@@ -85,7 +85,7 @@ def test_shipping_continues_after_a_tool_drops_litestreams_tables(to_directory: 
         execute(to_directory.database, "DROP TABLE _litestream_seq; DROP TABLE _litestream_lock")
         execute(to_directory.database, "CREATE TABLE large AS SELECT randomblob(9e6)")  # forces a checkpoint
         to_directory.add("second")
-    assert notes(to_directory.restore()) == ["first", "second"]
+    assert read_notes(to_directory.restore()) == ["first", "second"]
 
 
 def test_migrations_deploy_while_shipping_and_can_be_undone(to_directory: Shipping) -> None:
@@ -100,8 +100,8 @@ def test_migrations_deploy_while_shipping_and_can_be_undone(to_directory: Shippi
         project.deploy()
         after = to_directory.wait_shipped()
 
-        assert notes(to_directory.restore(before)) == ["seed"]
-        assert notes(to_directory.restore(after)) == ["rewritten"]
+        assert read_notes(to_directory.restore(before)) == ["seed"]
+        assert read_notes(to_directory.restore(after)) == ["rewritten"]
 
 
 def test_a_pause_times_out_while_litestream_holds_the_database(to_directory: Shipping) -> None:
@@ -136,4 +136,4 @@ def test_backups_under_a_busy_writer_and_the_sweep_leave_shipping_alone(
     assert catalog.sweep(store, lacks=lambda _: False) == []
     assert len(catalog.read_catalog(store).manifests) == 3
     assert ownership.clusters(store) == [""]
-    assert notes(to_s3.restore()) == notes(to_s3.database)
+    assert read_notes(to_s3.restore()) == read_notes(to_s3.database)

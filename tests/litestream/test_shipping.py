@@ -18,7 +18,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.jobs.litestream import ShippingSpec
 from matriarch.repository.stores.factory import open_store
-from tests.litestream.shipping import Shipping, execute, notes, wait_until
+from tests.litestream.shipping import Shipping, execute, read_notes, wait_until
 
 
 def override_config(monkeypatch: pytest.MonkeyPatch, settings: dict[str, Any]) -> None:
@@ -49,9 +49,9 @@ def test_each_point_in_time_is_restored_and_times_outside_are_refused(
         execute(shipping.database, "DELETE FROM note")
         idle = shipping.wait_shipped()
 
-        assert notes(shipping.restore(first)) == ["first"]
-        assert notes(shipping.restore(second)) == ["first", "second"]
-        assert notes(shipping.restore(idle)) == notes(shipping.restore()) == []
+        assert read_notes(shipping.restore(first)) == ["first"]
+        assert read_notes(shipping.restore(second)) == ["first", "second"]
+        assert read_notes(shipping.restore(idle)) == read_notes(shipping.restore()) == []
         assert first - timedelta(seconds=1) <= shipping.shipped.find_point(second).time <= second
         assert refusal(shipping, before) == Reason.TARGET_TOO_EARLY
         assert refusal(shipping, idle + timedelta(hours=1)) == Reason.TARGET_TOO_LATE
@@ -72,7 +72,7 @@ def test_a_missing_file_is_refused_instead_of_restoring_an_earlier_state(to_dire
             file.unlink()
 
     assert refusal(to_directory, after) == refusal(to_directory, None) == Reason.WAL_MISSING
-    assert notes(to_directory.restore(kept)) == ["kept"]
+    assert read_notes(to_directory.restore(kept)) == ["kept"]
 
 
 def test_a_damaged_file_fails_the_restore(to_directory: Shipping) -> None:
@@ -113,7 +113,7 @@ def test_the_last_commits_are_shipped_at_shutdown(to_s3: Shipping) -> None:
     with to_s3.running(sync_interval_milliseconds=3_600_000):
         wait_until(lambda: to_s3.state.shipped_until)
         execute(to_s3.database, "INSERT INTO note VALUES ('last')")
-    assert notes(to_s3.restore()) == ["last"]
+    assert read_notes(to_s3.restore()) == ["last"]
 
 
 def test_a_wrong_key_is_reported_and_a_corrected_one_is_used(
@@ -130,7 +130,7 @@ def test_a_wrong_key_is_reported_and_a_corrected_one_is_used(
         assert to_s3.state.error is None
         written = "".join(file.read_text() for file in to_s3.run_folder.iterdir() if file.is_file())
 
-    assert notes(to_s3.restore()) == ["shipped"]
+    assert read_notes(to_s3.restore()) == ["shipped"]
     visible = written + "".join(capfd.readouterr())
     assert s3_server.secret_key not in visible
     assert "a-wrong-secret" not in visible
@@ -147,7 +147,7 @@ def test_an_outage_holds_the_status_back_and_loses_nothing(to_s3: Shipping, s3_s
             assert to_s3.shipped_until < committed
         finally:
             s3_server.start()
-        assert notes(to_s3.restore(to_s3.wait_shipped())) == ["before", "during"]
+        assert read_notes(to_s3.restore(to_s3.wait_shipped())) == ["before", "during"]
 
 
 def test_a_killed_litestream_is_restarted(to_directory: Shipping) -> None:
@@ -156,7 +156,7 @@ def test_a_killed_litestream_is_restarted(to_directory: Shipping) -> None:
         info = [to_directory.program, "info", "-json", "-socket", to_directory.run_folder / "control.sock"]
         os.kill(json.loads(subprocess.check_output(info, timeout=30))["pid"], 9)
         to_directory.add("after")
-    assert notes(to_directory.restore()) == ["before", "after"]
+    assert read_notes(to_directory.restore()) == ["before", "after"]
 
 
 def test_retention_keeps_the_state_before_a_write_that_ends_a_long_idle_time(
@@ -174,5 +174,5 @@ def test_retention_keeps_the_state_before_a_write_that_ends_a_long_idle_time(
         execute(to_directory.database, "DELETE FROM note")
         time.sleep(2.5)  # the next snapshot, and retention after it
 
-    assert notes(to_directory.restore(target)) == ["old", "precious"]
+    assert read_notes(to_directory.restore(target)) == ["old", "precious"]
     assert refusal(to_directory, expired) == Reason.TARGET_TOO_EARLY

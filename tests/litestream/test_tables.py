@@ -9,7 +9,7 @@ from matriarch.jobs.litestream import ShippedTarget
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, TablesTask
 from matriarch.repository.spec import ClusterIdentity
-from tests.litestream.shipping import Shipping, execute, notes
+from tests.litestream.shipping import Shipping, execute, read_notes
 
 
 def test_a_table_as_of_a_time_is_restored_and_shipped(to_directory: Shipping, monkeypatch, tmp_path) -> None:
@@ -33,4 +33,4 @@ def test_a_table_as_of_a_time_is_restored_and_shipped(to_directory: Shipping, mo
         result = asyncio.run(Job(spec).run())
         assert result.ok, result.message
         newest = shipping.restore(shipping.wait_shipped())
-    assert (notes(newest), execute(newest, "SELECT text FROM old_note")) == (["mistake"], [("first",)])
+    assert (read_notes(newest), execute(newest, "SELECT text FROM old_note")) == (["mistake"], [("first",)])

@@ -58,12 +58,12 @@ def make_runner(server, *tasks, seconds=120, login="app", in_job=True, **options
     return Runner(database, task, retry_delays=(0.1,))
 
 
-def run(server, task, **options):
+def run_task(server, task, **options):
     return asyncio.run(make_runner(server, task, **options).run())[0]
 
 
 @contextlib.contextmanager
-def transaction(server, statement):
+def open_transaction(server, statement):
     """Keep another session's transaction open, and commit it at the end."""
     with asyncio.Runner() as loop:
         session = loop.run(asyncpg.connect(server.url("app", "app")))
@@ -74,7 +74,7 @@ def transaction(server, statement):
 
 
 def clean_postgresql(server, rule, **options):
-    return run(server, "cleanup", cleanups=(parse_cleanup(rule),), **options)
+    return run_task(server, "cleanup", cleanups=(parse_cleanup(rule),), **options)
 
 
 def clean_sqlite(path, rule, **options):
@@ -83,6 +83,6 @@ def clean_sqlite(path, rule, **options):
     return asyncio.run(Runner(SqliteDatabase(Path(path), task), task, ()).run())[0]
 
 
-def reported(result):
+def kept_rows_by_finding(result):
     """Return the number of kept rows by finding."""
     return {finding.id: finding.evidence.get("rows") for finding in result.findings}

@@ -14,8 +14,8 @@ import apsw
 import pytest
 
 from matriarch.maintenance import pace, postgresql_cleanup, sqlite_cleanup
-from tests.insights.health.cli import document
-from tests.maintenance.support import clean_postgresql, clean_sqlite, reported, sql
+from tests.insights.health.cli import json_output
+from tests.maintenance.support import clean_postgresql, clean_sqlite, kept_rows_by_finding, sql
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -61,7 +61,7 @@ def create_carts(engine, expired):
 def test_a_rule_without_an_age_does_not_empty_a_log(engine):
     times = [f"'{datetime.now(UTC) - timedelta(days, 5):%Y-%m-%d %H:%M:%S}'" for days in (0, 1, 400)]
     engine.sql('CREATE TABLE audit_log (id int, "timestamp" timestamp)', insert("audit_log", times))
-    report = document("maintain", "--url", engine.url, "-t", "cleanup", "--cleanup", "audit_log.timestamp", expect=1)
+    report = json_output("maintain", "--url", engine.url, "-t", "cleanup", "--cleanup", "audit_log.timestamp", expect=1)
     assert (report["result"], report["tasks"][0]["findings"][0]["id"]) == ("Failed", "cleanup-no-age")
     assert engine.clean("audit_log.timestamp", dry_run=True).outcome == "failed"
     assert engine.ids("audit_log") == [1, 2, 3]
@@ -73,7 +73,7 @@ def test_a_rule_without_an_age_always_warns(engine):
     engine.sql("CREATE TABLE offer (id int, ends timestamptz)", insert("offer", [PAST, FUTURE, "NULL"]))
     for deleted in (1, 0):
         result = engine.clean("offer.ends")
-        assert (result.gains, list(reported(result))) == ({"rowsDeleted": deleted}, ["cleanup-no-age"])
+        assert (result.gains, list(kept_rows_by_finding(result))) == ({"rowsDeleted": deleted}, ["cleanup-no-age"])
 
 
 @pytest.mark.parametrize("key", ["", "ON DELETE RESTRICT", "ON DELETE SET NULL", "DEFERRABLE INITIALLY DEFERRED"])
@@ -81,7 +81,11 @@ def test_a_referenced_row_does_not_stop_the_others(engine, key):
     create_carts(engine, 2000)
     engine.sql(f"CREATE TABLE purchase (id int, cart int NOT NULL REFERENCES cart {key})", insert("purchase", [7]))
     result = engine.clean("cart.expires")
-    assert (result.outcome, result.gains, reported(result)) == ("done", {"rowsDeleted": 1999}, {"cleanup-blocked": 1})
+    assert (result.outcome, result.gains, kept_rows_by_finding(result)) == (
+        "done",
+        {"rowsDeleted": 1999},
+        {"cleanup-blocked": 1},
+    )
     assert engine.ids("cart") == [7]
 
 
@@ -89,14 +93,14 @@ def test_rows_behind_a_whole_scan_of_referenced_rows_are_deleted(engine):
     create_carts(engine, 700)
     engine.sql("CREATE TABLE purchase (id int, cart int UNIQUE REFERENCES cart)", insert("purchase", range(1, 601)))
     result = engine.clean("cart.expires")
-    assert (result.gains, reported(result)) == ({"rowsDeleted": 100}, {"cleanup-blocked": 600})
+    assert (result.gains, kept_rows_by_finding(result)) == ({"rowsDeleted": 100}, {"cleanup-blocked": 600})
 
 
 def test_rows_that_only_expired_rows_reference_are_deleted(engine):
     rows = [f"{PAST}, NULL", f"{PAST}, 1", f"{PAST}, 4", f"{PAST}, 2", f"{PAST}, NULL", f"{FUTURE}, 5"]
     engine.sql("CREATE TABLE target (id int PRIMARY KEY, total timestamptz, p int REFERENCES target)")
     engine.sql(insert("target", rows))
-    assert reported(engine.clean("target.total:0", batch_size=1)) == {"cleanup-blocked": 1}
+    assert kept_rows_by_finding(engine.clean("target.total:0", batch_size=1)) == {"cleanup-blocked": 1}
     assert engine.ids("target") == [5, 6]
 
 
@@ -110,7 +114,11 @@ def test_rows_that_a_trigger_keeps_are_reported(engine):
             IF old.id = 2 THEN RETURN NULL; ELSIF old.id = 4 THEN RAISE 'on hold'; END IF; RETURN old; END $$""")
     engine.sql(f"CREATE TRIGGER keep BEFORE DELETE ON cart FOR EACH ROW {body}")
     result = engine.clean("cart.expires")
-    assert (result.gains, reported(result), engine.ids("cart")) == ({"rowsDeleted": 4}, {"cleanup-blocked": 2}, [2, 4])
+    assert (result.gains, kept_rows_by_finding(result), engine.ids("cart")) == (
+        {"rowsDeleted": 4},
+        {"cleanup-blocked": 2},
+        [2, 4],
+    )
 
 
 def test_a_dry_run_names_and_counts_cascades(engine):
@@ -139,7 +147,7 @@ def test_a_dry_run_names_and_counts_cascades(engine):
 def test_seconds_in_a_prisma_int_are_not_read_as_milliseconds(engine):
     engine.sql("CREATE TABLE _prisma_migrations (id text)", "CREATE TABLE account (id int, expires_at BIGINT)")
     engine.sql(insert("account", [1_600_000_000, 4_000_000_000, 253402300799]))
-    assert reported(engine.clean("account.expires_at")) == {"cleanup-unreadable": 3}
+    assert kept_rows_by_finding(engine.clean("account.expires_at")) == {"cleanup-unreadable": 3}
     assert (engine.clean("account.expires_at:unit=seconds").findings, engine.ids("account")) == ((), [2, 3])
 
 
@@ -147,7 +155,7 @@ def test_seconds_in_a_prisma_int_are_not_read_as_milliseconds(engine):
 def test_local_times_in_a_prisma_database_are_not_read_as_utc(server, column):
     sql(server, "ALTER DATABASE app SET timezone = 'America/Los_Angeles'", "CREATE TABLE _prisma_migrations ()")
     sql(server, f"CREATE TABLE session (id int, expire {column})", insert("session", ["now() + interval '2 h'", PAST]))
-    assert reported(clean_postgresql(server, "session.expire")) == {"cleanup-time-zone": 1}
+    assert kept_rows_by_finding(clean_postgresql(server, "session.expire")) == {"cleanup-time-zone": 1}
     assert sql(server, "SELECT expire > now() FROM session") == [(True,)]
 
 
@@ -161,14 +169,17 @@ def test_a_referenced_row_does_not_keep_the_rows_at_its_address_in_other_partiti
         insert("purchase", [1]),
     )
     assert sum("purchase" in line for line in clean_postgresql(server, "cart.expires", dry_run=True).lines) == 1
-    assert reported(clean_postgresql(server, "cart.expires")) == {"cleanup-blocked": 1}
+    assert kept_rows_by_finding(clean_postgresql(server, "cart.expires")) == {"cleanup-blocked": 1}
     assert sql(server, "SELECT id FROM cart ORDER BY 1") == [(1,), (3,)]
 
 
 @pytest.mark.parametrize("engine", ["sqlite"], indirect=True)
 def test_text_that_is_not_utf8_is_kept(engine):
     engine.sql("CREATE TABLE token (id, expires)", insert("token", ["CAST(x'ff80' AS text)", "date('now')", PAST]))
-    assert (reported(engine.clean("token.expires"))["cleanup-unreadable"], engine.ids("token")) == (1, [1, 2])
+    assert (kept_rows_by_finding(engine.clean("token.expires"))["cleanup-unreadable"], engine.ids("token")) == (
+        1,
+        [1, 2],
+    )
 
 
 ZONES = ["UTC", "America/Los_Angeles", "Etc/GMT+12", "Pacific/Kiritimati", "Asia/Kathmandu", "Australia/Lord_Howe"]
@@ -215,7 +226,7 @@ def test_no_live_row_is_deleted_and_every_kept_expired_row_is_reported(engine, s
             assert len(engine.ids(f"live{number}")) == len(live), (number, stated)
             result = engine.clean(f"expired{number}.expires:{days}{stated}")
             kept = engine.ids(f"expired{number}")
-            assert sum(reported(result).values()) == len(kept), (number, stated)
+            assert sum(kept_rows_by_finding(result).values()) == len(kept), (number, stated)
         # With the option, only a clock change can delay a row.
         assert all(expired[row - 1] > cutoff - timedelta(hours=1) for row in kept), number
 
@@ -247,4 +258,4 @@ def test_a_duration_is_not_read_as_a_time(engine, kind, rule, durations, time):
     engine.sql(f"CREATE TABLE cache (id int, {rule.partition(':')[0]} {kind})", insert("cache", [time, *durations]))
     result = engine.clean(f"cache.{rule}")
     assert engine.ids("cache") == list(range(2, len(durations) + 2))
-    assert reported(result) == {"cleanup-duration": len(durations)}
+    assert kept_rows_by_finding(result) == {"cleanup-duration": len(durations)}

@@ -4,7 +4,7 @@ import pytest
 
 from dev.applications.prisma_shop import PrismaShop
 from dev.applications.wagtail import Wagtail
-from tests.insights.health.cli import document
+from tests.insights.health.cli import json_output
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -19,7 +19,7 @@ def url(request, tmp_path):
 
 
 def clean_up(url, rule, expect=0):
-    (task,) = document("maintain", "--url", url, "--task", "cleanup", "--cleanup", rule, expect=expect)["tasks"]
+    (task,) = json_output("maintain", "--url", url, "--task", "cleanup", "--cleanup", rule, expect=expect)["tasks"]
     return task["gains"]["rowsDeleted"], {each["id"]: each["evidence"].get("rows") for each in task["findings"]}
 
 

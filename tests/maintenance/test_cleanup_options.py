@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.insights.health.cli import document
+from tests.insights.health.cli import json_output
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -34,7 +34,7 @@ class Application:
 
     def clean_up(self, *options: str) -> int:
         """Return the number of deleted rows that the command reports."""
-        return document("maintain", "--url", self.url, "--task", "cleanup", *options)["gains"].get("rowsDeleted", 0)
+        return json_output("maintain", "--url", self.url, "--task", "cleanup", *options)["gains"].get("rowsDeleted", 0)
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from matriarch.cli.standalone.insights import postgresql_server
 from matriarch.common.errors import Unavailable
 from matriarch.insights.postgresql.integrity import inspect_integrity
 from matriarch.insights.postgresql.relation_check import check_relations
-from tests.maintenance.support import make_runner, run, sql, transaction
+from tests.maintenance.support import make_runner, open_transaction, run_task, sql
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -91,7 +91,9 @@ def test_every_caller_names_the_damaged_relation(documents, relation, damage, na
     documents.start()
 
     assert (("table scan", "failed", name) in inspect(documents, "app")) == scan_finds_it
-    assert (f"amcheck {name}", "critical") in {(f.subject, f.severity) for f in run(documents, "integrity").findings}
+    assert (f"amcheck {name}", "critical") in {
+        (f.subject, f.severity) for f in run_task(documents, "integrity").findings
+    }
     with pytest.raises(StepFailed) as failure:
         as_superuser(documents, lambda session: check_database(session, "app", 60))
     assert str(failure.value).startswith(f"{name} ")
@@ -120,7 +122,7 @@ def test_the_check_installs_nothing_and_runs_no_trigger_or_cast(documents):
         "ALTER EVENT TRIGGER refuse ENABLE ALWAYS",
         database="app",
     )
-    for result in (run(documents, "integrity"), maintain_as_owner(documents)):
+    for result in (run_task(documents, "integrity"), maintain_as_owner(documents)):
         assert (result.outcome, result.findings) == ("done", ())
     assert sql(documents, "SELECT FROM pg_extension WHERE extname = 'amcheck'") == []
 
@@ -136,8 +138,8 @@ def test_the_task_is_not_done_without_reading_a_table(server):
 def test_a_locked_table_or_the_time_limit_leaves_the_check_unfinished(server):
     sql(server, "CREATE TABLE t AS SELECT 1")
     assert ("coverage", "skipped", None) in inspect(server, "app", seconds=0)
-    with transaction(server, "LOCK t"):
-        result = run(server, "integrity")
+    with open_transaction(server, "LOCK t"):
+        result = run_task(server, "integrity")
         with pytest.raises(Unavailable, match=r"public\.t"):
             as_superuser(server, lambda session: check_database(session, "app", 1))
     assert (result.outcome, result.findings) == ("unfinished", ())
@@ -183,7 +185,7 @@ def test_lost_pages_are_found_through_an_index(server, last, change):
 
 
 def assert_maintenance_and_recover_fail(server):
-    assert ("amcheck public.t", "critical") in {(f.subject, f.severity) for f in run(server, "integrity").findings}
+    assert ("amcheck public.t", "critical") in {(f.subject, f.severity) for f in run_task(server, "integrity").findings}
     with pytest.raises(StepFailed, match=r"^public\.t "):
         as_superuser(server, lambda session: check_database(session, "app", 60))
 

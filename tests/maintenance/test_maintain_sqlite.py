@@ -14,7 +14,7 @@ from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.maintenance import sqlite
 from matriarch.maintenance.runner import Runner
-from tests.insights.health.cli import document, matriarch
+from tests.insights.health.cli import json_output, matriarch
 
 
 @pytest.fixture
@@ -103,7 +103,7 @@ def test_the_command_runs_every_task_and_a_dry_run_leaves_the_file_alone(databas
     arguments = ("maintain", "-t", "all", "--cleanup", "Session.expires")
     assert "Would delete 1 rows" in matriarch(*arguments, "--dry-run", cwd=tmp_path, DATABASE_URL="file:./dev.db")
     assert (tmp_path / "dev.db").read_bytes() == before
-    report = document(*arguments, "--url", "file:./dev.db", cwd=tmp_path)
+    report = json_output(*arguments, "--url", "file:./dev.db", cwd=tmp_path)
     assert (report["result"], report["gains"]["rowsDeleted"], len(report["tasks"])) == ("Clean", 1, 19)
 
 

@@ -25,7 +25,7 @@ def rehearse_on_clone(project: Project) -> Rehearsal:
         admin.sql(f"DROP DATABASE {name}_clone WITH (FORCE)")
 
 
-def advised(project: Project, allowed: list[str], rehearsal: Rehearsal | None = None) -> list[str]:
+def advised_allowances(project: Project, allowed: list[str], rehearsal: Rehearsal | None = None) -> list[str]:
     """Deploy, and return the allowances that a refusal advises."""
 
     async def check(plan: object) -> tuple[str, ...]:
@@ -43,7 +43,7 @@ def advised(project: Project, allowed: list[str], rehearsal: Rehearsal | None = 
 
 def assert_needs(project: Project, expected: str, rehearsal: Rehearsal | None = None) -> None:
     needed = expected.split()
-    assert advised(project, [], rehearsal) == needed
+    assert advised_allowances(project, [], rehearsal) == needed
     if needed[1:]:
-        assert advised(project, needed[1:], rehearsal) == needed[:1]
-    assert (advised(project, needed, rehearsal), project.plan().up_to_date) == ([], True)
+        assert advised_allowances(project, needed[1:], rehearsal) == needed[:1]
+    assert (advised_allowances(project, needed, rehearsal), project.plan().up_to_date) == ([], True)

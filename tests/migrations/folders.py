@@ -10,12 +10,16 @@ from tests.migrations.project import Project
 DOWN = "UPDATE log SET n = -1;"
 
 
-def up(number: int) -> str:
+def insert_log_sql(number: int) -> str:
     return f"CREATE TABLE IF NOT EXISTS log (n integer);\nINSERT INTO log VALUES ({number});"
 
 
 def _three(templates: Mapping[str, str]) -> dict[str, str]:
-    return {name.format(n): text.format(up=up(n), down=DOWN) for name, text in templates.items() for n in (1, 2, 3)}
+    return {
+        name.format(n): text.format(up=insert_log_sql(n), down=DOWN)
+        for name, text in templates.items()
+        for n in (1, 2, 3)
+    }
 
 
 _JOURNAL = {"entries": [{"tag": f"000{n}_m", "when": 1704067200123 + n * 1000} for n in (1, 2, 3)]}
@@ -34,7 +38,7 @@ FOLDERS = {
 }
 
 
-def write(project: Project, files: Mapping[str, str]) -> None:
+def write_sql_migrations(project: Project, files: Mapping[str, str]) -> None:
     """Add the files, and select the tool `sql`."""
     project.tool = "sql"
     (project.migrations / "migration_lock.toml").unlink(missing_ok=True)
@@ -48,5 +52,5 @@ def execute(project: Project, script: str) -> None:
         project.sql(statement)
 
 
-def logged(project: Project) -> list[int]:
+def logged_numbers(project: Project) -> list[int]:
     return [number for (number,) in project.sql("SELECT n FROM log")]

@@ -10,7 +10,7 @@ import pytest
 from matriarch.common.errors import Refused
 from matriarch.migrations.foreign_history import flyway_checksum
 from matriarch.migrations.resolve import adopt
-from tests.migrations.folders import FOLDERS, execute, logged, up, write
+from tests.migrations.folders import FOLDERS, execute, insert_log_sql, logged_numbers, write_sql_migrations
 from tests.migrations.project import Project
 
 pytestmark = pytest.mark.core
@@ -25,8 +25,10 @@ FLYWAY_ROWS = "(1, '1', 'BASELINE', '<< Flyway Baseline >>', NULL, true), (2, '2
 
 def prepare(project: Project, layout: str, table: str, rows: str) -> None:
     """Apply the first two migrations, and write the other tool's history."""
-    write(project, FOLDERS[layout])
-    execute(project, f"{up(1)} {up(2)} CREATE TABLE {table}; INSERT INTO {table.split(maxsplit=1)[0]} VALUES {rows}")
+    write_sql_migrations(project, FOLDERS[layout])
+    applied_sql = f"{insert_log_sql(1)} {insert_log_sql(2)}"
+    table_name = table.split(maxsplit=1)[0]
+    execute(project, f"{applied_sql} CREATE TABLE {table}; INSERT INTO {table_name} VALUES {rows}")
 
 
 def refusal(action: Callable[[], object]) -> str:
@@ -63,7 +65,7 @@ def test_a_deploy_continues_where_the_other_tool_stopped(project: Project, layou
     assert refusal(project.deploy) == "NotBaselined"
     assert [len(project.call(adopt).applied) for _ in range(2)] == [2, 0]
     project.deploy()
-    assert logged(project) == [1, 2, 3]
+    assert logged_numbers(project) == [1, 2, 3]
 
 
 @pytest.mark.parametrize(("resolution", "expected"), [("applied", [1, 2, 3]), ("rolled-back", [1, 2, 2, 3])])
@@ -81,7 +83,7 @@ def test_a_failed_entry_must_be_resolved(
     sqlite.resolve(failed, resolution)
     assert sqlite.call(adopt).failed == ()
     sqlite.deploy()
-    assert logged(sqlite) == expected
+    assert logged_numbers(sqlite) == expected
 
 
 def test_a_migration_that_drizzle_skipped_must_be_resolved(sqlite: Project) -> None:
@@ -94,9 +96,9 @@ def test_a_migration_that_drizzle_skipped_must_be_resolved(sqlite: Project) -> N
 def test_what_the_other_tool_applies_later_does_not_run_again(sqlite: Project) -> None:
     prepare(sqlite, "goose", *HISTORIES["goose"])
     sqlite.call(adopt)
-    write(sqlite, {"00004_code.go": ""})
+    write_sql_migrations(sqlite, {"00004_code.go": ""})
     assert refusal(sqlite.deploy) == "BadMigrationSource"
-    execute(sqlite, f"{up(3)} INSERT INTO goose_db_version VALUES (6, 3, true), (7, 4, true)")
+    execute(sqlite, f"{insert_log_sql(3)} INSERT INTO goose_db_version VALUES (6, 3, true), (7, 4, true)")
     assert refusal(sqlite.deploy) == "NotBaselined"
     assert sqlite.call(adopt).applied == ("00003_m", "00004_code.go")
     assert sqlite.plan().up_to_date
@@ -104,9 +106,10 @@ def test_what_the_other_tool_applies_later_does_not_run_again(sqlite: Project) -
 
 def test_only_changed_repeatable_migrations_stay_pending(sqlite: Project) -> None:
     assert flyway_checksum("\ufeff1234\r\n56789\n") == 0xCBF43926 - 2**32  # the check value of CRC-32
-    rows = f", (3, NULL, 'SQL', 'R__a.sql', {flyway_checksum(up(5))}, true), (4, NULL, 'SQL', 'R__b.sql', 1, true)"
+    unchanged_checksum = flyway_checksum(insert_log_sql(5))
+    rows = f", (3, NULL, 'SQL', 'R__a.sql', {unchanged_checksum}, true), (4, NULL, 'SQL', 'R__b.sql', 1, true)"
     prepare(sqlite, "flyway", FLYWAY, FLYWAY_ROWS % "true" + rows)
-    write(sqlite, {"R__a.sql": up(5), "R__b.sql": up(6)})
+    write_sql_migrations(sqlite, {"R__a.sql": insert_log_sql(5), "R__b.sql": insert_log_sql(6)})
     assert sqlite.call(adopt).pending == ("V3__m", "R__b")
 
 
@@ -123,13 +126,13 @@ def test_a_single_version_may_cover_the_earlier_ones(sqlite: Project) -> None:
 
 
 def test_a_list_of_versions_does_not_cover_its_gaps(sqlite: Project) -> None:
-    write(sqlite, {f"{number}_a.sql": up(number) for number in (1, 2, 3)})
+    write_sql_migrations(sqlite, {f"{number}_a.sql": insert_log_sql(number) for number in (1, 2, 3)})
     execute(sqlite, "CREATE TABLE schema_version (version); INSERT INTO schema_version VALUES (0), (1), (3)")
     assert sqlite.call(adopt).pending == ("2_a",)
 
 
 def test_an_unused_history_table_needs_no_adoption(sqlite: Project) -> None:
-    write(sqlite, FOLDERS["goose"])
+    write_sql_migrations(sqlite, FOLDERS["goose"])
     execute(sqlite, f"CREATE TABLE {GOOSE}; INSERT INTO goose_db_version VALUES (1, 0, true)")
     assert len(sqlite.deploy().applied) == 3
 
@@ -140,7 +143,7 @@ def test_drizzles_history_is_found_in_its_own_schema_until_a_reset(postgresql: P
     assert postgresql.call(adopt).pending == ("0003_m",)
     postgresql.call(lambda database, _: database.set_development(marked=True))
     postgresql.run("reset", "--tool", "sql", "--url", postgresql.url, "--yes")
-    assert logged(postgresql) == [1, 2, 3]
+    assert logged_numbers(postgresql) == [1, 2, 3]
 
 
 def test_the_history_of_another_tenant_is_not_adopted(postgresql: Project) -> None:
@@ -151,24 +154,24 @@ def test_the_history_of_another_tenant_is_not_adopted(postgresql: Project) -> No
     execute(postgresql, f"CREATE TABLE {table}; INSERT INTO pgmigrations VALUES {rows}")
     postgresql.call(adopt)
     postgresql.deploy()
-    assert logged(postgresql) == [1, 2, 3]
+    assert logged_numbers(postgresql) == [1, 2, 3]
 
 
 def test_another_applications_history_only_warns(postgresql: Project) -> None:
-    write(postgresql, FOLDERS["golang-migrate"])
+    write_sql_migrations(postgresql, FOLDERS["golang-migrate"])
     execute(postgresql, f"CREATE SCHEMA other; CREATE TABLE other.a (); CREATE TABLE other.{COUNTER}")
     postgresql.sql("INSERT INTO other.schema_migrations VALUES (2, false)")
     assert refusal(lambda: postgresql.call(adopt)) == "NotResolvable"
     assert len(postgresql.call(adopt, table="other.schema_migrations", dry_run=True).applied) == 2
-    assert (len(postgresql.deploy().plan.warnings), logged(postgresql)) == (1, [1, 2, 3])
+    assert (len(postgresql.deploy().plan.warnings), logged_numbers(postgresql)) == (1, [1, 2, 3])
 
 
 @pytest.mark.parametrize("command", ["adopt --up-to", "resolve --applied 1_m.up.sql --applied"])
 def test_a_database_without_a_history_gets_its_baseline_in_one_command(sqlite: Project, command: str) -> None:
-    write(sqlite, FOLDERS["golang-migrate"])
-    execute(sqlite, up(1) + up(2))
+    write_sql_migrations(sqlite, FOLDERS["golang-migrate"])
+    execute(sqlite, insert_log_sql(1) + insert_log_sql(2))
     sqlite.run(*command.split(), "2_typo", "--tool", "sql", expect=1)
     assert sqlite.plan().needs_baseline
     sqlite.run(*command.split(), "2", "--tool", "sql")
     sqlite.deploy()
-    assert logged(sqlite) == [1, 2, 3]
+    assert logged_numbers(sqlite) == [1, 2, 3]

@@ -11,7 +11,7 @@ import pytest
 from matriarch.migrations.comparison.rows import ChangedRows, MovedValues
 from matriarch.migrations.deploy import DeployFailed, DeployProgress
 from matriarch.migrations.rehearsal import check_rehearsal, rehearse
-from tests.migrations.allowances import advised, assert_needs, rehearse_on_clone
+from tests.migrations.allowances import advised_allowances, assert_needs, rehearse_on_clone
 from tests.migrations.project import Project
 
 COLUMNS = "id integer PRIMARY KEY, a text, b text, blank text"
@@ -164,7 +164,7 @@ def test_the_report_names_columns_and_constraints(project: Project) -> None:
 def test_allowing_a_column_does_not_allow_a_rebuild_to_empty_its_table(sqlite: Project) -> None:
     sqlite.prepare(START)
     sqlite.add("2_kind", rebuild("id, a, kind", "id, a, 'staff'", "b = 't'"))
-    assert advised(sqlite, ["2_kind:t.b"]) == ["2_kind:t"]
+    assert advised_allowances(sqlite, ["2_kind:t.b"]) == ["2_kind:t"]
     options = ("--store", "store", "--rehearse", "--allow-destructive", "prisma/migrations/2_kind:t.b", "-o", "json")
     report = json.loads(sqlite.run("deploy", *options, expect=1).stdout)
     assert [loss["kind"] for loss in report["rehearsal"]["migrations"][0]["losses"]] == ["Column", "Rows"]

@@ -12,7 +12,7 @@ from dataclasses import replace
 import pytest
 
 from dev.host import PROJECT
-from tests.migrations.folders import FOLDERS, execute, logged, up, write
+from tests.migrations.folders import FOLDERS, execute, insert_log_sql, logged_numbers, write_sql_migrations
 from tests.migrations.project import KEY, Project
 from tests.postgres.backup.bed import Postgres
 
@@ -148,8 +148,10 @@ def test_dev_and_generate_without_prisma_say_so(sqlite: Project) -> None:
 
 
 def test_adopt_options_and_overruling_another_history(sqlite: Project) -> None:
-    write(sqlite, FOLDERS["dbmate"])
-    execute(sqlite, f"{up(1)} CREATE TABLE done (version); INSERT INTO done VALUES ('001'), ('002'), ('009')")
+    write_sql_migrations(sqlite, FOLDERS["dbmate"])
+    execute(
+        sqlite, f"{insert_log_sql(1)} CREATE TABLE done (version); INSERT INTO done VALUES ('001'), ('002'), ('009')"
+    )
     source = ("--tool", "sql", "--migrations", str(sqlite.migrations.rename(sqlite.root / "db")))
     assert "[NotResolvable]" in sqlite.run("adopt", *source, expect=1).stderr
     assert "[MigrationMissing]" in sqlite.run("adopt", *source, "--table", "done", expect=1).stderr
@@ -158,12 +160,12 @@ def test_adopt_options_and_overruling_another_history(sqlite: Project) -> None:
     sqlite.run("resolve", *source, "--pending", "002_m")
     assert json.loads(sqlite.run(*adopt).stdout)["applied"] == ["001_m"]
     sqlite.run("deploy", *source, "--no-backup")
-    assert logged(sqlite) == [1, 2, 3]
+    assert logged_numbers(sqlite) == [1, 2, 3]
 
 
 def test_each_command_uses_the_placeholders(sqlite: Project) -> None:
-    write(sqlite, {"R__a.sql": up(1).replace("1", "${n}")})
-    execute(sqlite, up(1))
+    write_sql_migrations(sqlite, {"R__a.sql": insert_log_sql(1).replace("1", "${n}")})
+    execute(sqlite, insert_log_sql(1))
     option = ("--tool", "sql", "--placeholder")
     sqlite.run("status", *option, "n", expect=2)
     sqlite.run("adopt", "--up-to", "R__a", *option, "n=1")
@@ -171,10 +173,10 @@ def test_each_command_uses_the_placeholders(sqlite: Project) -> None:
     sqlite.run("resolve", "--applied", "R__a", *option, "n=2")
     for value in ("n=2", "n=3"):
         sqlite.run("deploy", "--no-backup", *option, value)
-    assert logged(sqlite) == [1, 3]
+    assert logged_numbers(sqlite) == [1, 3]
     sqlite.run("mark-development", "--url", sqlite.url)
     sqlite.run("reset", "--url", sqlite.url, "--yes", *option, "n=4")
-    assert logged(sqlite) == [4]
+    assert logged_numbers(sqlite) == [4]
 
 
 def test_generate_looks_at_the_project_of_the_given_migrations(sqlite: Project) -> None:

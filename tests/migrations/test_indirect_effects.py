@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from matriarch.migrations.deploy import DeployFailed
-from tests.migrations.allowances import advised
+from tests.migrations.allowances import advised_allowances
 
 START = """
     CREATE TABLE t (id int PRIMARY KEY, a text, blank text, g int GENERATED ALWAYS AS (id) STORED);
@@ -50,23 +50,23 @@ REFILL = "INSERT INTO t VALUES (7), (8), (9);"
 )
 def test_postgresql_asks_for_exactly_the_lost_objects(postgresql, sql, expected):
     postgresql.prepare(START, sql)
-    assert advised(postgresql, []) == expected
+    assert advised_allowances(postgresql, []) == expected
 
 
 def test_a_direct_change_of_the_catalog_is_noticed(postgresql):
     postgresql.prepare(START, "UPDATE pg_attribute SET attisdropped = true WHERE attrelid = 'other'::regclass")
-    assert advised(postgresql.as_superuser(), []) == ["2:other.id"]
+    assert advised_allowances(postgresql.as_superuser(), []) == ["2:other.id"]
 
 
 def test_a_loss_through_a_second_connection_is_reported(postgresql):
     postgresql.prepare(START, f"CREATE EXTENSION dblink; SELECT dblink_exec('{postgresql.url}', 'TRUNCATE other')")
-    assert advised(postgresql.as_superuser(), []) == ["2:other"]
+    assert advised_allowances(postgresql.as_superuser(), []) == ["2:other"]
 
 
 def test_empty_tables_are_recognized_without_plpgsql(postgresql):
     postgresql.prepare(START, 'DROP TABLE old."Cache", other')
     postgresql.as_superuser().sql("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC")
-    assert advised(postgresql, []) == ["2:other"]
+    assert advised_allowances(postgresql, []) == ["2:other"]
 
 
 @pytest.mark.parametrize(
@@ -125,4 +125,4 @@ def test_sqlite_follows_nested_savepoints(sqlite, savepoint, expected):
         f"""SAVEPOINT a; ALTER TABLE t DROP n; SAVEPOINT b; DROP TABLE t; ROLLBACK TO b;
         DELETE FROM t; SAVEPOINT c; ROLLBACK TO {savepoint}""",
     )
-    assert advised(sqlite, []) == expected
+    assert advised_allowances(sqlite, []) == expected

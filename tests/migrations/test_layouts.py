@@ -18,7 +18,7 @@ from matriarch.migrations import job_handlers
 from matriarch.migrations.database import open_database
 from matriarch.migrations.deploy import DeployFailed
 from matriarch.migrations.rehearsal import rehearse
-from tests.migrations.folders import FOLDERS, execute, logged, up, write
+from tests.migrations.folders import FOLDERS, execute, insert_log_sql, logged_numbers, write_sql_migrations
 from tests.migrations.project import Project
 
 pytestmark = pytest.mark.core
@@ -26,55 +26,65 @@ pytestmark = pytest.mark.core
 
 @pytest.mark.parametrize("layout", FOLDERS)
 def test_each_up_section_runs_once(project: Project, layout: str) -> None:
-    write(project, FOLDERS[layout])
+    write_sql_migrations(project, FOLDERS[layout])
     assert project.deploy().plan.warnings == ()
-    assert (project.deploy().applied, logged(project)) == ((), [1, 2, 3])
+    assert (project.deploy().applied, logged_numbers(project)) == ((), [1, 2, 3])
 
 
 def test_a_refused_file_stops_the_whole_deploy_and_a_reset(sqlite: Project) -> None:
-    write(sqlite, {"1_a.sql": up(1)})
+    write_sql_migrations(sqlite, {"1_a.sql": insert_log_sql(1)})
     sqlite.deploy()
-    write(sqlite, {"2_b.sql": up(2), "more/3_c.sql": up(3)})
+    write_sql_migrations(sqlite, {"2_b.sql": insert_log_sql(2), "more/3_c.sql": insert_log_sql(3)})
     sqlite.call(lambda database, _: database.set_development(marked=True))
     for command in (["status"], ["deploy", "--no-backup"], ["reset", "--yes", "--url", sqlite.url]):
         assert "more/3_c.sql" in sqlite.run(*command, "--tool", "sql", expect=1).stderr
-    assert logged(sqlite) == [1]
+    assert logged_numbers(sqlite) == [1]
 
 
 def test_without_a_transaction_earlier_statements_stay(postgresql: Project) -> None:
-    write(postgresql, {"1_a.sql": f"-- migrate:up transaction:false\n{up(1)}\nSELECT * FROM absent;\n-- migrate:down"})
+    write_sql_migrations(
+        postgresql,
+        {"1_a.sql": f"-- migrate:up transaction:false\n{insert_log_sql(1)}\nSELECT * FROM absent;\n-- migrate:down"},
+    )
     with pytest.raises(DeployFailed) as caught:
         postgresql.deploy()
-    assert (caught.value.failure.outcome, caught.value.failure.line, logged(postgresql)) == ("Partial", 4, [1])
+    assert (caught.value.failure.outcome, caught.value.failure.line, logged_numbers(postgresql)) == ("Partial", 4, [1])
 
 
 def test_repeatable_migrations_and_callbacks(project: Project) -> None:
-    write(project, {"beforeMigrate.sql": up(0), "V1__a.sql": up(1), "R__view.sql": up(5)})
-    write(project, {"afterEachMigrate.sql": up(7), "afterMigrate.sql": up(9)})
+    write_sql_migrations(
+        project,
+        {
+            "beforeMigrate.sql": insert_log_sql(0),
+            "V1__a.sql": insert_log_sql(1),
+            "R__view.sql": insert_log_sql(5),
+        },
+    )
+    write_sql_migrations(project, {"afterEachMigrate.sql": insert_log_sql(7), "afterMigrate.sql": insert_log_sql(9)})
 
     def deploy(files: dict[str, str]) -> list[int]:
-        write(project, files)
+        write_sql_migrations(project, files)
         assert not any(migration.out_of_order for migration in project.deploy().plan.migrations)
         assert project.plan().up_to_date
-        numbers = logged(project)
+        numbers = logged_numbers(project)
         project.sql("DELETE FROM log")
         return numbers
 
     assert deploy({}) == [0, 1, 7, 5, 7, 9]
     assert deploy({}) == []
-    assert deploy({"V2__b.sql": up(2)}) == [0, 2, 7, 9]
-    assert deploy({"R__view.sql": up(6)}) == [0, 6, 7, 9]
+    assert deploy({"V2__b.sql": insert_log_sql(2)}) == [0, 2, 7, 9]
+    assert deploy({"R__view.sql": insert_log_sql(6)}) == [0, 6, 7, 9]
     with pytest.raises(DeployFailed):
-        deploy({"R__view.sql": up(5), "afterMigrate.sql": "SELECT * FROM absent"})
+        deploy({"R__view.sql": insert_log_sql(5), "afterMigrate.sql": "SELECT * FROM absent"})
     project.resolve("afterMigrate", "rolled-back")
-    assert deploy({"afterMigrate.sql": up(9)}) == [0, 5, 7, 9]
+    assert deploy({"afterMigrate.sql": insert_log_sql(9)}) == [0, 5, 7, 9]
     (project.migrations / "R__view.sql").unlink()
-    assert deploy({"B2__all.sql": up(8)}) == []
+    assert deploy({"B2__all.sql": insert_log_sql(8)}) == []
 
 
 def migrate_as_0_3(project: Project, name: str, sql: str) -> None:
     """Run the whole file, and write the row that version 0.3 wrote."""
-    write(project, {f"{name}.sql": sql})
+    write_sql_migrations(project, {f"{name}.sql": sql})
     execute(project, sql)
     project.call(lambda database, _: database.create_history("_matriarch_migrations"))
     project.sql(
@@ -84,14 +94,22 @@ def migrate_as_0_3(project: Project, name: str, sql: str) -> None:
 
 
 def test_files_that_a_release_skipped_warn_until_they_are_resolved(project: Project) -> None:
-    migrate_as_0_3(project, "V1__a", f"{up(1)}\n-- Rollback\nSELECT '${{text}}';")
-    write(project, {"x/V2__b.sql": up(2), "V3__c.sql": up(3), "V4__d.java": "", "old/V1__a.sql": "\0"})
+    migrate_as_0_3(project, "V1__a", f"{insert_log_sql(1)}\n-- Rollback\nSELECT '${{text}}';")
+    write_sql_migrations(
+        project,
+        {
+            "x/V2__b.sql": insert_log_sql(2),
+            "V3__c.sql": insert_log_sql(3),
+            "V4__d.java": "",
+            "old/V1__a.sql": "\0",
+        },
+    )
     for _ in range(2):
-        assert (len(project.deploy().plan.warnings), logged(project)) == (3, [1, 3])
+        assert (len(project.deploy().plan.warnings), logged_numbers(project)) == (3, [1, 3])
     assert project.plan().up_to_date
     project.resolve("V2__b", "pending")
     project.resolve("V4__d.java", "applied")
-    assert (len(project.deploy().plan.warnings), logged(project)) == (1, [1, 3, 2])
+    assert (len(project.deploy().plan.warnings), logged_numbers(project)) == (1, [1, 3, 2])
 
 
 def test_a_down_section_that_a_release_ran_is_reported(sqlite: Project) -> None:
@@ -102,10 +120,10 @@ def test_a_down_section_that_a_release_ran_is_reported(sqlite: Project) -> None:
 
 @pytest.mark.parametrize("settings", ["flyway.conf", "flyway.toml"])
 def test_placeholders_stay_text_after_a_release_until_one_is_set(sqlite: Project, settings: str) -> None:
-    migrate_as_0_3(sqlite, "V1__a", up(1))
-    write(sqlite, {"V2__b.sql": "CREATE TABLE mail AS SELECT 'Hi ${name}';"})
+    migrate_as_0_3(sqlite, "V1__a", insert_log_sql(1))
+    write_sql_migrations(sqlite, {"V2__b.sql": "CREATE TABLE mail AS SELECT 'Hi ${name}';"})
     assert (len(sqlite.deploy().plan.warnings), sqlite.sql("SELECT * FROM mail")) == (1, [("Hi ${name}",)])
-    write(sqlite, {"V3__c.sql": "SELECT '${regoin}';", settings: "flyway.placeholders.region=1"})
+    write_sql_migrations(sqlite, {"V3__c.sql": "SELECT '${regoin}';", settings: "flyway.placeholders.region=1"})
     with pytest.raises(Refused, match="regoin"):
         sqlite.deploy()
 
@@ -119,9 +137,9 @@ REINSERT = "DELETE FROM parent WHERE id = 1; INSERT INTO parent VALUES (1);"
 @pytest.mark.parametrize(("suffix", "marker"), [(".up", ""), ("", "-- +goose Up\n"), ("", "-- migrate:up\n")])
 def test_a_delete_still_cascades_after_a_release(sqlite: Project, suffix: str, marker: str) -> None:
     migrate_as_0_3(sqlite, f"1_a{suffix}", marker + FAMILY)
-    write(sqlite, {f"2_b{suffix}.sql": marker + REINSERT})
+    write_sql_migrations(sqlite, {f"2_b{suffix}.sql": marker + REINSERT})
     sqlite.deploy()
-    assert logged(sqlite) == [2]
+    assert logged_numbers(sqlite) == [2]
 
 
 @pytest.mark.parametrize(
@@ -133,39 +151,39 @@ def test_a_delete_still_cascades_after_a_release(sqlite: Project, suffix: str, m
     ],
 )
 def test_an_up_file_cascades_unless_it_replaces(sqlite: Project, sql: str, children: list[int], warnings: int) -> None:
-    write(sqlite, {"1_a.up.sql": FAMILY, "2_b.up.sql": sql})
-    assert (len(sqlite.deploy().plan.warnings), logged(sqlite)) == (warnings, children)
+    write_sql_migrations(sqlite, {"1_a.up.sql": FAMILY, "2_b.up.sql": sql})
+    assert (len(sqlite.deploy().plan.warnings), logged_numbers(sqlite)) == (warnings, children)
 
 
 def test_a_rehearsal_cascades_like_the_deploy_after_a_release(sqlite: Project) -> None:
     migrate_as_0_3(sqlite, "1_a.up", FAMILY)
-    write(sqlite, {"2_b.up.sql": REINSERT})
+    write_sql_migrations(sqlite, {"2_b.up.sql": REINSERT})
     sqlite.call(rehearse)
-    assert logged(sqlite) == [2]
+    assert logged_numbers(sqlite) == [2]
 
 
 @pytest.mark.parametrize("heading", ["-- Up\n", "-- migrate:up\n"])
 def test_an_up_heading_alone_leaves_foreign_keys_on(sqlite: Project, heading: str) -> None:
-    write(sqlite, {"1_a.sql": heading + FAMILY + REINSERT})
+    write_sql_migrations(sqlite, {"1_a.sql": heading + FAMILY + REINSERT})
     sqlite.deploy()
-    assert logged(sqlite) == [2]
+    assert logged_numbers(sqlite) == [2]
 
 
 def test_files_outside_drizzles_journal_still_run_if_a_release_ran_one(sqlite: Project) -> None:
-    migrate_as_0_3(sqlite, "0001_a", up(1))
-    write(sqlite, {"0002_b.sql": up(2), "meta/_journal.json": '{"entries": []}'})
+    migrate_as_0_3(sqlite, "0001_a", insert_log_sql(1))
+    write_sql_migrations(sqlite, {"0002_b.sql": insert_log_sql(2), "meta/_journal.json": '{"entries": []}'})
     sqlite.deploy()
-    assert logged(sqlite) == [1, 2]
+    assert logged_numbers(sqlite) == [1, 2]
 
 
 def test_a_renamed_file_does_not_run_again(sqlite: Project) -> None:
-    write(sqlite, {"1_a.sql": up(1)})
+    write_sql_migrations(sqlite, {"1_a.sql": insert_log_sql(1)})
     sqlite.deploy()
     (sqlite.migrations / "1_a.sql").rename(sqlite.migrations / "001_b.sql")
     with pytest.raises(Refused, match="1_a"):
         sqlite.deploy(allow_missing=True)
     sqlite.resolve("001_b", "applied")
-    assert (sqlite.deploy().applied, logged(sqlite)) == ((), [1])
+    assert (sqlite.deploy().applied, logged_numbers(sqlite)) == ((), [1])
 
 
 @pytest.fixture
@@ -192,7 +210,7 @@ def run_job(project: Project, resolve: str | None = None, **options: Any) -> Res
 @pytest.mark.parametrize("layout", FOLDERS)
 def test_a_job_deploys_a_config_map(sqlite: Project, config_map: Path, layout: str) -> None:
     mount(config_map, FOLDERS[layout])
-    assert (run_job(sqlite).ok, logged(sqlite)) == (True, [1, 2, 3])
+    assert (run_job(sqlite).ok, logged_numbers(sqlite)) == (True, [1, 2, 3])
 
 
 @pytest.mark.parametrize("layout", ["goose", "golang-migrate", "flyway"])
@@ -202,9 +220,9 @@ def test_a_job_with_the_default_tool_runs_no_down_migration(sqlite: Project, con
 
 
 def test_a_job_replaces_placeholders_and_reports_warnings(sqlite: Project, config_map: Path) -> None:
-    mount(config_map, {"V1__a.sql": up(1).replace("1", "${n}"), "seed.sql": up(2)})
+    mount(config_map, {"V1__a.sql": insert_log_sql(1).replace("1", "${n}"), "seed.sql": insert_log_sql(2)})
     result = run_job(sqlite, placeholders={"n": "4"})
-    assert logged(sqlite) == [4]
+    assert logged_numbers(sqlite) == [4]
     assert ["seed.sql" in warning for warning in result.migration.history.warnings] == [True]
 
 
@@ -218,22 +236,22 @@ def test_a_job_reports_a_table_that_became_empty(sqlite: Project, config_map: Pa
 @pytest.mark.parametrize("annotation", ["adopt", "adopt/schema_migrations", "up-to/001_m"])
 def test_a_job_adopts_a_database(sqlite: Project, config_map: Path, annotation: str) -> None:
     mount(config_map, FOLDERS["dbmate"])
-    execute(sqlite, f"{up(1)} CREATE TABLE schema_migrations AS SELECT '001' AS version")
+    execute(sqlite, f"{insert_log_sql(1)} CREATE TABLE schema_migrations AS SELECT '001' AS version")
     assert run_job(sqlite).reason == "NotBaselined"
     with pytest.raises(Refused):
         run_job(sqlite, "up-to")
     assert [run_job(sqlite, annotation).ok for _ in range(2)] == [True, True]  # A Pod can be retried.
-    assert (run_job(sqlite).ok, logged(sqlite)) == (True, [1, 2, 3])
+    assert (run_job(sqlite).ok, logged_numbers(sqlite)) == (True, [1, 2, 3])
 
 
 def test_a_baseline_from_pg_dump_deploys(postgresql: Project) -> None:
-    execute(postgresql, up(1))
+    execute(postgresql, insert_log_sql(1))
     dump = subprocess.check_output(["pg_dump", "--inserts", postgresql.url], text=True, timeout=60)
     assert "\\restrict" in dump
     postgresql.sql("DROP TABLE log")
-    write(postgresql, {"1_baseline.sql": dump, "2_b.sql": up(2)})
+    write_sql_migrations(postgresql, {"1_baseline.sql": dump, "2_b.sql": insert_log_sql(2)})
     postgresql.deploy()
-    assert logged(postgresql) == [1, 2]
+    assert logged_numbers(postgresql) == [1, 2]
 
 
 @pytest.mark.parametrize(("name", "marker"), [("{}_a.sql", "-- +goose Up\n"), ("{}_a.up.sql", ""), ("{}_a/up.sql", "")])
@@ -245,12 +263,14 @@ def test_replacing_a_parent_row_keeps_its_children(sqlite: Project, name: str, m
         ("PRAGMA foreign_keys = ON; DELETE FROM parent WHERE id = 1;", [2]),
     ]
     for number, (sql, children) in enumerate(steps):
-        write(sqlite, {name.format(number): marker + sql})
+        write_sql_migrations(sqlite, {name.format(number): marker + sql})
         sqlite.deploy()
-        assert logged(sqlite) == children
+        assert logged_numbers(sqlite) == children
 
 
 def test_a_session_setting_that_later_files_may_rely_on_warns(postgresql: Project) -> None:
     setting = "SET search_path = shop;"
-    write(postgresql, {"1_a.sql": setting, "2_b.sql": f"{setting} RESET search_path;", "3_c.sql": setting})
+    write_sql_migrations(
+        postgresql, {"1_a.sql": setting, "2_b.sql": f"{setting} RESET search_path;", "3_c.sql": setting}
+    )
     assert ["1_a" in warning for warning in postgresql.plan().warnings] == [True]

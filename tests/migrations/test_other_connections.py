@@ -6,7 +6,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from tests.migrations.allowances import advised
+from tests.migrations.allowances import advised_allowances
 
 START = """
     CREATE TABLE guest (id int, note text); INSERT INTO guest VALUES (1, 'a'), (2, 'b');
@@ -32,7 +32,7 @@ def deploy(project, route, sql):
     url = urlsplit(project.url)
     route = route.format(url=admin.url, host=parse_qs(url.query)["host"][0], database=url.path[1:])
     admin.prepare(START + route, sql)
-    return advised(admin, [])
+    return advised_allowances(admin, [])
 
 
 @pytest.mark.parametrize(

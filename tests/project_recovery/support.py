@@ -6,16 +6,16 @@ import re
 import shlex
 from pathlib import Path
 
-from tests.unit.cli.project.support import result, run
+from tests.unit.cli.project.support import json_output, run
 
 ITEMS = "CREATE TABLE item AS SELECT generate_series(1, 50) AS id"
 
 
-def configure(url, settings=""):
+def write_env_file(url, settings=""):
     Path(".env").write_text(f'DATABASE_URL="{url}"\n{settings}')
 
 
-def follow(done, *more):
+def run_suggested_command(done, *more):
     """Run the first command that another one has printed."""
     advice = re.search(r"`matriarch ([^`]+)`", done.output)
     assert advice, done.output
@@ -33,12 +33,12 @@ def with_shop(server):
 
 
 def assert_healthy():
-    assert result("status")["health"] == "healthy"
-    assert result("doctor", "backups")["healthy"]
+    assert json_output("status")["health"] == "healthy"
+    assert json_output("doctor", "backups")["healthy"]
 
 
 def assert_refused(reason):
     """The health checks predict the refusal of the next backup."""
-    assert result("status", code=1)["conditions"][1]["reason"] == reason
-    assert not result("doctor", "backups", code=1)["healthy"]
+    assert json_output("status", code=1)["conditions"][1]["reason"] == reason
+    assert not json_output("doctor", "backups", code=1)["healthy"]
     assert f"[{reason}]" in run("backup", code=1).output

@@ -10,9 +10,9 @@ import pytest
 
 from matriarch.cli.project.stale_database import OTHER_DATABASES
 from matriarch.cli.settings.project import Project
-from tests.project_recovery.support import assert_healthy, assert_refused, configure
+from tests.project_recovery.support import assert_healthy, assert_refused, write_env_file
 from tests.sqlite.support import NOTES, execute
-from tests.unit.cli.project.support import result, run
+from tests.unit.cli.project.support import json_output, run
 
 PIECES = "DB_ENGINE=django.db.backends.postgresql\nDB_HOST=localhost\nDB_PORT=1\nDB_NAME=shop\nDB_USER=app\n"
 
@@ -29,7 +29,7 @@ def test_a_saved_path_is_stale_once_the_application_names_a_server(is_clone):
         OTHER_DATABASES.unlink()
     Path(".env").write_text(PIECES)
     assert_refused("StaleDatabase")
-    assert len(result("backups")["backups"]) == 2
+    assert len(json_output("backups")["backups"]) == 2
     assert "DATABASE_FROM=.env:DB_NAME" in run("restore", "--yes", code=1).output
     run("restore", "--to", "file:./app.db", "--yes")
 
@@ -41,7 +41,7 @@ def test_a_database_that_init_passed_over_is_no_change():
     Path(".env").write_text(PIECES)
     run("init", "--url", "file:./app.db")
     assert_healthy()
-    configure("file:./new.db")
+    write_env_file("file:./new.db")
     assert_refused("StaleDatabase")
 
 

@@ -20,13 +20,20 @@ from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.web.backend import Selection
-from tests.project_recovery.support import assert_healthy, assert_refused, configure, count_items, follow, with_shop
+from tests.project_recovery.support import (
+    assert_healthy,
+    assert_refused,
+    count_items,
+    run_suggested_command,
+    with_shop,
+    write_env_file,
+)
 from tests.sqlite.support import NOTES, execute, query
-from tests.unit.cli.project.support import KEY, result, run
+from tests.unit.cli.project.support import KEY, json_output, run
 
 
 def backup_names():
-    return [backup["name"] for backup in result("backups")["backups"]]
+    return [backup["name"] for backup in json_output("backups")["backups"]]
 
 
 def files_in(folder):
@@ -34,24 +41,24 @@ def files_in(folder):
 
 
 def test_backups_continue_after_a_restore_onto_a_new_server(new_server):
-    configure(with_shop(new_server()).url("shop"))
+    write_env_file(with_shop(new_server()).url("shop"))
     run("init")
     run("backup")
     older = backup_names()
     new = new_server()
     new.sql("CREATE DATABASE shop")
-    configure(new.url("shop"))
+    write_env_file(new.url("shop"))
     run("restore", "--dry-run")
     assert_refused("PrefixOwnedByAnother")  # An empty server must not displace the real backups.
 
-    follow(run("status", code=1), "--yes")
+    run_suggested_command(run("status", code=1), "--yes")
     assert count_items(new) == 50
     run("restore", "--yes")
     run("verify")
     run("expire", "--keep-count", "1")
-    follow(run("status", code=1))
+    run_suggested_command(run("status", code=1))
     new.sql("INSERT INTO item VALUES (51)", database="shop")
-    newest = result("backup")["name"]
+    newest = json_output("backup")["name"]
     assert_healthy()
     run("expire", "--keep-count", "1")
     assert backup_names() == [newest, *older]
@@ -68,24 +75,24 @@ def test_backups_continue_after_a_restore_onto_a_new_server(new_server):
 def test_staging_does_not_take_over_the_store_of_production(new_server):
     production = with_shop(new_server())
     staging = new_server()
-    configure(production.url("shop"))
+    write_env_file(production.url("shop"))
     run("init", "--store", "shared")
     before = files_in("shared")
 
-    configure(staging.url("shop"))
+    write_env_file(staging.url("shop"))
     restored = run("restore", "--yes")
     assert_refused("PrefixOwnedByAnother")
     assert files_in("shared") == before
 
     staging.sql("DELETE FROM item", database="shop")
-    follow(restored)  # by mistake
-    configure(production.url("shop"))
+    run_suggested_command(restored)  # by mistake
+    write_env_file(production.url("shop"))
     assert "[BackupAmbiguous]" in run("restore", "--yes", code=2).output
     run("backup")
     assert_healthy()
     run("restore", "--yes")
     assert count_items(production) == 50
-    configure(new_server().url("shop"))
+    write_env_file(new_server().url("shop"))
     assert "another database has backed up" in run("restore", "--dry-run").output
 
 
@@ -93,7 +100,7 @@ def test_staging_does_not_take_over_the_store_of_production(new_server):
 def test_the_store_of_an_operator_is_never_continued(folder):
     execute(Path("app.db"), NOTES)
     Path("operator/shop").mkdir(parents=True)
-    configure("file:./app.db", f"BACKUP_STORE=operator\nBACKUP_ENCRYPTION_KEY={KEY}")
+    write_env_file("file:./app.db", f"BACKUP_STORE=operator\nBACKUP_ENCRYPTION_KEY={KEY}")
     cluster = ClusterIdentity(namespace="shop", name="orders", uid="1")
     ownership.claim(
         LocalDirectory(LocalStore(path="operator", prefix=folder)), cluster, "7", "2026-03-01T00:00:00.000Z"
@@ -108,7 +115,7 @@ def test_a_prefix_above_the_store_of_an_operator_only_gets_a_warning():
     execute(Path("app.db"), NOTES)
     folder = "kubernetes/shop/orders-7"
     Path("all", folder).mkdir(parents=True)
-    configure("file:./app.db", f"BACKUP_STORE=all\nBACKUP_ENCRYPTION_KEY={KEY}")
+    write_env_file("file:./app.db", f"BACKUP_STORE=all\nBACKUP_ENCRYPTION_KEY={KEY}")
     cluster = ClusterIdentity(namespace="shop", name="orders", uid="1")
     ownership.claim(LocalDirectory(LocalStore(path="all", prefix=folder)), cluster, "7", "2026-03-01T00:00:00.000Z")
     before = files_in("all/kubernetes")
@@ -123,7 +130,7 @@ def test_a_colleague_only_reads_the_bucket(bucket, tmp_path):
         (tmp_path / folder).mkdir()
         os.chdir(tmp_path / folder)
         execute(Path("app.db"), NOTES)
-        configure("file:./app.db", lines)
+        write_env_file("file:./app.db", lines)
         run("init")
     Path("app.db").unlink()
     run(
@@ -141,34 +148,34 @@ def test_a_project_that_was_only_moved_keeps_its_folder(tmp_path):
     Path("old").mkdir()
     os.chdir("old")
     execute(Path("app.db"), NOTES)
-    configure("file:./app.db")
+    write_env_file("file:./app.db")
     run("init", "--store", str(tmp_path / "shared"))
     os.chdir(shutil.move(tmp_path / "old", tmp_path / "new"))
     assert_healthy()
     run("backup")
-    assert {backup["folder"] for backup in result("backups")["backups"]} == {str(tmp_path / "shared")}
+    assert {backup["folder"] for backup in json_output("backups")["backups"]} == {str(tmp_path / "shared")}
 
 
 @pytest.mark.parametrize("changes_settings_first", [False, True])
 def test_backups_continue_after_a_move(new_server, bucket, changes_settings_first):
     execute(Path("app.db"), NOTES)
-    configure("file:./app.db", bucket)
+    write_env_file("file:./app.db", bucket)
     run("init")
     (of_file,) = backup_names()
     server = new_server()
     server.sql("CREATE DATABASE shop")
     if changes_settings_first:
-        configure(server.url("shop"), bucket)
+        write_env_file(server.url("shop"), bucket)
     moved = run("move", "--url", "file:./app.db", "--to", server.url("shop"), "--create-schema")
     if not changes_settings_first:
         assert ".env:DATABASE_URL" in moved.output
         assert "[StaleDatabase]" in run("backup").output
-        assert result("status", code=1)["conditions"][1]["reason"] == "StaleDatabase"
+        assert json_output("status", code=1)["conditions"][1]["reason"] == "StaleDatabase"
         assert "[StaleDatabase]" in run("restore", "--yes", code=1).output
-        configure(server.url("shop"), bucket)
+        write_env_file(server.url("shop"), bucket)
 
-    assert [store["ok"] for store in result("backup", code=1)["stores"]] == [True, False]
-    follow(moved)
+    assert [store["ok"] for store in json_output("backup", code=1)["stores"]] == [True, False]
+    run_suggested_command(moved)
     assert_healthy()
     server.sql("DELETE FROM note", database="shop")
     run("restore", "--yes")
@@ -181,10 +188,10 @@ def test_backups_continue_after_a_move(new_server, bucket, changes_settings_firs
 def test_serve_restores_onto_a_new_server_and_continues(new_server):
     old = new_server()
     old.sql("CREATE TABLE item AS SELECT 1 AS id")
-    configure(old.url())
+    write_env_file(old.url())
     run("init")
     new = new_server()
-    configure(new.url())
+    write_env_file(new.url())
 
     async def completed(operation):
         await operation.ended.wait()
@@ -211,23 +218,23 @@ def test_health_follows_the_other_preconditions_of_a_backup(new_server):
     forced = "ALTER TABLE item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"
     server.sql("CREATE TABLE item (id int)", forced, database="shop", user="app")
     server.sql("CREATE SCHEMA provider CREATE TABLE hidden (id int)", database="shop")
-    configure(server.url("shop", "app"))
+    write_env_file(server.url("shop", "app"))
     run("init")
     assert_healthy()  # An owner's backup reads the first table and omits the second.
 
     server.sql("CREATE TABLE secret (id int)", database="shop")
     assert_refused("PermissionDenied")
 
-    configure(server.url(""))
+    write_env_file(server.url(""))
     assert_healthy()
     server.sql("CREATE DATABASE closed ALLOW_CONNECTIONS false")
     assert_refused("DatabaseClosed")
 
 
 def test_a_restore_in_kubernetes_finds_the_generation_of_its_backup(new_server):
-    configure(with_shop(new_server()).url("shop"))
+    write_env_file(with_shop(new_server()).url("shop"))
     run("init")
-    configure(with_shop(new_server()).url("shop"))
+    write_env_file(with_shop(new_server()).url("shop"))
     run("backup", "--same-database")
     spec = StoreSpec(local=LocalStore(path=".matriarch/backups"))
     job = SimpleNamespace(store=open_store(spec), spec=SimpleNamespace(required_store=spec), stop=None)

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.project_recovery.support import assert_healthy, assert_refused, configure, follow
+from tests.project_recovery.support import assert_healthy, assert_refused, run_suggested_command, write_env_file
 from tests.sqlite.support import execute, query
-from tests.unit.cli.project.support import result, run
+from tests.unit.cli.project.support import json_output, run
 
 
 class SqliteMachine:
@@ -69,14 +69,14 @@ def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request)
         git("clone", "origin.git", name)
         os.chdir(name)
         machine = SqliteMachine() if engine == "sqlite" else PostgresMachine(request.getfixturevalue("new_server")())
-        configure(machine.url, bucket)
+        write_env_file(machine.url, bucket)
         return machine
 
     def recover(key):
         write(re.search(r"Copy their key to (\S+),", run("init", code=2).output)[1], key)
-        restored = follow(run("init"), "--yes")
+        restored = run_suggested_command(run("init"), "--yes")
         assert_refused("PrefixOwnedByAnother")  # The restore alone does not take over the bucket.
-        follow(restored)
+        run_suggested_command(restored)
         assert_healthy()
 
     git("init", "--bare", "origin.git")
@@ -88,7 +88,7 @@ def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request)
     saved_key = Path(re.search(r"Keep a copy of (\S+)", run("init").output)[1]).read_text()
     run("migrate", "deploy")
     first.execute("INSERT INTO item VALUES (1)")
-    oldest = result("backup")["stores"][1]["name"]
+    oldest = json_output("backup")["stores"][1]["name"]
     write("prisma/migrations/2_price/migration.sql", "ALTER TABLE item ADD COLUMN price integer;")
     git("add", ".")
     git("commit", "-m", "The only commit")
@@ -99,8 +99,8 @@ def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request)
     recover(saved_key)
     assert second.items() == [1]
     second.execute("INSERT INTO item VALUES (2)")
-    newest = result("backup")["stores"][1]["id"]
-    checked = result("migrate", "check")
+    newest = json_output("backup")["stores"][1]["id"]
+    checked = json_output("migrate", "check")
     assert checked["safe"]
     assert checked["backup"].endswith(newest)
     run("migrate", "deploy")

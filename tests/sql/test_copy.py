@@ -11,7 +11,7 @@ import pytest
 
 from tests.postgres.archive.archivebed import wait_until
 from tests.sql.command import CommandError, matriarch
-from tests.sql.copies import staging, traces
+from tests.sql.copies import files_containing, sql_on_staging
 
 SHOP = """
 CREATE TABLE person (id serial PRIMARY KEY, email text UNIQUE, phone text, boss int REFERENCES person, words tsvector);
@@ -68,19 +68,21 @@ def command(source, target, secret, tmp_path):
 @pytest.mark.core
 def test_a_scrubbed_copy_is_refreshed_and_has_no_trace_of_old_values(source, target, secret, command):
     matriarch(*command())
-    staging(target, "CREATE TABLE experiment ()")
+    sql_on_staging(target, "CREATE TABLE experiment ()")
     source.sql("INSERT INTO visit VALUES (2, 'work')")
     matriarch(*command())
 
-    assert staging(target, "SELECT email FROM person ORDER BY id", "postgres") == ["user1", "user2"]
-    assert staging(target, "TABLE emails; TABLE addresses ORDER BY 1") == ["user1", "home", "work"]
-    assert staging(target, "SELECT to_regclass('experiment') IS NULL") == ["t"]
-    assert staging(target, "SELECT relname FROM pg_class WHERE (relpersistence, relkind) = ('u', 'r')") == ["login"]
-    assert staging(target, "UPDATE person SET boss = NULL; SELECT count(*) FROM changes") == ["1"]
+    assert sql_on_staging(target, "SELECT email FROM person ORDER BY id", "postgres") == ["user1", "user2"]
+    assert sql_on_staging(target, "TABLE emails; TABLE addresses ORDER BY 1") == ["user1", "home", "work"]
+    assert sql_on_staging(target, "SELECT to_regclass('experiment') IS NULL") == ["t"]
+    assert sql_on_staging(target, "SELECT relname FROM pg_class WHERE (relpersistence, relkind) = ('u', 'r')") == [
+        "login"
+    ]
+    assert sql_on_staging(target, "UPDATE person SET boss = NULL; SELECT count(*) FROM changes") == ["1"]
     keys = "SELECT conname FROM pg_constraint WHERE contype = 'f' ORDER BY 1"
-    assert staging(target, keys) == source.sql(keys)
-    assert traces(source, secret)
-    assert traces(target, secret) == []
+    assert sql_on_staging(target, keys) == source.sql(keys)
+    assert files_containing(source, secret)
+    assert files_containing(target, secret) == []
 
 
 @pytest.mark.parametrize(
@@ -99,9 +101,9 @@ def test_a_failed_scrub_keeps_the_old_copy(target, secret, command, script):
     with pytest.raises(CommandError, match="QueryFailed") as failure:
         matriarch(*command(script))
     assert secret not in str(failure.value)
-    assert staging(target, "SELECT email FROM person") == ["user1"]
-    assert staging(target, f"SELECT 1 FROM pg_stats s WHERE s::text ~ '{secret}'") == []
-    assert "ANALYZE" in script or traces(target, secret) == []
+    assert sql_on_staging(target, "SELECT email FROM person") == ["user1"]
+    assert sql_on_staging(target, f"SELECT 1 FROM pg_stats s WHERE s::text ~ '{secret}'") == []
+    assert "ANALYZE" in script or files_containing(target, secret) == []
 
 
 def test_a_failed_first_copy_leaves_no_database(target, command):
@@ -117,11 +119,11 @@ def test_a_killed_copy_leaves_nothing_readable(target, secret, command, tmp_path
     with subprocess.Popen([sys.executable, "-m", "matriarch.cli.main", *command("SELECT pg_sleep(600)")]) as process:
         try:
             wait_until(lambda: sessions("wait_event = 'PgSleep'"), "the scrub runs")
-            assert staging(target, "SELECT to_regclass('person') IS NULL", "postgres") == ["t"]
+            assert sql_on_staging(target, "SELECT to_regclass('person') IS NULL", "postgres") == ["t"]
         finally:
             process.kill()
     wait_until(lambda: not sessions("usename = 'dev'"), "the server rolls back")
-    assert traces(target, secret) == []
+    assert files_containing(target, secret) == []
     assert {file.suffix for file in tmp_path.glob("scratch/*/logical/*")} <= {".enc"}
     matriarch(*command())
 
@@ -147,15 +149,15 @@ def test_only_an_earlier_copy_is_replaced_without_a_question(source, target, com
             matriarch(*command())
 
     target.sql("CREATE DATABASE staging", "dev", "postgres")
-    staging(target, "CREATE TABLE mine AS SELECT 1")
+    sql_on_staging(target, "CREATE TABLE mine AS SELECT 1")
     asks()
-    assert staging(target, "TABLE mine") == ["1"]
+    assert sql_on_staging(target, "TABLE mine") == ["1"]
     source.sql("CREATE SCHEMA gone CREATE TABLE t (); SELECT lo_create(0)")
     matriarch(*command(), "--yes")
     source.sql("DROP SCHEMA gone CASCADE; SELECT lo_unlink(oid) FROM pg_largeobject_metadata")
     matriarch(*command())
-    assert staging(target, "SELECT to_regnamespace('gone') IS NULL; TABLE pg_largeobject_metadata") == ["t"]
-    staging(target, "CREATE SCHEMA mine CREATE TABLE t ()")
+    assert sql_on_staging(target, "SELECT to_regnamespace('gone') IS NULL; TABLE pg_largeobject_metadata") == ["t"]
+    sql_on_staging(target, "CREATE SCHEMA mine CREATE TABLE t ()")
     asks()
 
 
@@ -183,17 +185,20 @@ def test_roles_audit_log_and_links_to_other_servers_stay_behind(source, target, 
     target.sql("CREATE DATABASE staging", "dev", "postgres")
     for _ in range(2):
         assert not [each for each in matriarch(*command(user=user))["warnings"] if each.startswith("Skipped")]
-    assert staging(target, "SELECT rolname FROM pg_roles WHERE oid >= 16384; SHOW timezone") == ["dev", "Asia/Tokyo"]
+    assert sql_on_staging(target, "SELECT rolname FROM pg_roles WHERE oid >= 16384; SHOW timezone") == [
+        "dev",
+        "Asia/Tokyo",
+    ]
     nothing = "SELECT subname FROM pg_subscription; TABLE pg_publication; TABLE due; TABLE audit.audit_log"
-    assert staging(target, f"INSERT INTO visit VALUES (1, ''); {nothing}") == []
-    assert traces(target, secret) == []
+    assert sql_on_staging(target, f"INSERT INTO visit VALUES (1, ''); {nothing}") == []
+    assert files_containing(target, secret) == []
 
 
 def test_real_data_does_not_replace_a_scrubbed_copy_without_a_question(target, secret, command):
     matriarch(*command())
     with pytest.raises(CommandError, match="--scrub"):
         matriarch(*command()[:5])
-    assert traces(target, secret) == []
+    assert files_containing(target, secret) == []
 
 
 def test_copy_of_either_side_of_an_import_is_writable(source, target):
@@ -206,6 +211,6 @@ def test_copy_of_either_side_of_an_import_is_writable(source, target):
 
     for side in (source, target):
         matriarch("copy", "--url", side.url("postgres"), "--to", target.url("postgres", "staging"), "--yes")
-        staging(target, "INSERT INTO note VALUES (2)", "postgres")
-        assert staging(target, "TABLE note", "postgres") == ["1", "2"]
+        sql_on_staging(target, "INSERT INTO note VALUES (2)", "postgres")
+        assert sql_on_staging(target, "TABLE note", "postgres") == ["1", "2"]
     matriarch("import", "finish", *sides)

@@ -7,7 +7,7 @@ import secrets
 import pytest
 
 from tests.sql.command import CommandError, matriarch
-from tests.sql.copies import staging, traces
+from tests.sql.copies import files_containing, sql_on_staging
 
 TRIGGER_BODIES = {
     "plain": "NEW.lookup := lower(NEW.email);",
@@ -69,12 +69,12 @@ def test_values_behind_disabled_triggers_fail_the_copy(source, target, secret, s
     named = {name for name in (*TRIGGER_BODIES, "profile") if f"{name}.lookup (" in str(failure.value)}
     assert named == {"validated", "dated", "profile"}
     assert secret not in str(failure.value)
-    assert traces(target, secret) == []
+    assert files_containing(target, secret) == []
 
     enable = "".join(f"ALTER TABLE {name} ENABLE TRIGGER derive;" for name in TRIGGER_BODIES)
     assert scrub(enable + script, "--strict-scrub")["scrub_check"] == {"sampled_values": 1, "remaining_in": []}
-    assert staging(target, "SELECT lookup FROM profile") == ["user1@example.com"]
-    assert traces(target, secret) == []
+    assert sql_on_staging(target, "SELECT lookup FROM profile") == ["user1@example.com"]
+    assert files_containing(target, secret) == []
 
 
 def test_duplicates_are_found_in_every_form(source, target, secret, scrub):
@@ -82,7 +82,7 @@ def test_duplicates_are_found_in_every_form(source, target, secret, scrub):
     script = "UPDATE person SET email = 'user@example.com', name = '', details = '{}', ip = NULL WHERE id = 1"
     with pytest.raises(CommandError, match="VerificationFailed"):
         scrub(script, "--strict-scrub")
-    assert traces(target, secret) == []
+    assert files_containing(target, secret) == []
 
     result = scrub(script)
     forms = ("bytes", "digits", "document", "list", "request", "sentence", "words")
@@ -109,7 +109,7 @@ def test_swapped_arguments_and_another_source_need_a_confirmation(source, target
         with pytest.raises(CommandError, match="its own copy"):
             matriarch("copy", *origin, "--to", production)
     assert target.sql("TABLE orders", "dev", "prod") == ["500"]
-    assert traces(target, "hunter2") == []
+    assert files_containing(target, "hunter2") == []
     with pytest.raises(CommandError, match="is a copy of prod"):
         copy(source.url(), copied)
     copy(source.url(), copied, "--yes")

@@ -39,7 +39,7 @@ def query(path: Path, sql: str) -> list[Any]:
 
 
 @contextlib.contextmanager
-def application(path: Path, script: str, then: str = "time.sleep(600)") -> Iterator[subprocess.Popen[str]]:
+def application_process(path: Path, script: str, then: str = "time.sleep(600)") -> Iterator[subprocess.Popen[str]]:
     """Run `script` in another process that keeps its connection, runs the code `then`, and is killed at the end."""
     code = (
         "import sqlite3, sys, time\n"
@@ -56,7 +56,7 @@ def application(path: Path, script: str, then: str = "time.sleep(600)") -> Itera
 
 
 def crash_after(path: Path, script: str) -> None:
-    with application(path, script):
+    with application_process(path, script):
         pass
 
 

@@ -23,7 +23,7 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import BackupTask, JobSpec, VerifyTask
 from matriarch.repository import catalog, expire, ownership, pipeline
 from matriarch.repository.spec import ClusterIdentity, LocalStore, Retention, StoreSpec
-from tests.sqlite.support import NOTES, Project, application, crash_after, execute, query
+from tests.sqlite.support import NOTES, Project, application_process, crash_after, execute, query
 
 pytestmark = pytest.mark.core
 
@@ -90,7 +90,9 @@ def test_busy_writer_neither_starves_the_backup_nor_fails(project: Project, jour
             SELECT randomblob(3900) AS b FROM n;
         CREATE TABLE payee AS SELECT 0 AS cents;"""
     pay = "BEGIN IMMEDIATE; UPDATE payer SET cents = cents - 1; UPDATE payee SET cents = cents + 1; COMMIT;"
-    with application(project.database, fill + pay, f"while True: db.executescript({pay!r}); time.sleep(0.002)") as app:
+    with application_process(
+        project.database, fill + pay, f"while True: db.executescript({pay!r}); time.sleep(0.002)"
+    ) as app:
         copy = round_trip(project)
         assert app.poll() is None  # "database is locked" would have ended it
         assert query(project.database, "SELECT cents FROM payee") > query(copy, "SELECT cents FROM payee")

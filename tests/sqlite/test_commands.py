@@ -11,7 +11,7 @@ import pytest
 from matriarch.cli.terminal import Exit
 from matriarch.repository import catalog, ownership
 from tests.sqlite.support import NOTES, Project, execute, exercise_every_command, query
-from tests.unit.support.stored_backups import KEY, SYSTEM, add
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup
 
 URL = "file:./dev.db"
 
@@ -93,7 +93,7 @@ def test_sqlite_backup_is_not_for_postgresql(notes: Project, arguments: tuple[st
 
 def test_postgresql_backup_is_not_for_sqlite(project: Project) -> None:
     ownership.claim(project.store, None, SYSTEM, "now")
-    add(project.store, 1)
+    add_backup(project.store, 1)
     project.key_file.write_text(KEY.secret.hex())
     assert "[WrongEngine]" in project.run("restore", "--to", URL).stderr
     assert project.files() == []

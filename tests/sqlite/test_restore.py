@@ -12,7 +12,7 @@ import pytest
 from matriarch.backup.sqlite import in_use
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from tests.sqlite.support import NOTES, Project, application, crash_after, execute, query
+from tests.sqlite.support import NOTES, Project, application_process, crash_after, execute, query
 
 pytestmark = pytest.mark.core
 
@@ -79,7 +79,7 @@ def test_idle_connection_prevents_the_restore(
     project.backup()
     for probe in blind:  # as for a process in another container
         monkeypatch.setattr(in_use, probe, lambda _: [])
-    with application(project.database, "DELETE FROM note"):
+    with application_process(project.database, "DELETE FROM note"):
         with pytest.raises(Refused) as caught:
             project.restore()
         assert caught.value.reason == Reason.DATABASE_IN_USE

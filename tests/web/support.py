@@ -68,7 +68,7 @@ class Server:
         return result
 
 
-def command(folder: Path, *options: str, **variables: str) -> dict[str, Any]:
+def serve_arguments(folder: Path, *options: str, **variables: str) -> dict[str, Any]:
     """Return the arguments for `subprocess` that run `matriarch serve` in `folder`."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("BACKUP_")}
     environment |= {"PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(folder / "state")}
@@ -81,7 +81,7 @@ def command(folder: Path, *options: str, **variables: str) -> dict[str, Any]:
 def serving(folder: Path, url: str, *options: str, **variables: str) -> Iterator[Server]:
     server = Server(free_port("127.0.0.1"), folder / "serve.log")
     with server.log.open("w") as log:
-        how = command(folder, "--url", url, "--port", str(server.port), *options, **variables)
+        how = serve_arguments(folder, "--url", url, "--port", str(server.port), *options, **variables)
         process = subprocess.Popen(**how, stdout=log, stderr=log)
     try:
         output = server.log.read_text
@@ -95,7 +95,7 @@ def serving(folder: Path, url: str, *options: str, **variables: str) -> Iterator
     assert "Traceback" not in server.log.read_text()
 
 
-def fuzz(url: str, *options: str) -> None:
+def fuzz_api(url: str, *options: str) -> None:
     """Fail if Schemathesis gets a 5xx, or a response that the OpenAPI document does not describe."""
     subprocess.run(["sh", PROJECT / "dev/setup.sh", "api-fuzzer"], check=True)
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"

@@ -22,7 +22,7 @@ from matriarch.cli.serve.settings import read_settings
 from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.web import api
 from matriarch.web.routes import BACKUPS
-from tests.sqlite.support import NOTES, application, execute, query
+from tests.sqlite.support import NOTES, application_process, execute, query
 from tests.web.support import KEY
 
 RESTORE = {"action": "restore", "backupId": "latest"}
@@ -87,7 +87,7 @@ async def test_curl_waits_beyond_the_request_timeout_and_displaces_a_scheduled_b
 async def test_the_body_shows_a_failure(database):
     async with serve(store="backups") as (client, _, _):
         await back_up(client)
-        with application(database, "SELECT * FROM note"):
+        with application_process(database, "SELECT * FROM note"):
             assert (await post(client, RESTORE))["state"] == "Failed"
 
 

@@ -18,8 +18,8 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.web.routes import ACTIVITY, BACKUPS, MIGRATIONS, REPLICATION, ROUTES
-from tests.sqlite.support import NOTES, application, execute, query
-from tests.web.support import KEY, Server, command, fuzz, serving
+from tests.sqlite.support import NOTES, application_process, execute, query
+from tests.web.support import KEY, Server, fuzz_api, serve_arguments, serving
 
 URL = "file:./dev.db"
 CREATE = {"action": "create"}
@@ -57,7 +57,7 @@ def test_a_lost_table_and_a_lost_file_are_restored(tmp_path: Path, database: Pat
         server.finish({**RESTORE, "target": "copy"})
         assert query(tmp_path / "copy.db", "SELECT body FROM note") == ["first", "second"]
         assert server.refusal("POST", BACKUPS, {**RESTORE, "target": "copy"}) == (409, "TargetExists")
-        with application(database, "SELECT * FROM later"):
+        with application_process(database, "SELECT * FROM later"):
             server.finish(RESTORE, "Failed")
         assert query(database, "SELECT name FROM sqlite_schema") == ["later"]
 
@@ -79,7 +79,7 @@ def test_a_lost_table_and_a_lost_file_are_restored(tmp_path: Path, database: Pat
 def test_one_operation_runs_at_a_time_and_a_repeat_starts_none(tmp_path: Path, database: Path) -> None:
     with serving(tmp_path, URL, "--allow-restore") as server:
         server.finish(CREATE)
-        with application(database, "BEGIN EXCLUSIVE"):  # the backup waits for this lock
+        with application_process(database, "BEGIN EXCLUSIVE"):  # the backup waits for this lock
             _, first = server.call("POST", BACKUPS, CREATE, Idempotency_Key="monday")
             assert server.refusal("POST", BACKUPS, CREATE) == (409, "OperationRunning")
             assert server.refusal("POST", BACKUPS, RESTORE) == (409, "OperationRunning")
@@ -194,11 +194,11 @@ def test_it_listens_only_on_loopback(server: Server) -> None:
     ],
 )
 def test_a_bad_start_is_explained(server: Server, tmp_path: Path, options: Any, variables: Any, reason: str) -> None:
-    how = command(tmp_path, "--url", URL, "--port", str(server.port), *options, **variables)
+    how = serve_arguments(tmp_path, "--url", URL, "--port", str(server.port), *options, **variables)
     done = subprocess.run(**how, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode != 0
     assert done.stderr.endswith(f"[{reason}]\n"), done.stderr
 
 
 def test_schemathesis_finds_no_fault(server: Server) -> None:
-    fuzz(f"http://127.0.0.1:{server.port}")
+    fuzz_api(f"http://127.0.0.1:{server.port}")

@@ -18,7 +18,7 @@ from matriarch.decide.database.plan import missing_table
 from matriarch.decide.database.report import Outcome
 from tests.apiserver.backup_world import status_and_reason
 from tests.apiserver.cluster_world import cluster_world
-from tests.insights.health.cli import document
+from tests.insights.health.cli import json_output
 
 __all__ = ["cluster_world"]
 
@@ -41,7 +41,7 @@ async def run_queued(world):
 
 async def doctor(world, area, name, exit_code=1):
     arguments = ("doctor", area, "orders", "-n", world.namespace)
-    result = await asyncio.to_thread(document, *arguments, expect=exit_code, KUBECONFIG=os.environ["KUBECONFIG"])
+    result = await asyncio.to_thread(json_output, *arguments, expect=exit_code, KUBECONFIG=os.environ["KUBECONFIG"])
     return [check["result"] for check in result["checks"] if check["name"] == name]
 
 

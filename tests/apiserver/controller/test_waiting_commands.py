@@ -10,7 +10,7 @@ from dev.servers.apiserver import ApiServer
 from matriarch.cli.terminal import Exit
 from matriarch.resources.names import COMPARE, REPAIR, RESTART, SWITCHOVER
 from tests.apiserver.backup_world import World
-from tests.insights.health.cli import document, matriarch
+from tests.insights.health.cli import json_output, matriarch
 
 
 @pytest.fixture
@@ -59,4 +59,4 @@ async def test_a_request_for_the_writers_is_withdrawn_at_the_timeout(
 
 
 def test_restart_prints_the_changed_cluster(options: tuple[object, ...]) -> None:
-    assert document("restart", "orders", *options)["metadata"]["annotations"][RESTART]
+    assert json_output("restart", "orders", *options)["metadata"]["annotations"][RESTART]

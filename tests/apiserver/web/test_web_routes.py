@@ -29,7 +29,7 @@ from tests.apiserver.web.routes import (
     bind_role,
     instance_statuses,
 )
-from tests.web.support import fuzz
+from tests.web.support import fuzz_api
 
 __all__ = ["api"]
 
@@ -172,4 +172,4 @@ async def test_only_a_valid_monitor_response_is_forwarded(api: Api) -> None:
 
 async def test_schemathesis_finds_no_fault(api: Api) -> None:
     token = f"Authorization: Bearer {api.tokens['operator']}"
-    await asyncio.to_thread(fuzz, f"http://127.0.0.1:{api.client.port}", "--header", token)
+    await asyncio.to_thread(fuzz_api, f"http://127.0.0.1:{api.client.port}", "--header", token)

@@ -11,7 +11,7 @@ import pytest
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster
 from dev.host import PROJECT
-from tests.insights.health.cli import document
+from tests.insights.health.cli import json_output
 
 pytestmark = pytest.mark.timeout(400, func_only=True)
 
@@ -24,7 +24,7 @@ def test_a_default_cluster_lacks_only_a_network_policy_and_planted_weaknesses_ar
     password = cluster.credentials()["password"]
 
     def audit():
-        result = document("audit", cluster.name, "-n", namespace, KUBECONFIG=str(kubectl.kubeconfig))
+        result = json_output("audit", cluster.name, "-n", namespace, KUBECONFIG=str(kubectl.kubeconfig))
         assert password not in json.dumps(result)
         return result
 

@@ -12,7 +12,7 @@ import pytest
 from dev.clients import dashboard
 from dev.clients.kubectl import wait
 from dev.clients.product import Database
-from tests.insights.health.cli import document
+from tests.insights.health.cli import json_output
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -31,7 +31,7 @@ def test_statements_are_listed_reported_and_cancelled_on_every_instance(orders, 
     replica = Database(replica_uri, orders.kubectl.resolve(replica_uri))
     viewer, editor = (dashboard.create_token(orders, role, f"activity-{role}") for role in ("view", "edit"))
     command = partial(
-        document, "activity", orders.name, "-n", orders.namespace, KUBECONFIG=str(kube_cluster.kubeconfig)
+        json_output, "activity", orders.name, "-n", orders.namespace, KUBECONFIG=str(kube_cluster.kubeconfig)
     )
 
     def sleeping(activity):

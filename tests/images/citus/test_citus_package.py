@@ -13,7 +13,7 @@ import pytest
 
 from dev.containers import citus, images, rootfs, start_check
 from dev.host import DevError, succeeds
-from tests.images.apt_repository import add_to_pool, sign
+from tests.images.apt_repository import add_to_pool, write_signed_indexes
 from tests.images.https import serving
 from tests.topology.citus.bank import citus_image
 
@@ -40,7 +40,7 @@ def create_repository(root, installed):
         (tree / name).parent.mkdir(mode=0o755, parents=True)
         (tree / name).write_text(text)
     debian = root / "community/debian"
-    sign(debian, {"trixie": add_to_pool(debian, tree)})
+    write_signed_indexes(debian, {"trixie": add_to_pool(debian, tree)})
     (debian / "key.asc").rename(root / "community/gpgkey")
 
 
@@ -71,7 +71,7 @@ def test_the_image_has_citus_with_its_licence_and_source(build):
 
 
 def test_a_repository_with_another_signature_is_refused(build, tmp_path, monkeypatch):
-    sign(tmp_path, {})
+    write_signed_indexes(tmp_path, {})
     monkeypatch.setenv("MATRIARCH_CITUS_KEY", str(tmp_path / "key.asc"))
     with pytest.raises(DevError, match=r"\nPACKAGES: apt cannot reach or verify"):
         build()

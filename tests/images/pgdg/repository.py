@@ -12,7 +12,7 @@ from pathlib import Path
 
 from dev.host import run
 from dev.toolchain import debian
-from tests.images.apt_repository import add_to_pool, sign
+from tests.images.apt_repository import add_to_pool, write_signed_indexes
 
 CURRENT = "trixie-pgdg"
 ARCHIVE = "trixie-pgdg-archive"
@@ -43,7 +43,7 @@ def create(root: Path, compiled: Path) -> None:
             )
             (tree / "DEBIAN/control").write_text(fields)
             indexes[suite] += add_to_pool(root, tree)
-    sign(root, indexes)
+    write_signed_indexes(root, indexes)
 
 
 def _adapt(file: Path, compiled: Path) -> Path:

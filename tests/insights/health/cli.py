@@ -30,13 +30,13 @@ def matriarch(*arguments: object, expect: int = 0, cwd: Path | None = None, **va
     return done.stdout if "json" in arguments else done.stdout + done.stderr
 
 
-def document(*arguments: object, **options: Any) -> Any:
+def json_output(*arguments: object, **options: Any) -> Any:
     return json.loads(matriarch(*arguments, "-o", "json", **options))
 
 
-def doctor(*arguments: object, **options: Any) -> dict[str, str]:
+def doctor_results(*arguments: object, **options: Any) -> dict[str, str]:
     """Return the worst result of each check, by `area/name`."""
-    checks = document("doctor", *arguments, **options)["checks"]
+    checks = json_output("doctor", *arguments, **options)["checks"]
     assert all(check["nextStep"] for check in checks if check["result"] in ("warn", "fail"))
     checks.sort(key=lambda check: ("skip", "pass", "warn", "fail").index(check["result"]))
     return {f"{check['area']}/{check['name']}": check["result"] for check in checks}

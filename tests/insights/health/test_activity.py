@@ -15,7 +15,7 @@ from matriarch.common.errors import Refused
 from matriarch.insights.postgresql import long_statements
 from matriarch.insights.postgresql.health import health_findings
 from matriarch.sql.running_sessions import cancel_statement
-from tests.insights.health.cli import document, matriarch
+from tests.insights.health.cli import json_output, matriarch
 from tests.insights.health.database import SECRET
 
 SLEEP = "SELECT pg_sleep(300)"
@@ -73,7 +73,7 @@ async def test_cancelling_needs_confirmation_and_spares_the_next_statement(datab
         with pytest.raises(Refused) as refused:
             await open_source(database.postgres.url(database.name, "monitor")).cancel(shown.id)
         assert (refused.value.reason, first.done()) == ("Forbidden", False)
-        assert document(*command, shown.id, "--yes")["ended"]
+        assert json_output(*command, shown.id, "--yes")["ended"]
         with pytest.raises(asyncpg.QueryCanceledError):
             await first
 

@@ -17,7 +17,7 @@ from matriarch.common.documents import to_document
 from matriarch.postgres.monitoring import TOKEN_HEADER
 from matriarch.reports.forecast import Forecasts
 from matriarch.reports.insights import Finding, History, Inspection, MetricPoint, Report
-from tests.insights.health.cli import doctor, document, matriarch
+from tests.insights.health.cli import doctor_results, json_output, matriarch
 
 RESOURCES = "/apis/matriarch.dev/v1alpha1/namespaces/prod"
 CLUSTER = f"{RESOURCES}/databaseclusters/orders"
@@ -75,7 +75,7 @@ def api(tmp_path: Path) -> Iterator[tuple[Responses, dict[str, str]]]:
 
 
 def test_query_text_is_shown_to_a_caller_who_may_read_the_secret(api):
-    assert document("insights", "orders", expect=1, **api[1]) == to_document(REPORT)
+    assert json_output("insights", "orders", expect=1, **api[1]) == to_document(REPORT)
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_query_text_is_shown_to_a_caller_who_may_read_the_secret(api):
 def test_other_callers_get_the_report_without_query_text(api, secret, hint):
     responses, environment = api
     responses[SECRET] = secret
-    report = document("insights", "orders", expect=1, **environment)
+    report = json_output("insights", "orders", expect=1, **environment)
     assert (report["hasQueryText"], report["findings"][0]["query"]) == (False, None)
     assert hint in report["notes"][0]
 
@@ -94,7 +94,7 @@ def test_other_callers_get_the_report_without_query_text(api, secret, hint):
 def test_a_sqlite_cluster_uses_the_plain_port_even_when_it_is_not_ready(api):
     responses, environment = api
     responses[CLUSTER][1].update(spec={"engine": "sqlite"}, status={"instanceStatuses": [{"name": "orders-2"}]})
-    assert document("insights", "orders", expect=1, **environment) == to_document(REPORT.without_query_text())
+    assert json_output("insights", "orders", expect=1, **environment) == to_document(REPORT.without_query_text())
 
 
 @pytest.mark.parametrize(
@@ -116,10 +116,10 @@ def test_inspect(api, response, code, shown):
 def test_forecast(api):
     responses, environment = api
     responses[f"{PLAIN}/forecast"] = 200, to_document(Forecasts(0, findings=(FINDING,)))
-    assert document("forecast", "orders", expect=1, **environment) == responses[f"{PLAIN}/forecast"][1]
+    assert json_output("forecast", "orders", expect=1, **environment) == responses[f"{PLAIN}/forecast"][1]
 
 
 def test_doctor_checks_all_areas_although_one_is_forbidden(api):
-    results = doctor("orders", expect=1, **api[1])
+    results = doctor_results("orders", expect=1, **api[1])
     assert results["migrations/access"] == results["backups/logs"] == results["performance/locks"] == "fail"
     assert (results["performance/resources"], results["replication/nodes"]) == ("warn", "skip")

@@ -11,7 +11,7 @@ import asyncpg
 import pytest
 
 from dev.codepal import data, schema, sqlite
-from tests.insights.health.cli import doctor, document, matriarch
+from tests.insights.health.cli import doctor_results, json_output, matriarch
 from tests.insights.health.database import SECRET
 from tests.migrations.project import Project, wait_until
 from tests.postgres.backup.bed import Postgres
@@ -26,7 +26,7 @@ def codepal(tmp_path: Path) -> Path:
 async def test_insights_names_a_blocking_transaction(database):
     async with database.blocking_chain() as (root, _, _):
         text = await asyncio.to_thread(matriarch, "insights", expect=1, DATABASE_URL=f"{database.url}&schema=public")
-        results = await asyncio.to_thread(doctor, "performance", "--url", database.url)
+        results = await asyncio.to_thread(doctor_results, "performance", "--url", database.url)
     assert f"pg_terminate_backend({root})" in text
     assert SECRET not in text
     assert results["performance/locks"] == "warn"
@@ -37,8 +37,8 @@ async def test_healthy_codepal_on_postgresql_passes(database):
     await schema.deploy(connection)
     await data.load(connection, 1, data.Scale(0.01))
     await connection.close()
-    assert {each["severity"] for each in document("insights", "--url", database.url)["findings"]} <= {"info"}
-    results = doctor("--url", database.url, "--migrations", schema.MIGRATIONS)
+    assert {each["severity"] for each in json_output("insights", "--url", database.url)["findings"]} <= {"info"}
+    results = doctor_results("--url", database.url, "--migrations", schema.MIGRATIONS)
     assert set(results.values()) == {"pass", "skip"}
     assert results["migrations/files"] == results["replication/nodes"] == "pass"
 
@@ -47,17 +47,17 @@ def test_backups_and_migrations_of_sqlite(codepal, tmp_path):
     url = f"file:{codepal}"
     store = tmp_path / "store"
     options = ("--url", url, "--store", store, "--migrations", sqlite.MIGRATIONS)
-    assert doctor("backups", "--store", store, expect=1)["backups/store"] == "fail"
+    assert doctor_results("backups", "--store", store, expect=1)["backups/store"] == "fail"
     store.mkdir()
-    results = doctor(*options, expect=1)
+    results = doctor_results(*options, expect=1)
     assert (results["backups/logs"], results["migrations/rollback"]) == ("fail", "warn")
 
     matriarch("backup", "--url", url, "--store", store, BACKUP_ENCRYPTION_KEY="1" * 64)
-    results = doctor(*options)
+    results = doctor_results(*options)
     assert {result for name, result in results.items() if name.startswith(("backups", "migrations"))} == {"pass"}
 
     max((path for path in store.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size).unlink()
-    assert doctor("backups", "--store", store, expect=1)["backups/logs"] == "fail"
+    assert doctor_results("backups", "--store", store, expect=1)["backups/logs"] == "fail"
 
 
 def test_a_failed_and_a_changed_migration(database, tmp_path):
@@ -66,18 +66,20 @@ def test_a_failed_and_a_changed_migration(database, tmp_path):
     project.add("2_second", "CREATE UNIQUE INDEX CONCURRENTLY once ON t (a);")
     project.run("deploy", "--no-backup", expect=1)
     project.add("1_first", "SELECT 1;")
-    assert doctor("migrations", cwd=tmp_path, expect=1, DATABASE_URL=database.url) == {
+    assert doctor_results("migrations", cwd=tmp_path, expect=1, DATABASE_URL=database.url) == {
         "migrations/connectivity": "pass",
         "migrations/files": "fail",
         "migrations/logs": "fail",
         "migrations/rollback": "skip",
     }
-    assert not document("inspect", "integrity", "--url", database.url, expect=1)["healthy"]
+    assert not json_output("inspect", "integrity", "--url", database.url, expect=1)["healthy"]
 
 
 def test_a_role_that_cannot_read_a_table_fails_the_backup_permissions(database, tmp_path):
     database.sql("CREATE TABLE private ()", user="postgres")
-    assert doctor("backups", "--url", database.url, "--store", tmp_path, expect=1)["backups/permissions"] == "fail"
+    assert (
+        doctor_results("backups", "--url", database.url, "--store", tmp_path, expect=1)["backups/permissions"] == "fail"
+    )
 
 
 def test_replication_with_a_real_standby(tools: Path, short_folder: Path):
@@ -87,12 +89,12 @@ def test_replication_with_a_real_standby(tools: Path, short_folder: Path):
         standby = primary.clone(short_folder / "standby")
         primary.sql("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'", "SELECT pg_reload_conf()")
         wait_until(lambda: primary.sql("SELECT FROM pg_stat_replication WHERE sync_state = 'quorum'"))
-        assert set(doctor("replication", "--url", primary.url()).values()) == {"pass"}
+        assert set(doctor_results("replication", "--url", primary.url()).values()) == {"pass"}
         standby.sql("SELECT pg_wal_replay_pause()")
-        results = doctor("replication", "--url", standby.url(), expect=1)
+        results = doctor_results("replication", "--url", standby.url(), expect=1)
         assert (results["replication/network"], results["replication/nodes"]) == ("pass", "fail")
         standby.stop()
-        assert doctor("replication", "--url", primary.url(), expect=1)["replication/sync"] == "fail"
+        assert doctor_results("replication", "--url", primary.url(), expect=1)["replication/sync"] == "fail"
     finally:
         for server in filter(None, (standby, primary)):
             server.stop()
@@ -101,7 +103,7 @@ def test_replication_with_a_real_standby(tools: Path, short_folder: Path):
 def test_queries_from_prismas_log_get_an_index(codepal, tmp_path):
     log = tmp_path / "app.log"
     log.write_text("ready\n" + "prisma:query SELECT * FROM `main`.`Session` WHERE `main`.`Session`.`userId` = ?\n" * 3)
-    first = document("insights", "--url", f"file:{codepal}", "--queries", log, expect=1)["findings"][0]
+    first = json_output("insights", "--url", f"file:{codepal}", "--queries", log, expect=1)["findings"][0]
     assert first["sql"] == 'CREATE INDEX "Session_userId_idx" ON "Session" ("userId");'
 
     (tmp_path / "prisma/models").mkdir(parents=True)

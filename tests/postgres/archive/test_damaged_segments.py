@@ -12,7 +12,7 @@ from matriarch.backup.postgresql.wal_archive.damage import first_invalid_record
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, parse_lsn
 from tests.postgres.backup.bed import Postgres
-from tests.unit.support.archive_world import DataFolder, MemoryStore, named, wal_repository
+from tests.unit.support.archive_world import DataFolder, MemoryStore, parse_wal_name, wal_repository
 
 DAMAGE = {
     "header": lambda data: bytes(512) + data[512:],
@@ -87,7 +87,7 @@ def test_the_good_copy_is_archived_whichever_instance_comes_first(server, tmp_pa
     folder = WalDirectory(server.folder / "data")
     system = folder.own_system()
     server.sql("SELECT pg_switch_wal()", "CREATE TABLE t AS SELECT 'payload' FROM generate_series(1, 5000)")
-    name = named(server.sql("SELECT pg_walfile_name(pg_switch_wal())")[0][0])
+    name = parse_wal_name(server.sql("SELECT pg_walfile_name(pg_switch_wal())")[0][0])
     good = bytes(folder.read(name))
 
     for kind, damage in DAMAGE.items():

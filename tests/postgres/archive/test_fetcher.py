@@ -20,10 +20,10 @@ from tests.postgres.archive.archivebed import (
     wait_until,
 )
 from tests.postgres.backup.bed import Postgres
-from tests.unit.support.archive_world import DataFolder, named, wal
+from tests.unit.support.archive_world import DataFolder, parse_wal_name, wal_segment
 
-NAMES = [named(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 9)]
-HISTORY = named("00000002.history")
+NAMES = [parse_wal_name(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 9)]
+HISTORY = parse_wal_name("00000002.history")
 
 
 @pytest.fixture
@@ -33,8 +33,8 @@ def archiver(place: Path, store: StoreSpec, tools: Path) -> Iterator[Archiver]:
     found = Archiver.create(place / "a", store, data.root, mode="fetch", prefetch=4 * SEGMENT_SIZE)
     repository = found.repository()
     for n, name in enumerate(NAMES, 1):
-        repository.put(name, wal(1, n, fill=bytes([n])))
-    repository.put(named(f"{segment_name(1, 9 * SEGMENT_SIZE)}.partial"), wal(1, 9))
+        repository.put(name, wal_segment(1, n, fill=bytes([n])))
+    repository.put(parse_wal_name(f"{segment_name(1, 9 * SEGMENT_SIZE)}.partial"), wal_segment(1, 9))
     repository.put(HISTORY, b"1\t0/9000000\tpromoted\n")
     found.start()
     try:
@@ -57,7 +57,7 @@ def test_fetch_returns_only_the_file_with_the_exact_name(client: Path, archiver:
     target = place / "RECOVERYXLOG"
     for n, name in enumerate(NAMES, 1):
         assert fetch(client, archiver, name, target) == (0, "")
-        assert target.read_bytes() == wal(1, n, fill=bytes([n]))
+        assert target.read_bytes() == wal_segment(1, n, fill=bytes([n]))
         target.unlink()
     assert fetch(client, archiver, HISTORY, target)[0] == 0
     assert target.read_bytes() == b"1\t0/9000000\tpromoted\n"

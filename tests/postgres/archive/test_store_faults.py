@@ -23,16 +23,16 @@ from matriarch.repository.stores.s3 import S3
 from tests.postgres.archive.archivebed import CLUSTER, KEY
 from tests.postgres.backup.faultbed import ProxiedPrefix, count_requests, fault_rounds, proxy
 from tests.postgres.backup.faultproxy import TRANSIENT, Fault, FaultProxy
-from tests.unit.support.archive_world import SYSTEM, named, wal
+from tests.unit.support.archive_world import SYSTEM, parse_wal_name, wal_segment
 
 __all__ = ["proxy"]
 
-SEGMENT = named(segment_name(1, SEGMENT_SIZE))
-NEXT = named(segment_name(1, 2 * SEGMENT_SIZE))
-HISTORY = named("00000002.history")
+SEGMENT = parse_wal_name(segment_name(1, SEGMENT_SIZE))
+NEXT = parse_wal_name(segment_name(1, 2 * SEGMENT_SIZE))
+HISTORY = parse_wal_name("00000002.history")
 FILES: dict[WalName, bytes] = {
-    SEGMENT: wal(1, 1, fill=b"one"),
-    NEXT: wal(1, 2, fill=b"two"),
+    SEGMENT: wal_segment(1, 1, fill=b"one"),
+    NEXT: wal_segment(1, 2, fill=b"two"),
     HISTORY: b"1\t0/9000000\tpromoted\n",
 }
 
@@ -63,7 +63,7 @@ def confirm(store: S3) -> None:
 def fetch(store: S3) -> None:
     for name, data in FILES.items():
         assert open_repository(store).get(name) == data
-    assert open_repository(store).get(named(segment_name(1, 3 * SEGMENT_SIZE))) is None
+    assert open_repository(store).get(parse_wal_name(segment_name(1, 3 * SEGMENT_SIZE))) is None
 
 
 CALLS: dict[str, Callable[[S3], None]] = {
@@ -133,7 +133,7 @@ def test_split_brain_is_detected_despite_a_lost_response(fresh: Callable[[str], 
         repository.claim()  # as the archiver does; the store then relies on conditional writes
         place.proxy.inject(1, fault, matching=lambda r: r.method == "PUT")
         with pytest.raises(Refused) as error:
-            repository.put(SEGMENT, wal(1, 1, fill=b"other"))
+            repository.put(SEGMENT, wal_segment(1, 1, fill=b"other"))
         assert error.value.reason == "SplitBrain"
         assert len(place.proxy.faulted) == 1
         assert_all_files_stored(place)

@@ -14,7 +14,7 @@ from matriarch.migrations.drivers.base import Lock
 from matriarch.migrations.rehearsal import Loss
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.sql.server import Server
-from tests.maintenance.support import run
+from tests.maintenance.support import run_task
 from tests.migrations.project import Project
 from tests.migrations.rehearsals import back_up_and_rehearse
 from tests.postgres.backup.bed import KEY, in_loop, local, make_backup, restore_backup
@@ -123,7 +123,7 @@ def test_a_clean_up_deletes_the_expired_rows_of_all_tenants_from_a_partition(pla
         "ALTER TABLE notes ADD expires timestamptz; INSERT INTO notes VALUES (3, 'cy', now() - interval '2 days')"
     )
     database.apply(**SPEC, initSql=PARTITIONED + ROWS + expiring)
-    result = run(plain_server, "cleanup", in_job=in_job, cleanups=(parse_cleanup(f"{table}.expires:1d"),))
+    result = run_task(plain_server, "cleanup", in_job=in_job, cleanups=(parse_cleanup(f"{table}.expires:1d"),))
 
     assert result.gains == {"rowsDeleted": 1}
     assert_partitions_protected(database)

@@ -15,7 +15,7 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoveryTarget, TablesTask
 from matriarch.postgres.server_spec import ServerSpec
-from tests.insights.health.cli import document, matriarch
+from tests.insights.health.cli import json_output, matriarch
 from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, local, make_backup
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import ArchivingServer
@@ -38,7 +38,7 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
         make_backup(local(store), source, key=None, task={"form": form})
     target.sql("CREATE DATABASE other")
     names = [name for (name,) in source.sql(TABLES, database="app")]
-    done = document(
+    done = json_output(
         "restore", "--store", store, "--to", target.url("other"), "--database", "app", "--into-schema", "old",
         "--folder", tmp_path / "scratch", *(f"--table={name}" for name in names),
     )  # fmt: skip
@@ -64,7 +64,7 @@ def test_an_owner_restores_a_truncated_table_from_its_own_backup(target: Postgre
     matriarch("backup", "--url", url, "--store", tmp_path, "--unencrypted")
     sql('TRUNCATE "User"')
     command = ("restore", "--store", tmp_path, "--to", url, "--table", "User", "--into-schema", "old")
-    assert document(*command)["warnings"] == []
+    assert json_output(*command)["warnings"] == []
     assert "[TargetNotEmpty]" in matriarch(*command, expect=1)
     assert sql('SELECT count(DISTINCT id) FROM old."User"') == [(300000,)]
 

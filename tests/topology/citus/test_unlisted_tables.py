@@ -13,7 +13,7 @@ from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed
 from matriarch.topology.citus import tables
 from matriarch.topology.citus.engine import repair_restored_shard
-from tests.insights.health.cli import document
+from tests.insights.health.cli import json_output
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -283,7 +283,7 @@ async def test_expired_rows_are_cleaned_up(empty, tmp_path):
         await empty.run(f"ALTER TABLE {table} ADD expires timestamptz")
         await empty.run(f"UPDATE {table} SET expires = now() - interval '1 year' WHERE id = 1")
     rules = ("--cleanup", "basket.expires", "--cleanup", "purchase.expires")
-    await asyncio.to_thread(document, "maintain", "--url", empty.url("co"), "--task", "cleanup", *rules)
+    await asyncio.to_thread(json_output, "maintain", "--url", empty.url("co"), "--task", "cleanup", *rules)
     for table in ("basket", "purchase"):
         assert await empty.value("co", f"SELECT array_agg(id) FROM {table}") == [2]
 

@@ -11,13 +11,13 @@ from typer.testing import CliRunner
 from matriarch.cli.main import app
 
 
-def walk(command: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+def walk_commands(command: Any, path: str = "") -> Iterator[tuple[str, Any]]:
     yield path, command
     for name, child in getattr(command, "commands", {}).items():
-        yield from walk(child, f"{path} {name}".strip())
+        yield from walk_commands(child, f"{path} {name}".strip())
 
 
-COMMANDS = dict(walk(typer.main.get_command(app)))
+COMMANDS = dict(walk_commands(typer.main.get_command(app)))
 FLAGS = {path: {flag for option in command.params for flag in option.opts} for path, command in COMMANDS.items()}
 
 

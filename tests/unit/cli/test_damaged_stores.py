@@ -36,7 +36,7 @@ from matriarch.web.kubernetes.recovery import recovery
 from tests.sqlite.support import execute
 from tests.unit.support import backups_namespace as kubernetes
 from tests.unit.support.predecessors import PHYSICAL
-from tests.unit.support.stored_backups import add, fail_check, ids, store
+from tests.unit.support.stored_backups import add_backup, backup_ids, fail_check, store
 
 __all__ = ["store"]
 
@@ -80,13 +80,15 @@ def run(*arguments):
 
 def fill(store, root: Path, case):
     backups = {
-        name: add(store, age, key=KEY, kind="physical", physical=PHYSICAL)
+        name: add_backup(store, age, key=KEY, kind="physical", physical=PHYSICAL)
         for name, age in (("old", 0.3), ("full", 0.2))
     }
     full = backups["full"]
     link = Lineage(type="incremental", parent=full.body.id, parent_sha256=full.sha256, full=full.body.id, increments=1)
     pages = "suspect" if case.damage == "bad pages" else "passed"
-    backups["newest"] = add(store, 0.1, key=KEY, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages))
+    backups["newest"] = add_backup(
+        store, 0.1, key=KEY, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages)
+    )
     for number in (2, 4) if case.damage == "missing WAL" else (2, 3, 4):
         store.put(key := f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
         os.utime(root / key, (time.time() - 3600 + 60 * number,) * 2)
@@ -196,12 +198,12 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     assert f"{window['from']} to {window['to']}" in render_status(cluster, now)
 
     expire.retain(store, (KEY,), Retention(count=1), None)
-    assert backups[case.good[-1]].body.id in ids(store)
+    assert backups[case.good[-1]].body.id in backup_ids(store)
 
 
 def test_serve_reports_what_verify_has_found(store, tmp_path):
     root = tmp_path / "store"
-    backup = add(store, 0, key=KEY).body
+    backup = add_backup(store, 0, key=KEY).body
     data = root / backup.object.path
     for content, is_intact in ((data.read_bytes()[:-4] + b"oops", False), (data.read_bytes(), True)):
         data.write_bytes(content)
@@ -210,13 +212,13 @@ def test_serve_reports_what_verify_has_found(store, tmp_path):
 
 
 def test_a_backup_under_another_key_is_not_healthy(store, tmp_path):
-    add(store, 0, key=Kek.of(os.urandom(32)))
+    add_backup(store, 0, key=Kek.of(os.urandom(32)))
     assert not asyncio.run(serve(tmp_path / "store"))[0]["healthy"]
     assert run("doctor", "backups", "--store", str(tmp_path / "store"))[0] == 1
 
 
 def test_backups_warns_of_a_gap_that_may_still_be_filled(store, tmp_path):
-    add(store, 0.1, key=KEY, kind="physical", physical=PHYSICAL)
+    add_backup(store, 0.1, key=KEY, kind="physical", physical=PHYSICAL)
     for number in (2, 4):
         store.put(f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
     done = CliRunner().invoke(app, ["backups", "--store", str(tmp_path / "store")])

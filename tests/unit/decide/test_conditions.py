@@ -17,11 +17,11 @@ from matriarch.decide.conditions import Condition, cluster_conditions, condition
 from matriarch.decide.ha.lease import Loss
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.cluster_world import START, World, names, world
+from tests.unit.support.cluster_world import START, World, instance_names, new_cluster
 
 
 def ready(count: int = 3, **desired: object) -> World:
-    cluster = world(count, **desired)
+    cluster = new_cluster(count, **desired)
     assert cluster.settle().verdict.readiness is Readiness.READY
     return cluster
 
@@ -223,11 +223,11 @@ def test_a_slow_primary_is_reported_and_stays_ready(slow: str, limit: str, reaso
 
 
 def test_creation_names_what_it_waits_for() -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.reconcile()
     verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
     assert verdict.reason == "Creating"
-    assert all(n in verdict.message for n in names(3))
+    assert all(n in verdict.message for n in instance_names(3))
 
 
 def _with_agent_status(world_: World, name: str, **fields: object) -> ClusterSnapshot:
@@ -415,7 +415,9 @@ def test_replica_with_pending_or_missing_pod_is_reported_after_a_minute() -> Non
 
 def test_replica_replaced_late_in_a_long_rollout_is_not_unhealthy() -> None:
     cluster = ready(3)
-    placed = cluster_facts.parse_saved_state({"instanceStatuses": [{"name": n, "node": "n"} for n in names(3)]}).placed
+    placed = cluster_facts.parse_saved_state(
+        {"instanceStatuses": [{"name": n, "node": "n"} for n in instance_names(3)]}
+    ).placed
     cluster.memory = replace(cluster.memory, not_ready_since=cluster.now - timedelta(minutes=5), placed=placed)
     del cluster.pods["orders-3"]
     assert _replicas_healthy(cluster.facts(), cluster) == "True", "its Pod was deleted since the last reconcile"

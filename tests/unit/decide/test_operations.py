@@ -26,7 +26,7 @@ from matriarch.decide.operations.holder import (
 )
 from matriarch.decide.operations.resources import inherited, operations_of
 from matriarch.decide.restore.facts import RestoreStep
-from tests.unit.support.backups_namespace import NOW, make
+from tests.unit.support.backups_namespace import NOW, make_resource
 
 # test_import_stages.py covers the other kinds.
 QUEUED_KINDS = [kind for kind in OperationKind if kind not in (DECLARATIONS, SEARCH, IMPORT_WRITABLE, IMPORT_CLOSED)]
@@ -36,7 +36,7 @@ OLD = (NOW - timedelta(hours=1)).isoformat()
 
 def resource(kind, reason="Running", *true, spec=None, **status):
     conditions = [{"type": each, "reason": reason} for each in ("Ready", *true)]
-    return make(kind, "first", spec or {}, {"phase": "Running", "conditions": conditions, **status})
+    return make_resource(kind, "first", spec or {}, {"phase": "Running", "conditions": conditions, **status})
 
 
 def migration(step, since=RECENT, *true):

@@ -25,7 +25,7 @@ from matriarch.repository import catalog, ownership
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, KnownManifest, LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import KEY, add, store
+from tests.unit.support.stored_backups import KEY, add_backup, store
 
 __all__ = ["store"]
 
@@ -60,9 +60,9 @@ def test_deletions_before_a_failure_are_reported(monkeypatch: pytest.MonkeyPatch
 
 
 def test_next_pass_reports_deletions_of_killed_pass(store: LocalDirectory) -> None:
-    gone = add(store, 3)
-    half_deleted = add(store, 2)
-    kept = add(store, 1)
+    gone = add_backup(store, 3)
+    half_deleted = add_backup(store, 2)
+    kept = add_backup(store, 1)
     assert store.get(ownership.OWNER) is not None
     catalog.delete_backup(store, gone)
     # Its manifest is still there.
@@ -79,7 +79,7 @@ def test_next_pass_reports_deletions_of_killed_pass(store: LocalDirectory) -> No
 async def test_sigterm_after_the_manifest_cancels_no_backup(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = add(store, 1)
+    made = add_backup(store, 1)
     finished = threading.Event()
 
     async def backup(_: object) -> object:
@@ -103,7 +103,7 @@ async def test_leftovers_of_dead_backups_are_removed_from_full_store(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """If only successful backups cleaned up, a full store would never recover."""
-    add(store, 1)
+    add_backup(store, 1)
     yesterday = time.time() - 86400
     for key in (catalog.marker_key("deaddeadde"), "physical/deaddeadde/p1"):
         store.put(key, b"{}")

@@ -33,7 +33,7 @@ from matriarch.decide.cluster.facts import SavedState, Switchover
 from matriarch.decide.restore.recovery_window import BaseBackup, recovery
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import ORIGIN, add, store
+from tests.unit.support.stored_backups import ORIGIN, add_backup, store
 
 __all__ = ["store"]
 
@@ -103,7 +103,7 @@ def test_a_damaged_object_is_reported_once(error: Corrupt) -> None:
 
 
 def test_the_exit_code_of_a_listing_follows_the_state(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
-    manifest = add(store, 1)
+    manifest = add_backup(store, 1)
     state_of = listing._state
     monkeypatch.setattr(listing, "_state", lambda *args: state_of(*args)._replace(text="any wording"))
     listing.backups(StoreOptions(store=store.address, output="json"))

@@ -14,7 +14,7 @@ from dev.host import PROJECT, DevError
 from matriarch.agent.election import ballots
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.mutants import PACKAGE, mutated
+from tests.unit.support.mutants import PACKAGE, mutated_module
 
 
 @pytest.mark.parametrize("mutant", MUTANTS)
@@ -49,4 +49,4 @@ def test_choice_by_lsn_only_takes_the_longer_dead_branch() -> None:
     instance: Any = SimpleNamespace(config=None)
     positions = {a: WalPosition(1, 900), b: WalPosition(2, 500)}
     assert ballots.choose_winner(instance, positions) == b
-    assert mutated(ballots, "lsn-only").choose_winner(instance, positions) == a
+    assert mutated_module(ballots, "lsn-only").choose_winner(instance, positions) == a

@@ -28,7 +28,7 @@ from matriarch.repository.pipeline import unpack
 from matriarch.repository.spec import ExpectedStore, KnownManifest, LocalStore, Retention
 from matriarch.repository.stores.base import ObjectExists
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import KEY, SYSTEM, add, files, ids, let_open, store
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup, add_key_slot, backup_ids, object_keys, store
 
 __all__ = ["store"]
 
@@ -37,7 +37,7 @@ def test_catalog_does_not_keep_backup_details_in_memory(store: LocalDirectory) -
     """Otherwise a Job would run out of memory with many backups, and could no longer delete any."""
     tables = tuple(Section(kind="database", database=f"tenant_{n}", offset=n, size=n) for n in range(2000))
     for age in range(20):
-        made = add(store, age, key=None)
+        made = add_backup(store, age, key=None)
         whole = write(made.body, Details(sections=tables, databases=(), role_passwords=True), None)
         store.put(made.key, whole.raw)
     tracemalloc.start()
@@ -55,7 +55,7 @@ def test_catalog_does_not_keep_backup_details_in_memory(store: LocalDirectory) -
 
 
 def test_backup_round_trips_through_the_store(store: LocalDirectory) -> None:
-    manifest = add(store, 1, text=b"-- text\n" * 500_000)
+    manifest = add_backup(store, 1, text=b"-- text\n" * 500_000)
     again = catalog.find(store, "latest")
     assert again == manifest
     opened = manifest_reader.open_manifest(store, again, [KEY])
@@ -66,23 +66,23 @@ def test_backup_round_trips_through_the_store(store: LocalDirectory) -> None:
 
 
 def test_manifests_are_a_chain(store: LocalDirectory) -> None:
-    first = add(store, 3)
-    second = add(store, 2)
+    first = add_backup(store, 3)
+    second = add_backup(store, 2)
     catalog.delete_backup(store, second)
-    third = add(store, 1)
+    third = add_backup(store, 1)
     assert [m.body.sequence for m in (first, second, third)] == [1, 2, 3]
     assert [m.body.previous for m in (first, second, third)] == [None, first.sha256, second.sha256]
 
 
 def test_sweep_keeps_data_whose_manifest_is_missing(store: LocalDirectory) -> None:
     """If a user or a lifecycle rule deleted the manifests, the data is all that remains of the backups."""
-    made = add(store, 60)
+    made = add_backup(store, 60)
     known = KnownManifest(id=made.body.id, sha256=made.sha256, sequence=made.body.sequence)
     store.delete(made.key)
     os.utime(Path(store.address) / made.body.object.path, (0, 0))
     for expected in (None, ExpectedStore(), ExpectedStore(head=known)):
         assert catalog.sweep(store, integrity.make_loss_check(store, expected)) == []
-    other = add(store, 1)
+    other = add_backup(store, 1)
     now = ExpectedStore(
         head=KnownManifest(id=other.body.id, sha256=other.sha256, sequence=other.body.sequence), accepted=9
     )
@@ -90,9 +90,9 @@ def test_sweep_keeps_data_whose_manifest_is_missing(store: LocalDirectory) -> No
 
 
 def test_damaged_key_slot_does_not_mark_backup_as_forged(store: LocalDirectory) -> None:
-    made = add(store, 1)
+    made = add_backup(store, 1)
     new = Kek.of(b"n" * 32)
-    let_open(store, made, KEY, new)
+    add_key_slot(store, made, KEY, new)
     (slot,) = (Path(store.address) / "keys").rglob("*.json")
     slot.chmod(0o600)
     slot.write_text("{")
@@ -104,7 +104,7 @@ def test_damaged_key_slot_does_not_mark_backup_as_forged(store: LocalDirectory) 
 def test_retry_does_not_treat_unreadable_backup_as_absent(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = add(store, 1)
+    made = add_backup(store, 1)
     name = names.parse(made.body.name)
     assert name is not None
     request = backup.BackupRequest(store=store, servers=[], prefer="primary", key=KEY, task=BackupTask(name=str(name)))
@@ -132,7 +132,7 @@ def test_damaged_owner_file_stops_retention(store: LocalDirectory, owner: bytes)
 
 def forge(store: LocalDirectory, key: str | None = None, **claims: Any) -> None:
     """Store an old unencrypted manifest with false `claims`, as an attacker without the key could."""
-    made = add(store, 400, key=None)
+    made = add_backup(store, 400, key=None)
     store.delete(made.key)
     forged = write(replace(made.body, **claims), Details(sections=(), databases=(), role_passwords=True), None)
     store.put(key or forged.key, forged.raw)
@@ -147,8 +147,8 @@ PHYSICAL = Physical(
 def test_maintenance_counts_backups_that_need_other_keys(store: LocalDirectory) -> None:
     old = Kek.of(b"o" * 32)
     new = PrivateKey(b"p" * 32)
-    _, slotted, *_ = (add(store, age, key=key) for age, key in ((4, old), (3, old), (2, KEY), (1, None)))
-    let_open(store, slotted, old, KEY)
+    _, slotted, *_ = (add_backup(store, age, key=key) for age, key in ((4, old), (3, old), (2, KEY), (1, None)))
+    add_key_slot(store, slotted, old, KEY)
 
     def others(*keys: Kek) -> dict[str, int]:
         return maintain_store(store, keys, MaintenanceTask(expected=ExpectedStore())).other_keys
@@ -164,35 +164,35 @@ def test_forged_manifest_cannot_delete_other_objects(
     store: LocalDirectory, path: str, physical: Physical | None
 ) -> None:
     """An attacker with only write access must not be able to make retention delete objects."""
-    add(store, 60)
-    add(store, 1)
+    add_backup(store, 60)
+    add_backup(store, 1)
     store.put("wal/00000001/000000010000000000000001.zst.enc", b"w")
-    data = add(store, 2, key=None).body.object
+    data = add_backup(store, 2, key=None).body.object
     forge(store, kind="physical" if physical else "logical", physical=physical, object=replace(data, path=path))
-    before = files(store)
+    before = object_keys(store)
     done = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
     assert "Nothing is deleted" in (done.frozen or "")
-    assert files(store) == before
+    assert object_keys(store) == before
 
 
 def test_forged_manifest_reusing_id_or_data_key_deletes_no_data_or_slots(store: LocalDirectory) -> None:
-    real = add(store, 2)
-    newest = add(store, 1)
-    let_open(store, real, KEY, Kek.of(b"n" * 32))
-    before = files(store)
-    other = add(store, 99)
+    real = add_backup(store, 2)
+    newest = add_backup(store, 1)
+    add_key_slot(store, real, KEY, Kek.of(b"n" * 32))
+    before = object_keys(store)
+    other = add_backup(store, 99)
     store.delete(other.key)
     old = other.body.finished
     for body in (replace(real.body, sequence=0, finished=old), replace(other.body, encryption=real.body.encryption)):
         forged = write(body, Details(sections=(), databases=(), role_passwords=True), Dek.generate())
         store.put(forged.key, forged.raw)
     assert len(expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted) == 2
-    assert ids(store) == [newest.body.id, real.body.id]
-    assert before <= files(store)
+    assert backup_ids(store) == [newest.body.id, real.body.id]
+    assert before <= object_keys(store)
 
 
 def test_manifest_under_wrong_name_is_broken(store: LocalDirectory) -> None:
-    real = add(store, 1)
+    real = add_backup(store, 1)
     store.put(f"manifests/x/{real.key}", real.raw)
     (broken,) = catalog.read_catalog(store).broken
     assert "under the wrong name" in str(broken.error)
@@ -214,31 +214,31 @@ def test_manifest_with_non_object_body_is_damaged_despite_valid_digest(store: Lo
 
 
 def test_damaged_manifest_freezes_retention(store: LocalDirectory) -> None:
-    old = add(store, 60)
-    new = add(store, 1)
+    old = add_backup(store, 60)
+    new = add_backup(store, 1)
     path = Path(store.address) / new.key
     path.write_bytes(path.read_bytes().replace(b'"rows":0', b'"rows":1'))
     done = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
     assert done.deleted == ()
     assert done.frozen is not None
     assert "damaged" in done.frozen
-    assert old.body.id in ids(store)
+    assert old.body.id in backup_ids(store)
 
 
 def test_prefix_of_another_cluster_is_refused(store: LocalDirectory) -> None:
-    add(store, 60)
-    add(store, 1)
+    add_backup(store, 60)
+    add_backup(store, 1)
     with pytest.raises(Refused) as error:
         expire.retain(store, [KEY], Retention(days=1), "8")
     assert error.value.reason == "PrefixOwnedByAnother"
-    assert len(ids(store)) == 2
+    assert len(backup_ids(store)) == 2
     (Path(store.address) / "owner.json").write_text("{")
     with pytest.raises(Corrupt):
         ownership.claim(store, None, SYSTEM, "now")
 
 
 def test_upload_never_overwrites_an_object(store: LocalDirectory) -> None:
-    manifest = add(store, 1)
+    manifest = add_backup(store, 1)
     upload = store.upload(manifest.body.object.path, estimate=0)
     upload.write(b"other")
     with pytest.raises(ObjectExists):
@@ -266,7 +266,7 @@ def test_colons_are_encoded_if_file_system_forbids_them(store: LocalDirectory, m
 
     monkeypatch.setattr(Path, "touch", fat)
     fat_store = LocalDirectory(LocalStore(path=store.address))
-    manifest = add(fat_store, 1)
+    manifest = add_backup(fat_store, 1)
     assert [p.name for p in (Path(store.address) / "logical").iterdir()] == [manifest.body.file.replace(":", "%3A")]
     assert [e.key for e in fat_store.list("logical")] == [manifest.body.object.path]
     assert catalog.find(fat_store, "latest") == manifest
@@ -288,7 +288,7 @@ def test_full_volume_error_explains_how_to_free_space(store: LocalDirectory, mon
 
 @pytest.mark.parametrize("options", [(), ("--quick",)])
 def test_verify_respects_max_rate(store: LocalDirectory, options: tuple[str, ...]) -> None:
-    add(store, 1, text=b"-- text\n" * (4 << 17))
+    add_backup(store, 1, text=b"-- text\n" * (4 << 17))
     command = [sys.executable, "-m", "matriarch.cli.main", "verify", "--store", store.address, "--max-rate", "1Mi"]
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     begun = time.monotonic()

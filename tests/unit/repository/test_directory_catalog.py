@@ -19,7 +19,7 @@ from matriarch.repository.names import BackupName
 from matriarch.repository.pipeline import Packer
 from matriarch.repository.spec import LocalStore, Retention
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import ORIGIN, SYSTEM, add
+from tests.unit.support.stored_backups import ORIGIN, SYSTEM, add_backup
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def add_directory_backup(store: LocalDirectory, age_days: float) -> FullManifest
         parts.add(Part(kind="after", database="a", object=after.finish()))
         first.end_section("roles")
         data = first.finish()
-    template = add(store, age_days, key=None)  # supplies the manifest's other fields
+    template = add_backup(store, age_days, key=None)  # supplies the manifest's other fields
     catalog.delete_backup(store, template)
     body = replace(template.body, id=name.id, name=str(name), file=str(name), object=data, directory=parts.summary)
     manifest = write(body, Details(sections=first.sections, databases=(), role_passwords=True, parts=parts.done), None)

@@ -25,25 +25,25 @@ from matriarch.repository.manifest import write
 from matriarch.repository.manifest_body import Details
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import KEY, SYSTEM, add, files, ids, let_open, store
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup, add_key_slot, backup_ids, object_keys, store
 
 __all__ = ["store"]
 
 
 def test_retention_deletes_expired_backups_completely(store: LocalDirectory) -> None:
-    old = add(store, 60)
-    middle = add(store, 20)
-    new = add(store, 1)
-    let_open(store, old, KEY, Kek.of(b"n" * 32))
+    old = add_backup(store, 60)
+    middle = add_backup(store, 20)
+    new = add_backup(store, 1)
+    add_key_slot(store, old, KEY, Kek.of(b"n" * 32))
     done = expire.retain(store, [KEY], Retention(days=2), SYSTEM)
     assert (done.deleted, done.kept, done.frozen) == ((old.body.id,), 2, None)
-    assert ids(store) == [new.body.id, middle.body.id]
-    assert [f for f in files(store) if old.body.id in f] == [f"tombstones/0000000001-{old.body.id}.json"]
+    assert backup_ids(store) == [new.body.id, middle.body.id]
+    assert [f for f in object_keys(store) if old.body.id in f] == [f"tombstones/0000000001-{old.body.id}.json"]
     assert expire.retain(store, [KEY], Retention(days=2), SYSTEM).deleted == ()
 
 
 def test_retention_freezes_if_clock_is_far_ahead_of_operator(store: LocalDirectory) -> None:
-    add(store, 60), add(store, 0)
+    add_backup(store, 60), add_backup(store, 0)
     done = expire.retain(store, [KEY], Retention(count=1, asked="2020-01-01T00:00:00Z"), SYSTEM)
     assert done.deleted == ()
     assert "correct the clocks" in (done.frozen or "")
@@ -56,24 +56,24 @@ def announced_ago(store: LocalDirectory, hours: float) -> None:
 
 
 def test_expired_backup_is_announced_and_kept_during_grace_period(store: LocalDirectory) -> None:
-    old = add(store, 60)
-    _ = add(store, 1)
+    old = add_backup(store, 60)
+    _ = add_backup(store, 1)
     rules = Retention(days=1, grace_hours=24)
     for _ in range(2):
         done = expire.retain(store, [KEY], rules, SYSTEM)
         assert (done.deleted, done.kept, list(done.waiting)) == ((), 2, [old.body.file])
-        assert old.body.id in ids(store)
+        assert old.body.id in backup_ids(store)
     after = done.waiting[old.body.file]
     assert timedelta(hours=23) < after - store.now() <= timedelta(hours=24)
     announced_ago(store, 25)
     done = expire.retain(store, [KEY], rules, SYSTEM)
     assert (done.deleted, done.kept, done.waiting) == ((old.body.id,), 1, {})
-    assert not [f for f in files(store) if f.startswith(expire.MARKS)]
+    assert not [f for f in object_keys(store) if f.startswith(expire.MARKS)]
 
 
 def test_announcement_is_withdrawn_if_backup_is_retained_again(store: LocalDirectory) -> None:
-    old = add(store, 60)
-    _ = add(store, 1)
+    old = add_backup(store, 60)
+    _ = add_backup(store, 1)
     rules = Retention(days=1, grace_hours=24)
     for kept in (replace(rules, days=90), replace(rules, pinned=(old.body.id,)), replace(rules, dry_run=True)):
         expire.retain(store, [KEY], rules, SYSTEM)
@@ -86,17 +86,17 @@ def test_announcement_is_withdrawn_if_backup_is_retained_again(store: LocalDirec
 
 
 def test_backup_can_be_pinned_by_resource_name(store: LocalDirectory) -> None:
-    pinned = add(store, 60, resource="nightly-1")
-    old = add(store, 50, resource="nightly-2")
-    _ = add(store, 1)
+    pinned = add_backup(store, 60, resource="nightly-1")
+    old = add_backup(store, 50, resource="nightly-2")
+    _ = add_backup(store, 1)
     assert expire.retain(store, [KEY], Retention(days=1, pinned=("nightly-1",)), SYSTEM).deleted == (old.body.id,)
-    assert pinned.body.id in ids(store)
+    assert pinned.body.id in backup_ids(store)
 
 
 def test_schedules_announce_deletions_independently(store: LocalDirectory) -> None:
-    nightly, weekly = (add(store, 60, schedule=name) for name in ("nightly", "weekly"))
+    nightly, weekly = (add_backup(store, 60, schedule=name) for name in ("nightly", "weekly"))
     for name in ("nightly", "weekly"):
-        add(store, 1, schedule=name)
+        add_backup(store, 1, schedule=name)
     rules = [Retention(days=1, grace_hours=24, schedule=name) for name in ("nightly", "weekly")]
     for rule in rules:
         expire.retain(store, [KEY], rule, SYSTEM)
@@ -107,8 +107,8 @@ def test_schedules_announce_deletions_independently(store: LocalDirectory) -> No
 
 def test_nothing_is_deleted_while_another_cluster_shares_the_store(store: LocalDirectory) -> None:
     """A replica cluster may have its source's name, namespace and store, and has its system identifier."""
-    old = add(store, 60, key=None)
-    _ = add(store, 1, key=None)
+    old = add_backup(store, 60, key=None)
+    _ = add_backup(store, 1, key=None)
 
     def job(uid: str, **task: Any) -> Result:
         cluster = ClusterIdentity(namespace="prod", name="orders", uid=uid, system_identifier=SYSTEM)
@@ -120,25 +120,25 @@ def test_nothing_is_deleted_while_another_cluster_shares_the_store(store: LocalD
         done = job(uid, task="retain", retain=Retention(days=1))
         assert (done.ok, done.deleted) == (True, ())
         assert f"(UID {other})" in done.message
-    assert old.body.id in ids(store)
+    assert old.body.id in backup_ids(store)
     gone = time.time() - sharing.GONE_AFTER.total_seconds()
     os.utime(Path(store.address) / "tended" / "uid-a.json", (gone, gone))
     assert job("uid-b", task="retain", retain=Retention(days=1)).deleted == (old.body.id,)
 
 
 def test_dry_run_only_lists_expired_backups(store: LocalDirectory) -> None:
-    old = add(store, 60)
-    _ = add(store, 1)
-    before = files(store)
+    old = add_backup(store, 60)
+    _ = add_backup(store, 1)
+    before = object_keys(store)
     done = expire.retain(store, [KEY], Retention(days=1, dry_run=True), SYSTEM)
     assert (done.deleted, done.kept, list(done.waiting)) == ((), 2, [old.body.file])
-    assert files(store) == before
+    assert object_keys(store) == before
 
 
 @pytest.mark.parametrize("damage", ["cut", "gone", "forged"])
 def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: LocalDirectory, damage: str) -> None:
-    good = add(store, 60)
-    bad = add(store, 40)
+    good = add_backup(store, 60)
+    bad = add_backup(store, 40)
     path = Path(store.address) / bad.body.object.path
     if damage == "cut":
         path.write_bytes(path.read_bytes()[:-1])
@@ -151,7 +151,7 @@ def test_a_damaged_newest_backup_does_not_push_out_the_last_good_one(store: Loca
         store.delete(bad.key)
         store.put(forged.key, forged.raw)
     expire.retain(store, [KEY], Retention(days=1, count=1), SYSTEM)
-    assert good.body.id in ids(store)
+    assert good.body.id in backup_ids(store)
 
 
 @pytest.mark.parametrize("reason", [Reason.CREDENTIALS_REFUSED, Reason.STORE_REFUSED])
@@ -159,8 +159,8 @@ def test_refused_request_never_causes_deletion_of_newest_backup(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch, reason: Reason
 ) -> None:
     """A backup that cannot be read must not be assumed bad, whichever request fails."""
-    older = add(store, 60)
-    newest = add(store, 1)
+    older = add_backup(store, 60)
+    newest = add_backup(store, 1)
     original = store.get
     requests = [0]
 
@@ -176,28 +176,28 @@ def test_refused_request_never_causes_deletion_of_newest_backup(
         with suppress(Refused):
             expire.retain(store, [KEY], Retention(count=1, dry_run=False), SYSTEM)
         requests[0] = 99
-        assert newest.body.id in ids(store), f"request {at}"
-    assert older.body.id not in ids(store)
+        assert newest.body.id in backup_ids(store), f"request {at}"
+    assert older.body.id not in backup_ids(store)
 
 
 def test_only_backups_of_the_schedule_are_counted(store: LocalDirectory) -> None:
-    nightly = [add(store, age, schedule="nightly") for age in (3, 2, 1)]
-    manual = add(store, 400)
+    nightly = [add_backup(store, age, schedule="nightly") for age in (3, 2, 1)]
+    manual = add_backup(store, 400)
     done = expire.retain(store, [KEY], Retention(count=2, schedule="nightly"), SYSTEM)
     assert done.deleted == (nightly[0].body.id,)
-    assert manual.body.id in ids(store)
+    assert manual.body.id in backup_ids(store)
 
 
 def test_pinned_and_verified_backups_are_kept(store: LocalDirectory) -> None:
-    pinned, verified, plain, _ = (add(store, age) for age in (90, 80, 70, 1))
+    pinned, verified, plain, _ = (add_backup(store, age) for age in (90, 80, 70, 1))
     rules = Retention(days=1, pinned=(pinned.body.id,), verified=(verified.body.id,))
     assert expire.retain(store, [KEY], rules, SYSTEM).deleted == (plain.body.id,)
 
 
 @pytest.mark.parametrize("more", [{"key": None}, {"key": Kek.of(b"x" * 32)}, {"tables": 0}])
 def test_unverifiable_or_empty_backups_do_not_displace_good_ones(store: LocalDirectory, more: dict[str, Any]) -> None:
-    real = [add(store, age, tables=40) for age in (9, 8, 7)]
-    newer = [add(store, age, **more) for age in (3, 2, 1)]
+    real = [add_backup(store, age, tables=40) for age in (9, 8, 7)]
+    newer = [add_backup(store, age, **more) for age in (3, 2, 1)]
     catalog.delete_backup(store, newer[1])
     assert expire.retain(store, [KEY], Retention(count=3), SYSTEM).deleted == ()
     assert expire.retain(store, [KEY], Retention(count=2), SYSTEM).deleted == (real[0].body.id,)
@@ -205,14 +205,14 @@ def test_unverifiable_or_empty_backups_do_not_displace_good_ones(store: LocalDir
 
 def test_write_only_key_counts_its_own_backups(store: LocalDirectory) -> None:
     pair = PrivateKey(b"p" * 32)
-    old, _, _ = (add(store, age, key=pair.public) for age in (3, 2, 1))
-    add(store, 0, key=None)
+    old, _, _ = (add_backup(store, age, key=pair.public) for age in (3, 2, 1))
+    add_backup(store, 0, key=None)
     assert expire.retain(store, [pair.public], Retention(count=2), SYSTEM).deleted == (old.body.id,)
 
 
 def test_unauthenticated_backup_does_not_count_as_last_good_one(store: LocalDirectory) -> None:
-    real = add(store, 2)
-    _ = add(store, 1, key=None)
+    real = add_backup(store, 2)
+    _ = add_backup(store, 1, key=None)
     with pytest.raises(Refused) as error:
         expire.delete(store, [real.body.id], [KEY], allow_last_good=False)
     assert error.value.reason == "LastGoodBackup"
@@ -220,35 +220,35 @@ def test_unauthenticated_backup_does_not_count_as_last_good_one(store: LocalDire
 
 def test_deletions_per_run_are_limited(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(expire, "MAX_DELETIONS", 2)
-    backups = [add(store, age) for age in (90, 80, 70, 60, 1)]
+    backups = [add_backup(store, age) for age in (90, 80, 70, 60, 1)]
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in backups[:2])
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == tuple(m.body.id for m in backups[2:4])
 
 
 def test_deleting_last_good_backup_needs_explicit_permission(store: LocalDirectory) -> None:
-    one = add(store, 2)
-    two = add(store, 1)
+    one = add_backup(store, 2)
+    two = add_backup(store, 1)
     path = Path(store.address) / one.body.object.path
     path.write_bytes(b"")
     with pytest.raises(Refused) as error:
         expire.delete(store, [two.body.id], [KEY], allow_last_good=False)
     assert error.value.reason == "LastGoodBackup"
-    assert len(ids(store)) == 2
+    assert len(backup_ids(store)) == 2
     assert expire.delete(store, [one.body.id], [KEY], allow_last_good=False) == (one.body.id,)
     assert expire.delete(store, ["latest"], [KEY], allow_last_good=True) == (two.body.id,)
 
 
 def test_only_backup_is_kept_even_if_it_uses_an_older_key(store: LocalDirectory) -> None:
-    old = add(store, 60, key=Kek.of(b"o" * 32))
+    old = add_backup(store, 60, key=Kek.of(b"o" * 32))
     assert expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted == ()
-    assert ids(store) == [old.body.id]
+    assert backup_ids(store) == [old.body.id]
 
 
 def test_interrupted_deletion_is_undone_if_backup_is_retained(store: LocalDirectory) -> None:
     """A stale tombstone would make a loss look like a deletion, and would block incremental backups."""
-    pinned = add(store, 60)
-    begun = add(store, 2)
-    _ = add(store, 1)
+    pinned = add_backup(store, 60)
+    begun = add_backup(store, 2)
+    _ = add_backup(store, 1)
     for manifest in (pinned, begun):
         store.put(catalog.tombstone_key(manifest), manifest.raw)
     yesterday = time.time() - 86400

@@ -14,7 +14,7 @@ from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.backup.retention import BackupFact, RetentionPolicy, plan_retention
 from matriarch.repository import catalog, expire, failed_checks
 from matriarch.repository.spec import Retention
-from tests.unit.support.stored_backups import KEY, add, fail_check, files, ids, store
+from tests.unit.support.stored_backups import KEY, add_backup, backup_ids, fail_check, object_keys, store
 
 __all__ = ["store"]
 
@@ -39,7 +39,7 @@ __all__ = ["store"]
     ],
 )
 def test_only_a_fault_of_the_backup_is_recorded(store, depth, error, is_recorded):
-    backup = add(store, 0)
+    backup = add_backup(store, 0)
     with pytest.raises(type(error)), failed_checks.recording(store, backup, depth):
         raise error
     assert (failed_checks.read_failure(store, backup) is not None) == is_recorded
@@ -47,7 +47,7 @@ def test_only_a_fault_of_the_backup_is_recorded(store, depth, error, is_recorded
 
 
 def test_only_a_check_of_the_same_depth_clears_a_failure(store):
-    backup = add(store, 0)
+    backup = add_backup(store, 0)
     fail_check(store, backup, Depth.DRILL)
     fail_check(store, backup, Depth.READ)
     for depth, remains in ((Depth.READ, True), (Depth.RESTORE, True), (Depth.DRILL, False)):
@@ -57,7 +57,7 @@ def test_only_a_check_of_the_same_depth_clears_a_failure(store):
 
 @pytest.mark.parametrize("record", [b"", b"[]", b'{"passed": false}'])
 def test_a_damaged_record_counts_as_a_failure_until_the_backup_is_read(store, record):
-    backup = add(store, 0)
+    backup = add_backup(store, 0)
     store.put(catalog.check_key(backup), record)
     assert failed_checks.read_failure(store, backup) is not None
     failed_checks.record_success(store, backup, Depth.READ)
@@ -65,25 +65,25 @@ def test_a_damaged_record_counts_as_a_failure_until_the_backup_is_read(store, re
 
 
 def test_a_deleted_backup_leaves_no_record(store):
-    backup = add(store, 0)
+    backup = add_backup(store, 0)
     fail_check(store, backup)
     catalog.delete_backup(store, backup)
     fail_check(store, backup)
-    assert catalog.check_key(backup) not in files(store)
+    assert catalog.check_key(backup) not in object_keys(store)
 
 
 def test_retention_and_deletion_keep_the_last_backup_that_passed(store):
-    _, good, bad = (add(store, days) for days in (9, 8, 7))
+    _, good, bad = (add_backup(store, days) for days in (9, 8, 7))
     fail_check(store, bad)
     assert expire.retain(store, (KEY,), Retention(count=1), None).frozen is not None
-    expire.delete(store, [ids(store)[-1]], (KEY,), allow_last_good=False)
+    expire.delete(store, [backup_ids(store)[-1]], (KEY,), allow_last_good=False)
     with pytest.raises(Refused) as refusal:
         expire.delete(store, [good.body.id], (KEY,), allow_last_good=False)
     assert refusal.value.reason == Reason.LAST_GOOD_BACKUP
-    newest = add(store, 0)
+    newest = add_backup(store, 0)
     assert expire.retain(store, (KEY,), Retention(count=2), None).deleted == ()
     assert set(expire.retain(store, (KEY,), Retention(count=1), None).deleted) == {good.body.id, bad.body.id}
-    assert ids(store) == [newest.body.id]
+    assert backup_ids(store) == [newest.body.id]
 
 
 @given(st.lists(st.tuples(st.booleans(), st.booleans()), max_size=8), st.integers(1, 4))

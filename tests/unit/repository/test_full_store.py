@@ -16,7 +16,7 @@ from matriarch.common.reasons import Reason
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import KEY, add, ids
+from tests.unit.support.stored_backups import KEY, add_backup, backup_ids
 
 
 @pytest.fixture(params=["ext4", "xfs"])
@@ -49,11 +49,11 @@ def fill_up(store: LocalDirectory, volume: Path) -> None:
 
 def test_a_backup_is_deleted_from_a_volume_without_a_free_block(volume: Path) -> None:
     store = LocalDirectory(LocalStore(path=str(volume), prefix="store"))
-    old = add(store, 2)
-    new = add(store, 1)
+    old = add_backup(store, 2)
+    new = add_backup(store, 1)
     fill_up(store, volume)
     assert expire.delete(store, [old.body.id], [KEY], allow_last_good=False) == (old.body.id,)
-    assert ids(store) == [new.body.id]
+    assert backup_ids(store) == [new.body.id]
     assert store.get(catalog.tombstone_key(old)) == old.raw
     assert store.size(old.body.object.path) is None
 
@@ -61,7 +61,7 @@ def test_a_backup_is_deleted_from_a_volume_without_a_free_block(volume: Path) ->
 def test_deletion_on_full_volume_has_fresh_tombstone_and_can_be_undone(volume: Path) -> None:
     """Retention treats an old tombstone as stale, and would remove it while the deletion is still running."""
     store = LocalDirectory(LocalStore(path=str(volume), prefix="store"))
-    manifest = add(store, 1)
+    manifest = add_backup(store, 1)
     os.utime(Path(store.address) / manifest.key, (0, 0))
     fill_up(store, volume)
 

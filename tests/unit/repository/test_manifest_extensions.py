@@ -16,7 +16,7 @@ from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import FullManifest, write
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import KEY, add, store
+from tests.unit.support.stored_backups import KEY, add_backup, store
 
 __all__ = ["store"]
 
@@ -26,7 +26,7 @@ SUMMARIES = {"0000000100000000010000280000000002000028": "ab" * 32}
 
 @pytest.mark.parametrize("key", [None, KEY])
 def test_extra_fields_are_read_and_authenticated(store: LocalDirectory, key: Kek | None) -> None:
-    opened = manifest_reader.open_manifest(store, add(store, 1, key=key), [KEY])
+    opened = manifest_reader.open_manifest(store, add_backup(store, 1, key=key), [KEY])
     manifest = write(opened.body, opened.details, opened.dek, next_xid=XID, summaries=SUMMARIES, architecture="arm64")
     store.put(manifest.key, manifest.raw)
     (listed,) = catalog.read_catalog(store).manifests
@@ -47,13 +47,13 @@ def test_extra_fields_are_read_and_authenticated(store: LocalDirectory, key: Kek
 
 
 def test_manifest_without_extra_fields_keeps_its_format(store: LocalDirectory) -> None:
-    manifest = add(store, 1)
+    manifest = add_backup(store, 1)
     assert json.loads(catalog.load_full_manifest(store, manifest).raw).keys() == {"body", "sha256", "hmac"}
     assert (manifest.next_xid, manifest.summaries) == (None, {})
 
 
 @pytest.mark.parametrize("more", [None, 7, "s", [], {}, {"body": []}, {"body": {}}, {"body": {"next_xid": "7"}}])
 def test_malformed_extra_fields_are_corruption(store: LocalDirectory, more: object) -> None:
-    manifest = catalog.load_full_manifest(store, add(store, 1))
+    manifest = catalog.load_full_manifest(store, add_backup(store, 1))
     with pytest.raises(Corrupt, match="damaged"):
         FullManifest.parse(canonical(json.loads(manifest.raw) | {"more": more}), where=manifest.key)

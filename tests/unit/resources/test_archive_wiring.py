@@ -47,7 +47,7 @@ from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
 from tests.unit.resources.archiving import ARCHIVE, S3, agent_config, blueprint, fake_instance
-from tests.unit.support.cluster_world import world
+from tests.unit.support.cluster_world import new_cluster
 
 
 def settings(archive: Mode) -> dict[str, str]:
@@ -269,7 +269,7 @@ def test_unencrypted_archive_mounts_no_key() -> None:
     ],
 )
 def test_condition_follows_archive_report(report: Archive | None, status: str, reason: str) -> None:
-    cluster = world(3, archives=True)
+    cluster = new_cluster(3, archives=True)
     cluster.settle()
     facts = cluster.facts()
     instances = tuple(
@@ -293,7 +293,7 @@ def test_condition_follows_archive_report(report: Archive | None, status: str, r
     ],
 )
 def test_an_archive_that_needs_a_restart(pending, lacks_secrets, error, reason, held) -> None:
-    cluster = world(3, archives=True)
+    cluster = new_cluster(3, archives=True)
     cluster.settle()
     facts = cluster.facts()
     archive = Archive(error=error, reason=error)

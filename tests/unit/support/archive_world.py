@@ -25,13 +25,13 @@ KEY = Kek.of(bytes(range(32)))
 CLUSTER = ClusterIdentity(namespace="prod", name="orders", uid="0000-1111")
 
 
-def named(text: str) -> WalName:
+def parse_wal_name(text: str) -> WalName:
     found = parse(text)
     assert found is not None
     return found
 
 
-def wal(timeline: int, number: int, *, fill: bytes = b"", system: int = SYSTEM, switched: bool = True) -> bytes:
+def wal_segment(timeline: int, number: int, *, fill: bytes = b"", system: int = SYSTEM, switched: bool = True) -> bytes:
     """A segment whose first page has a proper header. If `switched`, a switch record follows `fill`."""
     if switched:
         fill += bytes(-len(fill) % 8) + SWITCH
@@ -124,12 +124,12 @@ class DataFolder:
         self.status.mkdir(parents=True)
 
     def finish(self, timeline: int, number: int, fill: bytes = b"") -> WalName:
-        return self.write(segment_name(timeline, number * SEGMENT_SIZE), wal(timeline, number, fill=fill))
+        return self.write(segment_name(timeline, number * SEGMENT_SIZE), wal_segment(timeline, number, fill=fill))
 
     def write(self, text: str, content: bytes) -> WalName:
         (self.wal / text).write_bytes(content)
         (self.status / f"{text}.ready").touch()
-        return named(text)
+        return parse_wal_name(text)
 
     def push_arguments(self, name: WalName) -> tuple[str, int, int]:
         found = (self.wal / name.text).stat()

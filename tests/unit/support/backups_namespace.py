@@ -81,7 +81,7 @@ class Namespace:
         return JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
 
 
-def make(kind: str, name: str, spec: Object, status: Object | None = None, **metadata: Any) -> Object:
+def make_resource(kind: str, name: str, spec: Object, status: Object | None = None, **metadata: Any) -> Object:
     return {
         "apiVersion": "matriarch.dev/v1alpha1",
         "kind": kind,
@@ -97,11 +97,11 @@ def make(kind: str, name: str, spec: Object, status: Object | None = None, **met
 def cluster(*stores: str, **backup: Any) -> Object:
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
     spec |= {"backup": {"stores": [store(name) for name in stores or ("near",)], **backup}}
-    return make("DatabaseCluster", "orders", spec, {"systemIdentifier": SYSTEM, "readyInstances": 1})
+    return make_resource("DatabaseCluster", "orders", spec, {"systemIdentifier": SYSTEM, "readyInstances": 1})
 
 
 def schedule(**spec: Any) -> Object:
-    return make("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *", **spec})
+    return make_resource("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *", **spec})
 
 
 def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **status: Any) -> Object:
@@ -115,4 +115,4 @@ def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **
         **status,
     }  # fmt: skip
     labels = {"matriarch.dev/schedule": of} if of else {}
-    return make("Backup", f"b{days_ago}", {"cluster": "orders"}, status, labels=labels, creationTimestamp=at)
+    return make_resource("Backup", f"b{days_ago}", {"cluster": "orders"}, status, labels=labels, creationTimestamp=at)

@@ -48,7 +48,7 @@ START = datetime(2026, 1, 1, tzinfo=UTC)
 SIZE = 10 * 1024**3
 
 
-def names(count: int) -> tuple[str, ...]:
+def instance_names(count: int) -> tuple[str, ...]:
     return tuple(f"orders-{i}" for i in range(1, count + 1))
 
 
@@ -288,14 +288,14 @@ class World:
         return plan
 
 
-def world(count: int = 3, **desired: object) -> World:
+def new_cluster(count: int = 3, **desired: object) -> World:
     number = count // 2 if count > 1 else 0
     fields: dict[str, object] = {"number": max(1, number) if count > 1 else 0, "storage": SIZE, **desired}
-    return World(DesiredCluster("orders", names(count), **fields))  # type: ignore[arg-type]  # fields passed by name
+    return World(DesiredCluster("orders", instance_names(count), **fields))  # type: ignore[arg-type]  # fields passed by name
 
 
-def ready(count: int = 3, **desired: object) -> World:
-    cluster = world(count, **desired)
+def ready_cluster(count: int = 3, **desired: object) -> World:
+    cluster = new_cluster(count, **desired)
     plan = cluster.settle()
     assert plan.verdict.readiness is Readiness.READY, plan.verdict
     cluster.log.clear()

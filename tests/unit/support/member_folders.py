@@ -21,7 +21,7 @@ from matriarch.repository import ownership
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.predecessors import PHYSICAL
-from tests.unit.support.stored_backups import KEY, SYSTEM, add
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup
 
 SHARDS = ("co", "s1", "s2")
 
@@ -52,7 +52,7 @@ class MemberFolders:
 
     def back_up(self, member: str, segment: int = 2, system: str = SYSTEM, resource: str | None = None) -> str:
         physical = replace(PHYSICAL, start_lsn=f"0/{segment:X}000028", stop_lsn=f"0/{segment:X}000100")
-        return add(
+        return add_backup(
             self.folder(member, system), 1 / segment, kind="physical", physical=physical, resource=resource
         ).body.id
 

@@ -12,7 +12,7 @@ from dev.host import PROJECT
 PACKAGE = PROJECT / "operator/matriarch"
 
 
-def mutated(module: ModuleType, mutant: str) -> Any:
+def mutated_module(module: ModuleType, mutant: str) -> Any:
     """Return a copy of the module with the mutant's patches."""
     assert module.__file__ is not None
     source = patched_sources(mutant, PACKAGE)[Path(module.__file__).resolve()]

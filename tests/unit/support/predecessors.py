@@ -19,7 +19,7 @@ from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Physical
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import KEY, ORIGIN, add
+from tests.unit.support.stored_backups import KEY, ORIGIN, add_backup
 
 PHYSICAL = Physical(
     start_lsn="0/2000028", stop_lsn="0/2000100", timeline=1, wal=(), wal_segment_size=16 << 20, files=1, size=30 << 20,
@@ -44,7 +44,7 @@ class History:
 
     def back_up(self, system: int, uid: str, method: str = "physical", age_days: float = 0, **body: Any) -> Manifest:
         body = {"kind": method, "physical": PHYSICAL if method == "physical" else None, **body}
-        return add(self.folder(system, uid), age_days, origin=replace(ORIGIN, cluster_uid=uid), **body)
+        return add_backup(self.folder(system, uid), age_days, origin=replace(ORIGIN, cluster_uid=uid), **body)
 
     def archive(self, system: int, uid: str, segment: int, age_hours: float = 0) -> None:
         key = f"wal/00000001/00000001{segment:016X}.zst.enc"

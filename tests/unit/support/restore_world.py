@@ -44,7 +44,7 @@ OK = Result(ok=True)
 WRONG_KEY = Result(ok=False, reason="WrongKey", message="The backup is encrypted with key ab, key cd was given.")
 
 
-def before(mode: Mode, step: RestoreStep) -> dict[RestoreStep, StepState]:
+def states_at_step(mode: Mode, step: RestoreStep) -> dict[RestoreStep, StepState]:
     """Return step states in which `step` is running and all earlier steps are done."""
     steps = STEPS[mode]
     return dict.fromkeys(steps[: steps.index(step)], StepState.DONE) | {step: StepState.RUNNING}
@@ -60,7 +60,7 @@ def facts(mode: Mode = Mode.NEW, step: RestoreStep | None = None, **given: Any) 
         "confirmation": "orders" if mode.in_place else None,
         "target_name": "orders",
         "phase": Phase.RUNNING if step else None,
-        "steps": before(mode, step) if step else {},
+        "steps": states_at_step(mode, step) if step else {},
         "step_started": NOW if step else None,
         "source": None,
         "needs": (KEY,),
@@ -75,12 +75,12 @@ def facts(mode: Mode = Mode.NEW, step: RestoreStep | None = None, **given: Any) 
     return RestoreFacts(**{**base, **given})
 
 
-def work(state: JobState | None, *, noted: bool = True, suspended: bool = False, **given: Any) -> StepJob:
+def step_job(state: JobState | None, *, noted: bool = True, suspended: bool = False, **given: Any) -> StepJob:
     job = JobFacts(name="job-1", state=state, **given.pop("job", {})) if state else None
     return StepJob(**{"made": 1, "noted": noted, "job": job, "suspended": suspended, "result": None, **given})
 
 
-def acts(plan: Any) -> bool:
+def has_actions(plan: Any) -> bool:
     return bool(
         plan.create_cluster
         or plan.create_safety

@@ -39,7 +39,7 @@ def store(tmp_path: Path) -> LocalDirectory:
     return found
 
 
-def add(
+def add_backup(
     store: LocalDirectory, age_days: float, *, key: Kek | None = KEY, text: bytes = b"SELECT 1;\n", **more: Any
 ) -> Manifest:
     """Add a complete backup of the given age."""
@@ -74,15 +74,15 @@ def fail_check(store: LocalDirectory, manifest: Manifest, depth: Depth = Depth.R
     failed_checks.record_failure(store, manifest, depth, Corrupt("It differs.", reason=reason))
 
 
-def ids(store: LocalDirectory) -> list[str]:
+def backup_ids(store: LocalDirectory) -> list[str]:
     return [m.body.id for m in catalog.read_catalog(store).manifests]
 
 
-def files(store: LocalDirectory) -> set[str]:
+def object_keys(store: LocalDirectory) -> set[str]:
     return {e.key for e in store.list("")}
 
 
-def let_open(store: LocalDirectory, made: Manifest, old: Kek, new: Kek) -> None:
+def add_key_slot(store: LocalDirectory, made: Manifest, old: Kek, new: Kek) -> None:
     """Add a slot for the new key to one backup, as a key rotation does."""
     assert made.body.encryption is not None
     add_slot(store, made.body.name, made.body.encryption.dek, made.body.encryption.slots, (old,), new)

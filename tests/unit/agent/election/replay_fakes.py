@@ -32,11 +32,11 @@ def voter_group(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: in
     return herd
 
 
-def sender(replayed: int, sent: int = END) -> WalSender:
+def wal_sender(replayed: int, sent: int = END) -> WalSender:
     return WalSender(1, STREAM_ROLE, str(B), "10.0.0.2", "streaming", sent, sent, replayed, None, datetime.now(UTC))
 
 
-def primary(polls: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:
+def fake_primary(polls: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:
     """Return a primary whose polls of pg_stat_replication yield `polls` in turn. The last result repeats."""
     remaining = list(polls)
 

@@ -20,8 +20,8 @@ from matriarch.decide.ha import lease_codec
 from matriarch.decide.ha.election import LONG_REPLAY, REPLAYED_ALIKE, choose_winner
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.agent.election.replay_fakes import END, primary, sender, voter_group
-from tests.unit.decide.cluster.samples import ready
+from tests.unit.agent.election.replay_fakes import END, fake_primary, voter_group, wal_sender
+from tests.unit.decide.cluster.samples import ready_cluster
 from tests.unit.support.herd import A, B, C, VoterGroup
 
 MIB = 1 << 20
@@ -136,17 +136,17 @@ async def test_replica_with_long_replay_refuses_handed_over_election(monkeypatch
 
 
 async def test_switchover_target_with_long_replay_is_refused_immediately() -> None:
-    assert await demotion.check_switchover_target(primary([sender(END - LONG_REPLAY)]), "orders-2") == B
+    assert await demotion.check_switchover_target(fake_primary([wal_sender(END - LONG_REPLAY)]), "orders-2") == B
     with pytest.raises(Refused, match="orders-2 has 5120 MiB of WAL to replay; wait until it has caught up"):
-        await demotion.check_switchover_target(primary([sender(END - (5 << 30))]), "orders-2")
+        await demotion.check_switchover_target(fake_primary([wal_sender(END - (5 << 30))]), "orders-2")
 
 
 async def test_switchover_waits_for_short_replay_lag(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demotion, "MAX_REPLAY_SECONDS", 0.05)
-    late = [sender(END - 8)] * 5
-    await demotion.await_replay(primary([*late, sender(END)]), B)
+    late = [wal_sender(END - 8)] * 5
+    await demotion.await_replay(fake_primary([*late, wal_sender(END)]), B)
     # If the primary writes continuously, the target only needs to be close behind.
-    await demotion.await_replay(primary([sender(END - 8), sender(END, END + 99)]), B)
+    await demotion.await_replay(fake_primary([wal_sender(END - 8), wal_sender(END, END + 99)]), B)
 
 
 async def test_stalled_replay_on_target_aborts_switchover_before_disconnecting_clients(
@@ -158,14 +158,14 @@ async def test_stalled_replay_on_target_aborts_switchover_before_disconnecting_c
     async def resume(_: object) -> None: ...
 
     monkeypatch.setattr(demotion.poolers, "resume", resume)
-    instance = primary([sender(END - 8)])
+    instance = fake_primary([wal_sender(END - 8)])
     with pytest.raises(Refused, match="WAL replay on orders-2 is lagging"):
         await demotion.switchover(instance, B)
     assert instance.primary.switchover["state"] == "aborted"
 
 
 def test_controller_skips_target_with_replay_lag() -> None:
-    world = ready(3, priorities={"orders-2": 200})
+    world = ready_cluster(3, priorities={"orders-2": 200})
     among = frozenset({"orders-2", "orders-3"})
     facts = world.facts()
     assert best_target(facts, among=among) == "orders-2"

@@ -9,7 +9,7 @@ import pytest
 from matriarch.agent.postgres import clone, wal_files
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_name
 from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_history
-from tests.unit.support.archive_world import DataFolder, wal
+from tests.unit.support.archive_world import DataFolder, wal_segment
 
 
 def _write(folder: Path, timeline: int) -> None:
@@ -95,7 +95,7 @@ def test_unarchived_wal_survives_rewind(tmp_path: Path) -> None:
 def test_a_rewind_preserves_an_unmarked_segment_but_no_recycled_file(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "data")
     for number in (2, 3):
-        (data.wal / segment_name(1, number * SEGMENT_SIZE)).write_bytes(wal(1, 2))
+        (data.wal / segment_name(1, number * SEGMENT_SIZE)).write_bytes(wal_segment(1, 2))
     assert clone.preserve_wal(data.wal, tmp_path / "kept") == {segment_name(1, 2 * SEGMENT_SIZE)}
 
 

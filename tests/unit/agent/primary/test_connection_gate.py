@@ -29,7 +29,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space, State
 from matriarch.postgres.standby_names import render_names
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
-from tests.unit.support.mutants import mutated
+from tests.unit.support.mutants import mutated_module
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 CLAIM = 7
@@ -263,7 +263,7 @@ async def test_no_segment_switch_without_free_space(state: State, calls: list[st
 
 async def test_empty_names_mutant_survives_opening_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
     """The fault-injection histories use this mutant, and must detect the writes that it loses."""
-    monkeypatch.setattr(voters.Voters, "wanted_names", mutated(voters, "empty-names").Voters.wanted_names)
+    monkeypatch.setattr(voters.Voters, "wanted_names", mutated_module(voters, "empty-names").Voters.wanted_names)
     world = World(runs=CLAIM, seen=CLAIM)
     both = render_names(1, [str(B), str(C)])
     await Leadership(world.instance(), record=500, fork=400, names=both).try_open_gate()

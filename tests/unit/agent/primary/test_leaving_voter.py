@@ -19,8 +19,7 @@ from matriarch.controller.cluster import actions
 from matriarch.decide.ha.lease import Promotion
 from tests.unit.agent.primary.cluster_fakes import Cluster
 from tests.unit.support.agent_fakes import FakeServer
-from tests.unit.support.cluster_world import names
-from tests.unit.support.cluster_world import world as cluster
+from tests.unit.support.cluster_world import instance_names, new_cluster
 from tests.unit.support.herd import QUORUM, A, B, C
 
 LEASE = replace(QUORUM, holder=A, voters=(C,), k=1, promoting=Promotion(2, 1, 100))
@@ -103,8 +102,8 @@ async def test_volume_is_kept_if_primary_has_switched_to_alone_mode(monkeypatch:
 
     lease = replace(LEASE, voters=(B,), leaving=("orders-3",))
     monkeypatch.setattr(actions.lease_codec, "from_manifest", lambda _: SimpleNamespace(state=lease))
-    facts = replace(cluster(2).facts(), lease=lease)
-    assert facts.desired.instances == names(2)
+    facts = replace(new_cluster(2).facts(), lease=lease)
+    assert facts.desired.instances == instance_names(2)
     view: Any = SimpleNamespace(facts=facts, blueprint=SimpleNamespace(namespace="shop", name="orders"), resource={})
     env: Any = SimpleNamespace(
         kube=SimpleNamespace(get=noop, list=none, delete=delete), recorder=SimpleNamespace(record=noop)

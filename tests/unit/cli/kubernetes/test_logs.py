@@ -14,7 +14,7 @@ from matriarch.cli.kubernetes.logs import LogReader
 from matriarch.common.errors import Refused
 from matriarch.kube.client import MAX_LINE_BYTES
 from matriarch.kube.errors import Forbidden
-from tests.unit.cli.kubernetes.api_server import ApiServer, pod, until
+from tests.unit.cli.kubernetes.api_server import ApiServer, pod, wait_until
 
 NOW = datetime(2026, 3, 1, 14, 5, tzinfo=UTC)
 
@@ -122,11 +122,11 @@ async def test_following_shows_each_line_once_also_from_new_pods(
         api.statuses["pods"] = 503
         api.requests.clear()
         following = asyncio.create_task(reader.follow(seen.append))
-        await until(lambda: len(api.requests) > 1)
+        await wait_until(lambda: len(api.requests) > 1)
         api.statuses.clear()
         api.objects["pods"].append(pod("orders-3"))
         api.logs |= {"orders-1": [line(7)], "orders-2": [*api.logs["orders-2"], line(8)], "orders-3": [line(9)]}
-        await until(lambda: len(api.requests) > 15 and len(seen) >= 3)
+        await wait_until(lambda: len(api.requests) > 15 and len(seen) >= 3)
         api.statuses["log"] = 403
         with pytest.raises(Forbidden):
             await asyncio.wait_for(following, 20)

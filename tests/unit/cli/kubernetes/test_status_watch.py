@@ -11,7 +11,7 @@ import pytest
 from matriarch.cli.kubernetes import status_watch
 from matriarch.cli.kubernetes.cluster import render_status
 from matriarch.common.errors import Refused
-from tests.unit.cli.kubernetes.api_server import ApiServer, until
+from tests.unit.cli.kubernetes.api_server import ApiServer, wait_until
 
 
 async def test_changes_are_printed_once_until_the_cluster_is_deleted(
@@ -26,7 +26,7 @@ async def test_changes_are_printed_once_until_the_cluster_is_deleted(
             api.statuses = statuses
             api.requests = []
             cluster["status"]["primary"] = primary
-            await until(lambda: len(api.requests) > 10)
+            await wait_until(lambda: len(api.requests) > 10)
         api.objects.clear()
         with pytest.raises(Refused):
             await asyncio.wait_for(watching, 20)

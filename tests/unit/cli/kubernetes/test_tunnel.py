@@ -12,7 +12,7 @@ import pytest
 from matriarch.cli.kubernetes import tunnel
 from matriarch.cli.kubernetes.tunnel import Tunnel
 from matriarch.common.errors import MatriarchError
-from tests.unit.cli.kubernetes.api_server import ApiServer, until
+from tests.unit.cli.kubernetes.api_server import ApiServer, wait_until
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ async def test_a_new_connection_waits_for_the_next_primary(api: ApiServer, fault
         else:
             api.statuses["orders-1/portforward"] = 404 if fault == "no Pod" else 500
         waiting = asyncio.create_task(answering_pod(port))
-        await until(lambda: len(api.requests) > 8)
+        await wait_until(lambda: len(api.requests) > 8)
         api.route("orders-rw", "orders-2")
         assert await waiting == b"orders-2"
 

@@ -37,5 +37,5 @@ def run(*arguments, code=0, **environment):
     return done
 
 
-def result(*arguments, **options):
+def json_output(*arguments, **options):
     return json.loads(run(*arguments, "-o", "json", **options).stdout)

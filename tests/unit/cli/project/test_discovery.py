@@ -18,7 +18,7 @@ from matriarch.common.database_variables import find_settings
 from matriarch.migrations.database import Timeouts
 from matriarch.migrations.project_tool import detect_tool
 from tests.sqlite.support import NOTES, execute
-from tests.unit.cli.project.support import result, run
+from tests.unit.cli.project.support import json_output, run
 
 SQLITE = None  # as a file's content
 SHOP = "postgresql://app:0123@localhost:5433/shop"
@@ -180,7 +180,7 @@ def test_settings_of_an_older_init_keep_their_database(two_databases):
 def test_the_chosen_setting_is_followed_and_never_replaced_by_another(two_databases):
     write({".env.local": "DATABASE_URL=file:mine.db\nBACKUP_STORE=store"})
     run("init", "--from", ".env.local:DATABASE_URL")
-    assert len(result("backups", "--store", "store")["backups"]) == 1
+    assert len(json_output("backups", "--store", "store")["backups"]) == 1
     write({".env.local": "DATABASE_URL=file:moved.db"})
     assert current_file() == "moved.db"
     Path(".env.local").unlink()

@@ -14,7 +14,7 @@ from matriarch.cli.settings.sources.django import django_url
 from matriarch.cli.terminal import Exit
 from matriarch.sql.url import parse_url
 from tests.sqlite.support import NOTES, execute, query
-from tests.unit.cli.project.support import URL, result, run
+from tests.unit.cli.project.support import URL, json_output, run
 
 
 def test_after_init_the_commands_need_no_options(database, monkeypatch):
@@ -29,9 +29,9 @@ def test_after_init_the_commands_need_no_options(database, monkeypatch):
 
     monkeypatch.chdir("prisma")
     assert str(database) in run("backup").stderr
-    assert [each["encrypted"] for each in result("backups")["backups"]] == [True] * 2
-    assert result("status")["health"] == "healthy"
-    assert result("doctor", "backups")["healthy"]
+    assert [each["encrypted"] for each in json_output("backups")["backups"]] == [True] * 2
+    assert json_output("status")["health"] == "healthy"
+    assert json_output("doctor", "backups")["healthy"]
     execute(database, "DELETE FROM note")
     run("restore", code=2)
     run("restore", "--namespace", "shop", "--yes", code=2)
@@ -57,7 +57,7 @@ def test_a_clone_gets_a_key_unless_the_store_needs_the_old_one():
     assert "[KeyMissing]" in run("init", code=2).stderr
     shutil.rmtree("my backups")
     run("init")
-    assert len(result("backups", "--store", "my backups")["backups"]) == 1
+    assert len(json_output("backups", "--store", "my backups")["backups"]) == 1
 
 
 @pytest.mark.parametrize("schema", [None, NOTES + "; DELETE FROM note"], ids=["missing", "empty"])
@@ -75,14 +75,14 @@ def test_init_puts_no_backup_in_front_of_earlier_ones(database, schema):
 
     execute(database, "DELETE FROM note WHERE rowid = 1")
     run("backup")
-    assert result("status")["health"] == "healthy"
+    assert json_output("status")["health"] == "healthy"
     run("restore", "--yes")
     assert query(database, "SELECT count(*) FROM note") == [1]
 
 
 def test_restore_names_the_backup_behind_an_empty_one(database):
     run("init")
-    (full,) = result("backups")["backups"]
+    (full,) = json_output("backups")["backups"]
     assert "--backup" not in run("restore", "--dry-run").stderr
     execute(database, "DELETE FROM note")
     run("backup")
@@ -95,8 +95,8 @@ def test_sqlite_backups_do_not_count_after_a_move_to_postgresql(tmp_path):
     Path("prisma/migrations/0_init").mkdir(parents=True)
     Path("prisma/migrations/0_init/migration.sql").write_text("CREATE TABLE tag (id int);")
 
-    assert result("status", code=Exit.DEGRADED)["conditions"][1]["status"] == "False"
-    assert result("migrate", "check", code=2)["error"]["reason"] == "BadSpec"
+    assert json_output("status", code=Exit.DEGRADED)["conditions"][1]["status"] == "False"
+    assert json_output("migrate", "check", code=2)["error"]["reason"] == "BadSpec"
 
 
 def test_init_writes_nothing_without_a_database(database):

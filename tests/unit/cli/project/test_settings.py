@@ -11,7 +11,7 @@ from matriarch.cli.serve.settings import read_settings
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import address, choose_stores
 from matriarch.repository.stores.azure_credentials import find_credential
-from tests.unit.cli.project.support import KEY, URL, result, run
+from tests.unit.cli.project.support import KEY, URL, json_output, run
 
 
 def test_the_order_of_precedence(monkeypatch):
@@ -37,9 +37,9 @@ def test_a_complete_command_line_keeps_its_meaning_beside_any_env_file(content, 
     Path(".env").write_text(content)
     store = ("--store", "backups")
     url = f"file:{database}"
-    assert result("backup", "--url", url, *store, BACKUP_ENCRYPTION_KEY=KEY)["name"].endswith(".db.gz.enc")
-    assert result("backups", *store)["backups"][0]["state"] == "complete, encrypted"
-    assert result("doctor", *store)["healthy"]
+    assert json_output("backup", "--url", url, *store, BACKUP_ENCRYPTION_KEY=KEY)["name"].endswith(".db.gz.enc")
+    assert json_output("backups", *store)["backups"][0]["state"] == "complete, encrypted"
+    assert json_output("doctor", *store)["healthy"]
     run("restore", "--to", "file:copy.db", *store, BACKUP_ENCRYPTION_KEY=KEY)
     settings = read_settings(ServeOptions(url=url, store="backups"))
     assert (len(settings.stores), settings.backups.cron, settings.backups.retention_days) == (1, "0 2 * * *", 30)
@@ -69,7 +69,7 @@ def test_settings_apply_without_init_and_unused_ones_are_named():
 
 def test_a_failed_store_does_not_stop_the_others():
     Path(".env").write_text(f"{URL}BACKUP_ENCRYPTION_KEY=not a key, but some text\nBACKUP_STORE=unmounted/a,b")
-    assert [each["ok"] for each in result("backup", code=3)["stores"]] == [False, True]
+    assert [each["ok"] for each in json_output("backup", code=3)["stores"]] == [False, True]
     run("restore", "--yes", BACKUP_ENCRYPTION_KEY="passphrase:not a key, but some text")
 
 

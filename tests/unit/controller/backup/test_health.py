@@ -20,7 +20,7 @@ from matriarch.controller.schedule.reconcile import reconcile_schedule
 from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest
-from tests.unit.support.backups_namespace import NOW, OFTEN, SYSTEM, Namespace, backup, cluster, make, schedule
+from tests.unit.support.backups_namespace import NOW, OFTEN, SYSTEM, Namespace, backup, cluster, make_resource, schedule
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ async def test_a_schedule_that_can_make_no_backup_raises_an_alert(
     wrong: Object, others: tuple[Object, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(METRICS, "clusters", {})
-    hourly = make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
+    hourly = make_resource("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
     namespace = Namespace(cluster(), schedule(**wrong), *others, *([hourly] if others else []))
     key = Key("ClusterBackups", "prod", "orders")
     await reconcile_cluster_backups(key, namespace.env())
@@ -124,7 +124,7 @@ async def test_backup_without_image_does_not_block_cluster_status() -> None:
 
 
 async def test_backup_with_missing_secret_fails_even_while_others_succeed() -> None:
-    waiting = make("Backup", "far", {"cluster": "orders"}, creationTimestamp=f"{NOW:%Y-%m-%dT%H:%M:%SZ}")
+    waiting = make_resource("Backup", "far", {"cluster": "orders"}, creationTimestamp=f"{NOW:%Y-%m-%dT%H:%M:%SZ}")
     namespace = Namespace(cluster(), waiting)
     phases = []
     env = namespace.env()

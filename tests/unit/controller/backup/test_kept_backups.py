@@ -16,7 +16,7 @@ from matriarch.controller.schedule.reconcile import reconcile_schedule
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.drill_job import DrillJobTemplate, DrillVolume, drill_job
-from tests.unit.support.backups_namespace import NOW, OFTEN, Namespace, backup, cluster, make, schedule
+from tests.unit.support.backups_namespace import NOW, OFTEN, Namespace, backup, cluster, make_resource, schedule
 from tests.unit.support.sample_jobs import JOB_TEMPLATE
 
 
@@ -29,8 +29,10 @@ async def test_backup_in_use_by_restore_is_kept_with_its_resource(phase: str, ch
     spec = {"source": {"backup": {"name": "b9"}}, "target": {"cluster": "copy"}}
     status = {"phase": phase} | ({"backupName": old["status"]["backupName"]} if checked else {})
     proven = backup(1)  # the newest that a restore has proven stays anyway
-    restores = [make("Restore", "long", spec, status)]
-    restores.append(make("Restore", "done", spec, {"phase": "Complete", "backupName": proven["status"]["backupName"]}))
+    restores = [make_resource("Restore", "long", spec, status)]
+    restores.append(
+        make_resource("Restore", "done", spec, {"phase": "Complete", "backupName": proven["status"]["backupName"]})
+    )
     namespace = Namespace(cluster(), schedule(history={"successful": 1}), old, backup(5), proven, backup(0), *restores)
     await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
     retain = namespace.task().retain
@@ -60,7 +62,7 @@ async def test_retention_waits_until_a_restore_has_chosen(
 ) -> None:
     """The Restore's choice is certain only after it has read the whole backup."""
     created = f"{NOW - timedelta(hours=hours):%Y-%m-%dT%H:%M:%SZ}"
-    restore = make(
+    restore = make_resource(
         "Restore", "long", {"source": source, "target": {"cluster": "copy"}}, status, creationTimestamp=created
     )
     namespace = Namespace(cluster(), schedule(), backup(10), backup(0), restore)
@@ -196,7 +198,7 @@ async def test_pending_retention_job_picks_up_new_pin(phase: str, pinned: tuple[
     assert retain.pinned == pinned
     namespace.found["Job", name]["metadata"]["uid"] = "second"
     spec = {"source": CHOOSING[0], "target": {"cluster": "copy"}}
-    namespace.found["Restore", "r"] = make("Restore", "r", spec, creationTimestamp=f"{NOW:%Y-%m-%dT%H:%M:%SZ}")
+    namespace.found["Restore", "r"] = make_resource("Restore", "r", spec, creationTimestamp=f"{NOW:%Y-%m-%dT%H:%M:%SZ}")
     await reconcile_schedule(key, namespace.env())
     assert any(kind == "Job" for kind, _ in namespace.found) == (phase == "Running"), "a Restore cancels a pending Job"
 

@@ -11,14 +11,14 @@ from matriarch.controller.backup.reconcile import reconcile_cluster_backups
 from matriarch.controller.queue import Key
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.job import CONTAINER
-from tests.unit.support.backups_namespace import SYSTEM, Namespace, backup, cluster, make, store
+from tests.unit.support.backups_namespace import SYSTEM, Namespace, backup, cluster, make_resource, store
 
 PLAIN = {"disabled": "i-accept-plaintext-backups"}
 KEY = Key("ClusterBackups", "prod", "orders")
 
 
 def secret(name: str, **data: bytes) -> Object:
-    return {**make("Secret", name, {}), "data": {k: base64.b64encode(v).decode() for k, v in data.items()}}
+    return {**make_resource("Secret", name, {}), "data": {k: base64.b64encode(v).decode() for k, v in data.items()}}
 
 
 CREDENTIALS = secret("s3", ACCESS_KEY_ID=b"a", SECRET_ACCESS_KEY=b"b")
@@ -35,11 +35,11 @@ def started_backup(**status: Any) -> Object:
         "store": store("near"),
     }
     fields |= {"folder": f"prod/orders-{SYSTEM}", **status}
-    return make("Backup", "first", {"cluster": "orders"}, fields, creationTimestamp="2026-03-10T01:50:00Z")
+    return make_resource("Backup", "first", {"cluster": "orders"}, fields, creationTimestamp="2026-03-10T01:50:00Z")
 
 
 def queued() -> Object:
-    return make("Backup", "second", {"cluster": "orders"}, creationTimestamp="2026-03-10T01:55:00Z")
+    return make_resource("Backup", "second", {"cluster": "orders"}, creationTimestamp="2026-03-10T01:55:00Z")
 
 
 def ready(found: Object) -> Object:
@@ -54,7 +54,7 @@ async def test_pod_that_never_starts_fails_backup_and_unblocks_queue(
     existing: tuple[Object, ...], reason: str, message: str
 ) -> None:
     waiting = {"name": CONTAINER, "state": {"waiting": {"reason": reason}}}
-    pod = make(
+    pod = make_resource(
         "Pod", "pod", {}, {"phase": "Pending", "containerStatuses": [waiting]}, creationTimestamp="2026-03-10T01:50:00Z"
     )
     keyless = cluster(encryption=PLAIN)
@@ -77,7 +77,7 @@ async def test_pod_that_never_starts_fails_backup_and_unblocks_queue(
 async def test_queued_backups_do_not_starve_restore(phase: str, reason: str) -> None:
     waiting = {"type": "Ready", "status": "False", "reason": "BackupInProgress", "message": "Waits for Backup first."}
     spec = {"source": {"backup": {"name": "b1"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
-    restore = make(
+    restore = make_resource(
         "Restore", "back", spec, {"phase": phase, "conditions": [waiting, {"type": "Waiting", "status": "True"}]}
     )
     namespace = Namespace(cluster(encryption=PLAIN), backup(1), queued(), restore, CREDENTIALS)

@@ -32,7 +32,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Kube
 from matriarch.kube.config import Connection, Credentials
 from matriarch.kube.errors import ApiError, Forbidden, WebhookUnavailable, from_response
-from tests.unit.support.cluster_world import world
+from tests.unit.support.cluster_world import new_cluster
 
 ROLE = Ref("Role", "orders")
 POOLERS = Ref("Deployment", "orders-pooler-rw")
@@ -216,7 +216,7 @@ async def test_password_event_is_recorded_only_after_success(monkeypatch: pytest
 
     monkeypatch.setattr(actions, "_apply", apply)
     monkeypatch.setattr(actions, "credentials", lambda *_: {})
-    orders = world(3)
+    orders = new_cluster(3)
     orders.settle()
     plan = decide(replace(orders.facts(), passwords=("orders-app",)), orders.now)
     blueprint = SimpleNamespace(

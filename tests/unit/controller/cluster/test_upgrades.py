@@ -15,14 +15,14 @@ from matriarch.decide.cluster.actions import Apply, DeletePod
 from matriarch.decide.cluster.facts import ClusterSnapshot, Pooler, Ref
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import World, world
+from tests.unit.support.cluster_world import World, new_cluster
 
 NOW = datetime(2026, 3, 1, tzinfo=UTC)
 DEPLOYMENT = Ref("Deployment", "orders-pooler-rw")
 
 
 def upgraded(count: int = 3) -> World:
-    cluster = world(count)
+    cluster = new_cluster(count)
     assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.image = "v2"
     return cluster

@@ -28,7 +28,7 @@ from matriarch.repository import ownership
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.restore_world import NOW, facts
-from tests.unit.support.stored_backups import SYSTEM, add
+from tests.unit.support.stored_backups import SYSTEM, add_backup
 
 GIB = 1 << 30
 
@@ -182,7 +182,7 @@ async def check(store: Path) -> Result:
 def cluster_in(store: Path, folder: str) -> LocalDirectory:
     directory = LocalDirectory(LocalStore(path=str(store), prefix=folder))
     ownership.claim(directory, None, SYSTEM, "now")
-    add(directory, 1, key=None)
+    add_backup(directory, 1, key=None)
     return directory
 
 

@@ -44,11 +44,11 @@ def facts(**given: Any) -> BackupFacts:
     return BackupFacts(**{**base, **given})
 
 
-def running(**given: Any) -> BackupFacts:
+def running_facts(**given: Any) -> BackupFacts:
     return facts(**{"phase": Phase.RUNNING, "backup_id": FILE, "jobs_created": 1, "job_seen": True, **given})
 
 
-def job(state: JobState = JobState.ACTIVE, **given: Any) -> JobFacts:
+def job_facts(state: JobState = JobState.ACTIVE, **given: Any) -> JobFacts:
     return JobFacts(name="orders-backup-1", state=state, **given)
 
 

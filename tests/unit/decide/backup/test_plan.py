@@ -15,7 +15,18 @@ from matriarch.decide.backup.plan import BackupFacts, ClusterFacts, plan_backup,
 from matriarch.decide.jobs import MAX_JOBS, JobDependency, JobFacts, JobState, Phase, Result
 from matriarch.decide.operations.holder import BACKUP, RESTORE, Operation
 from matriarch.decide.verdict import Readiness, Verdict
-from tests.unit.decide.backup.samples import CLUSTER, DAY, HOUR, MINUTE, NO_MEMBER, NOW, SECRET, facts, job, running
+from tests.unit.decide.backup.samples import (
+    CLUSTER,
+    DAY,
+    HOUR,
+    MINUTE,
+    NO_MEMBER,
+    NOW,
+    SECRET,
+    facts,
+    job_facts,
+    running_facts,
+)
 
 NO_STORE = Verdict(Readiness.STALLED, "NoStore", "The cluster has no store: set spec.backup.stores.")
 CLAIM = JobDependency(
@@ -28,7 +39,7 @@ def test_backup_id_is_recorded_before_the_job_is_created() -> None:
     assert first.begin
     assert not first.make_job
     assert first.requeue == timedelta(0)
-    second = plan_backup(running(job_seen=False))
+    second = plan_backup(running_facts(job_seen=False))
     assert second.make_job
     assert not second.begin
     assert second.jobs_created == 1
@@ -96,11 +107,11 @@ def test_recreated_backup_resource_does_not_run_again() -> None:
 
 def test_job_is_not_retried_after_the_cluster_was_deleted() -> None:
     result = Result(ok=False, reason="SourceUnavailable")
-    plan = plan_backup(running(cluster=None, job=job(), result=result))
+    plan = plan_backup(running_facts(cluster=None, job=job_facts(), result=result))
     assert (plan.phase, plan.verdict.reason, plan.drop_job) == (Phase.FAILED, "ClusterDeleted", True)
-    first = plan_backup(running(cluster=None, job=job()))
+    first = plan_backup(running_facts(cluster=None, job=job_facts()))
     assert first.phase is Phase.RUNNING, "its Pod may be about to finish"
-    assert plan_backup(running(cluster=None, job=job(), result=Result(ok=True))).phase is Phase.COMPLETE
+    assert plan_backup(running_facts(cluster=None, job=job_facts(), result=Result(ok=True))).phase is Phase.COMPLETE
 
 
 def test_queued_backup_times_out() -> None:
@@ -141,74 +152,87 @@ def test_alternating_obstacles_still_time_out(obstacles: list[dict[str, Any]]) -
 @pytest.mark.parametrize(
     ("given", "phase", "reason"),
     [
-        pytest.param({"job": job()}, Phase.RUNNING, "Running", id="running"),
+        pytest.param({"job": job_facts()}, Phase.RUNNING, "Running", id="running"),
         pytest.param(
-            {"job": job(), "job_seen": False}, Phase.RUNNING, "Running", id="running, seen for the first time"
-        ),
-        pytest.param({"job": job(waiting="The image cannot be pulled.")}, Phase.RUNNING, "PodWaiting", id="no pod yet"),
-        pytest.param(
-            {"job": job(), "result": Result(ok=False, reason="StoreUnavailable")}, Phase.RUNNING, "Retrying", id="retry"
+            {"job": job_facts(), "job_seen": False}, Phase.RUNNING, "Running", id="running, seen for the first time"
         ),
         pytest.param(
-            {"job": job(JobState.SUCCEEDED), "result": Result(ok=True)}, Phase.COMPLETE, "Complete", id="complete"
+            {"job": job_facts(waiting="The image cannot be pulled.")}, Phase.RUNNING, "PodWaiting", id="no pod yet"
+        ),
+        pytest.param(
+            {"job": job_facts(), "result": Result(ok=False, reason="StoreUnavailable")},
+            Phase.RUNNING,
+            "Retrying",
+            id="retry",
+        ),
+        pytest.param(
+            {"job": job_facts(JobState.SUCCEEDED), "result": Result(ok=True)}, Phase.COMPLETE, "Complete", id="complete"
         ),
         pytest.param({"result": Result(ok=True)}, Phase.COMPLETE, "Complete", id="complete, its Job cleaned up"),
         pytest.param(
-            {"job": job(JobState.FAILED, reason="BackoffLimitExceeded"), "result": Result(ok=True)},
+            {"job": job_facts(JobState.FAILED, reason="BackoffLimitExceeded"), "result": Result(ok=True)},
             Phase.COMPLETE,
             "Complete",
             id="complete, its pod killed before it could exit",
         ),
         pytest.param(
-            {"job": job(JobState.FAILED), "result": Result(ok=False, reason="MissingBucket", message="There is none.")},
+            {
+                "job": job_facts(JobState.FAILED),
+                "result": Result(ok=False, reason="MissingBucket", message="There is none."),
+            },
             Phase.FAILED,
             "MissingBucket",
             id="failed with a result",
         ),
         pytest.param(
-            {"job": job(JobState.FAILED, reason="BackoffLimitExceeded")},
+            {"job": job_facts(JobState.FAILED, reason="BackoffLimitExceeded")},
             Phase.FAILED,
             "BackoffLimitExceeded",
             id="killed",
         ),
         pytest.param(
-            {"job": job(JobState.FAILED, reason="DeadlineExceeded")}, Phase.FAILED, "DeadlineExceeded", id="too slow"
+            {"job": job_facts(JobState.FAILED, reason="DeadlineExceeded")},
+            Phase.FAILED,
+            "DeadlineExceeded",
+            id="too slow",
         ),
-        pytest.param({"job": job(out_of_memory=True)}, Phase.RUNNING, "Retrying", id="out of memory once"),
+        pytest.param({"job": job_facts(out_of_memory=True)}, Phase.RUNNING, "Retrying", id="out of memory once"),
         pytest.param(
-            {"job": job(JobState.FAILED, out_of_memory=True), "result": Result(ok=False, reason="DumpFailed")},
+            {"job": job_facts(JobState.FAILED, out_of_memory=True), "result": Result(ok=False, reason="DumpFailed")},
             Phase.FAILED,
             "OutOfMemory",
             id="out of memory every time",
         ),
-        pytest.param({"job": job(JobState.SUCCEEDED)}, Phase.RUNNING, "Retrying", id="succeeded, result lost"),
+        pytest.param({"job": job_facts(JobState.SUCCEEDED)}, Phase.RUNNING, "Retrying", id="succeeded, result lost"),
         pytest.param({}, Phase.RUNNING, "Retrying", id="vanished"),
         pytest.param({"jobs_created": MAX_JOBS}, Phase.FAILED, "JobVanished", id="vanished once too often"),
         pytest.param(
-            {"job": job(JobState.SUCCEEDED), "jobs_created": MAX_JOBS},
+            {"job": job_facts(JobState.SUCCEEDED), "jobs_created": MAX_JOBS},
             Phase.FAILED,
             "JobVanished",
             id="result lost on every attempt",
         ),
-        pytest.param({"cluster": None, "job": job()}, Phase.RUNNING, "Running", id="the cluster was deleted meanwhile"),
+        pytest.param(
+            {"cluster": None, "job": job_facts()}, Phase.RUNNING, "Running", id="the cluster was deleted meanwhile"
+        ),
     ],
 )
 def test_job_state_and_result_determine_the_phase(given: Any, phase: Phase, reason: str) -> None:
-    plan = plan_backup(running(**given))
+    plan = plan_backup(running_facts(**given))
     assert (plan.phase, plan.verdict.reason) == (phase, reason)
     assert plan.finished == phase.over
     assert plan.verdict.message.endswith((".", "Unavailable"))
 
 
 def test_refused_job_blocks_the_queue_for_at_most_an_hour() -> None:
-    first = refused(running(job_seen=False), "exceeded quota.")
+    first = refused(running_facts(job_seen=False), "exceeded quota.")
     assert (first.phase, first.verdict.reason, first.lacks_since) == (Phase.RUNNING, "JobRefused", NOW)
-    last = refused(running(job_seen=False, lacks_since=NOW - HOUR - MINUTE), "exceeded quota.")
+    last = refused(running_facts(job_seen=False, lacks_since=NOW - HOUR - MINUTE), "exceeded quota.")
     assert (last.phase, last.verdict.reason, last.finished) == (Phase.FAILED, "JobRefused", True)
     assert "exceeded quota." in last.verdict.message
     gone = {"physical": True, "job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)}
-    assert plan_backup(running(**gone)).lacks_since == NOW
-    assert plan_backup(running(**gone, lacks_since=NOW - 2 * HOUR)).verdict == replace(
+    assert plan_backup(running_facts(**gone)).lacks_since == NOW
+    assert plan_backup(running_facts(**gone, lacks_since=NOW - 2 * HOUR)).verdict == replace(
         NO_MEMBER, readiness=Readiness.STALLED
     )
 
@@ -223,7 +247,7 @@ def test_no_physical_backup_begins_without_a_member() -> None:
 def test_finished_backup_cannot_be_planned_again() -> None:
     for phase in (Phase.COMPLETE, Phase.FAILED):
         with pytest.raises(ValueError, match="has finished"):
-            plan_backup(running(phase=phase))
+            plan_backup(running_facts(phase=phase))
 
 
 # Interruptions: a simulation in which any component can crash at any time.

@@ -14,8 +14,8 @@ from matriarch.decide.backup.wal_retention import Archive, PhysicalFact, WalFact
 from matriarch.jobs.result import Result
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository import expire
-from tests.unit.support.backups_namespace import NOW, Namespace, backup, cluster, make, schedule
-from tests.unit.support.stored_backups import KEY, add, store
+from tests.unit.support.backups_namespace import NOW, Namespace, backup, cluster, make_resource, schedule
+from tests.unit.support.stored_backups import KEY, add_backup, store
 
 __all__ = ["store"]
 
@@ -74,10 +74,10 @@ def test_the_last_good_backup_outlives_the_limit(old, new, is_deleted):
 
 
 async def test_a_schedule_expires_a_backup_before_a_deploy_but_not_those_of_another_schedule(store):
-    deploy = add(store, 50)
+    deploy = add_backup(store, 50)
     for age, owner in ((50, "monthly"), (5, None), (0, "nightly")):
-        add(store, age, schedule=owner)
-    monthly = make("BackupSchedule", "monthly", {"cluster": "orders", "cron": "0 0 1 * *"})
+        add_backup(store, age, schedule=owner)
+    monthly = make_resource("BackupSchedule", "monthly", {"cluster": "orders", "cron": "0 0 1 * *"})
     backups = backup(50, of=None, id=deploy.body.id), backup(5, of=None), backup(0)
     namespace = Namespace(cluster(), schedule(retention={"storeDays": 30}), monthly, *backups)
     key = Key("BackupSchedule", "prod", "nightly")

@@ -7,7 +7,7 @@ import pytest
 
 from matriarch.decide.cluster.switchover import change_events, update_saved_state
 from matriarch.decide.ha.failover_cause import describe_cause
-from tests.unit.support.cluster_world import ready
+from tests.unit.support.cluster_world import ready_cluster
 
 
 @pytest.mark.parametrize(
@@ -15,7 +15,7 @@ from tests.unit.support.cluster_world import ready
     [("disk", 1, "disk"), ("gone", 1, "memory"), ("gone", 3600, "gone"), ("", 1, "")],
 )
 def test_cause(recorded, oom_age, reported):
-    world = ready(3)
+    world = ready_cluster(3)
     world.pods["orders-1"] = replace(world.pods["orders-1"], oom_killed_at=world.now - timedelta(seconds=oom_age))
     facts = world.facts()
     facts = replace(facts, lease=replace(facts.lease, holder=facts.lease.voters[0], cause=recorded))
@@ -40,7 +40,7 @@ def after_failover(world, recorded):
     [("fenced", "deleted"), ("gone", "deleted"), ("switchover", "deleted"), ("silent", "silent"), ("disk", "disk")],
 )
 def test_deleted_pod(recorded, reported):
-    world = ready(3)
+    world = ready_cluster(3)
     facts = after_failover(world, recorded)
     facts = replace(facts, memory=replace(facts.memory, down_since=world.now))
     old = world.pods["orders-1"]
@@ -55,7 +55,7 @@ def test_deleted_pod(recorded, reported):
 
 
 def test_crash_is_added_when_the_agent_reports_it_and_outlasts_the_pod():
-    world = ready(3)
+    world = ready_cluster(3)
     facts = after_failover(world, "fenced")
     crashed = with_old_primary(facts, agent=replace(facts.instances[0].agent, crash="process-memory"))
     deleted = with_old_primary(facts, pod=None, agent=None)

@@ -11,12 +11,12 @@ from matriarch.decide.cluster.actions import CreatePod, DeletePod
 from matriarch.decide.cluster.facts import Agent, Stream
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.operations.holder import BACKUP, Operation
-from tests.unit.support.cluster_world import World, ready
+from tests.unit.support.cluster_world import World, ready_cluster
 
 
 def hibernating(count: int = 3, *, closes: bool = True, lag: int = 0, primary: str | None = None) -> World:
     """Return a ready cluster whose spec has just asked for hibernation."""
-    world = ready(count, primary=primary)
+    world = ready_cluster(count, primary=primary)
     world.desired, agent = replace(world.desired, hibernate=True), world.agent
 
     def closing(name: str) -> Agent | None:

@@ -14,7 +14,7 @@ from matriarch.decide.cluster.actions import BeginSwitchover, DeletePod
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.objects import parse_time
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import world
+from tests.unit.support.cluster_world import new_cluster
 
 AT = "2026-03-01T02:00:00Z"
 RUNNING = {"running": {"startedAt": AT}}
@@ -60,7 +60,7 @@ def test_unready_since_is_unknown_while_a_sidecar_fails_too(sidecar: Any, since:
 
 def test_rollout_keeps_its_order_when_serving_pods_are_never_ready() -> None:
     """Relying on Pod readiness alone would delete all three in a row, the primary without a switchover."""
-    cluster = world(3)
+    cluster = new_cluster(3)
     assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.log.clear()
     cluster.image = "v2"

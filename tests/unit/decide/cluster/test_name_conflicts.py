@@ -25,14 +25,14 @@ from matriarch.decide.cluster.facts import Claim, ClusterSnapshot, Ref, SavedSta
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import SIZE, START, World, names, world
+from tests.unit.support.cluster_world import SIZE, START, World, instance_names, new_cluster
 
 ACCOUNT = Ref("ServiceAccount", "orders")
 BUDGET = Ref("PodDisruptionBudget", "orders")
 
 
 def running(count: int = 3) -> World:
-    cluster = world(count)
+    cluster = new_cluster(count)
     assert cluster.settle().verdict.readiness is Readiness.READY
     return cluster
 
@@ -44,7 +44,7 @@ def with_foreign_certificate(facts: ClusterSnapshot, instance: str) -> ClusterSn
 
 
 def test_new_cluster_creates_nothing_while_a_name_is_taken() -> None:
-    plan = decide(replace(world(3).facts(), taken=(ACCOUNT,), missing=(ACCOUNT, BUDGET)), START)
+    plan = decide(replace(new_cluster(3).facts(), taken=(ACCOUNT,), missing=(ACCOUNT, BUDGET)), START)
     assert plan.actions == ()
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "NameTaken")
     assert plan.verdict.message == (
@@ -54,7 +54,7 @@ def test_new_cluster_creates_nothing_while_a_name_is_taken() -> None:
 
 
 def test_adoption_by_label_is_suggested_only_for_secrets_whose_content_is_kept() -> None:
-    facts = world(3).facts()
+    facts = new_cluster(3).facts()
     message = decide(replace(facts, taken=(Ref("Secret", "orders-app"),)), START).verdict.message
     assert "label Secret orders-app matriarch.dev/cluster=orders" in message
     several = tuple(Ref("Secret", f"orders-{i}-tls") for i in range(1, 7))
@@ -110,7 +110,7 @@ def test_pod_is_not_deleted_if_it_cannot_be_recreated() -> None:
     cluster = running()
     cluster.image = "v2"
     assert any(isinstance(a, DeletePod) for a in decide(cluster.facts(), cluster.now).actions)
-    for name in names(3):
+    for name in instance_names(3):
         actions = decide(with_foreign_certificate(cluster.facts(), name), cluster.now).actions
         assert not any(isinstance(a, DeletePod) and a.instance == name for a in actions)
     del cluster.pods["orders-3"]
@@ -122,7 +122,7 @@ def test_pod_is_not_deleted_if_it_cannot_be_recreated() -> None:
 
 def test_scale_down_proceeds_despite_a_name_conflict() -> None:
     cluster = running()
-    cluster.desired = replace(cluster.desired, instances=names(2))
+    cluster.desired = replace(cluster.desired, instances=instance_names(2))
     for _ in range(10):
         plan = decide(with_foreign_certificate(cluster.facts(), "orders-3"), cluster.now)
         for action in plan.actions:
@@ -147,10 +147,10 @@ def test_unrecognized_lease_is_repaired_only_for_an_existing_cluster() -> None:
     cluster = running()
     lease = Ref("Lease", "orders")
     assert cluster.lease is not None
-    cluster.copies = dict.fromkeys(names(3), cluster.lease)
+    cluster.copies = dict.fromkeys(instance_names(3), cluster.lease)
     facts = replace(cluster.facts(), lease=None, lease_problem="no annotation", taken=(lease,))
     assert any(isinstance(a, RestoreLease) for a in decide(facts, cluster.now).actions)
-    new = replace(world(3).facts(), lease_problem="no annotation", taken=(lease,))
+    new = replace(new_cluster(3).facts(), lease_problem="no annotation", taken=(lease,))
     assert decide(new, START).verdict.reason == "NameTaken"
 
 

@@ -25,20 +25,20 @@ from matriarch.decide.cluster.facts import Claim, SavedState, Switchover
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.ha.lease_changes import mark_restored, resumed, suspended
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import SIZE, START, names, ready, world
+from tests.unit.support.cluster_world import SIZE, START, instance_names, new_cluster, ready_cluster
 
 
 def test_creation_takes_one_reconcile_and_creates_the_lease_before_the_volumes() -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     actions = list(decide(cluster.facts(), START).actions)
     assert actions[0] == CreateLease("orders-1")
-    assert actions[1:4] == [CreateClaim(n) for n in names(3)]
-    assert actions[4:] == [CreatePod(n) for n in names(3)]
+    assert actions[1:4] == [CreateClaim(n) for n in instance_names(3)]
+    assert actions[4:] == [CreatePod(n) for n in instance_names(3)]
 
 
 @pytest.mark.parametrize(("kept", "reason"), [((), "PasswordMade"), (("orders-app",), "PasswordRestored")])
 def test_only_a_newly_generated_password_raises_a_warning(kept: tuple[str, ...], reason: str) -> None:
-    facts = replace(ready().facts(), passwords=("orders-app",), kept_passwords=kept)
+    facts = replace(ready_cluster().facts(), passwords=("orders-app",), kept_passwords=kept)
     (action,) = decide(facts, START).actions
     assert isinstance(action, MakePassword)
     assert action.event is not None
@@ -46,7 +46,7 @@ def test_only_a_newly_generated_password_raises_a_warning(kept: tuple[str, ...],
 
 
 def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
-    cluster = world(3, restore="r1", restore_name="back")
+    cluster = new_cluster(3, restore="r1", restore_name="back")
     plan = cluster.reconcile()
     assert [a for a in plan.actions if isinstance(a, CreateLease | CreateClaim | CreatePod)] == [
         CreateLease("orders-1", restore="r1"),
@@ -65,11 +65,11 @@ def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
 
 
 def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     assert cluster.lease is not None
     before = cluster.lease
     cluster.lease = suspended(cluster.lease, "r1")
-    cluster.desired = replace(cluster.desired, instances=names(4), storage=2 * SIZE)
+    cluster.desired = replace(cluster.desired, instances=instance_names(4), storage=2 * SIZE)
     plan = cluster.reconcile()
     assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
     assert {type(a) for a in plan.actions} == {DeletePod}, "no other action starts"
@@ -90,7 +90,7 @@ def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
 
 @pytest.mark.parametrize("stop", range(6))
 def test_in_place_restore_replaces_the_data_of_every_instance(stop: int) -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     assert cluster.lease is not None
     cluster.lease = suspended(cluster.lease, "r1")
     for _ in range(4):
@@ -110,7 +110,7 @@ def test_in_place_restore_replaces_the_data_of_every_instance(stop: int) -> None
 
 
 def test_restored_volume_lost_before_first_start_is_reported_and_not_recreated() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     assert cluster.lease is not None
     cluster.lease = mark_restored(suspended(cluster.lease, "r1"), "r1")
     cluster.pods.clear()
@@ -125,7 +125,7 @@ def test_restored_volume_lost_before_first_start_is_reported_and_not_recreated()
 
 
 def test_invalid_spec_does_not_block_stopping_pods_or_releasing_a_restore_hold() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     assert cluster.lease is not None
     cluster.lease = suspended(cluster.lease, "r1")
     refused = replace(cluster.facts(), refusals=("spec.version: unknown",))
@@ -135,16 +135,16 @@ def test_invalid_spec_does_not_block_stopping_pods_or_releasing_a_restore_hold()
 
 
 def test_a_delayed_replica_neither_initialises_nor_stays_primary() -> None:
-    cluster = world(3, nonvoting=("orders-1",))
+    cluster = new_cluster(3, nonvoting=("orders-1",))
     assert CreateLease("orders-2") in decide(cluster.facts(), START).actions
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     assert cluster.holder == "orders-1"
     cluster.desired = replace(cluster.desired, nonvoting=("orders-1",))
     assert any(isinstance(a, BeginSwitchover) for a in decide(cluster.facts(), START).actions)
 
 
 def test_desired_primary_bootstraps_the_cluster() -> None:
-    cluster = world(3, primary="orders-3")
+    cluster = new_cluster(3, primary="orders-3")
     assert CreateLease("orders-3") in decide(cluster.facts(), START).actions
     cluster.settle()
     assert cluster.holder == "orders-3"
@@ -152,14 +152,14 @@ def test_desired_primary_bootstraps_the_cluster() -> None:
 
 
 def test_a_settled_cluster_needs_nothing() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     plan = cluster.reconcile()
     assert plan.actions == ()
     assert plan.requeue == cluster.desired.health_interval
 
 
 def test_an_invalid_spec_changes_nothing() -> None:
-    facts = replace(ready(3).facts(), refusals=("spec.version: unknown",))
+    facts = replace(ready_cluster(3).facts(), refusals=("spec.version: unknown",))
     plan = decide(facts, START)
     assert plan.actions == ()
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
@@ -167,7 +167,7 @@ def test_an_invalid_spec_changes_nothing() -> None:
 
 
 def test_cluster_is_maintained_with_the_last_accepted_spec() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     rejected = replace(cluster.facts(), rejected=("spec.parameters: work_men is not known",))
     plan = decide(rejected, START)
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
@@ -183,7 +183,7 @@ def test_cluster_is_maintained_with_the_last_accepted_spec() -> None:
 
 @pytest.mark.parametrize("trace", ["claim", "status"])
 def test_nothing_is_initialised_while_anything_shows_that_data_existed(trace: str) -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     if trace == "claim":
         cluster.claims["orders-2"] = Claim("u", SIZE)
     else:
@@ -198,14 +198,14 @@ def test_nothing_is_initialised_while_anything_shows_that_data_existed(trace: st
 
 
 def test_a_lease_that_cannot_be_read_stops_everything() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.copies.clear()
     plan = decide(replace(cluster.facts(), lease=None, lease_problem="no annotation"), START)
     assert (plan.actions, plan.verdict.reason) == ((), "LeaseUnreadable")
 
 
 def test_a_lease_whose_members_lost_all_volumes_stops_everything() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.pods.clear()
     cluster.claims.clear()
     plan = decide(cluster.facts(), cluster.now)
@@ -213,7 +213,7 @@ def test_a_lease_whose_members_lost_all_volumes_stops_everything() -> None:
 
 
 def test_single_lost_volume_is_recreated() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     del cluster.pods["orders-3"], cluster.claims["orders-3"], cluster.members["orders-3"]
     actions = decide(cluster.facts(), cluster.now).actions
     assert CreateClaim("orders-3") in actions
@@ -223,7 +223,7 @@ def test_single_lost_volume_is_recreated() -> None:
 
 def test_new_volume_matches_manually_expanded_volumes() -> None:
     """The clone has to fit, and the spec may not have the new size yet."""
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.claims = {n: replace(c, requested=2 * SIZE) for n, c in cluster.claims.items()}
     del cluster.pods["orders-3"], cluster.claims["orders-3"], cluster.members["orders-3"]
     assert CreateClaim("orders-3", 2 * SIZE) in decide(cluster.facts(), cluster.now).actions
@@ -232,14 +232,14 @@ def test_new_volume_matches_manually_expanded_volumes() -> None:
 
 
 def test_no_pod_is_created_on_a_terminating_pvc() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.claims["orders-3"] = replace(cluster.claims["orders-3"], terminating=True)
     del cluster.pods["orders-3"]
     assert not any(isinstance(a, CreatePod | CreateClaim) for a in decide(cluster.facts(), cluster.now).actions)
 
 
 def test_a_finished_pod_is_replaced() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.pods["orders-2"] = replace(cluster.pods["orders-2"], finished=True, ready=False, running=False)
     uid = cluster.pods["orders-2"].uid
     assert any(isinstance(a, DeletePod) and a.uid == uid for a in decide(cluster.facts(), cluster.now).actions)
@@ -247,10 +247,10 @@ def test_a_finished_pod_is_replaced() -> None:
 
 
 def test_volumes_grow() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.desired = replace(cluster.desired, storage=2 * SIZE)
     assert [a for a in decide(cluster.facts(), cluster.now).actions if isinstance(a, GrowClaim)] == [
-        GrowClaim(n) for n in names(3)
+        GrowClaim(n) for n in instance_names(3)
     ]
 
 
@@ -258,16 +258,16 @@ class TestErasure:
     """The resource is recreated while its predecessor's data is being deleted."""
 
     def test_volumes_that_are_still_there_are_adopted(self) -> None:
-        plan = decide(replace(ready(3).facts(), erasing=True), START)
+        plan = decide(replace(ready_cluster(3).facts(), erasing=True), START)
         assert plan.actions == (ForgetErasure(),)
 
     def test_terminating_volumes_are_awaited(self) -> None:
-        cluster = ready(3)
+        cluster = ready_cluster(3)
         cluster.claims = {n: replace(c, terminating=True) for n, c in cluster.claims.items()}
         assert decide(replace(cluster.facts(), erasing=True), START).actions == ()
 
     def test_erasure_finishes_once_the_volumes_are_gone(self) -> None:
-        cluster = ready(3)
+        cluster = ready_cluster(3)
         cluster.pods = {}
         cluster.claims = {}
         plan = decide(replace(cluster.facts(), erasing=True), START)
@@ -276,7 +276,7 @@ class TestErasure:
 
 
 def test_failover_is_announced_once() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     del cluster.pods["orders-1"]
     cluster.tick()
     events = []
@@ -288,7 +288,7 @@ def test_failover_is_announced_once() -> None:
 
 
 def test_spec_primary_does_not_switch_back_after_a_failover() -> None:
-    cluster = ready(3, primary="orders-1")
+    cluster = ready_cluster(3, primary="orders-1")
     del cluster.pods["orders-1"]
     cluster.tick()
     cluster.settle()
@@ -305,7 +305,7 @@ def test_switchover_timeout_is_longer_while_the_primary_reports_progress(
     reported: tuple[str, str, str] | None, timeout: int
 ) -> None:
     """The checkpoint, replay and poolers may take minutes. The target's Pod must not be replaced meanwhile."""
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.settle()
     cluster.image = "v2"
     begun = Switchover("orders-2", "running", cluster.now, "annotation")
@@ -321,7 +321,7 @@ def test_switchover_timeout_is_longer_while_the_primary_reports_progress(
 
 
 def test_requeue_interval_grows_while_a_problem_persists() -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.settle()
     cluster.unready.add("orders-3")
     for since, requeue in ((10, 1.0), (300, 5.0), (86400, cluster.desired.health_interval)):
@@ -334,7 +334,7 @@ def test_requeue_interval_grows_while_a_problem_persists() -> None:
 
 
 def test_a_cluster_without_running_pods_backs_off_within_seconds() -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.settle()
     facts = cluster.facts()
     pending = tuple(replace(i, agent=None, pod=replace(i.pod, running=False, ready=False)) for i in facts.instances)
@@ -345,7 +345,7 @@ def test_a_cluster_without_running_pods_backs_off_within_seconds() -> None:
 
 
 def test_failed_switchover_is_retried_after_a_pause() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.desired = replace(cluster.desired, primary="orders-2")
     plan = decide(cluster.facts(), cluster.now)
     assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in plan.actions
@@ -357,7 +357,7 @@ def test_failed_switchover_is_retried_after_a_pause() -> None:
 
 
 def test_spec_primary_reverted_during_a_switchover_causes_a_switch_back() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     for wanted in ("orders-2", "orders-1"):  # reverted while orders-1 still holds the Lease
         cluster.desired = replace(cluster.desired, primary=wanted)
         cluster.memory = decide(cluster.facts(), cluster.now).memory

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from matriarch.decide.cluster.actions import BeginSwitchover, DeletePod, RestartPostgres
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import World, names, world
+from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
 _STEPS = st.lists(
     st.one_of(
@@ -37,7 +37,9 @@ def _apply_event(cluster: World, event: str, value: object) -> None:
             for _ in range(n):
                 cluster.tick()
         case "scale", int(n):
-            cluster.desired = replace(cluster.desired, instances=names(n), number=max(1, n // 2) if n > 1 else 0)
+            cluster.desired = replace(
+                cluster.desired, instances=instance_names(n), number=max(1, n // 2) if n > 1 else 0
+            )
         case "image", str(image):
             cluster.image = image
         case "restart", str(text):
@@ -92,7 +94,7 @@ def _checked_reconcile(cluster: World, stop_after: int | None) -> None:
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(st.integers(1, 5), _STEPS)
 def test_cluster_converges_to_the_spec_after_any_interruptions(count: int, steps: list[tuple[str, object]]) -> None:
-    cluster = world(count)
+    cluster = new_cluster(count)
     for event, value in steps:
         _apply_event(cluster, event, value)
     if cluster.desired.primary is not None and cluster.desired.primary not in cluster.desired.instances:
@@ -116,7 +118,7 @@ def test_cluster_converges_to_the_spec_after_any_interruptions(count: int, steps
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 15))
 def test_creation_may_stop_after_any_step(stop: int) -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.reconcile(stop)
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.holder == "orders-1"

@@ -6,7 +6,7 @@ import pytest
 
 from matriarch.decide.cluster.actions import BeginSwitchover, DeleteClaim, DeletePod, RestartPostgres
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation
-from tests.unit.support.cluster_world import World, names, ready
+from tests.unit.support.cluster_world import World, instance_names, ready_cluster
 
 DEPLOY = Operation(MIGRATION, "shop")
 NIGHTLY = Operation(BACKUP, "nightly")
@@ -33,14 +33,14 @@ def interruptions(w):
     ],
 )
 def test_a_change_waits_and_then_holds_the_cluster_until_it_is_done(holder, count, primary, change):
-    world = ready(count, primary=primary)
+    world = ready_cluster(count, primary=primary)
     hold(world, holder)
     if change == "image":
         world.image = "v2"
     elif change == "parameter":
         world.pending = {world.holder: {"max_connections": ("100", "150")}}
     else:
-        world.desired = replace(world.desired, instances=names(2), primary=None)
+        world.desired = replace(world.desired, instances=instance_names(2), primary=None)
     verdict = world.settle(rounds=10).verdict
     assert (interruptions(world), world.memory.switchover, world.memory.holding_since) == ([], None, None)
     assert (verdict.reason, verdict.queued) == ("Scaling" if change == "size" else "RollingUpdate", True)
@@ -53,7 +53,7 @@ def test_a_change_waits_and_then_holds_the_cluster_until_it_is_done(holder, coun
 
 
 def test_a_replica_is_repaired_during_a_deploy_and_the_primary_stays():
-    world = ready(3)
+    world = ready_cluster(3)
     hold(world, DEPLOY)
     world.image, world.claims["orders-3"] = "v2", replace(world.claims["orders-3"], terminating=True)
     assert world.settle(rounds=40).verdict.queued
@@ -65,7 +65,7 @@ def test_a_replica_is_repaired_during_a_deploy_and_the_primary_stays():
 
 
 def test_a_requested_switchover_does_not_wait():
-    world = ready(3)
+    world = ready_cluster(3)
     hold(world, DEPLOY)
     world.desired = replace(world.desired, request="orders-2")
     world.settle()
@@ -74,7 +74,7 @@ def test_a_requested_switchover_does_not_wait():
 
 @pytest.mark.parametrize("fault", [{"ready": False}, {"writes_stopped": True}, {"stuck": "no commit"}])
 def test_an_edit_reaches_a_primary_that_does_not_work(fault):
-    world = ready(1)
+    world = ready_cluster(1)
     hold(world, DEPLOY)
     world.agent = lambda name: (agent := World.agent(world, name)) and replace(agent, **fault)
     world.image = "v2"
@@ -86,7 +86,7 @@ def test_an_edit_reaches_a_primary_that_does_not_work(fault):
 @pytest.mark.parametrize("holder", [DEPLOY, NIGHTLY], ids=str)
 @pytest.mark.parametrize("has_window", [True, False])
 def test_a_restart_in_a_window_or_for_the_archive_waits_only_for_a_deploy(holder, has_window):
-    world = ready(1, archives=not has_window)
+    world = ready_cluster(1, archives=not has_window)
     hold(world, holder, has_restart_window=has_window)
     world.pending = {"orders-1": {"archive_mode": ("off", "always")}}
     world.reconcile()

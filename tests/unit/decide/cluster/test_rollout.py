@@ -13,8 +13,8 @@ from matriarch.decide.cluster.actions import BeginSwitchover, DeletePod, Restart
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Pod
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.verdict import Readiness
-from tests.unit.decide.cluster.samples import ready
-from tests.unit.support.cluster_world import World, names, world
+from tests.unit.decide.cluster.samples import ready_cluster
+from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
 
 def rollout_steps(cluster: World) -> list[str]:
@@ -28,28 +28,28 @@ def rollout_steps(cluster: World) -> list[str]:
 
 
 def test_replicas_then_switchover_then_the_former_primary() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = "v2"
     cluster.settle()
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
 def test_lowest_priority_is_updated_first_and_highest_becomes_primary() -> None:
-    cluster = ready(3, priorities={"orders-3": 200})
+    cluster = ready_cluster(3, priorities={"orders-3": 200})
     cluster.image = "v2"
     cluster.settle()
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-3", "pod orders-1"]
 
 
 def test_single_instance_is_restarted_without_a_switchover() -> None:
-    cluster = ready(1)
+    cluster = ready_cluster(1)
     cluster.image = "v2"
     cluster.settle()
     assert rollout_steps(cluster) == ["pod orders-1"]
 
 
 def test_replica_that_never_catches_up_is_eventually_updated() -> None:
-    cluster = ready(2)
+    cluster = ready_cluster(2)
     assert cluster.lease is not None
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
     cluster.image = "v2"
@@ -64,7 +64,7 @@ def test_replica_that_never_catches_up_is_eventually_updated() -> None:
 
 
 def test_rollout_waits_while_another_cluster_tests_the_image() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = "v2"
     plan = decide(replace(cluster.facts(), tried_by="prod/shop", generation=2), cluster.now)
     assert plan.actions == ()
@@ -72,7 +72,7 @@ def test_rollout_waits_while_another_cluster_tests_the_image() -> None:
 
 
 def test_only_broken_pods_are_replaced_during_an_in_place_restore() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = "v2"
     assert decide(replace(cluster.facts(), closed_for="Restore back"), cluster.now).actions == ()
     cluster.pods["orders-2"] = replace(cluster.pods["orders-2"], running=False, ready=False, waiting="ImagePullBackOff")
@@ -82,7 +82,7 @@ def test_only_broken_pods_are_replaced_during_an_in_place_restore() -> None:
 
 
 def test_unready_primary_is_kept_while_a_replica_clones_from_it() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = "v2"
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready=False, ready_changed=cluster.now)
     later = cluster.now + timedelta(hours=1)
@@ -108,11 +108,11 @@ def locked_out(cluster: World) -> World:
 
 
 def test_pods_with_invalid_tokens_are_replaced_in_turn_with_the_primary_last() -> None:
-    cluster = locked_out(ready(3))
+    cluster = locked_out(ready_cluster(3))
     cluster.settle()
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "pod orders-1"]
     assert cluster.holder != "orders-1"
-    crowded = replace(locked_out(ready(3)).facts(), crowded=True)
+    crowded = replace(locked_out(ready_cluster(3)).facts(), crowded=True)
     assert any(isinstance(a, DeletePod) for a in decide(crowded, cluster.now).actions), (
         "the limit on operator upgrades does not apply"
     )
@@ -120,19 +120,19 @@ def test_pods_with_invalid_tokens_are_replaced_in_turn_with_the_primary_last() -
 
 @pytest.mark.parametrize(("count", "number"), [(2, 1), (3, 2)])
 def test_a_primary_that_cannot_renew_its_lease_keeps_the_voters_that_it_needs(count: int, number: int) -> None:
-    cluster = locked_out(ready(count, number=number))
+    cluster = locked_out(ready_cluster(count, number=number))
     assert "within an hour" in cluster.settle(20).verdict.message
     assert rollout_steps(cluster) == []
 
 
 def test_single_instance_waits_for_a_new_token() -> None:
-    cluster = locked_out(ready(1))
+    cluster = locked_out(ready_cluster(1))
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster) == []
 
 
 def test_primary_fenced_by_an_invalid_token_is_replaced_immediately() -> None:
-    cluster = locked_out(ready(3))
+    cluster = locked_out(ready_cluster(3))
     cluster.unready.add("orders-1")
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready=False, ready_changed=cluster.now)
     (action,) = rollout.replace_broken_pods(cluster.facts(), cluster.now)
@@ -156,56 +156,56 @@ def test_pod_older_than_its_service_account_is_locked_out_for_an_hour(began: str
 
 
 def test_two_instances_are_updated_despite_the_write_pause() -> None:
-    cluster = ready(2)
+    cluster = ready_cluster(2)
     cluster.image = "v2"
     cluster.settle()
     assert rollout_steps(cluster) == ["pod orders-2", "to orders-2", "pod orders-1"]
 
 
 def test_rollout_proceeds_when_commits_need_every_replica() -> None:
-    cluster = ready(3, number=2)
+    cluster = ready_cluster(3, number=2)
     cluster.image = "v2"
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
 def test_delayed_replica_does_not_block_the_rollout() -> None:
-    cluster = ready(3, nonvoting=("orders-3",))
+    cluster = ready_cluster(3, nonvoting=("orders-3",))
     cluster.image = "v2"
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
 
 
 def test_primary_with_only_a_delayed_replica_restarts_without_a_switchover() -> None:
-    cluster = ready(2, nonvoting=("orders-2",))
+    cluster = ready_cluster(2, nonvoting=("orders-2",))
     cluster.image = "v2"
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert rollout_steps(cluster)[:2] == ["pod orders-2", "pod orders-1"]
 
 
 def test_raised_values_go_to_the_replicas_first() -> None:
-    cluster = ready(3)
-    cluster.pending = {n: {"max_connections": ("100", "200")} for n in names(3)}
+    cluster = ready_cluster(3)
+    cluster.pending = {n: {"max_connections": ("100", "200")} for n in instance_names(3)}
     cluster.settle()
     assert rollout_steps(cluster) == ["restart orders-2", "restart orders-3", "to orders-2"]
 
 
 def test_lowered_values_go_to_the_primary_first() -> None:
-    cluster = ready(3)
-    cluster.pending = {n: {"max_connections": ("200", "100")} for n in names(3)}
+    cluster = ready_cluster(3)
+    cluster.pending = {n: {"max_connections": ("200", "100")} for n in instance_names(3)}
     cluster.settle()
     assert rollout_steps(cluster) == ["restart orders-1", "restart orders-2", "restart orders-3"]
 
 
 def test_lowered_value_that_standbys_do_not_check_goes_to_replicas_first() -> None:
-    cluster = ready(3)
-    cluster.pending = {n: {"shared_buffers": ("200", "100")} for n in names(3)}
+    cluster = ready_cluster(3)
+    cluster.pending = {n: {"shared_buffers": ("200", "100")} for n in instance_names(3)}
     cluster.settle()
     assert rollout_steps(cluster) == ["restart orders-2", "restart orders-3", "to orders-2"]
 
 
 def test_rollout_pauses_while_an_updated_instance_is_not_ready() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = "v2"
     cluster.reconcile()
     cluster.unready.add("orders-2")
@@ -220,7 +220,7 @@ def test_rollout_pauses_while_an_updated_instance_is_not_ready() -> None:
 
 def test_replica_without_wal_does_not_block_the_rollout() -> None:
     """Its Pod stays unready while the network is broken, and the new spec may even be the fix."""
-    cluster = ready(5)
+    cluster = ready_cluster(5)
     cluster.image = "v2"
     facts = cluster.facts()
 
@@ -241,7 +241,7 @@ def test_replica_without_wal_does_not_block_the_rollout() -> None:
 
 
 def test_rollout_pauses_while_too_few_other_replicas_stream() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = "v2"
     facts = cluster.facts()
     quiet = tuple(
@@ -255,7 +255,7 @@ def test_rollout_pauses_while_too_few_other_replicas_stream() -> None:
 
 
 def test_rollout_recovers_from_a_bad_image_with_the_next_one() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.stuck.add("bad")
     cluster.image = "bad"
     for _ in range(10):
@@ -269,7 +269,7 @@ def test_rollout_recovers_from_a_bad_image_with_the_next_one() -> None:
 
 def test_unschedulable_spec_takes_down_only_one_replica() -> None:
     """An example is a nodeSelector that matches no node."""
-    cluster = ready(5)
+    cluster = ready_cluster(5)
     cluster.stuck.add("nowhere")
     cluster.image = "nowhere"
     for _ in range(10):
@@ -279,7 +279,7 @@ def test_unschedulable_spec_takes_down_only_one_replica() -> None:
 
 
 def test_lost_node_blocks_the_rollout_only_until_a_timeout() -> None:
-    cluster = ready(5)
+    cluster = ready_cluster(5)
     cluster.image = "v2"
     cluster.pods["orders-5"] = Pod("next", "v2", created=cluster.now)
     assert rollout.step(cluster.facts(), cluster.now)[0] == ()
@@ -293,7 +293,7 @@ def test_lost_node_blocks_the_rollout_only_until_a_timeout() -> None:
 
 
 def test_restarting_container_is_not_moved_to_a_bad_image() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.stuck.add("bad")
     cluster.image = "bad"
     for _ in range(10):
@@ -309,7 +309,7 @@ def test_restarting_container_is_not_moved_to_a_bad_image() -> None:
 
 
 def test_read_only_volume_is_remounted_by_replacing_the_pod() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready=False, ready_changed=cluster.now)
     one, *others = cluster.facts().instances
     assert one.agent is not None
@@ -322,7 +322,7 @@ def test_read_only_volume_is_remounted_by_replacing_the_pod() -> None:
 
 
 def test_pod_that_never_becomes_ready_is_eventually_replaced() -> None:
-    cluster = ready(1)
+    cluster = ready_cluster(1)
     cluster.unready.add("orders-1")
     cluster.tick()
     cluster.image = "v2"
@@ -333,11 +333,13 @@ def test_pod_that_never_becomes_ready_is_eventually_replaced() -> None:
 
 @pytest.mark.parametrize("image", [None, "v2"])
 @pytest.mark.parametrize("pod_ready", [True, False])
-@pytest.mark.parametrize("slow", [names(3)[:1], names(3)[1:2], names(3)[1:], names(3)])
+@pytest.mark.parametrize(
+    "slow", [instance_names(3)[:1], instance_names(3)[1:2], instance_names(3)[1:], instance_names(3)]
+)
 def test_an_instance_that_answers_too_late_is_left_alone(
     slow: tuple[str, ...], pod_ready: bool, image: str | None
 ) -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = image or cluster.image
     instances = tuple(
         replace(i, agent=None, pod=replace(i.pod, ready=pod_ready, ready_changed=cluster.now)) if i.name in slow else i
@@ -352,7 +354,7 @@ def test_an_instance_that_answers_too_late_is_left_alone(
 
 
 def test_the_restart_annotation_restarts_each_once() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.desired = replace(cluster.desired, restart="now")
     cluster.settle()
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
@@ -364,8 +366,8 @@ def test_the_restart_annotation_restarts_each_once() -> None:
 
 def test_bad_parameter_stops_the_rollout_after_one_instance() -> None:
     """The failed instance's Pod stays ready for three more seconds, and enough other replicas stream."""
-    cluster = ready(5)
-    cluster.pending = {n: {"huge_pages": ("off", "on")} for n in names(5)}
+    cluster = ready_cluster(5)
+    cluster.pending = {n: {"huge_pages": ("off", "on")} for n in instance_names(5)}
     cluster.reconcile()
     assert rollout_steps(cluster) == ["restart orders-2"]
     cluster.unready.add("orders-2")
@@ -378,7 +380,7 @@ def test_bad_parameter_stops_the_rollout_after_one_instance() -> None:
 @pytest.mark.parametrize("count", [1, 3])
 def test_corrected_spec_lets_a_new_cluster_start(count: int) -> None:
     """After a mistyped image or node class there has been no primary yet, so replacing the Pods is safe."""
-    cluster = world(count)
+    cluster = new_cluster(count)
     cluster.image = "mistyped"
     cluster.stuck = {"mistyped"}
     for _ in range(5):
@@ -389,7 +391,7 @@ def test_corrected_spec_lets_a_new_cluster_start(count: int) -> None:
 
 
 def test_restarting_container_keeps_its_image_while_another_cluster_tests_the_new_one() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.image = "never-pushed"
     cluster.pods = {
         name: replace(pod, running=False, ready=False, ready_changed=cluster.now) for name, pod in cluster.pods.items()
@@ -413,7 +415,7 @@ def test_a_killed_instance_does_not_wait_for_the_kubelet(
     code: int, reason: str, back_off: str, *, replaced: bool
 ) -> None:
     """The kubelet's back-off grows to five minutes, during which the cluster is one replica short."""
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.now += timedelta(minutes=10)
     waiting = {"reason": "CrashLoopBackOff", "message": f"back-off {back_off} restarting failed container=postgres"}
     container = {

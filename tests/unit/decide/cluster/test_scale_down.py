@@ -9,16 +9,16 @@ from matriarch.decide.cluster.facts import Claim
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.ha.lease_changes import initial
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import SIZE, START, World, names, ready, world
+from tests.unit.support.cluster_world import SIZE, START, World, instance_names, new_cluster, ready_cluster
 
 
 def _leaves_with_replaced_data() -> World:
     """Return a cluster that is removing orders-3, whose volume holds data replaced by an in-place Restore."""
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     assert cluster.lease is not None
     cluster.lease = replace(cluster.lease, replaced=("6",))
     cluster.kept = {"orders-3"}
-    cluster.desired = replace(cluster.desired, instances=names(2))
+    cluster.desired = replace(cluster.desired, instances=instance_names(2))
     return cluster
 
 
@@ -58,12 +58,12 @@ def test_replaced_data_survives_pod_deletion_during_scale_down() -> None:
 
 
 def test_scale_down_marks_instances_as_leaving_before_deleting_them() -> None:
-    cluster = ready(5)
-    cluster.desired = replace(cluster.desired, instances=names(3), number=1)
+    cluster = ready_cluster(5)
+    cluster.desired = replace(cluster.desired, instances=instance_names(3), number=1)
     first = cluster.reconcile().actions
     assert first == (SetLeaving(("orders-4", "orders-5")),)
     cluster.settle()
-    assert sorted(cluster.claims) == list(names(3))
+    assert sorted(cluster.claims) == list(instance_names(3))
     order = [type(a).__name__ for a in cluster.log if getattr(a, "instance", None) == "orders-5"]
     assert order == ["DeletePod", "DeleteClaim"]
     assert cluster.lease is not None
@@ -71,11 +71,11 @@ def test_scale_down_marks_instances_as_leaving_before_deleting_them() -> None:
 
 
 def test_scale_down_switches_over_before_removing_the_primary() -> None:
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.hand_over("orders-3")
     cluster.settle()
     cluster.log.clear()
-    cluster.desired = replace(cluster.desired, instances=names(1), number=0)
+    cluster.desired = replace(cluster.desired, instances=instance_names(1), number=0)
     plan = cluster.settle()
     assert plan.verdict.readiness is Readiness.READY
     assert cluster.holder == "orders-1"
@@ -87,12 +87,12 @@ def test_scale_down_switches_over_before_removing_the_primary() -> None:
 
 
 def test_scale_down_keeps_a_primary_without_a_switchover_target() -> None:
-    cluster = ready(2)
+    cluster = ready_cluster(2)
     cluster.hand_over("orders-2")
     cluster.settle()
     cluster.unready.add("orders-1")
     cluster.tick()
-    cluster.desired = replace(cluster.desired, instances=names(1), number=0)
+    cluster.desired = replace(cluster.desired, instances=instance_names(1), number=0)
     for _ in range(30):
         cluster.reconcile()
         cluster.tick()
@@ -102,11 +102,11 @@ def test_scale_down_keeps_a_primary_without_a_switchover_target() -> None:
 
 def test_scale_down_keeps_the_last_copy_when_primary_in_mode_alone_is_lost() -> None:
     """The Lease names no other instance, but a forced takeover would need the other volume."""
-    cluster = ready(2)
+    cluster = ready_cluster(2)
     assert cluster.lease is not None
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
     del cluster.claims["orders-1"], cluster.pods["orders-1"]
-    cluster.desired = replace(cluster.desired, instances=names(1), number=0)
+    cluster.desired = replace(cluster.desired, instances=instance_names(1), number=0)
     for _ in range(30):
         cluster.reconcile()
         cluster.tick()
@@ -115,11 +115,11 @@ def test_scale_down_keeps_the_last_copy_when_primary_in_mode_alone_is_lost() -> 
 
 def test_scale_down_keeps_the_only_streaming_replica_in_mode_alone() -> None:
     """With `durability: preferred`: the remaining replica is unavailable, and the leaving one was for 2 s."""
-    cluster = ready(3, required=False)
+    cluster = ready_cluster(3, required=False)
     assert cluster.lease is not None
     cluster.unready.add("orders-2")
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
-    cluster.desired = replace(cluster.desired, instances=names(2))
+    cluster.desired = replace(cluster.desired, instances=instance_names(2))
     for round_ in range(30):
         plan = cluster.reconcile()
         if round_ == 10:
@@ -132,43 +132,43 @@ def test_scale_down_keeps_the_only_streaming_replica_in_mode_alone() -> None:
     assert "orders-2: starting" in plan.verdict.message, "the message names the blocker"
     cluster.unready.clear()
     assert cluster.settle().verdict.readiness is Readiness.READY
-    assert sorted(cluster.claims) == list(names(2))
+    assert sorted(cluster.claims) == list(instance_names(2))
 
 
 def test_scale_down_to_one_does_not_wait_for_unready_replicas() -> None:
-    cluster = ready(3, required=False)
+    cluster = ready_cluster(3, required=False)
     assert cluster.lease is not None
     cluster.unready |= {"orders-2", "orders-3"}
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
-    cluster.desired = replace(cluster.desired, instances=names(1), number=0)
+    cluster.desired = replace(cluster.desired, instances=instance_names(1), number=0)
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert sorted(cluster.claims) == ["orders-1"]
 
 
 def test_scaling_back_up_clears_the_leaving_mark() -> None:
-    cluster = ready(3)
-    cluster.desired = replace(cluster.desired, instances=names(2))
+    cluster = ready_cluster(3)
+    cluster.desired = replace(cluster.desired, instances=instance_names(2))
     cluster.reconcile()
-    cluster.desired = replace(cluster.desired, instances=names(3))
+    cluster.desired = replace(cluster.desired, instances=instance_names(3))
     assert SetLeaving(()) in decide(cluster.facts(), cluster.now).actions
     assert cluster.settle().verdict.readiness is Readiness.READY
 
 
 def test_surplus_primary_runs_until_the_switchover() -> None:
     """A resource that specifies one instance adopts the retained volumes of three."""
-    cluster = ready(3)
+    cluster = ready_cluster(3)
     cluster.hand_over("orders-3")
     cluster.settle()
     cluster.pods.clear()
-    cluster.desired = replace(cluster.desired, instances=names(1), number=0)
+    cluster.desired = replace(cluster.desired, instances=instance_names(1), number=0)
     assert CreatePod("orders-3") in decide(cluster.facts(), cluster.now).actions
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.holder == "orders-1"
 
 
 def test_epoch_zero_bootstrap_is_not_deleted_while_it_may_initialise() -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.lease = replace(initial("orders-3"), leaving=("orders-3",))
-    cluster.claims = {n: Claim(cluster.uid(), SIZE) for n in names(3)}
-    cluster.desired = replace(cluster.desired, instances=names(1), number=0)
+    cluster.claims = {n: Claim(cluster.uid(), SIZE) for n in instance_names(3)}
+    cluster.desired = replace(cluster.desired, instances=instance_names(1), number=0)
     assert not any(isinstance(a, DeletePod | DeleteClaim) for a in decide(cluster.facts(), START).actions)

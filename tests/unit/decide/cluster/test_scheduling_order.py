@@ -9,7 +9,7 @@ from matriarch.decide.cluster.plan import decide
 from matriarch.decide.cluster.scheduling_order import MAX_WAIT
 from matriarch.decide.ha.lease_changes import mark_restored
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import World, names, world
+from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
 SPREAD = "0/3 nodes are available: 1 node(s) didn't match pod anti-affinity rules."
 NO_MEMORY = "0/3 nodes are available: 2 Insufficient memory."
@@ -66,13 +66,13 @@ class LocalVolumes(World):
 
 
 def running():
-    w = LocalVolumes(world().desired)
+    w = LocalVolumes(new_cluster().desired)
     assert_ready(w)
     return w
 
 
 def restored():
-    cluster = LocalVolumes(world(restore="r1", restore_name="back").desired)
+    cluster = LocalVolumes(new_cluster(restore="r1", restore_name="back").desired)
     cluster.reconcile()
     cluster.provision("orders-1", "a")
     cluster.lease = mark_restored(cluster.lease, "r1")
@@ -83,7 +83,7 @@ def deadlocked(refusal=SPREAD):
     """Create all Pods at once, as earlier releases did. orders-3 takes the node of the restored volume."""
     cluster = restored()
     cluster.refusal = refusal
-    for action in (CreateClaim("orders-2"), CreateClaim("orders-3"), *map(CreatePod, names(3))):
+    for action in (CreateClaim("orders-2"), CreateClaim("orders-3"), *map(CreatePod, instance_names(3))):
         cluster.execute(action)
     cluster.tick()
     assert cluster.pods["orders-3"].node == "a"
@@ -102,21 +102,21 @@ def created(plan):
 
 
 def test_new_cluster_creates_all_pods_at_once():
-    assert created(LocalVolumes(world().desired).reconcile()) == names(3)
+    assert created(LocalVolumes(new_cluster().desired).reconcile()) == instance_names(3)
 
 
 @pytest.mark.parametrize("is_bound", [False, True])
 def test_new_cluster_keeps_its_pending_pods_for_a_node_autoscaler(is_bound):
-    cluster = LocalVolumes(world().desired)
+    cluster = LocalVolumes(new_cluster().desired)
     cluster.reconcile()
-    for name in names(3):
+    for name in instance_names(3):
         cluster.change_claim(name, bound=is_bound, unprovisioned=not is_bound)
         cluster.pods[name] = replace(cluster.pods[name], waiting=NO_MEMORY)
     assert cluster.reconcile().actions == ()
 
 
 def test_new_cluster_starts_on_another_instance_if_the_first_gets_no_node():
-    cluster = LocalVolumes(world().desired, nodes=("a", "b"))
+    cluster = LocalVolumes(new_cluster().desired, nodes=("a", "b"))
     assert cluster.settle(150).verdict.reason == "InstancesNotReady"
     assert cluster.holder == "orders-2"
 
@@ -148,7 +148,7 @@ def test_replaced_volume_does_not_take_the_node_of_a_restarting_replica():
 
 def test_pending_instance_does_not_take_the_node_of_a_restarting_replica():
     cluster = running()
-    cluster.desired = replace(cluster.desired, instances=names(4))
+    cluster.desired = replace(cluster.desired, instances=instance_names(4))
     cluster.settle(5)
     cluster.execute(DeletePod("orders-3", cluster.pods["orders-3"].uid, "evicted"))
     cluster.settle(10)
@@ -161,7 +161,7 @@ def test_instance_without_its_node_delays_the_others_only_once():
     cluster.settle(100)
     assert set(cluster.pods) == {"orders-1"}
     cluster.settle(300)
-    assert set(cluster.pods) == set(names(3))
+    assert set(cluster.pods) == set(instance_names(3))
     assert not any(isinstance(action, DeletePod | DiscardClaim) for action in cluster.log)
 
 

@@ -11,7 +11,7 @@ from matriarch.decide.cluster.facts import Claim, Pod
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.cluster.storage_class import diagnose, has_wrong_class
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import START, ready
+from tests.unit.support.cluster_world import START, ready_cluster
 
 MISTYPED = Claim("u", 1, bound=False, unprovisioned=True, storage_class="locl", requested_class="locl")
 WAITING = Pod(
@@ -37,7 +37,7 @@ def test_which_claims_are_replaced(claim: Claim, pod: Pod | None, wanted: str | 
 
 
 def test_a_cluster_with_data_keeps_every_claim() -> None:
-    world = ready(2, storage_class="local")
+    world = ready_cluster(2, storage_class="local")
     world.claims["orders-2"], world.pods["orders-2"] = MISTYPED, replace(WAITING, hash=world.image)
     assert decide(world.facts(), world.now).actions == ()
 

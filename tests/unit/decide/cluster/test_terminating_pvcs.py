@@ -13,12 +13,12 @@ from matriarch.decide.cluster.terminating_pvcs import must_keep_pod
 from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.ha.lease_changes import set_voters, suspended
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import World, names, world
+from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
 
 def ready(count: int, *terminating: str, **desired: object) -> World:
     """Return a ready cluster in which the PVCs of the given instances are terminating."""
-    cluster = world(count, **desired)
+    cluster = new_cluster(count, **desired)
     assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.log.clear()
     for name in terminating:
@@ -31,7 +31,7 @@ def deleted_pods(actions: list[Action] | tuple[Action, ...]) -> list[str]:
 
 
 def scale(cluster: World, count: int) -> None:
-    cluster.desired = replace(cluster.desired, instances=names(count), number=int(count > 1))
+    cluster.desired = replace(cluster.desired, instances=instance_names(count), number=int(count > 1))
 
 
 def test_healthy_single_instance_reports_its_terminating_pvc() -> None:
@@ -86,17 +86,17 @@ def test_pod_is_kept_after_its_pvc_finalizer_was_removed() -> None:
 
 @pytest.mark.parametrize("count", [1, 2, 3])
 def test_temporary_scale_up_replaces_all_terminating_pvcs(count: int) -> None:
-    cluster = ready(count, *names(count))
+    cluster = ready(count, *instance_names(count))
     cluster.image = "v2"
     assert cluster.settle(rounds=10).verdict.reason == "VolumeBeingDeleted"
     assert deleted_pods(cluster.log) == []
     scale(cluster, max(3, count + 1))
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert not any(c.terminating for c in cluster.claims.values())
-    assert sorted(deleted_pods(cluster.log)) == list(names(count)), "each Pod is deleted once"
+    assert sorted(deleted_pods(cluster.log)) == list(instance_names(count)), "each Pod is deleted once"
     scale(cluster, count)
     assert cluster.settle().verdict.readiness is Readiness.READY
-    assert set(cluster.claims) == set(names(count))
+    assert set(cluster.claims) == set(instance_names(count))
 
 
 def test_early_scale_down_removes_no_copy() -> None:
@@ -237,4 +237,4 @@ def test_scale_down_removes_an_instance_with_a_terminating_pvc() -> None:
     cluster = ready(3, "orders-3")
     scale(cluster, 2)
     assert cluster.settle().verdict.readiness is Readiness.READY
-    assert set(cluster.claims) == set(names(2))
+    assert set(cluster.claims) == set(instance_names(2))

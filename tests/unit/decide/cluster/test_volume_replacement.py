@@ -14,7 +14,7 @@ from matriarch.decide.cluster.plan import decide
 from matriarch.decide.cluster.volume_replacement import SCHEDULING_TIMEOUT
 from matriarch.decide.operations.holder import BACKUP, Operation
 from matriarch.decide.verdict import Readiness
-from tests.unit.support.cluster_world import SIZE, World, names, world
+from tests.unit.support.cluster_world import SIZE, World, instance_names, new_cluster
 
 UNBOUND = {"missing": "pod has unbound immediate PersistentVolumeClaims", "broken": ""}
 
@@ -32,7 +32,7 @@ class StorageWorld(World):
 
     def facts(self):
         extra = self.memory.storage is not None and self.memory.storage.temporary_instance
-        instances = names(self.count + extra)
+        instances = instance_names(self.count + extra)
         nonvoting = instances[-1:] if extra and self.count > 2 else ()
         self.edit(instances=instances, temporary=instances[-1] if extra else "", nonvoting=nonvoting)
         return super().facts()
@@ -73,7 +73,7 @@ class StorageWorld(World):
 
 
 def running(count=3, **spec):
-    cluster = StorageWorld(world(count, **spec).desired, count=count)
+    cluster = StorageWorld(new_cluster(count, **spec).desired, count=count)
     assert cluster.settle().verdict.readiness is Readiness.READY
     cluster.log.clear()
     return cluster
@@ -149,7 +149,7 @@ def test_an_impossible_edit_touches_nothing_and_can_be_reverted(count, edit, rep
 )
 def test_old_volumes_stay_while_they_hold_more_than_the_new_ones(reports):
     cluster = running()
-    healthy = {name: {"archive": Archive()} for name in names(3)}
+    healthy = {name: {"archive": Archive()} for name in instance_names(3)}
     cluster.reports = healthy | reports
     cluster.edit(storage_class="fast", archives=True)
     assert cluster.settle(30).verdict.reason == "ReplacingVolumes"

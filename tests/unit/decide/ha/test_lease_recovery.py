@@ -18,7 +18,7 @@ from matriarch.decide.ha.lease_recovery import LeaseUnrecoverable, RecoveredLeas
 from matriarch.decide.ha.member import Member
 from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.support.cluster_world import world
+from tests.unit.support.cluster_world import new_cluster
 
 M = tuple(Member(f"orders-{i}", f"{i}" * 12) for i in range(1, 6))
 A, B, C = M[:3]
@@ -220,7 +220,7 @@ def test_recovery_keeps_newest_holder_and_voters_whichever_agents_answer(seed: i
 
 @pytest.mark.parametrize("loss", ["deleted", "restored"])
 def test_controller_restores_the_lease_and_the_cluster_becomes_ready(loss: str) -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.settle()
     before = cluster.lease
     assert before is not None
@@ -239,7 +239,7 @@ def test_controller_restores_the_lease_and_the_cluster_becomes_ready(loss: str) 
 
 
 def test_pods_are_created_without_a_lease_so_agents_can_report_their_copies() -> None:
-    cluster = world(3)
+    cluster = new_cluster(3)
     cluster.settle()
     cluster.pods.clear()
     cluster.lease = None

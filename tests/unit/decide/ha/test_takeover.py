@@ -23,7 +23,7 @@ from matriarch.decide.ha.voters import DesiredQuorum, standby_names
 from matriarch.decide.verdict import Readiness
 from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.postgres.timeline import Switch, WalPosition
-from tests.unit.support.cluster_world import World, world
+from tests.unit.support.cluster_world import World, new_cluster
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 REBOUND = replace(A, incarnation="b" * 12)  # A's volume under a new claim
@@ -128,7 +128,7 @@ def test_renewal_records_the_wal_position_of_the_primary(state: LeaseState) -> N
 
 def lost_primary() -> World:
     """Return a two-instance cluster whose primary continued alone and was then lost with its volume."""
-    cluster = world(2, number=1, required=False)
+    cluster = new_cluster(2, number=1, required=False)
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.lease is not None
     cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
@@ -205,7 +205,7 @@ def test_invalid_request_is_refused_immediately_and_not_retried(request_: str, f
 
 
 def test_request_refused_by_a_serving_cluster_is_not_applied_in_a_later_outage() -> None:
-    cluster = world(2, number=1, required=False)
+    cluster = new_cluster(2, number=1, required=False)
     cluster.settle()
     assert cluster.lease is not None
     request_takeover(cluster, f"orders-2@{cluster.lease.epoch}")
@@ -221,7 +221,7 @@ def test_request_refused_by_a_serving_cluster_is_not_applied_in_a_later_outage()
 
 @pytest.mark.parametrize("count", [1, 2])
 def test_primary_volume_under_a_new_pvc_becomes_primary_again_on_request(count: int) -> None:
-    cluster = world(count, required=False)
+    cluster = new_cluster(count, required=False)
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.lease is not None
     cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)

@@ -17,7 +17,7 @@ from matriarch.agent.standby.connection_probe import ConnectionProbe
 from matriarch.agent.state import PostgresState, PrimaryState, VolumeState
 from matriarch.common.errors import Refused
 from matriarch.decide.instance.frozen import PROBE_INTERVAL, REPORT_TTL, SECOND
-from tests.unit.agent.election.replay_fakes import END, primary, sender, voter_group
+from tests.unit.agent.election.replay_fakes import END, fake_primary, voter_group, wal_sender
 from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _readable_after, _sender
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import A, B, C
@@ -142,7 +142,7 @@ async def test_frozen_replica_gets_no_reads_until_the_report_is_cleared_or_expir
 
 async def test_frozen_replica_is_refused_as_switchover_target() -> None:
     with pytest.raises(Refused, match="orders-2 does not accept connections"):
-        await demotion.check_switchover_target(primary([sender(END)], frozen=["orders-2"]), "orders-2")
+        await demotion.check_switchover_target(fake_primary([wal_sender(END)], frozen=["orders-2"]), "orders-2")
 
 
 @pytest.mark.parametrize("more", [0, 8])

@@ -13,7 +13,7 @@ from matriarch.decide.maintenance.plan import ScheduleFacts, kept_reports, misse
 from matriarch.decide.maintenance.tasks import DEFAULT_PERIODS, TASKS, due_tasks, select_tasks
 from matriarch.decide.maintenance.window import parse_window
 from matriarch.decide.verdict import Readiness, Verdict
-from tests.unit.support.cluster_world import World, ready
+from tests.unit.support.cluster_world import World, ready_cluster
 
 WINDOW = parse_window("02:00", 3, "Europe/Berlin")
 OPEN = datetime(2026, 6, 3, 0, 5, tzinfo=UTC)  # a Wednesday
@@ -99,7 +99,7 @@ def test_daily_reports_do_not_displace_the_last_audit():
 @pytest.fixture
 def held(monkeypatch):
     """A ready cluster whose Pods are outdated while the window is closed."""
-    world = ready(3)
+    world = ready_cluster(3)
     facts = World.facts
     monkeypatch.setattr(World, "facts", lambda self: replace(facts(self), restarts_held_until=CLOSED))
     world.image = "v2"

@@ -12,7 +12,7 @@ from matriarch.decide.migration.backups import MAX_EARLY_BACKUPS, rollback_backu
 from matriarch.decide.migration.facts import MigrationStep
 from matriarch.decide.operations.holder import ROLLOUT, Operation
 from tests.unit.decide.migration.steps import LATER, RUN, SCALED_UP, START, SUCCEEDED, decide
-from tests.unit.support.backups_namespace import make
+from tests.unit.support.backups_namespace import make_resource
 
 INCREMENT = BackupOutcome(name="b", phase=Phase.COMPLETE, started_at=START, is_physical=True, is_incremental=True)
 FAILED = replace(INCREMENT, phase=Phase.FAILED)
@@ -65,10 +65,13 @@ def test_no_long_work_follows_the_stop(backup, following):
 
 def test_retention_keeps_the_whole_chain_of_a_physical_rollback_backup():
     migrations = [
-        make("Migration", "shop", {"backup": {"method": "physical"}}, {"backup": "shop-1"}),
-        make("Migration", "blog", {}, {"backup": "blog-1"}),
+        make_resource("Migration", "shop", {"backup": {"method": "physical"}}, {"backup": "shop-1"}),
+        make_resource("Migration", "blog", {}, {"backup": "blog-1"}),
     ]
-    resources = [make("Backup", "shop-1", {}, {"id": "final"}), make("Backup", "blog-1", {}, {"id": "dump"})]
+    resources = [
+        make_resource("Backup", "shop-1", {}, {"id": "final"}),
+        make_resource("Backup", "blog-1", {}, {"id": "dump"}),
+    ]
     pinned = rollback_backups(migrations, resources)
     now = START + timedelta(days=90)
 

@@ -22,10 +22,10 @@ from tests.unit.support.restore_world import (
     SHOP,
     STOPPED,
     TARGET,
-    acts,
-    before,
     facts,
-    work,
+    has_actions,
+    states_at_step,
+    step_job,
 )
 
 IN_PLACE = (Mode.IN_PLACE, Mode.REPLACE)
@@ -43,7 +43,7 @@ def test_application_is_scaled_to_zero_and_awaited(mode: Mode) -> None:
     )
     assert (running.step, running.scale) == (RestoreStep.STOP_APPLICATION, (SHOP,)), "stopped workloads are left alone"
     stopping = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, there=1),)))
-    assert (stopping.step, acts(stopping)) == (RestoreStep.STOP_APPLICATION, False)
+    assert (stopping.step, has_actions(stopping)) == (RestoreStep.STOP_APPLICATION, False)
     assert "Deployment shop" in stopping.verdict.message
     assert plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(STOPPED,))).step is RestoreStep.CLOSE
     again = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, replicas=2),)))
@@ -61,7 +61,7 @@ def test_restore_waits_until_every_responding_instance_refuses_clients(mode: Mod
         {"orders-1": CLOSED},
     ):
         plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=access))
-        assert (plan.step, plan.verdict.reason, acts(plan)) == (RestoreStep.CLOSE, "ClosingDoor", False), access
+        assert (plan.step, plan.verdict.reason, has_actions(plan)) == (RestoreStep.CLOSE, "ClosingDoor", False), access
     for access in (ALL_CLOSED, {"orders-2": CLOSED}, {"orders-1": REQUESTED, "orders-2": CLOSED}):
         plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=access))
         assert plan.step is RestoreStep.SAFETY, "a replica that is being cloned has no gate to close"
@@ -102,7 +102,7 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
             facts(
                 Mode.IN_PLACE,
                 RestoreStep.RESTORE,
-                work=work(JobState.ACTIVE, job={"waiting": "no node", "pending": HOUR}),
+                work=step_job(JobState.ACTIVE, job={"waiting": "no node", "pending": HOUR}),
                 step_started=LATE,
             ),
             "PodWaiting",
@@ -111,7 +111,7 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
             facts(
                 Mode.IN_PLACE,
                 RestoreStep.VERIFY,
-                work=work(JobState.ACTIVE, job={"waiting": "no Secret", "pending": HOUR}),
+                work=step_job(JobState.ACTIVE, job={"waiting": "no Secret", "pending": HOUR}),
             ),
             "PodWaiting",
         ),
@@ -121,15 +121,15 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
 )
 def test_blocked_step_fails_the_restore_without_changes(given: RestoreFacts, reason: str) -> None:
     plan = plan_restore(given)
-    assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, reason, False)
+    assert (plan.phase, plan.verdict.reason, has_actions(plan)) == (Phase.FAILED, reason, False)
     assert plan.finished
     assert not refuses_clients({s: st for s, st in plan.steps.items() if st is not StepState.FAILED}) or plan.phase.over
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
 def test_pod_evicted_after_hours_gets_time_to_be_rescheduled(mode: Mode) -> None:
-    moved = work(JobState.ACTIVE, job={"waiting": "no node", "pending": MINUTE})
-    between = work(JobState.ACTIVE, job={"waiting": "It has no Pod now."}, began=True)
+    moved = step_job(JobState.ACTIVE, job={"waiting": "no node", "pending": MINUTE})
+    between = step_job(JobState.ACTIVE, job={"waiting": "It has no Pod now."}, began=True)
     hold = replace(LEADS, restore="r1") if mode is Mode.REPLACE else LEADS
     for active in (moved, between):
         given = facts(mode, RestoreStep.RESTORE, hold=hold, work=active, step_started=LATE)
@@ -142,7 +142,7 @@ def test_pod_evicted_after_hours_gets_time_to_be_rescheduled(mode: Mode) -> None
 
 def test_selector_without_matches_is_reported_before_any_action() -> None:
     plan = plan_restore(facts(Mode.IN_PLACE, selects="app=shop"))
-    assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.PENDING, "MissingApplication", False)
+    assert (plan.phase, plan.verdict.reason, has_actions(plan)) == (Phase.PENDING, "MissingApplication", False)
     assert "app=shop" in plan.verdict.message
     assert plan_restore(facts(Mode.IN_PLACE, selects="app=shop", workloads=(SHOP,))).step is RestoreStep.VERIFY
 
@@ -156,7 +156,7 @@ def test_gate_reopens_and_the_application_restarts(mode: Mode) -> None:
         {"orders-1": OPEN},
     ):
         waits = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=access))
-        assert (waits.step, acts(waits)) == (RestoreStep.OPEN, False)
+        assert (waits.step, has_actions(waits)) == (RestoreStep.OPEN, False)
     opened = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=ALL_OPEN, workloads=(STOPPED,)))
     assert opened.step is RestoreStep.START_APPLICATION
     silent = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, step_started=LATE))
@@ -171,7 +171,7 @@ def test_gate_reopens_and_the_application_restarts(mode: Mode) -> None:
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_clients_are_kept_out_from_before_the_safety_backup_until_the_data_is_replaced(mode: Mode) -> None:
-    out = {step for step in STEPS[mode] if refuses_clients(before(mode, step))}
+    out = {step for step in STEPS[mode] if refuses_clients(states_at_step(mode, step))}
     steps = STEPS[mode]
     if mode.in_place:
         assert out == set(steps[steps.index(RestoreStep.CLOSE) : steps.index(RestoreStep.OPEN)])

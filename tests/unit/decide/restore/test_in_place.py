@@ -25,10 +25,10 @@ from tests.unit.support.restore_world import (
     SUSPENDED,
     TARGET,
     WRONG_KEY,
-    acts,
-    before,
     facts,
-    work,
+    has_actions,
+    states_at_step,
+    step_job,
 )
 
 
@@ -38,7 +38,7 @@ def test_the_steps_of_a_recovery_in_place() -> None:
 
     checked = plan_restore(facts(Mode.REPLACE))
     assert (checked.step, checked.note_target) == (RestoreStep.VERIFY, "t1")
-    assert at(RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)).step is RestoreStep.BASE_BACKUP
+    assert at(RestoreStep.VERIFY, work=step_job(JobState.SUCCEEDED, result=OK)).step is RestoreStep.BASE_BACKUP
     assert at(RestoreStep.SAFETY).create_safety
     assert at(RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)).step is RestoreStep.STOP
     skipped = at(RestoreStep.SAFETY, skip_safety=True, target=replace(TARGET, ready=False))
@@ -46,22 +46,24 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     assert at(RestoreStep.STOP, hold=LEADS, room=10, size=10).suspend
     assert at(RestoreStep.STOP, hold=LEADS, room=None, size=10).suspend, "unknown free space does not block the restore"
     old = at(RestoreStep.STOP, hold=LEADS, unaware=("orders-3",))
-    assert (old.step, old.verdict.reason, acts(old)) == (RestoreStep.STOP, "AgentsNotReady", False)
+    assert (old.step, old.verdict.reason, has_actions(old)) == (RestoreStep.STOP, "AgentsNotReady", False)
     gone = replace(COUNTS, restore="r0", lost=True, instance="orders-3", volume=True)
     assert at(RestoreStep.STOP, hold=gone, skip_safety=True).suspend, "another Restore's data was lost with its volume"
     stops = at(RestoreStep.STOP, hold=SUSPENDED, pods=("orders-1",), step_started=NOW - HOUR, stopping_since=None)
-    assert (stops.step, acts(stops)) == (RestoreStep.STOP, False)
+    assert (stops.step, has_actions(stops)) == (RestoreStep.STOP, False)
     assert "orders-1" in stops.verdict.message
     assert at(RestoreStep.STOP, hold=SUSPENDED).step is RestoreStep.RESTORE
     made = at(RestoreStep.RESTORE, hold=SUSPENDED)
-    begins = at(RestoreStep.RESTORE, hold=SUSPENDED, work=work(JobState.ACTIVE, job={"waiting": "no node"}))
+    begins = at(RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.ACTIVE, job={"waiting": "no node"}))
     assert begins.phase is Phase.RUNNING
     assert made.make_job is RestoreStep.RESTORE
-    assert at(RestoreStep.RESTORE, hold=SUSPENDED, work=work(JobState.SUCCEEDED, result=OK)).step is RestoreStep.START
+    assert (
+        at(RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.SUCCEEDED, result=OK)).step is RestoreStep.START
+    )
     assert at(RestoreStep.START, hold=SUSPENDED).lift
-    assert not acts(at(RestoreStep.START, hold=COUNTS)), "the cluster's status may be stale"
+    assert not has_actions(at(RestoreStep.START, hold=COUNTS)), "the cluster's status may be stale"
     late = at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="7"))
-    assert (late.phase, acts(late)) == (Phase.RUNNING, False), "the cluster's status is stale"
+    assert (late.phase, has_actions(late)) == (Phase.RUNNING, False), "the cluster's status is stale"
     assert at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="8")).step is RestoreStep.OPEN
     done = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"))
     assert done.phase is Phase.COMPLETE
@@ -86,7 +88,8 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
     plan = plan_restore(facts(Mode.REPLACE, RestoreStep.SAFETY, safety=safety))
     assert plan.step is RestoreStep.STOP
     steps = [
-        {"name": str(step), "state": str(state)} for step, state in before(Mode.REPLACE, RestoreStep.SAFETY).items()
+        {"name": str(step), "state": str(state)}
+        for step, state in states_at_step(Mode.REPLACE, RestoreStep.SAFETY).items()
     ]
     status = {"steps": steps}
     # The message persists.
@@ -138,7 +141,7 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
             id="an agent of an older version",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=LEADS, work=work(JobState.ACTIVE)),
+            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=LEADS, work=step_job(JobState.ACTIVE)),
             "HoldLost",
             id="a primary holds the Lease",
         ),
@@ -148,7 +151,7 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
                 RestoreStep.RESTORE,
                 hold=SUSPENDED,
                 step_started=NOW - HOUR,
-                work=work(JobState.ACTIVE, job={"waiting": "no node", "pending": HOUR}),
+                work=step_job(JobState.ACTIVE, job={"waiting": "no node", "pending": HOUR}),
             ),
             "PodWaiting",
             id="volume's node is unavailable",
@@ -159,18 +162,18 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
                 RestoreStep.RESTORE,
                 hold=SUSPENDED,
                 step_started=NOW - HOUR,
-                work=work(JobState.ACTIVE, job={"waiting": "Job job-1 has no Pod now.", "podless": NOW - HOUR}),
+                work=step_job(JobState.ACTIVE, job={"waiting": "Job job-1 has no Pod now.", "podless": NOW - HOUR}),
             ),
             "PodWaiting",
             id="a quota allows no Pod",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=SUSPENDED, work=work(JobState.FAILED, result=WRONG_KEY)),
+            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.FAILED, result=WRONG_KEY)),
             "WrongKey",
             id="the Job fails",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=SUSPENDED, work=work(None, made=3)),
+            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(None, made=3)),
             "JobVanished",
             id="the Job vanishes",
         ),
@@ -183,7 +186,7 @@ def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, reason)
     assert "keeps its existing data" in plan.verdict.message
-    assert not acts(plan)
+    assert not has_actions(plan)
     assert plan.finished
 
 
@@ -191,7 +194,7 @@ def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts
     ("free_bytes", "step"), [((1 << 30) - 1, RestoreStep.VERIFY), (1 << 30, RestoreStep.BASE_BACKUP)]
 )
 def test_full_volume_is_detected_before_clients_are_affected(free_bytes: int, step: RestoreStep) -> None:
-    done = work(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
+    done = step_job(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
     plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=LEADS, room=free_bytes, work=done))
     assert plan.step is step
     if step is RestoreStep.VERIFY:
@@ -230,7 +233,7 @@ def test_hold_of_another_restore_is_not_taken_over() -> None:
         (replace(COUNTS, restore="r0"), "is starting on"),
     ):
         plan = plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=hold))
-        assert (plan.phase, plan.verdict.reason, acts(plan)) == (Phase.FAILED, "AnotherRestore", False)
+        assert (plan.phase, plan.verdict.reason, has_actions(plan)) == (Phase.FAILED, "AnotherRestore", False)
         assert fragment in plan.verdict.message
 
 

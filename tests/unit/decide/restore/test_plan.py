@@ -25,9 +25,9 @@ from tests.unit.support.restore_world import (
     OK,
     TARGET,
     WRONG_KEY,
-    acts,
     facts,
-    work,
+    has_actions,
+    step_job,
 )
 
 
@@ -65,7 +65,7 @@ def test_refusal_happens_before_any_action(given: RestoreFacts, reason: str) -> 
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.readiness, plan.verdict.reason) == (Phase.FAILED, Readiness.STALLED, reason)
     assert plan.finished
-    assert not acts(plan)
+    assert not has_actions(plan)
     assert plan.steps == {RestoreStep.CHECK: StepState.FAILED}
 
 
@@ -100,7 +100,7 @@ def test_temporary_obstacle_is_awaited_until_a_timeout(given: RestoreFacts, reas
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, reason)
     assert plan.requeue
-    assert not acts(plan)
+    assert not has_actions(plan)
     late = plan_restore(replace(given, created=NOW - 2 * HOUR))
     assert (late.phase, late.verdict.reason) == (Phase.FAILED, reason)
 
@@ -134,25 +134,25 @@ def test_the_steps_of_a_restore_into_a_new_cluster() -> None:
     assert plan_restore(facts()).steps == {RestoreStep.CHECK: StepState.DONE, RestoreStep.VERIFY: StepState.RUNNING}
     assert plan_restore(facts(later="other")).step is RestoreStep.VERIFY, "the earlier Restore wins"
     assert plan_restore(facts(step=RestoreStep.VERIFY)).make_job is RestoreStep.VERIFY
-    verified = plan_restore(facts(step=RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)))
+    verified = plan_restore(facts(step=RestoreStep.VERIFY, work=step_job(JobState.SUCCEEDED, result=OK)))
     assert verified.step is RestoreStep.CREATE
     assert plan_restore(facts(step=RestoreStep.CREATE)).create_cluster
     created = plan_restore(facts(step=RestoreStep.CREATE, target=MADE, target_uid=None))
     assert (created.step, created.note_target) == (RestoreStep.READY, "t1")
     assert plan_restore(facts(step=RestoreStep.READY)).step is RestoreStep.RESTORE
     assert plan_restore(facts(step=RestoreStep.RESTORE)).make_job is RestoreStep.RESTORE
-    done = plan_restore(facts(step=RestoreStep.RESTORE, work=work(JobState.SUCCEEDED, result=OK)))
+    done = plan_restore(facts(step=RestoreStep.RESTORE, work=step_job(JobState.SUCCEEDED, result=OK)))
     assert (done.phase, done.verdict.reason, done.finished) == (Phase.COMPLETE, "Complete", True)
 
 
 def test_the_steps_of_a_restore_in_place() -> None:
     checked = plan_restore(facts(Mode.IN_PLACE))
     assert (checked.step, checked.note_target) == (RestoreStep.VERIFY, "t1")
-    verified = plan_restore(facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=work(JobState.SUCCEEDED, result=OK)))
+    verified = plan_restore(facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=step_job(JobState.SUCCEEDED, result=OK)))
     assert verified.step is RestoreStep.STOP_APPLICATION
     assert plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY)).create_safety
     waiting = plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.RUNNING)))
-    assert not acts(waiting)
+    assert not has_actions(waiting)
     assert waiting.step is RestoreStep.SAFETY
     forged = plan_restore(facts(Mode.IN_PLACE, RestoreStep.CLOSE, safety=BackupOutcome(phase=Phase.COMPLETE)))
     assert (forged.phase, forged.verdict.reason) == (Phase.FAILED, "SafetyBackupFailed"), (
@@ -170,17 +170,17 @@ def test_the_steps_of_a_recovery() -> None:
     assert at(RestoreStep.VERIFY).make_job is RestoreStep.VERIFY
     assert at(RestoreStep.CREATE).create_cluster
     assert at(RestoreStep.CREATE, target=MADE, target_uid=None).step is RestoreStep.PREPARE
-    assert not acts(at(RestoreStep.PREPARE, hold=None))
-    assert not acts(at(RestoreStep.PREPARE, hold=replace(HELD, volume=False)))
+    assert not has_actions(at(RestoreStep.PREPARE, hold=None))
+    assert not has_actions(at(RestoreStep.PREPARE, hold=replace(HELD, volume=False)))
     assert at(RestoreStep.PREPARE, hold=HELD).step is RestoreStep.RESTORE
     assert at(RestoreStep.RESTORE, hold=HELD).make_job is RestoreStep.RESTORE
-    filled = at(RestoreStep.RESTORE, hold=HELD, work=work(JobState.SUCCEEDED, result=OK))
+    filled = at(RestoreStep.RESTORE, hold=HELD, work=step_job(JobState.SUCCEEDED, result=OK))
     assert (filled.step, filled.lift) == (RestoreStep.START, False), (
         "the result is written before anything starts on it"
     )
     unready = replace(MADE, ready=False)
     assert at(RestoreStep.START, hold=HELD, target=unready).lift
-    assert not acts(at(RestoreStep.START, hold=LIFTED, target=unready))
+    assert not has_actions(at(RestoreStep.START, hold=LIFTED, target=unready))
     served = replace(MADE, system="8")
     assert at(RestoreStep.START, hold=BEGAN, target=served, system="8").phase is Phase.COMPLETE
     other = at(RestoreStep.START, hold=BEGAN, target=served, system="9")
@@ -209,13 +209,13 @@ def test_the_steps_of_a_recovery() -> None:
             id="no Lease, no volume",
         ),
         pytest.param(
-            facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(JobState.FAILED, result=WRONG_KEY)),
+            facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=step_job(JobState.FAILED, result=WRONG_KEY)),
             "WrongKey",
             "also deletes the volume",
             id="the Job failed",
         ),
         pytest.param(
-            facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(None, made=3)),
+            facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=step_job(None, made=3)),
             "JobVanished",
             "No instance of orders was started",
             id="the Job vanished three times",
@@ -226,7 +226,7 @@ def test_the_steps_of_a_recovery() -> None:
                 RestoreStep.RESTORE,
                 hold=HELD,
                 target=replace(TARGET, uid="t2"),
-                work=work(JobState.ACTIVE),
+                work=step_job(JobState.ACTIVE),
             ),
             "TargetDeleted",
             "Nothing was restored",
@@ -250,7 +250,7 @@ def test_a_recovery_that_fails_starts_nothing(given: RestoreFacts, reason: str, 
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, reason)
     assert fragment in plan.verdict.message
-    assert not acts(plan)
+    assert not has_actions(plan)
 
 
 def test_recovery_keeps_running_while_a_large_replica_is_cloned() -> None:
@@ -263,7 +263,7 @@ def test_recovery_keeps_running_while_a_large_replica_is_cloned() -> None:
 
 
 def test_vanished_recovery_job_is_recreated() -> None:
-    again = plan_restore(facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=work(None)))
+    again = plan_restore(facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=step_job(None)))
     assert (again.phase, again.jobs_created) == (Phase.RUNNING, 2)
 
 
@@ -272,19 +272,19 @@ def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
     created = plan_restore(facts(**at))
     assert created.make_job is RestoreStep.RESTORE
     assert not created.job_noted
-    seen = plan_restore(facts(**at, work=work(JobState.ACTIVE, noted=False, suspended=True)))
+    seen = plan_restore(facts(**at, work=step_job(JobState.ACTIVE, noted=False, suspended=True)))
     assert seen.job_noted
-    assert not acts(seen)
-    noted = plan_restore(facts(**at, work=work(JobState.ACTIVE, suspended=True)))
+    assert not has_actions(seen)
+    noted = plan_restore(facts(**at, work=step_job(JobState.ACTIVE, suspended=True)))
     assert noted.resume_job
-    assert not acts(plan_restore(facts(**at, work=work(JobState.ACTIVE))))
+    assert not has_actions(plan_restore(facts(**at, work=step_job(JobState.ACTIVE))))
 
 
 @pytest.mark.parametrize(
     ("given", "reason", "fragment"),
     [
         pytest.param(
-            facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=work(JobState.FAILED, result=WRONG_KEY)),
+            facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=step_job(JobState.FAILED, result=WRONG_KEY)),
             "WrongKey",
             "Nothing was changed",
             id="wrong key",
@@ -320,13 +320,13 @@ def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
             facts(step=RestoreStep.RESTORE, target=None), "TargetDeleted", "Nothing", id="target deleted meanwhile"
         ),
         pytest.param(
-            facts(step=RestoreStep.RESTORE, target=None, work=work(JobState.ACTIVE)),
+            facts(step=RestoreStep.RESTORE, target=None, work=step_job(JobState.ACTIVE)),
             "TargetDeleted",
             "Loading the backup into it was aborted",
             id="target deleted while it was filled",
         ),
         pytest.param(
-            facts(Mode.IN_PLACE, RestoreStep.RESTORE, target=replace(TARGET, uid="t2"), work=work(JobState.ACTIVE)),
+            facts(Mode.IN_PLACE, RestoreStep.RESTORE, target=replace(TARGET, uid="t2"), work=step_job(JobState.ACTIVE)),
             "TargetDeleted",
             "Loading the backup into it was aborted",
             id="target recreated while the Job runs",
@@ -336,7 +336,7 @@ def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
                 Mode.IN_PLACE,
                 RestoreStep.RESTORE,
                 target=replace(TARGET, uid="t2"),
-                work=work(JobState.ACTIVE, suspended=True),
+                work=step_job(JobState.ACTIVE, suspended=True),
             ),
             "TargetDeleted",
             "Nothing was restored",
@@ -358,20 +358,22 @@ def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
             facts(
                 Mode.IN_PLACE,
                 RestoreStep.RESTORE,
-                work=work(JobState.FAILED, result=Result(ok=False, reason="RestoreFailed")),
+                work=step_job(JobState.FAILED, result=Result(ok=False, reason="RestoreFailed")),
             ),
             "RestoreFailed",
             "Backup back-before holds it too",
             id="failed with a result",
         ),
         pytest.param(
-            facts(Mode.IN_PLACE, RestoreStep.RESTORE, work=work(JobState.FAILED, job={"reason": "DeadlineExceeded"})),
+            facts(
+                Mode.IN_PLACE, RestoreStep.RESTORE, work=step_job(JobState.FAILED, job={"reason": "DeadlineExceeded"})
+            ),
             "DeadlineExceeded",
             "either all of the backup or none",
             id="failed without a result",
         ),
         pytest.param(
-            facts(Mode.IN_PLACE, RestoreStep.RESTORE, work=work(None)),
+            facts(Mode.IN_PLACE, RestoreStep.RESTORE, work=step_job(None)),
             "JobVanished",
             "The restore is not repeated",
             id="vanished",
@@ -382,13 +384,13 @@ def test_failure_reports_the_state_of_the_data(given: RestoreFacts, reason: str,
     plan = plan_restore(given)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, reason)
     assert fragment in plan.verdict.message
-    assert not acts(plan)
+    assert not has_actions(plan)
 
 
 def test_vanished_verification_job_is_retried_a_limited_number_of_times() -> None:
-    again = plan_restore(facts(step=RestoreStep.VERIFY, work=work(None)))
+    again = plan_restore(facts(step=RestoreStep.VERIFY, work=step_job(None)))
     assert (again.phase, again.jobs_created, again.job_noted) == (Phase.RUNNING, 2, False)
-    assert plan_restore(facts(step=RestoreStep.VERIFY, work=work(None, made=3))).verdict.reason == "JobVanished"
+    assert plan_restore(facts(step=RestoreStep.VERIFY, work=step_job(None, made=3))).verdict.reason == "JobVanished"
 
 
 def test_finished_restore_cannot_be_planned_again() -> None:

@@ -30,7 +30,7 @@ from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.base import Store
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.archive_world import MemoryStore
-from tests.unit.support.restore_world import NOW, WRONG_KEY, facts, work
+from tests.unit.support.restore_world import NOW, WRONG_KEY, facts, step_job
 
 TICK = timedelta(microseconds=1)
 TIME = RecoveryTarget(kind="time", value="2026-03-01T02:00:00Z")
@@ -63,7 +63,7 @@ def test_no_job_is_created_before_the_source_confirms_the_target() -> None:
     assert (waiting.make_job, waiting.verdict, waiting.finished) == (None, unsettled, False)
     assert waiting.requeue is not None
     assert plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY)).make_job is RestoreStep.VERIFY
-    failed = work(JobState.FAILED, result=WRONG_KEY)
+    failed = step_job(JobState.FAILED, result=WRONG_KEY)
     assert plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY, unsettled=unsettled, work=failed)).finished
 
 

@@ -19,7 +19,7 @@ from matriarch.repository.crypto.keys import Kek, LocalKey, PrivateKey
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.repository.crypto.decryptor import SCRIPT
-from tests.unit.support.stored_backups import KEY, SYSTEM, add
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup
 
 PHRASE = "correct horse battery staple"
 OFFLINE = PrivateKey(bytes(range(9, 41)))
@@ -30,8 +30,8 @@ def store(tmp_path: Path) -> LocalDirectory:
     (tmp_path / "store").mkdir()
     found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
     ownership.claim(found, None, SYSTEM, "now")
-    add(found, 2, text=b"SELECT 'older';\n")
-    add(found, 1, text=b"SELECT 'newest';\n")
+    add_backup(found, 2, text=b"SELECT 'older';\n")
+    add_backup(found, 1, text=b"SELECT 'newest';\n")
     return found
 
 
@@ -73,7 +73,7 @@ def test_a_bundle_and_the_store_are_enough(
     tmp_path: Path, store: LocalDirectory, sealed: str, key: LocalKey | PrivateKey
 ) -> None:
     if isinstance(key, PrivateKey):
-        add(store, 0.5, key=key.public, text=b"SELECT 'newest';\n")
+        add_backup(store, 0.5, key=key.public, text=b"SELECT 'newest';\n")
     (tmp_path / "offline").write_text(OFFLINE.text)
     (tmp_path / "offline.pub").write_text(OFFLINE.public.text)
     text = key.text if isinstance(key, PrivateKey) else key.secret.hex()
@@ -115,7 +115,7 @@ def test_store_rollback_is_detected(tmp_path: Path, store: LocalDirectory) -> No
     assert note.returncode == 0
     assert f"{newest.key} is in the bundle but not in the store" in note.stderr
     # The bundle's digest exposes a replacement backup, even one made with the right key.
-    again = add(store, 0, sequence=newest.body.sequence, id=newest.body.id, name=newest.body.name)
+    again = add_backup(store, 0, sequence=newest.body.sequence, id=newest.body.id, name=newest.body.name)
     assert again.key == newest.key
     refused = run_standalone(SCRIPT, "list", file, tmp_path / "store")
     assert (refused.returncode, "does not match the digest" in refused.stderr) == (1, True)

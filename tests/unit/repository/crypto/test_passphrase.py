@@ -16,7 +16,7 @@ from matriarch.repository.crypto import passphrase
 from matriarch.repository.crypto.keys import Dek, Kek, LocalKey, key_warning, open_slots
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.stored_backups import KEY, SYSTEM, add
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup
 
 LINE = "passphrase:purple kettle café orbit seven"
 DEK = Dek.generate()
@@ -119,7 +119,9 @@ def test_warnings() -> None:
 
 
 def test_backups_of_one_store_need_one_derivation(store: LocalDirectory, derivations: list[dict[str, object]]) -> None:
-    backups = [add(store, age, key=manifest_reader.with_store_salt(store, parse(LINE))) for age in range(6, 0, -1)]
+    backups = [
+        add_backup(store, age, key=manifest_reader.with_store_salt(store, parse(LINE))) for age in range(6, 0, -1)
+    ]
     assert all(manifest_reader.is_authentic(store, manifest, [parse(LINE)]) for manifest in backups)
     assert len(derivations) == 1
     other = manifest_reader.wrap_for_store(store, parse(LINE + "!"), DEK)
@@ -127,7 +129,7 @@ def test_backups_of_one_store_need_one_derivation(store: LocalDirectory, derivat
 
 
 def test_rotation_to_between_and_from_passphrases(store: LocalDirectory) -> None:
-    manifest = add(store, 1)
+    manifest = add_backup(store, 1)
     texts = [KEY.secret.hex(), LINE, LINE + " eight", "ab" * 32]
     for old, new in itertools.pairwise(texts):
         assert manifest_reader.count_missing_keys(store, catalog.read_catalog(store), [parse(new)]) == {KEY.id: 1}

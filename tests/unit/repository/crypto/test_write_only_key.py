@@ -23,8 +23,8 @@ from matriarch.repository.crypto.keys import Dek, Kek, LocalKey, PrivateKey, Pub
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.repository.crypto.decryptor import SCRIPT
-from tests.unit.support.archive_world import CLUSTER, named, wal
-from tests.unit.support.stored_backups import KEY, SYSTEM, add, files
+from tests.unit.support.archive_world import CLUSTER, parse_wal_name, wal_segment
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup, object_keys
 
 PAIR = PrivateKey(bytes(range(32)))
 DEK = Dek(bytes(range(50, 82)), "00112233445566778899aabbccddeeff")
@@ -98,7 +98,7 @@ def test_key_pair_text_forms_are_parsed() -> None:
 
 
 def test_public_key_cannot_read_backups(store: LocalDirectory) -> None:
-    backup = add(store, 1, key=PAIR.public)
+    backup = add_backup(store, 1, key=PAIR.public)
     with pytest.raises(Refused, match="only the public key"):
         manifest_reader.open_manifest(store, backup, [PAIR.public])
     assert manifest_reader.open_manifest(store, backup, [PAIR]).dek is not None
@@ -106,23 +106,23 @@ def test_public_key_cannot_read_backups(store: LocalDirectory) -> None:
     own = manifest_reader.open_own(store, backup, PAIR.public)
     assert (own.body, own.dek, own.details.databases) == (backup.body, None, ())
     with pytest.raises(Refused):  # written with another key
-        manifest_reader.open_own(store, add(store, 1), PAIR.public)
+        manifest_reader.open_own(store, add_backup(store, 1), PAIR.public)
 
 
 def test_rotation_from_symmetric_key_to_pair_and_back(store: LocalDirectory) -> None:
-    add(store, 2)
-    add(store, 1, key=PAIR.public)
-    name = named("000000010000000000000001")
+    add_backup(store, 2)
+    add_backup(store, 1, key=PAIR.public)
+    name = parse_wal_name("000000010000000000000001")
     WalRepository(store, Keyring([KEY], lambda: 0.0), system=int(SYSTEM), cluster=CLUSTER).put(
-        name, wal(1, 1, system=int(SYSTEM))
+        name, wal_segment(1, 1, system=int(SYSTEM))
     )
-    before = files(store)
+    before = object_keys(store)
     with pytest.raises(Refused, match="cannot verify the new key slots"):
         key_rotation.rotate(store, [KEY], PAIR.public)
-    assert files(store) == before
+    assert object_keys(store) == before
     done = key_rotation.rotate(store, [KEY], PAIR)
     assert [h.error for h in done] == [""] * 3
-    added = list(files(store) - before)
+    added = list(object_keys(store) - before)
     assert len(added) == 2  # the third had its slot
     assert all(k.endswith(f"/{PAIR.id}.json") for k in added)
     later = Kek.of(b"l" * 32)

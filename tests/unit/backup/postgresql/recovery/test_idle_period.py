@@ -17,7 +17,7 @@ from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.result import RecoverResult
 from tests.unit.support.predecessors import PHYSICAL, History
-from tests.unit.support.stored_backups import KEY, ORIGIN, SYSTEM, add, fail_check
+from tests.unit.support.stored_backups import KEY, ORIGIN, SYSTEM, add_backup, fail_check
 
 later_backups = pytest.mark.parametrize(
     ("lsn", "age_days", "has_later_writes"),
@@ -58,7 +58,7 @@ def test_from_store_dates_the_data_by_the_idle_record(source):
 
 @later_backups
 def test_from_store_prefers_a_dump_only_for_later_writes(source, lsn, age_days, has_later_writes):
-    add(source.store, age_days, kind="logical", snapshot_lsn=lsn, origin=replace(ORIGIN, timeline=1))
+    add_backup(source.store, age_days, kind="logical", snapshot_lsn=lsn, origin=replace(ORIGIN, timeline=1))
     assert source.search().method == ("logical" if has_later_writes else "physical")
 
 

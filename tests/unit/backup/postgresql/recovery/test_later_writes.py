@@ -13,7 +13,7 @@ from matriarch.decide.restore.pitr import Archive, Route
 from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch
-from tests.unit.support.archive_world import named
+from tests.unit.support.archive_world import parse_wal_name
 from tests.unit.support.predecessors import PHYSICAL, History
 
 ARCHIVE = Archive(histories={3: (Switch(3, 1, 5 * SEGMENT_SIZE + 100),)}, segments={})
@@ -35,7 +35,7 @@ def test_wal(tmp_path: Path, end: int, file: str, is_later: bool) -> None:
     history = History(tmp_path)
     body = history.back_up(1, "a").body
     store = history.folder(1, "a")
-    store.put(named(file).key(encrypted=True), b"wal")
+    store.put(parse_wal_name(file).key(encrypted=True), b"wal")
     route = Route(timeline=3, end=end * SEGMENT_SIZE, until=datetime.now(UTC))
     warning = after_replay(find_evidence(store, body), body, ARCHIVE, route, route.end - 50)
     assert file in warning if is_later else not warning

@@ -24,7 +24,15 @@ from matriarch.common.errors import Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.crypto.keys import Kek
-from tests.unit.support.archive_world import KEY, SYSTEM, DataFolder, MemoryStore, named, wal, wal_repository
+from tests.unit.support.archive_world import (
+    KEY,
+    SYSTEM,
+    DataFolder,
+    MemoryStore,
+    parse_wal_name,
+    wal_repository,
+    wal_segment,
+)
 
 
 @pytest.fixture(autouse=True)
@@ -162,14 +170,14 @@ async def test_mismatching_file_after_its_timeline_end_is_skipped(tmp_path, left
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     content = {
-        "recycled": lambda: wal(1, 1),
+        "recycled": lambda: wal_segment(1, 1),
         "preallocated": lambda: bytes(SEGMENT_SIZE),
-        "unfinished": lambda: wal(1, 4, fill=b"half a record", switched=False),
-        "different": lambda: wal(1, 4, fill=b"here"),
+        "unfinished": lambda: wal_segment(1, 4, fill=b"half a record", switched=False),
+        "different": lambda: wal_segment(1, 4, fill=b"here"),
     }[leftover]()
     name = data.write("000000010000000000000004", content)
     if leftover == "different":
-        wal_repository(store).put(name, wal(1, 4, fill=b"elsewhere"))
+        wal_repository(store).put(name, wal_segment(1, 4, fill=b"elsewhere"))
     before = wal_repository(store).get(name)
     (data.wal / "00000003.history").write_bytes(b"1\t0/4000000\tpromoted\n2\t0/9000100\tpromoted\n")
     async with running(data, store, leads=leads) as archiver:
@@ -194,7 +202,7 @@ async def test_damaged_file_is_kept_and_reported_until_another_instance_archives
         assert kept.read_bytes() == b"the last segment of its timeline"
         assert archiver._review_quarantine(wal_repository(store)) == (str(kept),)
 
-        wal_repository(store).put(name, wal(1, 3))
+        wal_repository(store).put(name, wal_segment(1, 3))
         assert archiver._review_quarantine(wal_repository(store)) == ()
         assert not kept.exists()
 
@@ -207,7 +215,7 @@ async def test_damaged_first_segment_of_a_timeline_does_not_block_its_predecesso
     data.write("000000020000000000000003", b"short")
     async with running(data, store) as archiver:
         assert await push(archiver, data, old) == "ok"
-    assert wal_repository(store).has(named(f"{old}.partial"))
+    assert wal_repository(store).has(parse_wal_name(f"{old}.partial"))
 
 
 async def test_damaged_file_that_cannot_be_kept_is_refused_and_blocks_no_upload(tmp_path, monkeypatch):
@@ -221,7 +229,7 @@ async def test_damaged_file_that_cannot_be_kept_is_refused_and_blocks_no_upload(
         assert answer.word == "no"
         assert await push(archiver, data, good) == "ok"
         assert archiver.report().reason == "BadSegment"
-        (data.wal / bad.text).write_bytes(wal(1, 1))
+        (data.wal / bad.text).write_bytes(wal_segment(1, 1))
         async with asyncio.timeout(5):
             while await push(archiver, data, bad) != "ok":  # noqa: ASYNC110 - PostgreSQL asks again
                 await asyncio.sleep(0.02)
@@ -243,7 +251,7 @@ async def test_different_content_under_stored_name_is_split_brain(tmp_path: Path
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     name = data.finish(1, 1, fill=b"one")
-    wal_repository(store).put(name, wal(1, 1, fill=b"two"))
+    wal_repository(store).put(name, wal_segment(1, 1, fill=b"two"))
     before = dict(store.objects)
     async with running(data, store) as archiver:
         answer = await archiver.push(*data.push_arguments(name))
@@ -255,12 +263,12 @@ async def test_partial_segment_is_stored_once(tmp_path: Path) -> None:
     """A cancelled demotion already stored it. PostgreSQL's copy has different bytes after the last record."""
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
-    name = named(f"{segment_name(1, SEGMENT_SIZE)}.partial")
-    wal_repository(store).put(name, wal(1, 1, fill=b"up to its end"))
-    data.write(name.text, wal(1, 1, fill=b"up to its end, and remains"))
+    name = parse_wal_name(f"{segment_name(1, SEGMENT_SIZE)}.partial")
+    wal_repository(store).put(name, wal_segment(1, 1, fill=b"up to its end"))
+    data.write(name.text, wal_segment(1, 1, fill=b"up to its end, and remains"))
     async with running(data, store, patience=2.0) as archiver:
         assert await push(archiver, data, name) == "ok"
-    assert wal_repository(store).get(name) == wal(1, 1, fill=b"up to its end")
+    assert wal_repository(store).get(name) == wal_segment(1, 1, fill=b"up to its end")
 
 
 async def test_file_changed_after_upload_is_checked_again(tmp_path: Path) -> None:
@@ -270,7 +278,7 @@ async def test_file_changed_after_upload_is_checked_again(tmp_path: Path) -> Non
     async with running(data, store) as archiver:
         while not archiver.report().stored:  # noqa: ASYNC110 - the same
             await asyncio.sleep(0.01)
-        (data.wal / name.text).write_bytes(wal(1, 1, fill=b"two"))
+        (data.wal / name.text).write_bytes(wal_segment(1, 1, fill=b"two"))
         assert (await archiver.push(*data.push_arguments(name))).word == "no"
 
 
@@ -330,21 +338,21 @@ async def test_segment_with_timeline_switch_waits_for_its_continuation(
     before = data.finish(1, 2, fill=b"same")
     left = data.finish(1, 3, fill=b"replica's remains")
     wal_repository(store).put(before, (data.wal / before.text).read_bytes())
-    wal_repository(store).put(left, wal(1, 3, fill=b"old primary's"))
+    wal_repository(store).put(left, wal_segment(1, 3, fill=b"old primary's"))
     data.write("00000002.history", b"# a number that was passed over\n")
     data.write("00000005.history", b"1\t0/3800000\tpromoted\n")
     async with running(data, store, leads=leads) as archiver:
         assert await push(archiver, data, before) == "ok"
         assert await push_briefly(archiver, data, left) == "no"
         assert archiver.report().reason == ""
-        assert await push(archiver, data, named("00000002.history")) == "ok"
+        assert await push(archiver, data, parse_wal_name("00000002.history")) == "ok"
         after = data.finish(5, 3, fill=b"goes on")
-        assert await push(archiver, data, named("00000005.history")) == "ok"
+        assert await push(archiver, data, parse_wal_name("00000005.history")) == "ok"
         assert await push(archiver, data, after) == "ok"
         assert await push(archiver, data, left) == "ok"
         assert archiver.report().reason == ""
-    assert wal_repository(store).get(left) == wal(1, 3, fill=b"old primary's")
-    assert not wal_repository(store).has(named("00000002.history"))
+    assert wal_repository(store).get(left) == wal_segment(1, 3, fill=b"old primary's")
+    assert not wal_repository(store).has(parse_wal_name("00000002.history"))
 
 
 async def test_segment_whose_continuation_predates_archive_is_stored_as_partial(tmp_path: Path) -> None:
@@ -359,8 +367,10 @@ async def test_segment_whose_continuation_predates_archive_is_stored_as_partial(
     os.utime(data.status / f"{left}.ready", (before, before))
     async with running(data, store) as archiver:
         assert await push(archiver, data, left) == "ok"
-    whole = wal(1, 3, fill=b"old")
-    assert wal_repository(store).get(named(f"{left}.partial")) == whole[: len(whole) // 2].ljust(len(whole), b"\0")
+    whole = wal_segment(1, 3, fill=b"old")
+    assert wal_repository(store).get(parse_wal_name(f"{left}.partial")) == whole[: len(whole) // 2].ljust(
+        len(whole), b"\0"
+    )
     assert not wal_repository(store).has(left)
 
 
@@ -391,7 +401,7 @@ async def test_refused_history_is_retried_with_backoff(tmp_path: Path, monkeypat
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     (data.wal / "00000002.history").write_bytes(b"1\t0/1000000\tpromoted\n")
-    wal_repository(store).put(named("00000002.history"), b"1\t0/2000000\tanother\n")
+    wal_repository(store).put(parse_wal_name("00000002.history"), b"1\t0/2000000\tanother\n")
     name = data.finish(2, 1)
     async with running(data, store, patience=0.7) as archiver:
         assert await push(archiver, data, name) == "no"  # it would be of no use without its history
@@ -430,7 +440,7 @@ async def test_files_of_replaced_data_directory_are_refused(tmp_path: Path) -> N
 async def test_nothing_is_fetched_for_replaced_data_directory(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
-    wal_repository(store).put(named("000000010000000000000001"), wal(1, 1))
+    wal_repository(store).put(parse_wal_name("000000010000000000000001"), wal_segment(1, 1))
     folder = WalDirectory(data.root)
     fetcher = Fetcher(lambda: wal_repository(store), folder.own_system, tmp_path / "spool", prefetch=0, patience=0.0)
     assert (await fetcher.fetch("000000010000000000000001")).word == "ok"
@@ -468,8 +478,8 @@ def test_mostly_empty_segment_is_fetched_fully_allocated(
     if not can_allocate:
         monkeypatch.delattr("os.posix_fallocate")
     store = MemoryStore()
-    name = named(segment_name(1, 5 * SEGMENT_SIZE))
-    data = wal(1, 5, fill=b"a few records")
+    name = parse_wal_name(segment_name(1, 5 * SEGMENT_SIZE))
+    data = wal_segment(1, 5, fill=b"a few records")
     wal_repository(store).put(name, data)
     fetcher = Fetcher(lambda: wal_repository(store), lambda: SYSTEM, tmp_path / "spool", prefetch=0)
     found = asyncio.run(fetcher.fetch(name.text))

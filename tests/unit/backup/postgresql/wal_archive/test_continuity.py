@@ -11,7 +11,7 @@ from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.backup.recoverable import ContinuousWal, next_gap, next_window, recovery_windows
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import parse_history
-from tests.unit.support.archive_world import MemoryStore, named
+from tests.unit.support.archive_world import MemoryStore, parse_wal_name
 
 FAILOVER = parse_history(2, "1\t0/5000100\tno recovery target specified\n")
 PREVIOUS = {"store": "s3", "place": "here", "since": "1970-01-01T00:02:00Z", "until": "1970-01-01T00:03:00Z"}
@@ -25,7 +25,7 @@ def archive(store, segments):
     """Store segments that are written as `timeline:number`."""
     for segment in segments.split():
         timeline, number = map(int, segment.split(":"))
-        store.put(named(segment_name(timeline, number * SEGMENT_SIZE)).key(encrypted=True), b"wal")
+        store.put(parse_wal_name(segment_name(timeline, number * SEGMENT_SIZE)).key(encrypted=True), b"wal")
     return store
 
 

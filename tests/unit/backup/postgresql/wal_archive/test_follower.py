@@ -14,7 +14,7 @@ from matriarch.decide.replica_cluster.archive_follower import FollowerProgress, 
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch
 from matriarch.repository import ownership
-from tests.unit.support.archive_world import CLUSTER, SYSTEM, MemoryStore, named, wal, wal_repository
+from tests.unit.support.archive_world import CLUSTER, SYSTEM, MemoryStore, parse_wal_name, wal_repository, wal_segment
 
 SEGMENT = SEGMENT_SIZE
 
@@ -33,12 +33,12 @@ class Source:
 
     def add_segments(self, timeline: int, *numbers: int, kind: str = "") -> None:
         for number in numbers:
-            self.repository.put(named(name_of(timeline, number) + kind), wal(timeline, number))
+            self.repository.put(parse_wal_name(name_of(timeline, number) + kind), wal_segment(timeline, number))
 
     def add_timeline(self, timeline: int, *switches: tuple[int, int]) -> None:
         """Store the timeline's history file. Each switch is a parent timeline and an LSN."""
         text = "".join(f"{p}\t{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}\tpromoted\n" for p, lsn in switches)
-        self.repository.put(named(f"{timeline:08X}.history"), text.encode())
+        self.repository.put(parse_wal_name(f"{timeline:08X}.history"), text.encode())
 
 
 @pytest.fixture

@@ -14,16 +14,23 @@ from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.archive_world import SWITCH, DataFolder, MemoryStore, named, wal, wal_repository
+from tests.unit.support.archive_world import (
+    SWITCH,
+    DataFolder,
+    MemoryStore,
+    parse_wal_name,
+    wal_repository,
+    wal_segment,
+)
 from tests.unit.support.predecessors import PHYSICAL
-from tests.unit.support.stored_backups import add
+from tests.unit.support.stored_backups import add_backup
 
 HISTORY = b"1\t0/6000100\tpromoted\n"
 FLUSHED = WalPosition(2, 8 * SEGMENT_SIZE + 100)
 
 
 def name_of(timeline: int, number: int) -> WalName:
-    return named(segment_name(timeline, number * SEGMENT_SIZE))
+    return parse_wal_name(segment_name(timeline, number * SEGMENT_SIZE))
 
 
 @pytest.fixture
@@ -53,13 +60,13 @@ def test_unmarked_segment(data: DataFolder, timeline: int, number: int, content:
     repository = wal_repository(MemoryStore())
     name = name_of(timeline, number)
     repository.claim()
-    repository.put(name_of(1, 3), wal(1, 3))
+    repository.put(name_of(1, 3), wal_segment(1, 3))
     before = repository.get(name)
-    local = wal(**{"timeline": timeline, "number": number, **content})
+    local = wal_segment(**{"timeline": timeline, "number": number, **content})
     (data.wal / name.text).write_bytes(local)
     fill_gaps(WalDirectory(data.root), repository, FLUSHED)
     assert repository.get(name) == (local if is_uploaded else before)
-    assert repository.has(named("00000002.history")) == (is_uploaded and timeline == 2)
+    assert repository.has(parse_wal_name("00000002.history")) == (is_uploaded and timeline == 2)
 
 
 def test_a_new_bucket_gets_the_segments_that_its_backup_needs(data: DataFolder, tmp_path: Path) -> None:
@@ -71,7 +78,7 @@ def test_a_new_bucket_gets_the_segments_that_its_backup_needs(data: DataFolder, 
         data.acknowledge(name)
     fill_gaps(WalDirectory(data.root), repository, FLUSHED)
     assert repository.missing(names) == names
-    add(store, 0, kind="physical", physical=PHYSICAL)  # starts in segment 2
+    add_backup(store, 0, kind="physical", physical=PHYSICAL)  # starts in segment 2
     fill_gaps(WalDirectory(data.root), repository, FLUSHED)
     assert repository.missing(names) == names[:1]
 
@@ -82,7 +89,7 @@ def test_only_the_padding_after_a_switch_is_zeroed(data: DataFolder, last_record
     name = name_of(1, 5)
     header = struct.pack("=HHIQI4x", 0xD116, 0, 1, name.start + PAGE_SIZE, 0)
     first_page = last_record[:on_first_page].rjust(PAGE_SIZE - 40, b"r")
-    clean = wal(1, 5, fill=first_page + header + last_record[on_first_page:], switched=False)
+    clean = wal_segment(1, 5, fill=first_page + header + last_record[on_first_page:], switched=False)
     recycled = clean[: 4 * PAGE_SIZE].ljust(SEGMENT_SIZE, b"o")
     data.write(name.text, recycled)
     assert WalDirectory(data.root).read(name) == (clean if last_record == SWITCH else recycled)
@@ -91,7 +98,7 @@ def test_only_the_padding_after_a_switch_is_zeroed(data: DataFolder, last_record
 def test_deleted_backups_are_not_kept_in_memory(tmp_path: Path) -> None:
     store = LocalDirectory(LocalStore(path=str(tmp_path), prefix="store"))
     repository = wal_repository(store)
-    old, new = (add(store, age, kind="physical", physical=PHYSICAL) for age in (1, 0))
+    old, new = (add_backup(store, age, kind="physical", physical=PHYSICAL) for age in (1, 0))
     start = repository.retained_from()
     store.delete(old.key)
     assert repository.retained_from() == start

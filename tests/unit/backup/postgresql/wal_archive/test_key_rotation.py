@@ -17,8 +17,8 @@ from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Dek, Kek
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.unit.support.archive_world import CLUSTER, named, wal
-from tests.unit.support.stored_backups import KEY, SYSTEM, add, files
+from tests.unit.support.archive_world import CLUSTER, parse_wal_name, wal_segment
+from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup, object_keys
 
 NEW = Kek.of(b"n" * 32)
 FOREIGN = Kek.of(b"f" * 32)
@@ -66,11 +66,11 @@ def test_parent_of_cluster_folder_is_refused(tmp_path: Path) -> None:
 
 
 def test_rotation_covers_all_objects_and_resumes_after_crashes(store: LocalDirectory) -> None:
-    backups = [add(store, age) for age in (2, 1)]
-    name = [named(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 4)]
+    backups = [add_backup(store, age) for age in (2, 1)]
+    name = [parse_wal_name(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 4)]
     for n, one in enumerate(name, 1):
-        wal_repository(store, KEY, day=n // 2).put(one, wal(1, n, system=int(SYSTEM)))
-    before = {key: store.get(key) for key in files(store)}
+        wal_repository(store, KEY, day=n // 2).put(one, wal_segment(1, n, system=int(SYSTEM)))
+    before = {key: store.get(key) for key in object_keys(store)}
     assert all(h.error for h in key_rotation.rotate(store, [], NEW, check_only=True))
     runs = 0
     while True:
@@ -85,15 +85,15 @@ def test_rotation_covers_all_objects_and_resumes_after_crashes(store: LocalDirec
     assert all(set(h.keys) == {KEY.id, NEW.id} for h in key_rotation.list_data_keys(store))
     for manifest in backups:
         assert manifest_reader.open_manifest(store, manifest, [NEW]).body == manifest.body
-    assert wal_repository(store, NEW).get(name[2]) == wal(1, 3, system=int(SYSTEM))
-    after = files(store)
+    assert wal_repository(store, NEW).get(name[2]) == wal_segment(1, 3, system=int(SYSTEM))
+    after = object_keys(store)
     assert not any(h.error for h in key_rotation.rotate(store, [KEY], NEW))
-    assert files(store) == after
+    assert object_keys(store) == after
 
 
 def test_foreign_key_and_forged_slot_are_reported(store: LocalDirectory) -> None:
-    mine = add(store, 2)
-    other = add(store, 1, key=FOREIGN)
+    mine = add_backup(store, 2)
+    other = add_backup(store, 1, key=FOREIGN)
     done = {h.what: h for h in key_rotation.rotate(store, [KEY], NEW)}
     assert done[mine.body.name].error == ""
     assert FOREIGN.id in done[other.body.name].error

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from matriarch.backup.postgresql.wal_archive.names import following, parse
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
-from tests.unit.support.archive_world import named
+from tests.unit.support.archive_world import parse_wal_name
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ from tests.unit.support.archive_world import named
     ],
 )
 def test_valid_name_maps_to_kind_and_key(text: str, kind: str, key: str) -> None:
-    name = named(text)
+    name = parse_wal_name(text)
     assert (name.kind, name.key(encrypted=True), name.key(encrypted=False)) == (kind, key, key.removesuffix(".enc"))
 
 
@@ -54,7 +54,7 @@ def test_a_name_never_leaves_its_folder(text: str) -> None:
 
 @given(st.integers(1, 0xFFFFFFFF), st.integers(0, (1 << 40) - 10), st.integers(0, 9))
 def test_following_returns_consecutive_segments(timeline: int, number: int, count: int) -> None:
-    first = named(segment_name(timeline, number * SEGMENT_SIZE))
+    first = parse_wal_name(segment_name(timeline, number * SEGMENT_SIZE))
     found = following(first, count)
     assert [n.start for n in found] == [first.start + i * SEGMENT_SIZE for i in range(1, count + 1)]
     assert all(parse(n.text) == n and n.timeline == timeline for n in found)

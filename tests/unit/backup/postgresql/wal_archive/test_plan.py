@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from matriarch.backup.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
-from tests.unit.support.archive_world import named
+from tests.unit.support.archive_world import parse_wal_name
 
 A1, A2, A3 = (segment_name(1, n * SEGMENT_SIZE) for n in (1, 2, 3))
 B3, B4 = (segment_name(2, n * SEGMENT_SIZE) for n in (3, 4))
@@ -18,7 +18,7 @@ H2 = "00000002.history"
 
 
 def make_state(ready: str, **fields: object) -> ArchiverState:
-    return ArchiverState(tuple(named(n) for n in ready.split()), **fields)  # type: ignore[arg-type]  # given by tests
+    return ArchiverState(tuple(parse_wal_name(n) for n in ready.split()), **fields)  # type: ignore[arg-type]  # given by tests
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,9 @@ def test_planning_is_linear_in_backlog_size() -> None:
 
         __hash__ = str.__hash__
 
-    names = tuple(replace(named(segment_name(1, n * SEGMENT_SIZE)), kind=Counted("segment")) for n in range(2000))
+    names = tuple(
+        replace(parse_wal_name(segment_name(1, n * SEGMENT_SIZE)), kind=Counted("segment")) for n in range(2000)
+    )
     started = next_files(ArchiverState(names), parallel=4, now=10.0)
     assert started == names[:4]
     assert comparisons < 10 * len(names)
@@ -92,7 +94,7 @@ def test_plan_invariants_hold_for_any_state(
     pauses: dict[str, Backoff],
 ) -> None:  # fmt: skip
     store = Backoff(failures, until if failures else 0.0)
-    state = ArchiverState(tuple(named(n) for n in ready), stored, running, histories, pauses, store)
+    state = ArchiverState(tuple(parse_wal_name(n) for n in ready), stored, running, histories, pauses, store)
     started = [n.text for n in next_files(state, parallel=4, now=10.0)]
     assert len(started) == len(set(started))
     assert set(started) <= ready - stored - running

@@ -9,10 +9,10 @@ import pytest
 from matriarch.backup.postgresql.wal_archive.segment import check, zero_after_record
 from matriarch.common.errors import Refused
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
-from tests.unit.support.archive_world import SYSTEM, named, wal
+from tests.unit.support.archive_world import SYSTEM, parse_wal_name, wal_segment
 
 NAME = segment_name(3, 7 * SEGMENT_SIZE)
-GOOD = wal(3, 7)
+GOOD = wal_segment(3, 7)
 HISTORY = b"1\t0/3000148\tno recovery target specified\n2\t0/5000000\tpromoted\n"
 
 
@@ -27,13 +27,13 @@ def changed(offset: int, form: str, value: int) -> bytes:
     [
         (NAME, GOOD),
         (f"{NAME}.partial", GOOD),
-        (NAME, wal(2, 7)),  # the first segment of a timeline begins under its parent's number
+        (NAME, wal_segment(2, 7)),  # the first segment of a timeline begins under its parent's number
         ("00000003.history", HISTORY),
         (f"{NAME}.00000028.backup", b"START WAL LOCATION: 0/7000028 (file 000000030000000000000007)\n"),
     ],
 )
 def test_valid_file_is_accepted(name: str, data: bytes) -> None:
-    check(named(name), data, SYSTEM)
+    check(parse_wal_name(name), data, SYSTEM)
 
 
 @pytest.mark.parametrize(
@@ -45,10 +45,10 @@ def test_valid_file_is_accepted(name: str, data: bytes) -> None:
         ("only zeros", NAME, bytes(SEGMENT_SIZE)),
         ("another version", NAME, changed(0, "=H", 0xD113)),
         ("no long header", NAME, changed(2, "=H", 0)),
-        ("a recycled segment", NAME, wal(3, 4)),
-        ("another system", NAME, wal(3, 7, system=1)),
-        ("a later timeline", NAME, wal(4, 7)),
-        ("timeline 0", NAME, wal(0, 7)),
+        ("a recycled segment", NAME, wal_segment(3, 4)),
+        ("another system", NAME, wal_segment(3, 7, system=1)),
+        ("a later timeline", NAME, wal_segment(4, 7)),
+        ("timeline 0", NAME, wal_segment(0, 7)),
         ("another segment size", NAME, changed(32, "=I", 1 << 20)),
         ("a partial that is cut off", f"{NAME}.partial", GOOD[: 1 << 20]),
         ("an empty history", "00000003.history", b""),
@@ -61,17 +61,17 @@ def test_valid_file_is_accepted(name: str, data: bytes) -> None:
 )
 def test_invalid_file_is_refused(label: str, name: str, data: bytes) -> None:
     with pytest.raises(Refused) as error:
-        check(named(name), data, SYSTEM)
+        check(parse_wal_name(name), data, SYSTEM)
     assert error.value.reason == "BadSegment", label
     assert name in str(error.value)
 
 
 def test_zeroed_partial_segment_is_identical_on_every_member() -> None:
     """Before zeroing, the bytes after the last record differ between members."""
-    last = named(segment_name(1, 5 * SEGMENT_SIZE))
+    last = parse_wal_name(segment_name(1, 5 * SEGMENT_SIZE))
     record = struct.pack("=I", 114) + b"r" * 110
     lsn = last.start + 40
-    one, two = (bytearray(wal(1, 5)) for _ in range(2))
+    one, two = (bytearray(wal_segment(1, 5)) for _ in range(2))
     for data, rest in ((one, b"old"), (two, b"")):
         data[40 : 40 + 114] = record
         data[9000 : 9000 + len(rest)] = rest
@@ -80,11 +80,11 @@ def test_zeroed_partial_segment_is_identical_on_every_member() -> None:
     assert zeroed == zero_after_record(last, two, lsn)
     assert zeroed[: 40 + 114] == one[: 40 + 114]
     assert not any(zeroed[40 + 114 :])
-    check(named(f"{last.text}.partial"), zeroed, SYSTEM)
+    check(parse_wal_name(f"{last.text}.partial"), zeroed, SYSTEM)
 
 
 @pytest.mark.parametrize("at", [0, 8000, SEGMENT_SIZE - 2, -5])
 def test_zeroing_is_refused_if_no_record_starts_at_lsn(at: int) -> None:
-    last = named(segment_name(1, 5 * SEGMENT_SIZE))
+    last = parse_wal_name(segment_name(1, 5 * SEGMENT_SIZE))
     with pytest.raises(Refused, match="no shutdown record begins"):
-        zero_after_record(last, wal(1, 5), last.start + at)
+        zero_after_record(last, wal_segment(1, 5), last.start + at)

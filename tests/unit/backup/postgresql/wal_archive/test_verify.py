@@ -16,10 +16,12 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
-from tests.unit.support.archive_world import KEY, SYSTEM, MemoryStore, named, wal, wal_repository
+from tests.unit.support.archive_world import KEY, SYSTEM, MemoryStore, parse_wal_name, wal_repository, wal_segment
 
-NAME = named("000000010000000000000005")
-DATA = wal(1, 5, fill=random.Random(5).randbytes(9000))  # incompressible, so that only a checksum reveals a change
+NAME = parse_wal_name("000000010000000000000005")
+DATA = wal_segment(
+    1, 5, fill=random.Random(5).randbytes(9000)
+)  # incompressible, so that only a checksum reveals a change
 
 
 def read(store: MemoryStore, *keys: Kek, **options: bool) -> ArchiveVerification:
@@ -57,8 +59,8 @@ class BadSector(MemoryStore):
 
 
 def test_unreadable_object_is_damaged_only_if_store_is_available() -> None:
-    other = named("000000010000000000000006").key(encrypted=False)
-    store = BadSector({NAME.key(encrypted=False): b"x", other: objects.compress(wal(1, 6))})
+    other = parse_wal_name("000000010000000000000006").key(encrypted=False)
+    store = BadSector({NAME.key(encrypted=False): b"x", other: objects.compress(wal_segment(1, 6))})
     assert read(store).damaged.keys() == {NAME.key(encrypted=False)}
     store.unavailable = True
     with pytest.raises(Unavailable):
@@ -75,9 +77,9 @@ def test_unencrypted_file_is_not_trusted_when_a_key_is_given() -> None:
 def test_an_altered_key_slot_is_found_though_other_files_open(field: bytes) -> None:
     store = MemoryStore()
     archive = wal_repository(store)
-    other = named("000000010000000000000006")
+    other = parse_wal_name("000000010000000000000006")
     archive.put(NAME, DATA)
-    archive.put(other, wal(1, 6))
+    archive.put(other, wal_segment(1, 6))
     assert read(store, KEY) == ArchiveVerification(2, {}, {}, 0)
     key = NAME.key(encrypted=True)
     changed = bytearray(store.objects[key])

@@ -20,13 +20,21 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.unit.support.archive_world import CLUSTER, KEY, SYSTEM, MemoryStore, named, wal, wal_repository
+from tests.unit.support.archive_world import (
+    CLUSTER,
+    KEY,
+    SYSTEM,
+    MemoryStore,
+    parse_wal_name,
+    wal_repository,
+    wal_segment,
+)
 
-NAME = named(segment_name(1, 5 * SEGMENT_SIZE))
-OTHER = named(segment_name(1, 6 * SEGMENT_SIZE))
-HISTORY = named("00000002.history")
+NAME = parse_wal_name(segment_name(1, 5 * SEGMENT_SIZE))
+OTHER = parse_wal_name(segment_name(1, 6 * SEGMENT_SIZE))
+HISTORY = parse_wal_name("00000002.history")
 TEXT = b"1\t0/3000148\tpromoted\n"
-DATA = wal(1, 5, fill=hashlib.shake_128(b"x").digest(300_000))
+DATA = wal_segment(1, 5, fill=hashlib.shake_128(b"x").digest(300_000))
 
 
 @pytest.fixture(params=[(KEY,), ()], ids=["encrypted", "plain"])
@@ -57,7 +65,7 @@ def test_repeated_upload_succeeds_only_with_same_content(keys: tuple[Kek, ...]) 
     assert later.confirm(NAME, DATA)
     for attempt in (later.put, later.confirm):
         with pytest.raises(Refused) as error:
-            attempt(NAME, wal(1, 5, fill=b"other"))
+            attempt(NAME, wal_segment(1, 5, fill=b"other"))
         assert error.value.reason == "SplitBrain"
     assert store.objects == before
 
@@ -137,7 +145,7 @@ def test_a_swapped_object_is_refused() -> None:
     with pytest.raises(Corrupt, match="under another name"):
         wal_repository(store).get(OTHER)
     with pytest.raises(Corrupt):
-        wal_repository(store).put(OTHER, wal(1, 6))
+        wal_repository(store).put(OTHER, wal_segment(1, 6))
     with pytest.raises(Corrupt, match="under another name"):
         wal_repository(store, system=SYSTEM + 1).get(NAME)
 
@@ -245,7 +253,7 @@ def test_rate_limit_applies_only_to_direction_of_mode(
     )
     archive = open_wal_repository(config, SYSTEM, Counting())
     for name, number in ((NAME, 5), (OTHER, 6)):
-        archive.put(name, wal(1, number))
+        archive.put(name, wal_segment(1, number))
     assert (len(waited) > 0) == sent
     waited.clear()
     for name in (NAME, OTHER):
