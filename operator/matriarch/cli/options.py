@@ -13,6 +13,7 @@ from typing import Annotated, ClassVar
 import typer
 
 from matriarch.cli.kubernetes.name_completion import complete_cluster
+from matriarch.cli.store_syntax import STORE_URL_HELP
 from matriarch.cli.terminal import usage
 from matriarch.common.units import parse_size
 
@@ -27,11 +28,11 @@ Store = Annotated[
     str | None,
     typer.Option(
         "--store",
-        help="An s3://, gs:// or azure:// URL, or a directory. Defaults to the project's stores. "
+        help=f"An {STORE_URL_HELP}, or a directory. Defaults to the project's stores. "
         "Append ?as-of=TIME to read an earlier S3 state.",
     ),
 ]
-RequiredStore = Annotated[str, typer.Option("--store", help="An s3://, gs:// or azure:// URL, or a directory.")]
+RequiredStore = Annotated[str, typer.Option("--store", help=f"An {STORE_URL_HELP}, or a directory.")]
 Endpoint = Annotated[
     str | None, typer.Option("--endpoint", help="Server URL, for a store outside AWS, Google and Azure.")
 ]

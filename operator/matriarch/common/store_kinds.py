@@ -25,6 +25,8 @@ class Bucket(ABC):
     kind: ClassVar[str]
     """The name of its field in `StoreSpec` and in resources."""
     scheme: ClassVar[str]
+    name_fields: ClassVar[tuple[str, ...]] = ("bucket",)
+    """The fields that make up `name`. The last one is the provider's term for a bucket."""
 
     prefix: str = ""
     endpoint: str | None = None  # URL of a server other than the provider's public cloud
@@ -147,6 +149,7 @@ class AzureStore(Bucket):
 
     kind = "azure"
     scheme = "azure"
+    name_fields = ("account", "container")
 
     account: str
     container: str

@@ -8,6 +8,7 @@ import typer
 
 from matriarch.cli.options import Yes
 from matriarch.cli.serve.options import ProjectUrl
+from matriarch.cli.store_syntax import STORE_URL_HELP
 
 
 def init(
@@ -18,7 +19,7 @@ def init(
     ] = None,
     store: Annotated[
         str | None,
-        typer.Option(help="An s3://, gs:// or azure:// URL, or a directory. Defaults to .matriarch/backups."),
+        typer.Option(help=f"An {STORE_URL_HELP}, or a directory. Defaults to .matriarch/backups."),
     ] = None,
     yes: Yes = False,
 ) -> None:

@@ -19,6 +19,7 @@ from typing import Literal
 from matriarch.cli.settings.env_file import Variable, read_variables
 from matriarch.cli.settings.sources.dotenv import MAX_FILE_BYTES, is_dotenv, read_values
 from matriarch.cli.settings.variables import bad_value, quoted
+from matriarch.cli.store_syntax import BUCKET_VARIABLES
 from matriarch.cli.terminal import note, printable, usage, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
@@ -239,7 +240,7 @@ class Project:
         """Whether the settings ask for backups. An exported key alone does not: it also serves any --store."""
         if self.is_initialized:
             return True
-        places = ("BACKUP_STORE", "BACKUP_LOCAL", "BACKUP_S3_BUCKET", "BACKUP_GCS_BUCKET", "BACKUP_AZURE_CONTAINER")
+        places = ("BACKUP_STORE", "BACKUP_LOCAL", *BUCKET_VARIABLES)
         key = self.lookup("BACKUP_ENCRYPTION_KEY")
         schedule = self.lookup("BACKUP_SCHEDULE")
         return bool(self.lookup(*places) or (key and key.file) or (schedule and schedule.text.lower() != "off"))
@@ -247,7 +248,7 @@ class Project:
     @property
     def may_have_backups(self) -> bool:
         """Like `has_store`, but False if the only store is the project's own directory, and this clone lacks it."""
-        elsewhere = self.lookup("BACKUP_STORE", "BACKUP_S3_BUCKET", "BACKUP_GCS_BUCKET", "BACKUP_AZURE_CONTAINER")
+        elsewhere = self.lookup("BACKUP_STORE", *BUCKET_VARIABLES)
         return elsewhere is not None or (self.has_store and self.local_store.exists())
 
     @property

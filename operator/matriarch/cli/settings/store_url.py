@@ -7,12 +7,13 @@ import re
 from pathlib import Path
 from urllib.parse import parse_qs, unquote, urlsplit
 
+from matriarch.cli.store_syntax import BUCKET_SCHEMES, BUCKET_URL_FORMS
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.typed_time import to_rfc3339
 from matriarch.repository.spec import AzureStore, GcsStore, LocalStore, S3Store, ServerSideEncryption, StoreSpec
 
-_STORE_FORMS = "s3://bucket/prefix, gs://bucket/prefix, azure://account/container/prefix or a directory"
+_STORE_FORMS = ", ".join(BUCKET_URL_FORMS) + " or a directory"
 
 
 def parse_store(text: str, endpoint: str | None) -> StoreSpec:
@@ -23,7 +24,7 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
     """
     if text.lstrip().lower().startswith("azure:"):
         return StoreSpec(azure=_azure(text.strip(), endpoint))
-    if "://" in text and not text.lstrip().lower().startswith(("s3:", "gs:", "file:")):
+    if "://" in text and not text.lstrip().lower().startswith((*BUCKET_SCHEMES, "file:")):
         raise Refused(  # The text is not quoted, because it may be a database URL with a password.
             f"The value of --store is not a valid store URL. Use {_STORE_FORMS}.",
             reason=Reason.BAD_SPEC,

@@ -15,13 +15,14 @@ from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.settings.variables import Settings, bad_value, quoted
 from matriarch.cli.terminal import warn
 from matriarch.common.errors import Refused
+from matriarch.common.store_kinds import BUCKET_KINDS
 from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
 from matriarch.repository.spec import AzureStore, GcsStore, LocalStore, S3Store, StoreSpec
 from matriarch.repository.stores import azure_credentials
 from matriarch.repository.stores.credentials import in_memory
 
 NO_STORE = "No store is given. Run `matriarch init` in your project, or add --store."
-BUCKET_PREFIXES = ("BACKUP_S3_", "BACKUP_GCS_", "BACKUP_AZURE_")
+BUCKET_PREFIXES = tuple(f"BACKUP_{kind.upper()}_" for kind in BUCKET_KINDS)
 STORE_PREFIXES = (*BUCKET_PREFIXES, "BACKUP_STORE", "BACKUP_LOCAL")
 KEY_NAMES = (ENVIRONMENT, "BACKUP_KEY_FILE")
 _KNOWN = backup.NAMES | backup.LOCAL_NAMES | PROJECT_NAMES

@@ -61,8 +61,9 @@ def _replica(cluster_store: StoreSpec) -> dict[str, Any]:
         return {"type": "s3", "bucket": s3.bucket, "path": s3.prefix, **given}
     if store.gcs is not None:
         return {"type": "gs", "bucket": store.gcs.bucket, "path": store.gcs.prefix}
-    if store.azure is not None:
-        raise Refused("Shipping does not support Azure; use an s3, gcs or local store.", reason=Reason.BAD_SPEC)
+    if store.bucket is not None:
+        kind = store.bucket.kind.capitalize()
+        raise Refused(f"Shipping does not support {kind}; use an s3, gcs or local store.", reason=Reason.BAD_SPEC)
     assert store.local is not None
     return {"type": "file", "path": str(Path(store.local.path, store.local.prefix))}
 

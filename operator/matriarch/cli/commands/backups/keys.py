@@ -10,6 +10,7 @@ from typing import Annotated
 import typer
 
 from matriarch.cli.options import Endpoint, Json, KeyFile, RequiredStore, RequiredStoreOptions, StoreOptions
+from matriarch.cli.store_syntax import STORE_URL_HELP
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
 
@@ -61,7 +62,7 @@ def keys_make(
 @keys_app.command("bundle")
 def keys_bundle(
     out: Annotated[Path, typer.Argument(help="File to create.", show_default=False)],
-    store: Annotated[str, typer.Option("--store", help="One cluster's s3://, gs:// or azure:// URL, or directory.")],
+    store: Annotated[str, typer.Option("--store", help=f"One cluster's {STORE_URL_HELP}, or directory.")],
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     recipient: Annotated[
