@@ -43,7 +43,7 @@ from typing import TYPE_CHECKING
 
 from bench.backups import barman, delta_restore, incremental_peers, wal_archive, wal_peers
 from bench.backups.peers import BackupEnvironment, files_in, server, warm
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.timed import GB, HEAD, Run, median_run
 from dev.host import DevError
 from dev.machine.privileges import need_privileges
@@ -235,7 +235,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = parser().parse_args(arguments)
     load = os.getloadavg()[0]
     results = Measured()
-    with Ended("backup") as ended:
+    with AbortCatcher("backup") as ended:
         measure_all(args, results)
     size = results.size or results.changed
     runs = [run for part_runs in results.runs.values() for run in part_runs]

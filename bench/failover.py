@@ -47,7 +47,7 @@ from bench.availability.records import Record, by_fault, markdown, parse, readab
 from bench.availability.runs import Bench
 from bench.availability.series import Series, taking_turns
 from bench.cloudnative_pg import installation
-from bench.common.commandline import Ended, place, positive
+from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.common.contenders import CLOUDNATIVE_PG, PATRONI, Matriarch, Peer, kubernetes, revision
 from bench.patroni.cluster import load_image
 from dev.clusters import install
@@ -92,7 +92,7 @@ def parser() -> argparse.ArgumentParser:
         help="first measure memory, idle CPU and image sizes for this long; saved beside --records",
     )
     cli.add_argument("--peer", choices=[PATRONI, CLOUDNATIVE_PG], help="measure it after ours, on the same nodes")
-    cli.add_argument("--peer-manifest", type=place, metavar="FILE", help="CloudNativePG's release manifest")
+    cli.add_argument("--peer-manifest", type=caller_path, metavar="FILE", help="CloudNativePG's release manifest")
     cli.add_argument("--peer-image", metavar="IMAGE", help="its operator's image, in the local container engine")
     cli.add_argument("--peer-settings", choices=["default", "fastest", "both"], default="default")
     cli.add_argument("--only-peer", action="store_true", help="skip Matriarch")
@@ -106,7 +106,7 @@ def parser() -> argparse.ArgumentParser:
     cli.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
     cli.add_argument("--namespace", default="bench")
     cli.add_argument("--cluster", default="failover", help="a DatabaseCluster; created if missing")
-    cli.add_argument("--records", type=place, default=RECORDS, help="every run is added to this file")
+    cli.add_argument("--records", type=caller_path, default=RECORDS, help="every run is added to this file")
     cli.add_argument("--resume", action="store_true", help="count recorded runs of the same revision")
     cli.add_argument("--minutes", type=float, help="start no run after this time; continue with --resume")
     cli.add_argument("--table", action="store_true", help="only print the table of all runs in --records")
@@ -305,7 +305,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return table(args.records)
     own: list[Record] = []
     others: list[Record] = []
-    with Ended("failover") as ended:
+    with AbortCatcher("failover") as ended:
         if args.peer_manifest:
             installation.read_manifest(args.peer_manifest)  # refuse a wrong file before the long runs
         kube_cluster = kubernetes(args.name)

@@ -35,7 +35,7 @@ from dataclasses import dataclass, field, replace
 import apsw
 
 from bench.backups.peers import BIN, KEY, bytes_in
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.peak_memory import measure
 from bench.common.timed import Run
 from bench.migrations import sqlite_data
@@ -245,7 +245,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     load = os.getloadavg()[0]
     with tempfile.TemporaryDirectory(prefix="matriarch-bench-") as folder:
         benchmark = Benchmark(Path(folder), with_peers=not args.no_peers)
-        with Ended("sqlite") as ended:
+        with AbortCatcher("sqlite") as ended:
             need_privileges("The benchmark")
             benchmark.folder.chmod(0o711)  # PostgreSQL runs as another user
             run_parts(benchmark, args.only, args.size_mb * 1_000_000)

@@ -34,10 +34,10 @@ from typing import TYPE_CHECKING, Any
 
 from bench.cluster.plain_postgresql import client_pod
 from bench.cluster.throughput import CLIENT, Pgbench
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.load import Load
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, resource
 from dev.host import PROJECT, DevError, say
 
@@ -69,7 +69,7 @@ class Leadership:
 
 def read_leadership(cluster: Cluster) -> Leadership:
     """Read the primary and epoch from the Lease. Raises DevError if there is no Lease."""
-    spec = cluster.kubectl.need("lease", cluster.name, cluster.namespace)["spec"]
+    spec = cluster.kubectl.require("lease", cluster.name, cluster.namespace)["spec"]
     return Leadership(str(spec.get("holderIdentity") or ""), int(spec["leaseTransitions"]))
 
 
@@ -135,7 +135,7 @@ class BackgroundLoad:
         while time.monotonic() < until:
             found = kubectl.get("backup", name, namespace)
             for end in ("Complete", "Failed"):
-                if holds(found, end):
+                if has_condition(found, end):
                     if end == "Failed":
                         self.messages.append(f"{name}: {condition(found, end).get('message')}")
                     return end.lower()
@@ -214,7 +214,11 @@ def run(args: argparse.Namespace, found: dict[str, Any]) -> None:
     pod = client_pod(CLIENT, ours.images["postgres"], cluster.node_of(standby))
     cluster.kubectl.delete("pod", CLIENT, args.namespace, "--grace-period=1")  # an earlier run's, perhaps elsewhere
     cluster.kubectl.apply(pod, namespace=args.namespace)
-    wait("the client's pod", lambda: holds(cluster.kubectl.get("pod", CLIENT, args.namespace), "Ready"), timeout=60)
+    wait(
+        "the client's pod",
+        lambda: has_condition(cluster.kubectl.get("pod", CLIENT, args.namespace), "Ready"),
+        timeout=60,
+    )
     pgbench = Pgbench(cluster, cluster.database(), args.clients)
     pgbench.prepare(args.scale)
     background = BackgroundLoad(cluster, pgbench)
@@ -266,7 +270,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Entry point."""
     args = parser().parse_args(arguments)
     found: dict[str, Any] = {"machine": machine(), "revision": revision()}
-    with Ended("steady") as ended:
+    with AbortCatcher("steady") as ended:
         run(args, found)
     print(json.dumps({**found, "load": os.getloadavg()[2], **ended.why}))
     return ended.code or int(bool(found["failovers"] or found["lost"]))

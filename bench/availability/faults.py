@@ -300,7 +300,7 @@ REQUIRED = tuple(
 
 
 @contextlib.contextmanager
-def struck(fault: Fault, victim: Victim) -> Iterator[int]:
+def inject_fault(fault: Fault, victim: Victim) -> Iterator[int]:
     """Inject the fault, yield the injection time (CLOCK_MONOTONIC ns), wait out `fault.hold`, and undo it.
 
     The fault is undone even after an error, so that a failed benchmark leaves no node partitioned.

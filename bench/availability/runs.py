@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from bench.availability.faults import Fault, Nodes, Victim, struck
+from bench.availability.faults import Fault, Nodes, Victim, inject_fault
 from bench.availability.placement import place_primary
 from bench.common.client import INTERVAL
 from bench.common.load import Load
@@ -75,11 +75,11 @@ class Bench:
                 probe = Load(database, log.with_suffix(".new.log"), clients=1, interval=PROBE_INTERVAL, reconnect=True)
                 stack.enter_context(probe).flowing(more=2)
             if self.idle:
-                load.rest()
+                load.pause()
                 time.sleep(self.idle)
-            with struck(fault, victim) as fault_at:
+            with inject_fault(fault, victim) as fault_at:
                 if self.idle:
-                    load.go_on()
+                    load.resume()
                     fault_at = time.monotonic_ns()  # noqa: PLW2901 - no client was waiting until now
                 self.timed_out = not self._flows(load, LIMIT)
             self.healed = self._flows(load, LIMIT) and self._whole(fault.settle)

@@ -35,7 +35,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from bench.backups.peers import KEY, bytes_in, files_in
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.timed import GB, HEAD, Run, timed
 from dev.containers import rootfs
 from dev.host import DevError
@@ -220,7 +220,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     args = parser().parse_args(arguments)
     load = os.getloadavg()[0]
     results = Measured()
-    with Ended("incremental") as ended:
+    with AbortCatcher("incremental") as ended:
         need_privileges("the postgres image's root file system")
         with tempfile.TemporaryDirectory(prefix="incr", dir="/tmp", ignore_cleanup_errors=True) as name:
             Path(name).chmod(0o755)

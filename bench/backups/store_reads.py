@@ -30,7 +30,7 @@ from unittest.mock import patch
 import zstandard
 from urllib3.connection import HTTPConnection
 
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from dev.servers import azurite, gcs, s3
 from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES
 from matriarch.repository.crypto.format import Opener, seal
@@ -123,7 +123,11 @@ def main() -> int:
     parser.add_argument("--rounds", type=positive, default=3)
     args = parser.parse_args()
     figures = {"load": round(os.getloadavg()[0], 1)}
-    with Ended("store_reads") as ended, tempfile.TemporaryDirectory() as name, emulated_stores(Path(name)) as stores:
+    with (
+        AbortCatcher("store_reads") as ended,
+        tempfile.TemporaryDirectory() as name,
+        emulated_stores(Path(name)) as stores,
+    ):
         for key, data in (("pack", encode(64)), ("segment", encode(16))):
             figures[f"{key}_stored_mib"] = round(len(data) / 2**20, 1)
             for store in stores.values():

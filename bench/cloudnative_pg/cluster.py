@@ -45,7 +45,7 @@ class CloudNativePG:
         return int(self._status()["timelineID"])
 
     def pod(self, instance: str) -> Object:
-        return self.kubectl.need("pod", instance, self.namespace)
+        return self.kubectl.require("pod", instance, self.namespace)
 
     def node_of(self, instance: str) -> str:
         return str(self.pod(instance)["spec"]["nodeName"])
@@ -75,7 +75,7 @@ class CloudNativePG:
             pods = self._pods()
             if not pods or not all(map(holds_ready, pods)):
                 return None
-            resource = self.kubectl.need(KIND, self.name, self.namespace)
+            resource = self.kubectl.require(KIND, self.name, self.namespace)
             status = resource["status"]
             switching = status.get("currentPrimary") != status.get("targetPrimary")
             if switching or status.get("phase") != _HEALTHY or len(pods) != resource["spec"]["instances"]:
@@ -109,7 +109,7 @@ class CloudNativePG:
         return self.kubectl.run("get", f"{KIND},pods", "-n", self.namespace)
 
     def _status(self) -> Object:
-        return dict(self.kubectl.need(KIND, self.name, self.namespace).get("status", {}))
+        return dict(self.kubectl.require(KIND, self.name, self.namespace).get("status", {}))
 
     def _pods(self) -> list[Object]:
         return self.kubectl.list("pod", self.namespace, f"cnpg.io/cluster={self.name},cnpg.io/podRole=instance")

@@ -17,7 +17,7 @@ import uuid
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import kubernetes
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster
@@ -78,7 +78,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--instances", type=positive, default=3)
     args = parser.parse_args(arguments)
     seen: list[Creation] = []
-    with Ended("creation") as ended:
+    with AbortCatcher("creation") as ended:
         kube_cluster = kubernetes(args.name)
         install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
         kubectl = Kubectl(kube_cluster.kubeconfig)

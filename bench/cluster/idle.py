@@ -27,7 +27,7 @@ import time
 from typing import Any
 
 from bench.cluster.throughput import MEBIBYTE, operator_processes, usage
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.processes import pod_processes
 from bench.history.archiving import Archive
@@ -94,7 +94,7 @@ def main() -> int:
     parser.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo, if up)")
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision(), "minutes": args.minutes}
-    with Ended("idle") as ended:
+    with AbortCatcher("idle") as ended:
         product = Matriarch(kubernetes(args.name), "bench-idle", "orders", archive=True)
         product.prepare()
         try:

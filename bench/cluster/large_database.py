@@ -26,7 +26,7 @@ from pathlib import Path
 
 from bench.cluster import large_database_steps as steps
 from bench.common.background import repeating
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
 from bench.soak.peaks import PodPeaks
@@ -152,7 +152,7 @@ def main() -> int:
     parser.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo, if up)")
     args = parser.parse_args()
     results: list[SizeResult] = []
-    with Ended("large_database") as ended:
+    with AbortCatcher("large_database") as ended:
         kube_cluster = kubernetes(args.name)
         install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
         for megabytes in args.megabytes:

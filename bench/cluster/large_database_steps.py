@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import time
 
-from dev.clients.kubectl import Object, holds, wait
+from dev.clients.kubectl import Object, has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource
 from dev.host import DevError
 from dev.kubebox.node import PAUSE
@@ -65,7 +65,7 @@ def drill(cluster: Cluster) -> None:
 
 def _wait_for_schedule(cluster: Cluster, status_field: str) -> Object:
     def status() -> Object:
-        return dict(cluster.kubectl.need("backupschedule", SCHEDULE, cluster.namespace).get("status", {}))
+        return dict(cluster.kubectl.require("backupschedule", SCHEDULE, cluster.namespace).get("status", {}))
 
     description = f"{status_field} of the schedule"
     record: Object = wait(
@@ -121,14 +121,14 @@ def _apply_migration(cluster: Cluster, files: dict[str, str], settings: Object) 
 
 def _read_migration(cluster: Cluster) -> Object:
     """Return the Migration, or raise DevError if it has failed."""
-    migration = cluster.kubectl.need("migration", APPLICATION, cluster.namespace)
-    if holds(migration, "Stalled"):
+    migration = cluster.kubectl.require("migration", APPLICATION, cluster.namespace)
+    if has_condition(migration, "Stalled"):
         raise DevError(f"the Migration failed: {migration['status']}")
     return migration
 
 
 def _wait_for_migration(cluster: Cluster) -> None:
-    wait("the end of the Migration", lambda: holds(_read_migration(cluster), "Ready"), timeout=TIMEOUT)
+    wait("the end of the Migration", lambda: has_condition(_read_migration(cluster), "Ready"), timeout=TIMEOUT)
 
 
 def start_history(cluster: Cluster) -> None:
@@ -148,7 +148,7 @@ def migrate(cluster: Cluster) -> float:
     def wait_for_replicas(count: int) -> float:
         def is_scaled() -> bool:
             _read_migration(cluster)
-            return bool(kubectl.need("deployment", APPLICATION, cluster.namespace)["spec"]["replicas"] == count)
+            return bool(kubectl.require("deployment", APPLICATION, cluster.namespace)["spec"]["replicas"] == count)
 
         wait(f"the application with {count} replicas", is_scaled, timeout=TIMEOUT, poll=0.25)
         return time.monotonic()

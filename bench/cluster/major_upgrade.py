@@ -22,7 +22,7 @@ import os
 import tempfile
 from typing import Any
 
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, Object, wait
@@ -95,7 +95,7 @@ def main() -> int:
     parser.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo, if up)")
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
-    with Ended("major_upgrade") as ended, tempfile.TemporaryDirectory() as folder:
+    with AbortCatcher("major_upgrade") as ended, tempfile.TemporaryDirectory() as folder:
         kube_cluster = kubernetes(args.name)
         cluster = Cluster(Kubectl(kube_cluster.kubeconfig), NAMESPACE, "orders")
         try:

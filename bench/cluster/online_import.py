@@ -24,10 +24,10 @@ import time
 from typing import Any
 
 from bench.cluster.major_upgrade import TABLE
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
-from dev.clients.imports import SOCKETS, Import, as_superuser, hosted_database, pooled
+from dev.clients.imports import SOCKETS, Import, as_superuser, hosted_database, pooled_database
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster, Database
 from dev.clusters import install
@@ -79,7 +79,7 @@ def measure_copy(source: Database, imported: Import, log: Path) -> dict[str, Any
 
 def measure_switch(imported: Import, stage: str, log: Path) -> dict[str, Any]:
     """The pause is the longest that one write took from the request on, which includes the comparison."""
-    with Load(pooled(imported.target), log, interval=INTERVAL) as load:
+    with Load(pooled_database(imported.target), log, interval=INTERVAL) as load:
         requested = load.flowing()
         status = imported.reach(stage, timeout=TIMEOUT)
         seconds = (time.monotonic_ns() - requested) / 1e9
@@ -109,7 +109,7 @@ def main() -> int:
     parser.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo, if up)")
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
-    with Ended("online_import") as ended, tempfile.TemporaryDirectory() as folder:
+    with AbortCatcher("online_import") as ended, tempfile.TemporaryDirectory() as folder:
         kube_cluster = kubernetes(args.name)
         log = Path(folder) / "load.log"
         install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))

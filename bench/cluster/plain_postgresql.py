@@ -165,7 +165,7 @@ class Plain:
         self.remove()
         primary = self.of.primary
         order = [primary, *(name for name in self.of.instances() if name != primary)]
-        resource = self._kubectl.need("databasecluster", self.of.name, self.of.namespace)
+        resource = self._kubectl.require("databasecluster", self.of.name, self.of.namespace)
         manifests = objects(
             image=image,
             nodes=[self.of.node_of(name) for name in order],

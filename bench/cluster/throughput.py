@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from bench.cluster.plain_postgresql import Plain, client_pod
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.processes import Process, pod_processes
 from dev.clients.kubectl import condition, wait
@@ -201,7 +201,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     measured = {"machine": machine(), "revision": revision()}
     pairs: list[tuple[float, float]] = []
     idle_usage: dict[str, dict[str, float]] = {}
-    with Ended("throughput") as ended:
+    with AbortCatcher("throughput") as ended:
         idle_usage = run(args, pairs)
     print(json.dumps({**summarize_pairs(pairs), "idle": idle_usage, **measured, **ended.why}))
     return ended.code

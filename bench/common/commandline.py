@@ -27,15 +27,15 @@ def positive(text: str) -> int:
     return number
 
 
-def place(text: str) -> Path:
+def caller_path(text: str) -> Path:
     """Parse a path relative to the directory from which the benchmark was started."""
     return Path(os.environ.get(CALLED_FROM) or Path.cwd()) / text
 
 
-class Ended:
+class AbortCatcher:
     """Catches any error that aborts a measurement and logs it, so that partial results can still be printed.
 
-    with Ended("failover") as ended:
+    with AbortCatcher("failover") as ended:
         measure(found)
     print(json.dumps({**found, **ended.why}))
     return ended.code
@@ -50,7 +50,7 @@ class Ended:
         self._failed = failed
         self._killed = 0
 
-    def __enter__(self) -> Ended:
+    def __enter__(self) -> AbortCatcher:
         on_termination(self._kill)
         return self
 

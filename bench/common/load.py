@@ -107,13 +107,13 @@ class Load:
             time.sleep(0.1)
         return time.monotonic_ns()
 
-    def rest(self) -> None:
-        """Pause the clients until `go_on`. Their connections stay open."""
+    def pause(self) -> None:
+        """Pause the clients until `resume`. Their connections stay open."""
         assert self._process is not None
         self._process.send_signal(signal.SIGUSR1)
 
-    def go_on(self) -> None:
-        """Resume the clients after `rest`."""
+    def resume(self) -> None:
+        """Resume the clients after `pause`."""
         assert self._process is not None
         self._process.send_signal(signal.SIGUSR2)
 

@@ -23,7 +23,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from bench.common.commandline import Ended, place, positive
+from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.history import directed, schedule
 from bench.history.faults import FAULTS
 from bench.history.piece import Piece, PieceResult, say
@@ -67,7 +67,7 @@ def _parser() -> argparse.ArgumentParser:
         "--mutant", choices=list(directed.BY_MUTANT), help="build a bug in; then lost writes are success"
     )
     parser.add_argument("--control", choices=list(directed.BY_MUTANT), help="the same schedule without the bug")
-    parser.add_argument("--state", type=place, default=PROJECT / "build" / "histories", help="folder of results")
+    parser.add_argument("--state", type=caller_path, default=PROJECT / "build" / "histories", help="folder of results")
     parser.add_argument("--name", default=os.environ.get("NAME") or "faults", help="the local Kubernetes")
     parser.add_argument("--cluster", default="history", help="the DatabaseCluster; its namespace has the same name")
     parser.add_argument("--report", action="store_true", help="print the table of the state folder, run nothing")
@@ -156,7 +156,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     deadline = time.monotonic() + args.minutes * 60 if args.minutes else None
     args.state.mkdir(parents=True, exist_ok=True)
     run = Run(args, args.seed if args.seed is not None else random.randrange(1 << 31))
-    with Ended("history", failed=2) as ended:
+    with AbortCatcher("history", failed=2) as ended:
         testbed = ClusterUnderTest.up(args.name, args.cluster)
         if args.mutant or args.control:
             return directed.main(testbed, args.mutant, args.control, args.state)

@@ -13,7 +13,7 @@ import sys
 import time
 from dataclasses import dataclass, field
 
-from dev.clients.kubectl import Object, holds
+from dev.clients.kubectl import Object, has_condition
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters.cluster import Nodes
 from dev.host import PROJECT, DevError
@@ -57,7 +57,7 @@ class Archive:
         uid = (self.cluster.get() or {})["metadata"]["uid"]
         name = f"base-{uid[:8]}"
         found = self.cluster.kubectl.get("backup", name, self.cluster.namespace)
-        if not holds(found, "Complete"):
+        if not has_condition(found, "Complete"):
             backup = resource("Backup", name, {"cluster": self.cluster.name, "method": "physical"})
             found = one_shot(self.cluster.kubectl, backup, self.cluster.namespace, timeout=600)
         assert found is not None

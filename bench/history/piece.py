@@ -21,7 +21,7 @@ from bench.history.ops import SECOND, Op, Verdict
 from bench.history.schedule import Round
 from bench.history.session import boottime
 from bench.history.snapshot import ClusterSnapshot, replicas
-from dev.clients.kubectl import KubectlError, holds, wait
+from dev.clients.kubectl import KubectlError, has_condition, wait
 from dev.clients.product import Cluster
 from dev.clusters.cluster import Nodes
 from dev.host import DevError
@@ -281,7 +281,7 @@ def wait_until_healthy(
     def is_stable() -> bool | None:
         nonlocal healthy_polls
         resource = cluster.get()
-        good = resource is not None and holds(resource, "Ready") and settled()
+        good = resource is not None and has_condition(resource, "Ready") and settled()
         if good and resource is not None:
             instances = resource["spec"]["instances"]
             state = cluster.lease_state()

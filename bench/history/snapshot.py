@@ -89,7 +89,7 @@ def locate(cluster: Contender, instance: str) -> InstanceLocation:
     """Find an instance's Pod, node and data volume."""
     pod = cluster.pod(instance)
     claims = [v["persistentVolumeClaim"]["claimName"] for v in pod["spec"]["volumes"] if "persistentVolumeClaim" in v]
-    name = cluster.kubectl.need("persistentvolumeclaim", claims[0], cluster.namespace)["spec"].get("volumeName")
+    name = cluster.kubectl.require("persistentvolumeclaim", claims[0], cluster.namespace)["spec"].get("volumeName")
     volume = cluster.kubectl.get("persistentvolume", name) if name else None
     path = (volume or {}).get("spec", {}).get("local", {}).get("path")
     return InstanceLocation(instance, pod["metadata"]["uid"], pod["spec"]["nodeName"], Path(path) if path else None)
@@ -128,7 +128,7 @@ def holder(state: dict[str, Any]) -> str:
 
 def replicas(cluster: Cluster) -> str:
     """The address of the Service that leads to replicas."""
-    service = cluster.kubectl.need("service", f"{cluster.name}-ro", cluster.namespace)
+    service = cluster.kubectl.require("service", f"{cluster.name}-ro", cluster.namespace)
     return str(service["spec"]["clusterIP"])
 
 

@@ -30,15 +30,15 @@ import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
-from bench.availability.faults import FAULTS, Victim, struck
+from bench.availability.faults import FAULTS, Victim, inject_fault
 from bench.cluster.plain_postgresql import client_pod
 from bench.cluster.throughput import CLIENT, MEBIBYTE, Pgbench, usage
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.common.processes import Process, pod_processes
 from dev.clients import dashboard
 from dev.clients.browser import chromium
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster
 from dev.host import DevError, say
 from matriarch.postgres.monitoring import METRICS_PORT, MONITOR_ROLE
@@ -148,7 +148,7 @@ async def failover_delays(cluster: Cluster, runs: int) -> list[float]:
             await asyncio.sleep(10)  # until the former primary is a voter again
             primary = cluster.primary
             await shown.filter(has_text=primary).wait_for()
-            with struck(FAULTS["postmaster-kill"], Victim(cluster, primary, None)) as killed_at:
+            with inject_fault(FAULTS["postmaster-kill"], Victim(cluster, primary, None)) as killed_at:
                 async with asyncio.timeout(60):
                     while await shown.all_inner_texts() in ([], [primary]):  # noqa: ASYNC110 - polls the page
                         await asyncio.sleep(0.02)
@@ -168,7 +168,11 @@ def run(args: argparse.Namespace, results: dict[str, Any]) -> None:
         product.prepare()
         pod = client_pod(CLIENT, product.images["postgres"], cluster.node_of(cluster.primary))
         kubectl.apply(pod, namespace=cluster.namespace)
-        wait("the client's Pod", lambda: holds(kubectl.get("pod", CLIENT, cluster.namespace), "Ready"), timeout=60)
+        wait(
+            "the client's Pod",
+            lambda: has_condition(kubectl.get("pod", CLIENT, cluster.namespace), "Ready"),
+            timeout=60,
+        )
         results["ratios"] = throughput_ratios(cluster, args.pairs, args.seconds)
         results["median_ratio"] = statistics.median(results["ratios"])
         with scraping(cluster):
@@ -189,7 +193,7 @@ def main() -> int:
     parser.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo, if up)")
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
-    with Ended("monitoring") as ended:
+    with AbortCatcher("monitoring") as ended:
         run(args, results)
     print(json.dumps({**results, **ended.why}))
     return ended.code

@@ -68,7 +68,7 @@ class Patroni:
         return int(self.database().value("SELECT pg_walfile_name(pg_current_wal_lsn())")[:8], 16)
 
     def pod(self, instance: str) -> Object:
-        return self.kubectl.need("pod", instance, self.namespace)
+        return self.kubectl.require("pod", instance, self.namespace)
 
     def node_of(self, instance: str) -> str:
         return str(self.pod(instance)["spec"]["nodeName"])
@@ -108,7 +108,7 @@ class Patroni:
 
     def address(self) -> str:
         """Return the address of the Service that routes to the leader."""
-        return str(self.kubectl.need("service", NAME, self.namespace)["spec"]["clusterIP"])
+        return str(self.kubectl.require("service", NAME, self.namespace)["spec"]["clusterIP"])
 
     def pods(self) -> list[Object]:
         return self.kubectl.list("pod", self.namespace, SELECTOR)

@@ -41,7 +41,7 @@ from functools import partial
 from typing import Any
 
 from bench.availability.records import percentile
-from bench.common.commandline import Ended, place, positive
+from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.scale.controller import Controller, cpu_seconds, running_controller
 from bench.scale.copies import copy_objects, read_namespace, store_objects
 from bench.scale.fleet import Fleet, place_of
@@ -295,16 +295,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     add("--stuck", type=_clusters, default=100, help="clusters whose Pods stay pending; 0 skips that scenario")
     add("--seconds", type=positive, default=60, help="the length of the steady state")
     add("--changes", type=positive, default=100, help="the number of changes whose reaction is timed")
-    add("--operator", type=place, default=PROJECT / "operator", help="the `operator` folder of another checkout")
+    add("--operator", type=caller_path, default=PROJECT / "operator", help="the `operator` folder of another checkout")
     add("--label", help="a note to store with the results")
-    add("--results", type=place, default=RESULTS, help="the file to which the results are appended")
+    add("--results", type=caller_path, default=RESULTS, help="the file to which the results are appended")
     args = parser.parse_args(argv)
     if len(args.clusters) > 1 and 0 < min(args.clusters) < PER_NAMESPACE:
         parser.error(f"fewer than {PER_NAMESPACE} clusters need a run of their own")
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # every agent has its own sockets
     gc.set_threshold(100_000)  # a collection in this process would delay the agents, and count as reaction time
-    with Ended("scale") as ended:
+    with AbortCatcher("scale") as ended:
         asyncio.run(_measure(args))
     return ended.code
 

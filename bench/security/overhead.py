@@ -23,10 +23,10 @@ import os
 import time
 from typing import Any
 
-from bench.common.commandline import Ended, positive
+from bench.common.commandline import AbortCatcher, positive
 from bench.common.contenders import Matriarch, kubernetes, machine, revision
 from bench.security import audit_trail, cleanup
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, resource
 from dev.host import DevError, say
 from matriarch.controller.role.reconcile import IDLE_POLL
@@ -56,7 +56,7 @@ def measure_roles(cluster: Cluster, count: int) -> dict[str, Any]:
     ]
 
     def are_ready() -> bool:
-        return sum(holds(role, "Ready") for role in kubectl.list("databaserole", namespace)) == count
+        return sum(has_condition(role, "Ready") for role in kubectl.list("databaserole", namespace)) == count
 
     def object_versions() -> set[str]:
         found = kubectl.list("databaserole", namespace) + kubectl.list("secret", namespace, "matriarch.dev/role-of")
@@ -110,7 +110,7 @@ def main() -> int:
     parser.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo, if up)")
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
-    with Ended("security") as ended:
+    with AbortCatcher("security") as ended:
         run(args, results)
     print(json.dumps({**results, **ended.why}))
     return ended.code

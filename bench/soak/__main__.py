@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.common.background import repeating
-from bench.common.commandline import Ended, place, positive
+from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.common.contenders import kubernetes, machine, revision
 from bench.common.load import Load
 from bench.soak import peaks
@@ -120,13 +120,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=positive, default=90, help="length of the run after set-up (default: 90)")
     parser.add_argument("--name", default="soak", help="a local Kubernetes that runs nothing else (default: soak)")
-    parser.add_argument("--samples", type=place, default=PROJECT / "build/soak.jsonl", help="default: build/soak.jsonl")
+    parser.add_argument(
+        "--samples", type=caller_path, default=PROJECT / "build/soak.jsonl", help="default: build/soak.jsonl"
+    )
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision(), "minutes": args.minutes}
     args.samples.parent.mkdir(parents=True, exist_ok=True)
     recorder = Recorder(args.samples)
     recorder.append(results)
-    with Ended("soak") as ended:
+    with AbortCatcher("soak") as ended:
         kube_cluster = kubernetes(args.name)
         if kube_cluster.nodes is None:
             raise DevError("The soak reads processes and logs on this machine, so it needs the local Kubernetes.")

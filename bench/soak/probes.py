@@ -14,7 +14,7 @@ from bench.common.processes import Process, pod_processes
 from bench.insights.monitoring_overhead import addresses, scrape
 from bench.soak.peaks import PodPeaks
 from bench.soak.workload import NAMESPACE, SCHEDULE, SWITCHING, Workload
-from dev.clients.kubectl import Object, holds
+from dev.clients.kubectl import Object, has_condition
 from dev.clusters import install
 from dev.clusters.cluster import Nodes
 from matriarch.common.units import quantity
@@ -77,7 +77,7 @@ class Probes:
             by_kind[kind] = [obj for obj in by_kind[kind] if not _is_drill(obj)]
         return {
             **{f"objects/{kind}": len(objects) for kind, objects in by_kind.items()},
-            "failures/backups": sum(holds(backup, "Failed") for backup in by_kind["backup"]),
+            "failures/backups": sum(has_condition(backup, "Failed") for backup in by_kind["backup"]),
             "age_minutes/oldest-job": _oldest(job["status"].get("completionTime") for job in by_kind["job"]),
             "age_minutes/oldest-event": _oldest(event.get("lastTimestamp") for event in by_kind["event"]),
             "age_minutes/newest-backup": _oldest([self._workload.status("backupschedule", SCHEDULE)["lastSuccess"]]),

@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 
 import yaml
 
-from dev.clients.kubectl import Kubectl, Object, holds, wait
+from dev.clients.kubectl import Kubectl, Object, has_condition, wait
 from dev.clients.product import Cluster, Database, resource
 from dev.clusters import install
 from dev.clusters.cluster import KubeCluster
@@ -31,7 +31,7 @@ class Workload:
     bucket: str
 
     def status(self, kind: str, name: str) -> Object:
-        return dict(self.cluster.kubectl.need(kind, name, NAMESPACE).get("status", {}))
+        return dict(self.cluster.kubectl.require(kind, name, NAMESPACE).get("status", {}))
 
     def pooled(self, secret: str = "orders-app") -> Database:
         uri = self.cluster.kubectl.secret(secret, NAMESPACE)["pooler-uri"]
@@ -108,9 +108,9 @@ def deploy(kube_cluster: KubeCluster) -> Workload:
     )
     cluster.wait_ready(timeout=START_TIMEOUT)
     for what, is_ready in {
-        "the pooler": lambda: holds(cluster.get(), "PoolerAvailable"),
-        "WAL archiving": lambda: holds(cluster.get(), "ArchivingWal"),
-        "the role": lambda: holds(kubectl.get("databaserole", ROLE, NAMESPACE), "Ready"),
+        "the pooler": lambda: has_condition(cluster.get(), "PoolerAvailable"),
+        "WAL archiving": lambda: has_condition(cluster.get(), "ArchivingWal"),
+        "the role": lambda: has_condition(kubectl.get("databaserole", ROLE, NAMESPACE), "Ready"),
         "the first backup": lambda: "lastSuccess" in workload.status("backupschedule", SCHEDULE),
     }.items():
         wait(what, is_ready, timeout=START_TIMEOUT, poll=1, show=cluster.describe)

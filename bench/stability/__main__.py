@@ -24,7 +24,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
-from bench.common.commandline import Ended, place, positive
+from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.common.contenders import Matriarch, Peer, kubernetes, revision
 from bench.history.evidence import PodLogs, save_evidence
 from bench.patroni.cluster import load_image
@@ -54,7 +54,9 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: as bench.failover)"
     )
-    parser.add_argument("--output", type=place, default=PROJECT / "build" / "stability", help="folder for results")
+    parser.add_argument(
+        "--output", type=caller_path, default=PROJECT / "build" / "stability", help="folder for results"
+    )
     return parser
 
 
@@ -111,7 +113,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error(f"--peer does not support {', '.join(sorted(unsupported))}")
     cases = [case for name, case in supported.items() if (name in args.case if args.case else case.by_default)]
     results: list[Result] = []
-    with Ended("stability") as ended:
+    with AbortCatcher("stability") as ended:
         results.extend(_measure(cases, args))
     print(table(results))
     return ended.code or int(not all(result.held for result in results))

@@ -30,7 +30,7 @@ def slow_api(trial: Trial) -> None:
     result = trial.result
     assert isinstance(cluster, Cluster)
     operator = wait("an active operator", lambda: active_operator(kubectl), timeout=120)
-    pods = [kubectl.need("pod", operator, NAMESPACE), *map(cluster.pod, cluster.instances())]
+    pods = [kubectl.require("pod", operator, NAMESPACE), *map(cluster.pod, cluster.instances())]
     backup = resource("Backup", f"slow-api-{int(time.time())}", {"cluster": cluster.name})
     before = _leadership(kubectl)
     with responses_delayed(trial.nodes.cluster) as proxy:

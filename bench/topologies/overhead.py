@@ -23,7 +23,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from bench.common.commandline import Ended
+from bench.common.commandline import AbortCatcher
 from bench.common.contenders import machine, revision
 from bench.topologies import citus, fdw, pglogical
 
@@ -40,7 +40,7 @@ def main() -> int:
     parser.add_argument("--engine", choices=ENGINES, help="measure only this engine")
     args = parser.parse_args()
     results: dict[str, Any] = {"machine": machine(), "revision": revision()}
-    with Ended("topologies") as ended, contextlib.redirect_stdout(sys.stderr):
+    with AbortCatcher("topologies") as ended, contextlib.redirect_stdout(sys.stderr):
         for name in [args.engine] if args.engine else ENGINES:
             results[name] = ENGINES[name]()
     print(json.dumps({**results, **ended.why}))

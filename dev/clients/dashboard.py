@@ -34,7 +34,7 @@ def request(
     cluster: Cluster, token: str, path: str, body: Object | None = None, *, address: tuple[str, int] | None = None
 ) -> tuple[int, Object]:
     """Return the status and the document of a GET or, with `body`, of a POST."""
-    authority = cluster.kubectl.need("configmap", f"{SERVICE}-ca", NAMESPACE)["data"]["ca.crt"]
+    authority = cluster.kubectl.require("configmap", f"{SERVICE}-ca", NAMESPACE)["data"]["ca.crt"]
     plain = socket.create_connection(address or (_address(cluster), 443), timeout=70)
     with closing(HTTPConnection(SERVICE)) as connection:
         connection.sock = ssl.create_default_context(cadata=authority).wrap_socket(plain, server_hostname=SERVICE)
@@ -46,7 +46,7 @@ def request(
 
 
 def _address(cluster: Cluster) -> str:
-    return str(cluster.kubectl.need("service", SERVICE, NAMESPACE)["spec"]["clusterIP"])
+    return str(cluster.kubectl.require("service", SERVICE, NAMESPACE)["spec"]["clusterIP"])
 
 
 def create_token(cluster: Cluster, role: str, name: str = ACCOUNT) -> str:

@@ -6,7 +6,7 @@ import secrets
 from dataclasses import dataclass
 from typing import Any
 
-from dev.clients.kubectl import Object, condition, holds, wait
+from dev.clients.kubectl import Object, condition, has_condition, wait
 from dev.clients.product import Cluster, Database, resource
 from dev.host import DevError, say
 
@@ -29,7 +29,7 @@ class Import:
         self.target.kubectl.apply(manifest, namespace=self.target.namespace)
 
     def get(self) -> Object:
-        return self.target.kubectl.need("import", self.name, self.target.namespace)
+        return self.target.kubectl.require("import", self.name, self.target.namespace)
 
     def request(self, stage: str) -> None:
         self.target.kubectl.patch("import", self.name, self.target.namespace, {"spec": {"stage": stage}})
@@ -43,15 +43,15 @@ class Import:
             if (message := condition(found, "Ready").get("message")) and message not in shown:
                 shown.add(message)
                 say(message)
-            if holds(found, "Stalled"):
+            if has_condition(found, "Stalled"):
                 raise DevError(f"the Import stalled: {message}")
-            return dict(found["status"]) if holds(found, "Ready") else None
+            return dict(found["status"]) if has_condition(found, "Ready") else None
 
         self.request(stage)
         return wait(f"stage {stage}", reached, timeout=timeout, poll=0.5)
 
 
-def pooled(cluster: Cluster) -> Database:
+def pooled_database(cluster: Cluster) -> Database:
     """Wait for all Pods of the pooler, and return the application's way through it."""
     deployment = f"deployment/{cluster.name}-pooler-rw"
     cluster.kubectl.run("rollout", "status", deployment, "-n", cluster.namespace, timeout=180)

@@ -40,7 +40,7 @@ def kubectl_command() -> list[str]:
     return [executable] if executable else [str(CACHE / "bin" / "kubebox"), "kubectl"]
 
 
-def exports(kubeconfig: Path) -> list[str]:
+def shell_exports(kubeconfig: Path) -> list[str]:
     """Return the shell commands that point `kubectl` at this cluster."""
     path = [] if shutil.which("kubectl") else [f'export PATH="$PATH:{CACHE / "bin"}"']
     return [*path, f"export KUBECONFIG={kubeconfig}"]
@@ -74,7 +74,7 @@ class Kubectl:
         resource: Object | None = json.loads(text) if text.strip() else None
         return resource
 
-    def need(self, kind: str, name: str, namespace: str | None = None) -> Object:
+    def require(self, kind: str, name: str, namespace: str | None = None) -> Object:
         """Return the object. Raises DevError if it does not exist."""
         resource = self.get(kind, name, namespace)
         if resource is None:
@@ -128,7 +128,7 @@ class Kubectl:
 
     def secret(self, name: str, namespace: str) -> Mapping[str, str]:
         """A Secret's values as text."""
-        data = self.need("secret", name, namespace).get("data", {})
+        data = self.require("secret", name, namespace).get("data", {})
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
     def resolve(self, uri: str) -> dict[str, str]:
@@ -136,7 +136,7 @@ class Kubectl:
         host = urlsplit(uri).hostname or ""
         service, _, rest = host.partition(".")
         namespace = rest.partition(".")[0]
-        resource = self.need("service", service, namespace)
+        resource = self.require("service", service, namespace)
         return {host: resource["spec"]["clusterIP"]}
 
 
@@ -193,7 +193,7 @@ def condition(found: Object | None, kind: str) -> Object:
     return next((c for c in conditions if c.get("type") == kind), {})
 
 
-def holds(found: Object | None, kind: str, status: str = "True") -> bool:
+def has_condition(found: Object | None, kind: str, status: str = "True") -> bool:
     """Return whether a condition has this status for the current generation."""
     current = condition(found, kind)
     generation = (found or {}).get("metadata", {}).get("generation")

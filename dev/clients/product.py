@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 from bench.common.client import Resolver
-from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.host import DevError
 from matriarch.resources.members import total_instances
 
@@ -91,7 +91,7 @@ class Cluster:
 
         def seen() -> Object | None:
             resource = self.get()
-            if not resource or not holds(resource, "Ready"):
+            if not resource or not has_condition(resource, "Ready"):
                 return None
             expected = total_instances(resource)
             return resource if resource["status"].get("readyInstances") == expected else None
@@ -151,7 +151,7 @@ class Cluster:
         return Database(uri, self.kubectl.resolve(uri))
 
     def pod(self, instance: str) -> Object:
-        return self.kubectl.need("pod", instance, self.namespace)
+        return self.kubectl.require("pod", instance, self.namespace)
 
     def node_of(self, instance: str) -> str:
         return str(self.pod(instance)["spec"]["nodeName"])
@@ -228,13 +228,13 @@ def one_shot(kubectl: Kubectl, manifest: Object, namespace: str, *, timeout: flo
 
     def seen() -> Object | None:
         found = kubectl.get(kind, name, namespace)
-        return found if holds(found, "Complete") or holds(found, "Failed") else None
+        return found if has_condition(found, "Complete") or has_condition(found, "Failed") else None
 
     def show() -> str:
         return str((kubectl.get(kind, name, namespace) or {}).get("status"))
 
     found = wait(f"{kind} {name} at its end", seen, timeout=timeout, tick=tick, show=show)
-    if holds(found, "Failed"):
+    if has_condition(found, "Failed"):
         failed = condition(found, "Failed")
         raise DevError(f"{kind} {name} failed: {failed.get('reason')}: {failed.get('message')}")
     return found

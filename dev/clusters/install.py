@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from dev.clients.kubectl import Kubectl, exports
+from dev.clients.kubectl import Kubectl, shell_exports
 from dev.clusters import cluster
 from dev.clusters.ownership import own_namespace
 from dev.host import CACHE, PROJECT, DevError, run, say
@@ -95,4 +95,4 @@ def main() -> None:
         Helm(kube_cluster.kubeconfig).install(values(images))
     except DevError as e:
         sys.exit(f"install: {e}")
-    print("\n".join(exports(kube_cluster.kubeconfig)))
+    print("\n".join(shell_exports(kube_cluster.kubeconfig)))

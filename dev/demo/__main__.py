@@ -11,7 +11,7 @@ import traceback
 from pathlib import Path
 
 from dev.clients import dashboard
-from dev.clients.kubectl import exports
+from dev.clients.kubectl import shell_exports
 from dev.clusters import cluster, install
 from dev.demo import NAME, NAMESPACE, sqlite_tour
 from dev.demo.display import Display
@@ -81,7 +81,7 @@ def print_summary(display: Display, demo: Demo) -> None:
     )
     display.say(f"\n{display.paint('Everything is still up. Try:', '1')}\n")
     for line in (
-        *exports(demo.kubectl.kubeconfig),
+        *shell_exports(demo.kubectl.kubeconfig),
         f"kubectl -n {NAMESPACE} get dbc,bak,bks,rst,mig",
         f"kubectl -n {NAMESPACE} get pods -L matriarch.dev/role -w",
         f"kubectl -n {NAMESPACE} patch dbc {CLUSTER} --type merge -p '{SWITCH}'   # switchover",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from dev.clients.kubectl import Kubectl, Object, holds, wait
+from dev.clients.kubectl import Kubectl, Object, has_condition, wait
 
 
 def start(
@@ -42,7 +42,7 @@ def start(
     kubectl.apply(pod, namespace=namespace)
     wait(
         f"the Pod {name} with the image {container['image']} ready",
-        lambda: holds(kubectl.get("pod", name, namespace), "Ready"),
+        lambda: has_condition(kubectl.get("pod", name, namespace), "Ready"),
         timeout=180,
         show=lambda: kubectl.run("events", "--for", f"pod/{name}", "-n", namespace),
     )

@@ -13,7 +13,7 @@ from pathlib import Path
 from bench.common.write_gaps import Figures
 from dev import setup
 from dev.clients import dashboard
-from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import cluster, install
 from dev.clusters.ownership import own_namespace
@@ -148,12 +148,12 @@ class Demo:
         self.kubectl.apply(config_map, resource("Migration", MIGRATION, spec), namespace=NAMESPACE)
 
         def finished() -> Object | None:
-            migration = self.kubectl.need("migration", MIGRATION, NAMESPACE)
+            migration = self.kubectl.require("migration", MIGRATION, NAMESPACE)
             step.note = condition(migration, "Ready").get("reason", "")
-            return migration if holds(migration, "Ready") or holds(migration, "Stalled") else None
+            return migration if has_condition(migration, "Ready") or has_condition(migration, "Stalled") else None
 
         migration = wait(f"the end of Migration {MIGRATION}", finished, timeout=300)
-        if not holds(migration, "Ready"):
+        if not has_condition(migration, "Ready"):
             raise DevError(f"Migration {MIGRATION} failed: {condition(migration, 'Ready').get('message')}")
         status = migration["status"]
         (rehearsed,) = status["rehearsal"]
@@ -245,7 +245,7 @@ class Demo:
 
     def comparison(self, step: Step) -> None:
         """Count and hash every table of the second cluster, and compare it with the backup's manifest."""
-        backup = self.kubectl.need("backup", BACKUP, NAMESPACE)
+        backup = self.kubectl.require("backup", BACKUP, NAMESPACE)
         key = self.kubectl.secret(f"{CLUSTER}-backup-key", NAMESPACE)["key"]
         with self.s3.client() as client, tunnels.to_primary(self.copy) as uri:
             seen = compare(client, BUCKET, backup["status"], key, uri)

@@ -132,7 +132,12 @@ def back_up_and_start_drill(kubectl: Kubectl) -> None:
 
 
 def wait_for_drill(kubectl: Kubectl) -> None:
-    wait("the drill", lambda: kubectl.need("bks", "nightly", NAMESPACE)["status"].get("lastDrill"), timeout=180, poll=2)
+    wait(
+        "the drill",
+        lambda: kubectl.require("bks", "nightly", NAMESPACE)["status"].get("lastDrill"),
+        timeout=180,
+        poll=2,
+    )
 
 
 def create_token(kubectl: Kubectl) -> str:
@@ -163,7 +168,7 @@ async def capture(page: Page, name: str, output: Path) -> None:
 
 
 async def tour(orders: Cluster, uri: str, output: Path, *, everything: bool) -> None:
-    address = orders.kubectl.need("service", "matriarch-web", install.NAMESPACE)["spec"]["clusterIP"]
+    address = orders.kubectl.require("service", "matriarch-web", install.NAMESPACE)["spec"]["clusterIP"]
     load_ends = time.monotonic() + LOAD_SECONDS
     async with chromium() as browser, asyncio.TaskGroup() as tasks:
         clients = [tasks.create_task(run_client(uri)) for _ in range(6)]

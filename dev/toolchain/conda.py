@@ -59,7 +59,7 @@ SEAWEEDFS = PinnedPrograms(
 )
 
 
-def at_hand() -> bool:
+def is_supported() -> bool:
     """Whether this machine can use what is pinned here."""
     return shutil.which("micromamba") is not None and (platform.system(), platform.machine()) == ("Linux", "x86_64")
 

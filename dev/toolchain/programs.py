@@ -251,7 +251,7 @@ def _fetched(program: Program, staging: Path) -> bool:
         except DevError as e:
             (staging / program.name).unlink(missing_ok=True)
             say(f"{program.name} is not available prebuilt: {e}")
-    if program.ready is None or not conda.at_hand():
+    if program.ready is None or not conda.is_supported():
         return False
     say(f"fetching {program.name} from conda-forge")
     try:

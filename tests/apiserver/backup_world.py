@@ -105,7 +105,7 @@ class World:
             before = found["metadata"]["resourceVersion"]
         raise AssertionError(f"{kind} {name} did not stop changing")
 
-    async def make(self, kind: str, name: str, spec: Object | None = None, **more: Any) -> Object:
+    async def create(self, kind: str, name: str, spec: Object | None = None, **more: Any) -> Object:
         core = ("Secret", "PersistentVolumeClaim", "Pod")
         apps = ("Deployment", "StatefulSet")
         version = "v1" if kind in core else "apps/v1" if kind in apps else API
@@ -115,10 +115,10 @@ class World:
             obj["spec"] = spec
         return await self.kube.create(obj)
 
-    async def cluster(self, name: str = "orders", *, stores: list[Object] | None = None, **spec: Any) -> Object:
+    async def create_cluster(self, name: str = "orders", *, stores: list[Object] | None = None, **spec: Any) -> Object:
         """Create a cluster, and write the status of an available one."""
         backup = {"backup": {"stores": stores or [S3]}} if stores != [] else {}
-        created = await self.make(
+        created = await self.create(
             "DatabaseCluster",
             name,
             {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, **backup, **spec},
@@ -126,9 +126,9 @@ class World:
         labels = {"matriarch.dev/cluster": name}
         account = {"metadata": {"name": f"{name}-backup", "namespace": self.namespace, "labels": labels}}
         await self.kube.create({"apiVersion": "v1", "kind": "ServiceAccount", **account})
-        return await self.serve(created["metadata"]["name"])
+        return await self.mark_available(created["metadata"]["name"])
 
-    async def serve(self, name: str, *, ready: int = 3) -> Object:
+    async def mark_available(self, name: str, *, ready: int = 3) -> Object:
         condition = {
             "type": "Available",
             "status": "True" if ready else "False",
@@ -139,30 +139,30 @@ class World:
         obj = {"kind": "DatabaseCluster", "metadata": {"name": name, "namespace": self.namespace}, "status": status}
         return await self.kube.apply_status(obj, manager="matriarch-controller")
 
-    async def serve_authority(self, name: str) -> None:
+    async def create_ca_secret(self, name: str) -> None:
         """Create the cluster's CA Secret, as its reconciler would."""
         pair = pki.create_ca(name, self.namespace, datetime.now(UTC))
         data = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pair.certificate}
-        await self.make("Secret", f"{name}-ca", stringData=data)
+        await self.create("Secret", f"{name}-ca", stringData=data)
 
     async def reconcile_backups(self, cluster: str) -> None:
         """Run the cluster-wide backup reconciler."""
         self.env.queue.add(Key("ClusterBackups", self.namespace, cluster))
         await self.run()
 
-    async def credentials(self) -> None:
-        await self.make("Secret", "s3", stringData={"ACCESS_KEY_ID": "a", "SECRET_ACCESS_KEY": "b"})
+    async def create_store_secret(self) -> None:
+        await self.create("Secret", "s3", stringData={"ACCESS_KEY_ID": "a", "SECRET_ACCESS_KEY": "b"})
 
     async def jobs(self, purpose: str | None = None) -> list[Object]:
         labels = {"matriarch.dev/job": purpose} if purpose else None
         found = await self.kube.list("Job", self.namespace, labels)
         return sorted(found, key=lambda job: job["metadata"]["name"])
 
-    async def pod_ends(
+    async def terminate_pod(
         self, job: Object, result: job_result.Result | None, *, code: int = 0, reason: str = "Error"
     ) -> None:
         """Act as the kubelet: terminate the Job's Pod, with `result`, if any, as its termination message."""
-        pod = await self.make(
+        pod = await self.create(
             "Pod",
             f"{job['metadata']['name'][:50]}-{uuid.uuid4().hex[:5]}",
             job["spec"]["template"]["spec"],  # must pass the restricted Pod Security Standard unchanged
@@ -178,7 +178,7 @@ class World:
         }
         await self.kube.patch("Pod", self.namespace, pod["metadata"]["name"], {"status": status}, subresource="status")
 
-    async def job_ends(self, job: Object, *, failed: str | None = None) -> None:
+    async def mark_job_finished(self, job: Object, *, failed: str | None = None) -> None:
         """Act as the Job controller: mark the Job as complete, or as failed with the reason `failed`."""
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
         kinds = ("FailureTarget", "Failed") if failed else ("SuccessCriteriaMet", "Complete")
@@ -192,17 +192,17 @@ class World:
         name = job["metadata"]["name"]
         await self.kube.patch("Job", self.namespace, name, {"status": status}, subresource="status")
 
-    async def finish(self, job: Object, result: job_result.Result) -> None:
+    async def complete_job(self, job: Object, result: job_result.Result) -> None:
         """Complete the Job successfully."""
-        await self.pod_ends(job, result)
-        await self.job_ends(job)
+        await self.terminate_pod(job, result)
+        await self.mark_job_finished(job)
 
-    async def refuse(self, job: Object, result: job_result.Result) -> None:
+    async def fail_job(self, job: Object, result: job_result.Result) -> None:
         """Fail the Job with an error that is not retried."""
-        await self.pod_ends(job, result, code=20)
-        await self.job_ends(job, failed="PodFailurePolicy")
+        await self.terminate_pod(job, result, code=20)
+        await self.mark_job_finished(job, failed="PodFailurePolicy")
 
-    def forget(self) -> None:
+    def restart_controller(self) -> None:
         """Discard the controller's in-memory state, as a restart would."""
         queue = WorkQueue()
         self.env = OffsetClockEnv(self.kube, self.env.agents, Recorder(self.kube, "test"), queue, self.env.settings)
@@ -221,7 +221,7 @@ S3: Object = {
 
 async def start_backup(world: World, name: str = "by-hand", **spec: object) -> tuple[Object, Object]:
     """Create and reconcile a Backup, and return it with its Job."""
-    await world.make("Backup", name, {"cluster": "orders", **spec})
+    await world.create("Backup", name, {"cluster": "orders", **spec})
     backup = await world.reconcile("Backup", name)
     return backup, next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
 

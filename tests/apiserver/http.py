@@ -40,7 +40,7 @@ class Http:
     def close(self) -> None:
         self._connection.close()
 
-    def ask(self, method: str, path: str, body: Object | None = None, kind: str = "application/json") -> Response:
+    def request(self, method: str, path: str, body: Object | None = None, kind: str = "application/json") -> Response:
         text = json.dumps(body) if body is not None else None
         self._connection.request(method, path, text, {"Content-Type": kind, "Accept": "application/json"})
         response = self._connection.getresponse()
@@ -48,22 +48,24 @@ class Http:
 
     def create(self, obj: Object, namespace: str, *, dry_run: bool = False) -> Response:
         path = KINDS[obj["kind"]].path(namespace)
-        return self.ask("POST", f"{path}?fieldValidation=Strict{'&dryRun=All' if dry_run else ''}", obj)
+        return self.request("POST", f"{path}?fieldValidation=Strict{'&dryRun=All' if dry_run else ''}", obj)
 
     def merge(self, obj: Object, namespace: str) -> Response:
         """As `kubectl apply` of a changed manifest: the spec as a merge patch."""
         path = KINDS[obj["kind"]].path(namespace, obj["metadata"]["name"])
         change = {"spec": obj["spec"]}
-        return self.ask("PATCH", f"{path}?fieldValidation=Strict&dryRun=All", change, "application/merge-patch+json")
+        return self.request(
+            "PATCH", f"{path}?fieldValidation=Strict&dryRun=All", change, "application/merge-patch+json"
+        )
 
     def apply(self, obj: Object, namespace: str, manager: str, *, status: bool = False) -> Response:
         """Server-side apply with force."""
         path = KINDS[obj["kind"]].path(namespace, obj["metadata"]["name"], "status" if status else None)
         query = f"fieldManager={manager}&force=true&fieldValidation=Strict"
-        return self.ask("PATCH", f"{path}?{query}", obj, "application/apply-patch+yaml")
+        return self.request("PATCH", f"{path}?{query}", obj, "application/apply-patch+yaml")
 
     def get(self, kind: str, namespace: str, name: str) -> Object:
-        return self.ask("GET", KINDS[kind].path(namespace, name)).body
+        return self.request("GET", KINDS[kind].path(namespace, name)).body
 
     def delete(self, obj: Object, namespace: str) -> Response:
-        return self.ask("DELETE", KINDS[obj["kind"]].path(namespace, obj["metadata"]["name"]))
+        return self.request("DELETE", KINDS[obj["kind"]].path(namespace, obj["metadata"]["name"]))

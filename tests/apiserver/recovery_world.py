@@ -24,7 +24,7 @@ async def create_physical_backup(
 ) -> None:
     """A complete physical Backup, as its reconciler leaves it."""
     labels = {"labels": {"matriarch.dev/schedule": schedule}} if schedule else {}
-    await world.make("Backup", name, {"cluster": "orders", "method": method}, metadata=labels)
+    await world.create("Backup", name, {"cluster": "orders", "method": method}, metadata=labels)
     wanted = {
         "phase": "Complete",
         "backupName": backup_file(hour),
@@ -44,9 +44,9 @@ async def create_physical_backup(
 
 
 async def create_source_cluster(world: World, **spec: Any) -> None:
-    await world.credentials()
-    await world.cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1", **spec)
-    await world.make("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
+    await world.create_store_secret()
+    await world.create_cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1", **spec)
+    await world.create("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
 
 
 def restore_spec(source: Object, target: str = "again", **more: Any) -> Object:
@@ -66,7 +66,7 @@ async def create_restore_hold(world: World, name: str, uid: str, *, policy: str 
     lease["metadata"]["annotations"][names.DELETION_POLICY] = policy
     await world.kube.create(lease)
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
-    await world.make("PersistentVolumeClaim", f"{name}-1", spec, metadata={"labels": names.labels(name, f"{name}-1")})
+    await world.create("PersistentVolumeClaim", f"{name}-1", spec, metadata={"labels": names.labels(name, f"{name}-1")})
     await world.kube.create(
         {
             "apiVersion": "v1",

@@ -173,8 +173,8 @@ async def create_orders_cluster(world: World, **spec: Any) -> Orders:
     """Create a cluster with a backup store and key, and reconcile it until it is available."""
     agents = FakeAgents()
     world.env = OffsetClockEnv(world.kube, agents, world.env.recorder, world.env.queue, world.env.settings)
-    await world.credentials()
-    await world.make("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
+    await world.create_store_secret()
+    await world.create("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
     cluster_spec: Object = {
         "version": "17",
         "instances": 3,
@@ -183,7 +183,7 @@ async def create_orders_cluster(world: World, **spec: Any) -> Orders:
         **spec,
     }
     cluster_spec = {key: value for key, value in cluster_spec.items() if value is not None}
-    await world.make("DatabaseCluster", "orders", cluster_spec)
+    await world.create("DatabaseCluster", "orders", cluster_spec)
     orders = Orders(world, agents)
     await orders.reconcile(2)
     await orders.bootstrap(SYSTEM)

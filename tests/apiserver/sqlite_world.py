@@ -40,7 +40,7 @@ async def start_pod(world: World, name: str = "notes", *, ip: str = "") -> None:
 
 async def create_sqlite_cluster(world: World, **spec: object) -> Object:
     """Create the cluster `notes`, and return it once it is ready."""
-    await world.make("DatabaseCluster", "notes", SPEC | spec)
+    await world.create("DatabaseCluster", "notes", SPEC | spec)
     await reconcile(world)
     await start_pod(world)
     return await reconcile(world)

@@ -32,7 +32,7 @@ async def test_every_page_opens_beside_all_samples_and_their_events(api: Api) ->
             spec.pop("replication", None)  # both name instances
         elif "cluster" in spec and "cluster" not in spec.get("source", {}):
             spec["cluster"] = "orders"
-        await world.make(kind, metadata["name"], spec)
+        await world.create(kind, metadata["name"], spec)
         await world.kube.create({"kind": "Event", "metadata": metadata, "involvedObject": {"kind": kind, **metadata}})
 
     pages = await visit(api, "samples")

@@ -108,17 +108,17 @@ async def only(world: World, kind: str) -> Object:
 
 async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, tab: Tab) -> None:
     await create_cluster_with_backup(world)
-    await world.make("DatabaseCluster", "notes", sqlite_world.SPEC)
-    await world.serve("notes", ready=1)
+    await world.create("DatabaseCluster", "notes", sqlite_world.SPEC)
+    await world.mark_available("notes", ready=1)
     await report_primary(world, "orders-1", lost="orders-3", endpoints={"write": MARKUP, "secret": "orders-app"})
     file = {"claimName": "notes-1", "mountPath": "/var/lib/matriarch"}
     await set_status(world, "DatabaseCluster", "notes", sqlite=file, endpoints={"secret": "notes-app"})
     await add_event(world, "failover", MARKUP, ago())
-    await world.make("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *"})
+    await world.create("BackupSchedule", "nightly", {"cluster": "orders", "cron": "0 2 * * *"})
     drill = {"result": "Passed", "reason": "Passed", "message": MARKUP, "finishedAt": ago(hours=2), "rtoSeconds": 95}
     drill["startedAt"] = ago(hours=2, seconds=95)
     await set_status(world, "BackupSchedule", "nightly", drills=[drill], nextRun=ago(hours=-5))
-    await world.make("Migration", "shop", {"cluster": "orders", "source": {"configMap": {"name": "shop"}}})
+    await world.create("Migration", "shop", {"cluster": "orders", "source": {"configMap": {"name": "shop"}}})
     history = {"appliedCount": 7, "pendingCount": 1, "latest": "0007_orders", "pending": [MARKUP], "failed": ["0008_x"]}
     harmless = {"name": "0009_slug", "milliseconds": 12, "lock": "ACCESS EXCLUSIVE on orders"}
     lossy = {"name": "0010_merge", "milliseconds": 4200, "lost": ["625 rows of orders"], "changed": ["3 rows of users"]}
@@ -167,7 +167,7 @@ async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, t
 
 
 async def test_a_stale_status_shows_the_primary_of_the_lease(world: World, tab: Tab) -> None:
-    await world.cluster()
+    await world.create_cluster()
     await report_primary(world, "orders-1")
     await write_lease(world, "orders-3", 14)
     await open_orders(tab, world)
@@ -177,7 +177,7 @@ async def test_a_stale_status_shows_the_primary_of_the_lease(world: World, tab: 
 
 
 async def test_signing_in_and_out(world: World, tab: Tab) -> None:
-    await world.cluster()
+    await world.create_cluster()
     page = tab.page
     urls = list[str]()
     page.on("request", lambda request: urls.append(request.url))
@@ -224,7 +224,7 @@ async def test_permissions_are_the_users_own(world: World, tab: Tab) -> None:
 
 
 async def test_a_failover_shows_within_two_seconds(world: World, tab: Tab) -> None:
-    await world.cluster()
+    await world.create_cluster()
     await report_primary(world, "orders-1")
     await open_orders(tab, world)
     primary = tab.page.locator(".instance.primary strong")
@@ -238,7 +238,7 @@ async def test_a_failover_shows_within_two_seconds(world: World, tab: Tab) -> No
 
 
 async def test_an_update_keeps_focus_selection_and_scroll_position(world: World, tab: Tab) -> None:
-    await world.cluster()
+    await world.create_cluster()
     for number in range(30):
         await add_event(world, f"old-{number}", f"Event number {number}.", ago(minutes=number + 1))
     await open_orders(tab, world, "events")
@@ -256,7 +256,7 @@ async def test_an_update_keeps_focus_selection_and_scroll_position(world: World,
 
 
 async def test_polling_pauses_when_hidden_and_backs_off(world: World, tab: Tab) -> None:
-    await world.cluster()
+    await world.create_cluster()
     await report_primary(world, "orders-1")
     await open_orders(tab, world)
     page = tab.page
@@ -315,9 +315,9 @@ async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
         file = (await world.reconcile("Backup", name))["status"]["backupName"]
         (job,) = [each for each in await world.jobs("backup") if each["metadata"]["ownerReferences"][0]["name"] == name]
         if succeeds:
-            await world.finish(job, backup_result(file))
+            await world.complete_job(job, backup_result(file))
         else:
-            await world.refuse(job, failed_result("backup", Reason.STORE_REFUSED, MARKUP))
+            await world.fail_job(job, failed_result("backup", Reason.STORE_REFUSED, MARKUP))
         await world.reconcile("Backup", name)
         await expect(tab.dialog.locator(".good" if succeeds else ".critical")).to_contain_text(
             file if succeeds else MARKUP
@@ -328,7 +328,7 @@ async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
 
 
 async def test_switch_over(world: World, tab: Tab) -> None:
-    await world.cluster()
+    await world.create_cluster()
     await report_primary(world, "orders-1")
     await open_orders(tab, world)
     await tab.button("Switch over").click()
@@ -368,10 +368,10 @@ async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: T
     await complete_verify_job(world, name)
     await expect(tab.dialog.get_by_role("listitem").filter(has_text="Verify")).to_contain_text("Done")
     await tab.audit("restore-progress")
-    await world.serve("again")
-    await world.serve_authority("again")
+    await world.mark_available("again")
+    await world.create_ca_secret("again")
     file = (await world.reconcile("Restore", name))["status"]["backupName"]
-    await world.finish(*await world.jobs("restore"), restore_result(file))
+    await world.complete_job(*await world.jobs("restore"), restore_result(file))
     await world.reconcile("Restore", name)
     await tab.dialog.get_by_role("link", name="again").click()
     await expect(tab.page.locator("h1")).to_have_text("again: overview")
@@ -379,8 +379,8 @@ async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: T
 
 
 async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
-    await world.cluster()
-    await world.make("Backup", "base", {"cluster": "orders", "method": "physical"})
+    await world.create_cluster()
+    await world.create("Backup", "base", {"cluster": "orders", "method": "physical"})
     store = {"name": "offsite", "s3": {"bucket": "backups"}}
     await set_status(
         world, "Backup", "base", phase="Complete", backupName=FILE, id="abcdef2345", store=store,
@@ -427,7 +427,7 @@ async def test_the_overview_lists_the_members_and_a_link_that_is_down(world: Wor
 
 
 async def test_the_overview_shows_a_running_import(world: World, tab: Tab) -> None:
-    cluster = await world.cluster()
+    cluster = await world.create_cluster()
     message = f"This cluster is the target of Import shop. Copied 40 %. {MARKUP}"
     running = {"type": "ImportHealthy", "status": "True", "reason": "Copying", "message": message}
     conditions = [*cluster["status"]["conditions"], {**running, "lastTransitionTime": ago()}]

@@ -26,7 +26,7 @@ PACKAGES = conda.PinnedPrograms(
 
 def ensure_programs():
     """Return the folder with both programs, downloading them on first use."""
-    if not conda.at_hand():
+    if not conda.is_supported():
         pytest.skip("Argo CD comes from conda-forge, which needs micromamba on Linux x86-64")
     folder = CACHE / "bin" / "argocd-3.4.3"
     with lock(CACHE / "argocd.lock"):

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dev.clients.dump import dump
-from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.kubectl import Kubectl, has_condition, wait
 from dev.clients.product import Cluster
 from dev.clusters.install import NAMESPACE, OPERATOR, active_operator
 from dev.clusters.ownership import own_namespace
@@ -47,10 +47,10 @@ class Operator:
         return str(found[0]["metadata"]["name"])
 
     @contextlib.contextmanager
-    def away(self) -> Iterator[None]:
+    def stopped(self) -> Iterator[None]:
         """No operator runs inside the block."""
         name = self.deployment()
-        replicas = self.kubectl.need("deployment", name, self.namespace)["spec"]["replicas"]
+        replicas = self.kubectl.require("deployment", name, self.namespace)["spec"]["replicas"]
         self._scale(name, 0)
         try:
             wait("no operator", lambda: not self.kubectl.list("pod", self.namespace, OPERATOR) or None, timeout=60)
@@ -67,7 +67,7 @@ def _make_namespace(kubectl: Kubectl, name: str) -> str:
     """Create a namespace once all nodes have recovered from earlier tests, so that its Pods can spread over them."""
 
     def ready() -> bool | None:
-        return all(holds(node, "Ready") for node in kubectl.list("node")) or None
+        return all(has_condition(node, "Ready") for node in kubectl.list("node")) or None
 
     with contextlib.suppress(DevError):  # a user's own cluster may have a node that stays unready
         wait("all nodes", ready, timeout=90)

@@ -53,7 +53,7 @@ class PodShell:
         """Return the free space on the volume, in bytes."""
         return int(self.python(f"import os; s = os.statvfs('{VOLUME}'); print(s.f_bavail * s.f_frsize)"))
 
-    def occupy(self, leave: int) -> None:
+    def fill_volume(self, leave: int) -> None:
         """Fill the volume with an unrelated file, leaving `leave` bytes free."""
         code = (
             f"import os; s = os.statvfs('{VOLUME}'); n = s.f_bavail * s.f_frsize - {leave}\n"
@@ -61,7 +61,7 @@ class PodShell:
         )
         self.python(code)
 
-    def vacate(self) -> None:
+    def remove_filler(self) -> None:
         self.run("rm", "-f", f"{VOLUME}/stranger")
 
     def status(self) -> Object:

@@ -64,7 +64,7 @@ def run_drill(kubectl: Kubectl, namespace: str, schedule: str) -> Object:
     )
 
     def finished() -> Object | None:
-        found = kubectl.need("backupschedule", schedule, namespace)
+        found = kubectl.require("backupschedule", schedule, namespace)
         drills = found.get("status", {}).get("drill") or {}
         return found if drills.get("handled") == request_id and not drills.get("active") else None
 

@@ -26,7 +26,7 @@ OLDEST_SERVER = conda.PinnedPrograms(
 
 def oldest_kube_apiserver() -> Path:
     """Return the cached program, downloading it on first use."""
-    if not conda.at_hand():
+    if not conda.is_supported():
         pytest.skip(f"kube-apiserver {OLDEST} comes from conda-forge, which needs micromamba on Linux x86-64")
     path = CACHE / "bin" / f"kube-apiserver-{OLDEST}"
     with lock(CACHE / f"{path.name}.lock"):
@@ -64,6 +64,6 @@ def each_version(
 @pytest.fixture(scope="session")
 def helm_4() -> str:
     """The path of Helm 4. Set-up installs Helm 3."""
-    if not conda.at_hand():
+    if not conda.is_supported():
         pytest.skip("Helm 4 comes from conda-forge, which needs micromamba on Linux x86-64")
     return str(conda_environment.ensure("helm-4", "kubernetes-helm=4.2.0") / "bin" / "helm")

@@ -46,10 +46,10 @@ def old_sources(tmp_path_factory):
 def assert_installed(kubectl, sources):
     """Assert that the operator's image and the schemas are those of a source tree."""
     version = yaml.safe_load((sources / "helm/matriarch/Chart.yaml").read_text())["appVersion"]
-    (container,) = kubectl.need("deployment", RELEASE, NAMESPACE)["spec"]["template"]["spec"]["containers"]
+    (container,) = kubectl.require("deployment", RELEASE, NAMESPACE)["spec"]["template"]["spec"]["containers"]
     assert container["image"].endswith(f":{version}")
     expected = yaml.safe_load((sources / "crds/matriarch.dev_databaseclusters.yaml").read_text())
-    assert kubectl.need("crd", CLUSTER_CRD)["spec"]["versions"] == expected["spec"]["versions"]
+    assert kubectl.require("crd", CLUSTER_CRD)["spec"]["versions"] == expected["spec"]["versions"]
 
 
 def helm_operations(kubectl):
@@ -79,26 +79,26 @@ def test_upgrade_and_rollback_keep_the_certificate(
     helm.run("upgrade", *TARGET, CHART, "--reset-values", *options)
     assert_installed(kubectl, PROJECT)
     assert helm_operations(kubectl) == {operation}
-    assert "old" not in kubectl.need("deployment", RELEASE, NAMESPACE)["spec"]["template"]["metadata"]["labels"]
+    assert "old" not in kubectl.require("deployment", RELEASE, NAMESPACE)["spec"]["template"]["metadata"]["labels"]
 
     helm.run("rollback", *TARGET)
     assert_installed(kubectl, old_sources)
     assert kubectl.secret("matriarch-web-tls", NAMESPACE) == {"tls.key": "key"}
-    assert kubectl.need("configmap", "matriarch-web-ca", NAMESPACE)["data"] == {"ca.crt": "CA"}
+    assert kubectl.require("configmap", "matriarch-web-ca", NAMESPACE)["data"] == {"ca.crt": "CA"}
 
 
 def test_uninstall_keeps_the_clusters_for_a_new_installation(helm, kubectl):
     helm.run("install", *TARGET, CHART, "--create-namespace")
     kubectl.run("wait", "--for=condition=Established", "--timeout=50s", "crd", CLUSTER_CRD)
     kubectl.apply(PROJECT / "manifests/samples/smallest.yaml", namespace="default")
-    cluster = kubectl.need("databasecluster", "orders", "default")
+    cluster = kubectl.require("databasecluster", "orders", "default")
 
     helm.run("uninstall", *TARGET, "--ignore-not-found", "--wait", "--timeout=60s")
     assert kubectl.list("deployment", NAMESPACE) == []
 
     helm.run("install", *TARGET, CHART)
     assert_installed(kubectl, PROJECT)
-    assert kubectl.need("databasecluster", "orders", "default") == cluster
+    assert kubectl.require("databasecluster", "orders", "default") == cluster
 
 
 def test_crds_that_helm_3_left_are_upgraded(helm, helm_3, kubectl, old_sources):

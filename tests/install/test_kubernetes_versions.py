@@ -34,7 +34,7 @@ def wait_established(kubectl: Kubectl) -> None:
 
 def new_namespace(http: Http) -> str:
     name = f"t-{uuid.uuid4().hex[:12]}"
-    assert http.ask("POST", "/api/v1/namespaces", {"metadata": {"name": name}}).code == 201
+    assert http.request("POST", "/api/v1/namespaces", {"metadata": {"name": name}}).code == 201
     return name
 
 

@@ -255,7 +255,7 @@ def test_only_a_local_registry_defaults_to_plain_http():
 
 
 def test_the_workflows_pass_actionlint(tmp_path):
-    if not conda.at_hand():
+    if not conda.is_supported():
         pytest.skip("actionlint comes from conda-forge, which needs micromamba on Linux x86-64")
     conda.fetch(ACTIONLINT, tmp_path)
     assert run(tmp_path / "actionlint", *(PROJECT / ".github/workflows").glob("*.yaml"), timeout=60) == ""

@@ -15,11 +15,11 @@ from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.migrations.source import read_migrations
 from matriarch.sql.server import Server
 from tests.migrations.project import Project
-from tests.postgres.backup.bed import KEY, local
+from tests.postgres.backup.bed import KEY, local_store
 
 
 def back_up_and_rehearse(project: Project) -> Rehearsal:
-    store = local(project.root / "store")
+    store = local_store(project.root / "store")
     scratch = project.root / "scratch"
 
     async def run() -> Rehearsal:

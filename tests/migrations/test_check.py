@@ -161,7 +161,7 @@ def test_a_bucket_is_checked_with_the_backup_of_a_deploy(sqlite, monkeypatch):
 
 
 def test_the_recipe_passes_actionlint(tmp_path):
-    if not conda.at_hand():
+    if not conda.is_supported():
         pytest.skip("actionlint comes from conda-forge, which needs micromamba on Linux x86-64")
     (recipe,) = re.findall(r"(?s)```yaml\n(.*?)```", (PROJECT / "docs/schema/pull-requests.md").read_text())
     (tmp_path / "recipe.yaml").write_text(recipe)

@@ -28,7 +28,7 @@ from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.postgres.config.hba import render_hba
 from matriarch.postgres.temporary_login import TOOL_LOGIN, create_tool_login, drop_login
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, Postgres, local
+from tests.postgres.backup.bed import KEY, Postgres, local_store
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -121,7 +121,7 @@ class Pod:
         return (await asyncio.gather(handler, asyncio.to_thread(run_tool)))[0]
 
     async def copy(self):
-        store = local(self.folder / "store")
+        store = local_store(self.folder / "store")
         source = Server.from_url(f"{self.server.url()}&port={self.server.port}")
         task = BackupTask(databases=("app",))
         made, _ = await backup(BackupRequest(store=store, servers=[source], prefer="any", key=KEY, task=task))

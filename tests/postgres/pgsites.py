@@ -232,15 +232,15 @@ class Site:
         self.instance.config = replace(self.instance.config, replica=self.replica)
         self.instance.wake_loop()
 
-    async def leads(self) -> None:
+    async def wait_primary(self) -> None:
         await eventually(lambda: self.instance.gate.state == "open", f"{self.member.instance} leads", within=60)
 
-    async def follows(self) -> None:
+    async def wait_following(self) -> None:
         await eventually(
             lambda: self.instance.report.site.get("streaming"), f"{self.member.instance} follows", within=60
         )
 
-    async def demoted(self) -> str:
+    async def wait_demoted(self) -> str:
         await eventually(lambda: self.api.state.mode == "follow", "demoted", within=60)
         assert self.api.state.site is not None
         return self.api.state.site.demoted
@@ -248,7 +248,7 @@ class Site:
     async def count(self) -> object:
         return await self.member.value("SELECT count(*) FROM t")
 
-    async def counts(self, number: int, *, within: float = 30) -> None:
+    async def wait_row_count(self, number: int, *, within: float = 30) -> None:
         async def seen() -> bool:
             try:
                 return await self.count() == number

@@ -13,7 +13,7 @@ from matriarch.migrations.database import open_database
 from matriarch.migrations.deploy import deploy
 from matriarch.migrations.source import MigrationFile, MigrationSource
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import install_tools, local
+from tests.postgres.backup.bed import install_tools, local_store
 from tests.topology.servers import HOST
 
 
@@ -49,7 +49,7 @@ async def back_up(servers, url, folder, monkeypatch, **task):
         install_tools(servers.rootfs, tools)
         monkeypatch.setenv("PATH", str(tools), prepend=os.pathsep)
     request = BackupRequest(
-        store=local(folder / "store"),
+        store=local_store(folder / "store"),
         servers=[Server.from_url(url)],
         prefer="any",
         key=None,

@@ -10,7 +10,7 @@ from typing import Any
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import Object, holds, wait
+from dev.clients.kubectl import Object, has_condition, wait
 from dev.clients.product import Cluster, Database, resource
 
 TIMEOUT = 420.0  # seconds; a deploy runs four Jobs
@@ -120,12 +120,12 @@ class Application:
 
     def _wait(self, kind: str, name: str, condition: str = "Ready") -> Object:
         def read() -> Object:
-            return self.cluster.kubectl.need(kind, name, self.cluster.namespace)
+            return self.cluster.kubectl.require(kind, name, self.cluster.namespace)
 
         def poll() -> Object | None:
             found = read()
-            assert not holds(found, "Stalled"), found["status"]
-            return found if holds(found, condition) else None
+            assert not has_condition(found, "Stalled"), found["status"]
+            return found if has_condition(found, condition) else None
 
         return wait(f"{condition} of {kind} {name}", poll, timeout=TIMEOUT, poll=1, show=lambda: str(read()))
 

@@ -125,9 +125,9 @@ def mark_recovery_target(load: Load) -> tuple[datetime, set[int]]:
         time.sleep(1)
         return (target, before) if load.present() == before else None
 
-    load.rest()
+    load.pause()
     marked = wait("a pause in the writes", sample, timeout=60)
-    load.go_on()
+    load.resume()
     load.flowing(more=50)
     return marked
 

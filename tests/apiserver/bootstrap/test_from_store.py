@@ -43,7 +43,7 @@ class Orders:
 
     async def create(self, **bootstrap: str) -> Object:
         spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "backup": {"stores": [S3]}}
-        await self.world.make("DatabaseCluster", "orders", {**spec, "bootstrap": bootstrap})
+        await self.world.create("DatabaseCluster", "orders", {**spec, "bootstrap": bootstrap})
         return await self.reconcile()
 
     async def patch(self, **change: Object) -> None:
@@ -59,12 +59,14 @@ class Orders:
         return await self.world.kube.get(kind, self.world.namespace, name)
 
     async def add_key(self) -> None:
-        await self.world.make("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
+        await self.world.create("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
 
     async def run_job(self) -> None:
         (job,) = await self.world.jobs("predecessor")
         spec = task_of(job)
-        await self.world.finish(job, self.store.run(spec.predecessor, spec.cluster.uid, (KEY,) if spec.keys else ()))
+        await self.world.complete_job(
+            job, self.store.run(spec.predecessor, spec.cluster.uid, (KEY,) if spec.keys else ())
+        )
 
     async def search(self) -> Object:
         await self.reconcile()
@@ -82,7 +84,7 @@ class Orders:
 
     async def restoring(self, method: str) -> Object:
         name, job = await self.begin_restore(method)
-        await self.world.finish(job, backup_result(backup_file(2), task="verify"))
+        await self.world.complete_job(job, backup_result(backup_file(2), task="verify"))
         await self.world.reconcile("Restore", name)
         await self.reconcile()
         return await self.world.reconcile("Restore", name)
@@ -90,7 +92,7 @@ class Orders:
 
 @pytest.fixture
 async def orders(world: World, tmp_path) -> Orders:
-    await world.credentials()
+    await world.create_store_secret()
     return Orders(world, History(tmp_path, world.namespace))
 
 
@@ -98,7 +100,7 @@ async def test_an_unreachable_store_holds_the_cluster_until_it_proves_empty(orde
     await orders.create(fromStore="IfPresent")
     (job,) = await world.jobs("predecessor")
     assert job["spec"]["template"]["spec"]["serviceAccountName"] == "orders-backup"
-    await world.refuse(job, failed_result("predecessor", Reason.STORE_UNAVAILABLE, "No route."))
+    await world.fail_job(job, failed_result("predecessor", Reason.STORE_UNAVAILABLE, "No route."))
     cluster = await orders.reconcile()
     assert status_and_reason(cluster, "Stalled") == ("True", "StoreUnavailable")
     assert [check.result for check in check_predecessor(cluster)] == ["fail"]
@@ -148,7 +150,7 @@ async def test_losing_the_writes_of_a_failed_backup_needs_consent(orders: Orders
 
 async def test_a_failed_check_is_retried_by_deleting_the_restore(orders: Orders, world: World) -> None:
     name, job = await orders.begin_restore("physical")
-    await world.refuse(job, failed_result("verify", Reason.WAL_MISSING, "A segment is missing."))
+    await world.fail_job(job, failed_result("verify", Reason.WAL_MISSING, "A segment is missing."))
     await world.reconcile("Restore", name)
     assert status_and_reason(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
     assert await orders.get("Lease") is None
@@ -171,7 +173,7 @@ async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, wor
     name = (await orders.restoring("physical"))["metadata"]["name"]
     result = recover_result(backup_file(2))
     (job,) = await world.jobs("restore")
-    await world.finish(job, replace(result, recover=replace(result.recover, not_restored=missing)))
+    await world.complete_job(job, replace(result, recover=replace(result.recover, not_restored=missing)))
     await world.reconcile("Restore", name)
     await mark_recovered_cluster_available(world, "orders")
     restore = await world.reconcile("Restore", name)
@@ -200,7 +202,7 @@ async def test_an_unfinished_logical_restore_never_exposes_the_empty_database(or
     await world.kube.delete("Restore", world.namespace, restore["name"])
     await orders.patch(spec={"bootstrap": None})
     assert status_and_reason(await orders.reconcile(), "Stalled") == ("True", "RestoreFailed")
-    await world.make("Backup", "early", {"cluster": "orders"})
+    await world.create("Backup", "early", {"cluster": "orders"})
     assert status_and_reason(await world.reconcile("Backup", "early"), "Ready")[1] == "RestoreInProgress"
     assert (await orders.get("Lease"))["metadata"]["annotations"][names.DELETION_POLICY] == "Delete"
 
@@ -228,7 +230,7 @@ async def test_without_the_option_the_predecessor_is_reported(orders: Orders, wo
         return await orders.get("DatabaseCluster")
 
     orders.store.back_up(1, "a")
-    await world.cluster(image="localhost/older:0.3.0")
+    await world.create_cluster(image="localhost/older:0.3.0")
     await check()
     assert [job["spec"]["template"]["spec"]["containers"][0]["image"] for job in await world.jobs()] == [IMAGE]
     await orders.run_job()

@@ -47,7 +47,7 @@ def http(api_server: ApiServer, crds: Kubectl) -> Iterator[Http]:
 def namespace(http: Http) -> str:
     """A namespace of its own for each test; the server is thrown away with all of them."""
     name = f"t-{uuid.uuid4().hex[:12]}"
-    response = http.ask("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
+    response = http.request("POST", "/api/v1/namespaces", {"metadata": {"name": name}})
     assert response.code == 201, response.body
     return name
 

@@ -19,7 +19,7 @@ async def fill_rollout_slots(world: World, began: datetime) -> None:
     for number in range(Settings(postgres_images={}).updates_at_once):
         name = f"busy-{number}"
         spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
-        await world.make("DatabaseCluster", name, spec)
+        await world.create("DatabaseCluster", name, spec)
         status: Object = {"rollout": {"beganAt": f"{began:%Y-%m-%dT%H:%M:%SZ}"}}
         obj = {"kind": "DatabaseCluster", "metadata": {"name": name, "namespace": world.namespace}, "status": status}
         await world.kube.apply_status(obj, manager="matriarch-controller")

@@ -24,7 +24,7 @@ async def _restart(world: World, api_server: ApiServer, name: str) -> tuple[int 
 
 
 async def test_restart_sets_the_annotation_and_rejects_an_unknown_cluster(world: World, api_server: ApiServer) -> None:
-    await world.cluster()
+    await world.create_cluster()
     code, output = await _restart(world, api_server, "orders")
     assert code == 0, output
     orders = await world.reconcile("DatabaseCluster", "orders")

@@ -15,7 +15,7 @@ from tests.insights.health.cli import json_output, matriarch
 
 @pytest.fixture
 async def options(world: World, api_server: ApiServer) -> tuple[object, ...]:
-    await world.cluster()
+    await world.create_cluster()
     instances = [
         {"name": name, "role": role, "state": "running", "ready": True, "voter": True}
         for name, role in (("orders-1", "primary"), ("orders-2", "replica"))

@@ -167,9 +167,9 @@ async def ready_reason(world: World, kind: str, name: str) -> tuple[str, str]:
 
 async def test_a_refused_pod_is_reported_at_once_and_job_resources_fix_it(world: World) -> None:
     await quota(world.kube, world.namespace)
-    await world.cluster()
-    await world.credentials()
-    await world.make("Backup", "first", {"cluster": "orders"})
+    await world.create_cluster()
+    await world.create_store_secret()
+    await world.create("Backup", "first", {"cluster": "orders"})
     reason, message = await ready_reason(world, "Backup", "first")
     assert (reason, await world.jobs("backup")) == ("JobRefused", [])
     assert "limits.cpu" in message
@@ -181,8 +181,8 @@ async def test_a_refused_pod_is_reported_at_once_and_job_resources_fix_it(world:
 
 async def test_a_job_waits_for_an_exhausted_quota_and_names_it(world: World) -> None:
     await quota(world.kube, world.namespace, cpu="500m")
-    await world.cluster(resources=LIMITED)
-    await world.credentials()
+    await world.create_cluster(resources=LIMITED)
+    await world.create_store_secret()
     await start_backup(world)
     reason, message = await ready_reason(world, "Backup", "by-hand")
     assert reason == "PodWaiting"
@@ -282,9 +282,9 @@ async def test_a_hibernated_sqlite_cluster_does_not_create_another_database(worl
 
 
 async def test_schedules_pause_during_hibernation(world: World) -> None:
-    await world.cluster(hibernate=True, objectives={"rpo": "1h"})
-    await world.credentials()
-    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False})
+    await world.create_cluster(hibernate=True, objectives={"rpo": "1h"})
+    await world.create_store_secret()
+    await world.create("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False})
     world.env.ahead[0] = 3 * 86400
     assert (await world.reconcile("BackupSchedule", "hourly"))["status"]["phase"] == "Suspended"
     await world.reconcile_backups("orders")
@@ -306,9 +306,11 @@ async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world:
     status = {"status": {"architecture": "arm64"}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", status, subresource="status")
     await recovery_world.create_physical_backup(world, "good", 2)
-    restore = await world.make("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
+    restore = await world.create("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
-    await world.finish((await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2)))
+    await world.complete_job(
+        (await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2))
+    )
     await world.reconcile("Restore", "back")
     await recovery_world.create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
@@ -323,15 +325,17 @@ async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world:
 async def test_restored_instances_start_on_the_architecture_that_recovered_the_data(world: World) -> None:
     await recovery_world.create_source_cluster(world)
     await recovery_world.create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
+    await world.create("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
-    await world.finish((await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2)))
+    await world.complete_job(
+        (await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2))
+    )
     await world.reconcile("Restore", "back")
     await sqlite_world.reconcile(world, "again")
     await world.reconcile("Restore", "back")
     result = recovery_world.recover_result(recovery_world.backup_file(2))
     (job,) = await world.jobs("restore")
-    await world.finish(job, replace(result, recover=replace(result.recover, architecture="arm64")))
+    await world.complete_job(job, replace(result, recover=replace(result.recover, architecture="arm64")))
     for pod in await world.kube.list("Pod", world.namespace, {"batch.kubernetes.io/job-name": job["metadata"]["name"]}):
         labels = {"metadata": {"labels": job["spec"]["template"]["metadata"]["labels"]}}  # as the Job controller does
         await world.kube.patch("Pod", world.namespace, pod["metadata"]["name"], labels)

@@ -20,7 +20,7 @@ def test_foreign_namespace_is_refused(kubectl: Kubectl, monkeypatch: pytest.Monk
     kubectl.run("create", "namespace", name)
     with pytest.raises(DevError, match=f"kubectl label namespace {name} {LABEL}={VALUE}"):
         own_namespace(kubectl, name, empty=empty)
-    found = kubectl.need("namespace", name)
+    found = kubectl.require("namespace", name)
     assert found["status"]["phase"] == "Active"
     assert LABEL not in found["metadata"]["labels"]
 
@@ -29,4 +29,4 @@ def test_own_namespace_is_reused(kubectl: Kubectl, monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv("CLUSTER", "existing")
     created = [own_namespace(kubectl, "ours", team="a") for _ in range(2)]
     assert created == ["ours", "ours"]
-    assert kubectl.need("namespace", "ours")["metadata"]["labels"]["team"] == "a"
+    assert kubectl.require("namespace", "ours")["metadata"]["labels"]["team"] == "a"

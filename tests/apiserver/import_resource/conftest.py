@@ -20,18 +20,18 @@ class Imports:
         self.namespace = world.namespace
         self.exchange = Exchange(world.kube, world.namespace, "shop-import")
 
-    async def cluster(self, name, authority=None, password="secret", **spec):
+    async def create_cluster(self, name, authority=None, password="secret", **spec):
         authority = authority or pki.create_ca(name, self.namespace, self.world.env.now())
-        await self.world.cluster(name, stores=[], **spec)
+        await self.world.create_cluster(name, stores=[], **spec)
         for suffix, data in {
             "ca": {"tls.crt": authority.certificate, "tls.key": authority.key, "heartbeat.key": name},
             "backup-tls": {"ca.crt": authority.certificate},
             "app": {"username": "app", "password": password},
         }.items():
-            await self.world.make("Secret", f"{name}-{suffix}", stringData=data)
+            await self.world.create("Secret", f"{name}-{suffix}", stringData=data)
 
     async def create(self, name="shop", **spec):
-        await self.world.make("Import", name, {"cluster": "orders", "source": {"cluster": "old"}, **spec})
+        await self.world.create("Import", name, {"cluster": "orders", "source": {"cluster": "old"}, **spec})
 
     async def mark_database_ready(self, name):
         now = f"{self.world.env.now():%Y-%m-%dT%H:%M:%SZ}"

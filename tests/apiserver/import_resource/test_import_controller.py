@@ -44,15 +44,17 @@ async def reason_of(imports, kind, name, reconciler=None):
 async def test_the_life_of_an_import_between_clusters(imports, world):
     await imports.create()
     assert await imports.reconcile() == "MissingCluster"
-    await imports.cluster("old", password="hunter2", pooler={"resetSessions": True}, bootstrap={"database": "shop"})
-    await imports.cluster("orders", password="hunter3", pooler={})
+    await imports.create_cluster(
+        "old", password="hunter2", pooler={"resetSessions": True}, bootstrap={"database": "shop"}
+    )
+    await imports.create_cluster("orders", password="hunter3", pooler={})
     assert await imports.reconcile() == "WorkerUnavailable"
     forward = await imports.route("old")
     back = await imports.route("orders")
     assert (forward["database"], forward["passwords"]) == ("shop", {"app": "hunter3"})
     assert back["url"] == f"postgresql://app:hunter2@old-rw.{world.namespace}.svc/shop"
     deployment = await imports.get("Deployment", "shop-import")
-    await world.make("Pod", "admitted", {**deployment["spec"]["template"]["spec"]})
+    await world.create("Pod", "admitted", {**deployment["spec"]["template"]["spec"]})
 
     assert await report(imports, "Following") == "Following"
     before = world.kube.changes
@@ -83,7 +85,7 @@ async def test_the_life_of_an_import_between_clusters(imports, world):
 
 async def test_a_cutover_waits_for_a_rollout_and_a_rollback_does_not(imports, world):
     for name in ("old", "orders"):
-        await imports.cluster(name)
+        await imports.create_cluster(name)
     await imports.create()
     await imports.reconcile()
     await report(imports, "Following")
@@ -104,7 +106,7 @@ async def test_a_cutover_waits_for_a_rollout_and_a_rollback_does_not(imports, wo
 
 async def test_other_resources_wait(imports, world):
     for name in ("old", "orders"):
-        await imports.cluster(name)
+        await imports.create_cluster(name)
     await imports.create()
     await imports.reconcile()
     await report(imports, "Following")
@@ -119,7 +121,7 @@ async def test_other_resources_wait(imports, world):
             ("MaintenanceSchedule", {}),
             ("SearchIndex", {}),
         ):
-            await world.make(kind, name, {**manifest(kind)["spec"], **spec, "cluster": name})
+            await world.create(kind, name, {**manifest(kind)["spec"], **spec, "cluster": name})
             key = Key(ROLES_OF_CLUSTER, world.namespace, name) if kind == "DatabaseRole" else None
             if await reason_of(imports, kind, name, key) == "ImportInProgress":
                 held.add((kind, name))
@@ -131,7 +133,7 @@ async def test_no_restore_or_upgrade_replaces_a_side(imports, world):
     await create_cluster_with_backup(world)
     await imports.create()
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     assert status_and_reason(await world.reconcile("Restore", "back"), "Stalled") == ("True", "ImportInProgress")
     blueprint = SimpleNamespace(name="orders", namespace=world.namespace, defaults=SimpleNamespace(version="17"))
     view = SimpleNamespace(blueprint=blueprint)
@@ -140,9 +142,9 @@ async def test_no_restore_or_upgrade_replaces_a_side(imports, world):
 
 async def test_unsafe_imports_get_no_worker(imports, world):
     for name, spec in {"orders": {}, "old": {}, "owned": {"bootstrap": {"owner": "shop"}}, "spare": {}}.items():
-        await imports.cluster(name, **spec)
-    await world.make("DatabaseCluster", "file", {"engine": "sqlite", "storage": {"size": "1Gi"}})
-    await world.make("Secret", "url", stringData={"uri": URL})
+        await imports.create_cluster(name, **spec)
+    await world.create("DatabaseCluster", "file", {"engine": "sqlite", "storage": {"size": "1Gi"}})
+    await world.create("Secret", "url", stringData={"uri": URL})
     await imports.create()
     await imports.reconcile()
     for reason, spec in (
@@ -160,8 +162,8 @@ async def test_unsafe_imports_get_no_worker(imports, world):
 
 
 async def test_deletion_waits_for_the_worker_but_not_for_ever(imports, world):
-    await imports.cluster("orders")
-    await world.make("Secret", "url", stringData={"uri": URL})
+    await imports.create_cluster("orders")
+    await world.create("Secret", "url", stringData={"uri": URL})
     await imports.create(source={"secretName": "url"})
     await imports.reconcile()
     await report(imports, "Following")
@@ -181,11 +183,11 @@ async def test_nothing_is_held_without_the_crd(world, monkeypatch):
 
 
 async def test_import_of_a_further_database_waits_for_it_and_then_holds_it(imports, world):
-    await imports.cluster("orders", pooler={})
-    await world.make("Secret", "old-wiki", stringData={"uri": URL})
+    await imports.create_cluster("orders", pooler={})
+    await world.create("Secret", "old-wiki", stringData={"uri": URL})
     await imports.create(database="wiki", source={"secretName": "old-wiki"})
     assert await imports.reconcile() == "DatabaseMissing"
-    await world.make("Database", "wiki", {"cluster": "orders"})
+    await world.create("Database", "wiki", {"cluster": "orders"})
     assert await imports.reconcile() == "DatabaseMissing"
     assert not await import_hold(world.env, world.namespace, "orders", DECLARATIONS)
 

@@ -92,7 +92,7 @@ class Running:
         print(action, status := json.loads(output or "{}").get("status"))
         return process.returncode, status and status["conditions"][0]["reason"]
 
-    async def reaches(self, reason):
+    async def wait_reason(self, reason):
         async def has_reason():
             await asyncio.sleep(0.5)
             return reason in [each["reason"] for each in (await self.imports.get())["status"].get("conditions", ())]
@@ -129,7 +129,7 @@ async def running(imports, source, target, api_server, monkeypatch):
     monkeypatch.setattr(names, "pooler_host", lambda *_: "pooler.test.svc")
     monkeypatch.setattr(clusters, "pooler_pods", pooler_pods)
     await target.sql("ALTER ROLE app PASSWORD 'new'")
-    await imports.cluster("shop", authority_of(target), "new", pooler={})
+    await imports.create_cluster("shop", authority_of(target), "new", pooler={})
     task = asyncio.create_task(running.run())
     yield running
     task.cancel()
@@ -150,13 +150,13 @@ async def numbers(server, database="app"):
 
 
 async def test_both_poolers_switch_and_return_although_the_worker_dies(imports, running, source, target):
-    await imports.cluster("old", authority_of(source), pooler={})
+    await imports.create_cluster("old", authority_of(source), pooler={})
     await execute(source, f"SET ROLE app; {TABLE}")
     await source.sql("CREATE DATABASE reports")
     running.programs.append(DIES_AFTER_COMMIT)
     assert await running.command("start", "--from", "old") == (1, "OtherDatabases")
     await imports.change(leaveBehind=["reports"])
-    await running.reaches("Following")
+    await running.wait_reason("Following")
     async with (
         pooler_of(running, "source", "old", source) as old,
         pooler_of(running, "target", "shop", target) as new,
@@ -189,7 +189,7 @@ async def test_the_slot_is_given_up_at_the_cap_and_at_deletion(imports, running,
     assert await imports.get() is None
     assert await running.command("start", "--from", outside) == (1, "ConsentRequired")
     await imports.change(consent=True, maxRetainedWal="64Mi")
-    await running.reaches("Following")
+    await running.wait_reason("Following")
     assert await running.command("cutover", "--yes") == (1, "RollbackUnavailable")
     await imports.change(stage="Following")
 
@@ -203,7 +203,7 @@ async def test_the_slot_is_given_up_at_the_cap_and_at_deletion(imports, running,
 
     await eventually(has_no_slot, "the slot is dropped")
     await target.server.lifecycle.start_primary()
-    await running.reaches("ImportSlotLost")
+    await running.wait_reason("ImportSlotLost")
     assert await running.command("start") == (0, "Following")
     assert await numbers(target) == [-1, 2]
 
@@ -213,9 +213,9 @@ async def test_the_slot_is_given_up_at_the_cap_and_at_deletion(imports, running,
 
 async def test_an_offline_import_is_finished_by_its_deletion(imports, running, outside, source, target):
     await source.sql("ALTER ROLE seller NOREPLICATION")
-    await imports.world.make("Secret", "url", stringData={"uri": outside})
+    await imports.world.create("Secret", "url", stringData={"uri": outside})
     await imports.create(cluster="shop", source={"secretName": "url"}, offline=True, stage="CutOver")
-    await running.reaches("InvalidStage")
+    await running.wait_reason("InvalidStage")
     await execute(source, "CREATE SCHEMA provider CREATE TABLE beat (); CREATE EXTENSION citext", "store")
     assert await running.command("start", "--exclude-table", "tokens") == (1, "ImportObstacles")
     await imports.change(exclude={"schemas": ["provider"], "tables": ["tokens"], "extensions": ["citext"]})
@@ -264,8 +264,8 @@ async def test_further_database_moves_while_both_databases_take_writes(imports, 
     await target.sql("CREATE ROLE seller LOGIN PASSWORD 'secret'")
     await target.sql('CREATE DATABASE "web-store" OWNER seller')
     await execute(target, f"SET ROLE app; {TABLE}")
-    await imports.world.make("Secret", "url", stringData={"uri": outside})
-    await imports.world.make("Database", "web-store", {"cluster": "shop", "owner": "seller"})
+    await imports.world.create("Secret", "url", stringData={"uri": outside})
+    await imports.world.create("Database", "web-store", {"cluster": "shop", "owner": "seller"})
     await imports.mark_database_ready("web-store")
     await imports.create(cluster="shop", database="web-store", source={"secretName": "url"}, consent=True)
     assert await running.command("start") == (0, "Following")

@@ -13,7 +13,7 @@ async def create_instances(
     for number, role in ((1, "primary"), (2, "replica"), (3, "replica")):
         name = f"orders-{number}"
         volume = {"accessModes": [mode], "resources": {"requests": {"storage": "1Gi"}}}
-        await world.make("PersistentVolumeClaim", name, volume)
+        await world.create("PersistentVolumeClaim", name, volume)
         lag = {} if role == "primary" else {"lagBytes": 1000 * number, "voter": True}
         found.append({"name": name, "role": role, "ready": True, **lag})
     obj = {

@@ -12,13 +12,13 @@ FILE = "backup-2026-03-01T02:00:00.000Z-abcdef2345.sql.gz.enc"
 
 async def create_cluster_with_backup(world: World) -> None:
     """Create a cluster, and reconcile a Backup of it to completion."""
-    await world.credentials()
-    await world.cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1")
-    await world.serve_authority("orders")
-    await world.make("Backup", "good", {"cluster": "orders"})
+    await world.create_store_secret()
+    await world.create_cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1")
+    await world.create_ca_secret("orders")
+    await world.create("Backup", "good", {"cluster": "orders"})
     backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     assert (await world.reconcile("Backup", "good"))["status"]["phase"] == "Complete"
 
 
@@ -29,7 +29,7 @@ async def complete_verify_job(world: World, name: str) -> Object:
     task = task_of(job).verify
     assert task is not None
     checked = backup_result(FILE if task.backup == "latest" else task.backup, task="verify")
-    await world.finish(job, checked)
+    await world.complete_job(job, checked)
     return await world.reconcile("Restore", name)
 
 

@@ -15,7 +15,9 @@ from tests.apiserver.backup_world import World, backup_result, status_and_reason
 
 async def start_hourly_schedule(world: World, **spec: object) -> Object:
     """Create an hourly schedule, and advance the clock to its first run."""
-    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False, **spec})
+    await world.create(
+        "BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False, **spec}
+    )
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert await world.kube.list("Backup", world.namespace) == [], "a backup was created before it was due"
     await advance_clock_to(world, schedule["status"]["nextRun"])
@@ -32,7 +34,7 @@ async def advance_clock_to(world: World, time: str) -> None:
 async def complete_backup(world: World, name: str) -> Object:
     backup = await world.reconcile("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     return await world.reconcile("Backup", name)
 
 
@@ -70,8 +72,8 @@ async def _skip_drill_of_current_hour(world: World) -> None:
 async def start_drill(world: World, **spec: Any) -> tuple[Object, Object, Object]:
     """Complete a schedule's first backup and start its first drill. Return the schedule, the Backup and the Job."""
     await _skip_drill_of_current_hour(world)
-    await world.credentials()
-    await world.cluster(**spec.pop("cluster", {}))
+    await world.create_store_secret()
+    await world.create_cluster(**spec.pop("cluster", {}))
     schedule = await start_hourly_schedule(world, **{"drill": DRILL, **spec})
     (created,) = await world.kube.list("Backup", world.namespace)
     backup = await complete_backup(world, created["metadata"]["name"])

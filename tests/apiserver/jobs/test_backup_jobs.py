@@ -28,8 +28,8 @@ from tests.apiserver.backup_world import (
 
 @pytest.mark.core
 async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     backup, job = await start_backup(world)
     status = backup["status"]
     assert status["phase"] == "Running"
@@ -38,7 +38,7 @@ async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
     assert status["store"] == S3
     assert (status["job"], status["attempt"]) == (job["metadata"]["name"], 1)
     assert status_and_reason(backup, "Reconciling") == ("True", "Running")
-    await world.finish(job, backup_result(status["backupName"]))
+    await world.complete_job(job, backup_result(status["backupName"]))
     done = await world.reconcile("Backup", "by-hand")
     assert done["status"]["phase"] == "Complete"
     assert done["status"]["observedGeneration"] == 1
@@ -63,15 +63,15 @@ async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
 
 
 async def test_job_inherits_cluster_priority_class(world: World) -> None:
-    await world.credentials()
-    await world.cluster(scheduling={"priorityClassName": "databases"})
+    await world.create_store_secret()
+    await world.create_cluster(scheduling={"priorityClassName": "databases"})
     _, job = await start_backup(world)
     assert job["spec"]["template"]["spec"]["priorityClassName"] == "databases"
 
 
 async def test_job_does_not_use_a_foreign_service_account(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     unlabelled = {"metadata": {"labels": {"matriarch.dev/cluster": None}}}
     await world.kube.patch("ServiceAccount", world.namespace, "orders-backup", unlabelled)
     _, job = await start_backup(world)
@@ -82,8 +82,8 @@ async def test_job_does_not_use_a_foreign_service_account(world: World) -> None:
 
 @pytest.mark.core
 async def test_job_pod_is_restricted_has_limits_and_contains_no_secret(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     backup, job = await start_backup(world)
     spec = job["spec"]
     pod = spec["template"]["spec"]
@@ -147,21 +147,21 @@ async def test_missing_prerequisite_is_reported_before_a_job_is_created(
 ) -> None:
     own_key = {"backup": {"stores": [S3], "encryption": {"keySecret": {"name": "mine"}}}}
     if missing == "entry":
-        await world.make("Secret", "s3", stringData={"ACCESS_KEY_ID": "a"})
+        await world.create("Secret", "s3", stringData={"ACCESS_KEY_ID": "a"})
     elif missing != "credentials":
-        await world.credentials()
+        await world.create_store_secret()
     if missing.startswith("matriarch.dev/"):  # its password or key would be sent to whatever address the store has
         labels = {"metadata": {"labels": {missing: "shop"}}}
         await world.kube.patch("Secret", world.namespace, "s3", labels)
     if missing == "bad key":
-        await world.make("Secret", "mine", stringData={"key": "too short"})
+        await world.create("Secret", "mine", stringData={"key": "too short"})
     if missing != "cluster":
         with_key = own_key if missing in ("key", "bad key") else {}
-        await world.cluster(stores=[] if missing == "any store" or with_key else [S3], **with_key)
+        await world.create_cluster(stores=[] if missing == "any store" or with_key else [S3], **with_key)
     if missing == "instances":
-        await world.serve("orders", ready=0)
+        await world.mark_available("orders", ready=0)
     spec = {"cluster": "orders", **({"store": "nowhere"} if missing == "store" else {})}
-    await world.make("Backup", "by-hand", spec)
+    await world.create("Backup", "by-hand", spec)
     backup = await world.reconcile("Backup", "by-hand")
     ready = next(c for c in backup["status"]["conditions"] if c["type"] == "Ready")
     assert (ready["status"], ready["reason"]) == ("False", reason)
@@ -171,20 +171,22 @@ async def test_missing_prerequisite_is_reported_before_a_job_is_created(
 
 
 async def test_backup_starts_when_missing_secret_is_created(world: World) -> None:
-    await world.cluster()
-    await world.make("Backup", "by-hand", {"cluster": "orders"})
+    await world.create_cluster()
+    await world.create("Backup", "by-hand", {"cluster": "orders"})
     assert status_and_reason(await world.reconcile("Backup", "by-hand"), "Ready") == ("False", "MissingSecret")
-    await world.credentials()
+    await world.create_store_secret()
     backup = await world.reconcile("Backup", "by-hand")
     assert backup["status"]["phase"] == "Running"
     assert len(await world.jobs()) == 1
 
 
 async def test_job_error_is_reported_in_backup_status(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     _, job = await start_backup(world)
-    await world.refuse(job, failed_result("backup", Reason.BUCKET_MISSING, "Bucket backups does not exist: create it."))
+    await world.fail_job(
+        job, failed_result("backup", Reason.BUCKET_MISSING, "Bucket backups does not exist: create it.")
+    )
     backup = await world.reconcile("Backup", "by-hand")
     assert backup["status"]["phase"] == "Failed"
     assert backup["status"]["error"] == {
@@ -199,10 +201,10 @@ async def test_job_error_is_reported_in_backup_status(world: World) -> None:
 
 
 async def test_backups_of_a_cluster_run_one_at_a_time_in_creation_order(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     for name in ("c-first", "b-second", "a-third"):
-        await world.make("Backup", name, {"cluster": "orders"})
+        await world.create("Backup", name, {"cluster": "orders"})
     first = await world.reconcile("Backup", "a-third")
     assert status_and_reason(first, "Ready") in [("False", "Queued"), ("False", "Running")]
     order = []
@@ -212,7 +214,7 @@ async def test_backups_of_a_cluster_run_one_at_a_time_in_creation_order(world: W
         order.append(open_jobs[0]["metadata"]["ownerReferences"][0]["name"])
         owner = await world.kube.get("Backup", world.namespace, order[-1])
         assert owner is not None
-        await world.finish(open_jobs[0], backup_result(owner["status"]["backupName"]))
+        await world.complete_job(open_jobs[0], backup_result(owner["status"]["backupName"]))
         await world.reconcile("Backup", order[-1])
     assert sorted(order) == ["a-third", "b-second", "c-first"]
     created = [
@@ -232,7 +234,7 @@ async def _list_with_field_selector(world: World) -> list[Object]:
 
 async def test_the_server_selects_the_backups_of_one_cluster(world: World) -> None:
     for name, cluster in (("one", "orders"), ("two", "other"), ("three", "orders")):
-        await world.make("Backup", name, {"cluster": cluster})
+        await world.create("Backup", name, {"cluster": cluster})
     found = await backups_of(world.kube, world.namespace, "orders")  # works even before the field selector does
     assert {b["metadata"]["name"] for b in found} == {"one", "three"}
     selected = await _list_with_field_selector(world)
@@ -242,8 +244,8 @@ async def test_the_server_selects_the_backups_of_one_cluster(world: World) -> No
 
 
 async def test_deleted_job_is_recreated_with_the_same_backup_name(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     backup, job = await start_backup(world)
     await world.kube.delete("Job", world.namespace, job["metadata"]["name"])
     again = await world.reconcile("Backup", "by-hand")
@@ -261,11 +263,11 @@ async def test_out_of_memory_error_names_the_job_memory_field(world: World) -> N
         found: str = job["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["memory"]
         return found
 
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     _, job = await start_backup(world)
-    await world.pod_ends(job, None, code=137, reason="OOMKilled")
-    await world.job_ends(job, failed="BackoffLimitExceeded")
+    await world.terminate_pod(job, None, code=137, reason="OOMKilled")
+    await world.mark_job_finished(job, failed="BackoffLimitExceeded")
     failed = await world.reconcile("Backup", "by-hand")
     assert status_and_reason(failed, "Failed") == ("True", "OutOfMemory")
     assert "Set a larger spec.backup.jobMemory" in next(
@@ -279,9 +281,9 @@ async def test_out_of_memory_error_names_the_job_memory_field(world: World) -> N
 
 @pytest.mark.parametrize("crash_before", range(12))
 async def test_controller_crash_before_any_write_yields_one_backup(world: World, crash_before: int) -> None:
-    await world.credentials()
-    await world.cluster()
-    await world.make("Backup", "by-hand", {"cluster": "orders"})
+    await world.create_store_secret()
+    await world.create_cluster()
+    await world.create("Backup", "by-hand", {"cluster": "orders"})
     world.kube.changes = 0
     world.kube.crash_before = crash_before
     names = set()
@@ -293,25 +295,25 @@ async def test_controller_crash_before_any_write_yields_one_backup(world: World,
             assert task is not None
             names.add(task.name)
         world.kube.crash_before = None  # the restarted controller does not crash again
-        world.forget()
+        world.restart_controller()
     jobs = await world.jobs("backup")
     assert len(jobs) == 1
     assert len(names) == 1
     backup = await world.kube.get("Backup", world.namespace, "by-hand")
     assert backup is not None
     assert names == {backup["status"]["backupName"]}
-    await world.finish(jobs[0], backup_result(backup["status"]["backupName"]))
+    await world.complete_job(jobs[0], backup_result(backup["status"]["backupName"]))
     assert (await world.reconcile("Backup", "by-hand"))["status"]["phase"] == "Complete"
     assert len(await world.jobs("backup")) == 1
 
 
 async def test_pod_on_a_lost_node_does_not_block_the_job(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     _, job = await start_backup(world)
     spec = {**job["spec"]["template"]["spec"], "nodeName": "gone"}
     labels = {"batch.kubernetes.io/job-name": job["metadata"]["name"]}
-    await world.make("Pod", "lost", spec, metadata={"labels": labels})
+    await world.create("Pod", "lost", spec, metadata={"labels": labels})
     await world.kube.delete("Pod", world.namespace, "lost", grace=60)  # as the eviction from a lost node does
     await world.reconcile("Backup", "by-hand")
     assert await world.kube.get("Pod", world.namespace, "lost") is not None, "its node may still terminate it"
@@ -322,8 +324,8 @@ async def test_pod_on_a_lost_node_does_not_block_the_job(world: World) -> None:
 
 
 async def test_job_rejected_by_quota_is_reported_and_retried(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     hard = {"hard": {"count/jobs.batch": "0"}}
     quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "none"}, "spec": hard}
     world.kubectl.apply(quota, namespace=world.namespace)
@@ -331,7 +333,7 @@ async def test_job_rejected_by_quota_is_reported_and_retried(world: World) -> No
         *("patch", "resourcequota", "none", "-n", world.namespace, "--subresource=status", "--type=merge"),
         *("-p", '{"status":{"hard":{"count/jobs.batch":"0"},"used":{"count/jobs.batch":"0"}}}'),
     )
-    await world.make("Backup", "by-hand", {"cluster": "orders"})
+    await world.create("Backup", "by-hand", {"cluster": "orders"})
     backup = await world.reconcile("Backup", "by-hand")
     ready = next(c for c in backup["status"]["conditions"] if c["type"] == "Ready")
     assert ready["reason"] == "JobRefused"
@@ -346,8 +348,8 @@ async def test_job_rejected_by_webhook_is_reported_and_eventually_fails(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the Backup would report that it is starting forever, and block later backups."""
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     create = world.kube.create
 
     async def refuse(manifest: Object, **more: Any) -> Object:
@@ -356,7 +358,7 @@ async def test_job_rejected_by_webhook_is_reported_and_eventually_fails(
         return await create(manifest, **more)
 
     monkeypatch.setattr(world.kube, "create", refuse)
-    await world.make("Backup", "by-hand", {"cluster": "orders"})
+    await world.create("Backup", "by-hand", {"cluster": "orders"})
     for _ in range(2):
         backup = await world.reconcile("Backup", "by-hand")
         assert status_and_reason(backup, "Ready") == ("False", "JobRefused")

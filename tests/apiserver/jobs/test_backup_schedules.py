@@ -17,8 +17,8 @@ HOUR = 3600.0
 
 @pytest.mark.core
 async def test_due_backup_is_created_and_named_after_its_scheduled_time(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     schedule = await start_hourly_schedule(world)
     (backup,) = await world.kube.list("Backup", world.namespace)
     due = parse_time(schedule["status"]["lastRun"])
@@ -37,8 +37,8 @@ async def test_due_backup_is_created_and_named_after_its_scheduled_time(world: W
 
 
 async def test_controller_catches_up_one_run_after_downtime(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     await complete_backup(world, first["metadata"]["name"])
@@ -48,8 +48,8 @@ async def test_controller_catches_up_one_run_after_downtime(world: World) -> Non
 
 
 async def test_no_backup_starts_while_one_is_running_or_the_schedule_is_suspended(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     schedule = await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     await advance_clock_to(world, schedule["status"]["nextRun"])
@@ -73,8 +73,8 @@ async def test_no_backup_starts_while_one_is_running_or_the_schedule_is_suspende
 
 @pytest.mark.core
 async def test_retention_runs_after_a_successful_backup_and_deletes_expired_backup_objects(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     schedule = await start_hourly_schedule(world, retention={"count": 1})
     (first,) = await world.kube.list("Backup", world.namespace)
     old = await complete_backup(world, first["metadata"]["name"])
@@ -86,7 +86,7 @@ async def test_retention_runs_after_a_successful_backup_and_deletes_expired_back
     assert task.store.s3 is not None
     assert task.store.s3.prefix == f"here/{world.namespace}/orders-{SYSTEM}"
     assert schedule["status"]["retention"]["after"] == first["metadata"]["uid"]
-    await world.finish(job, Result(ok=True, task="retain", reason=Reason.COMPLETED, message="Kept 1.", backups=1))
+    await world.complete_job(job, Result(ok=True, task="retain", reason=Reason.COMPLETED, message="Kept 1.", backups=1))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["kept"] == 1
     assert len(await world.jobs("retain")) == 1, "retention ran twice for one backup"
@@ -100,7 +100,7 @@ async def test_retention_runs_after_a_successful_backup_and_deletes_expired_back
     (again,) = [j for j in await world.jobs("retain") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     deleted = (old["status"]["id"],)
     result = Result(ok=True, task="retain", reason=Reason.COMPLETED, message="ok", deleted=deleted, backups=1)
-    await world.finish(again, result)
+    await world.complete_job(again, result)
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["deleted"] == 1
     left = [b["metadata"]["name"] for b in await world.kube.list("Backup", world.namespace)]
@@ -108,8 +108,8 @@ async def test_retention_runs_after_a_successful_backup_and_deletes_expired_back
 
 
 async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backups(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     rules = {"daily": 7, "weekly": 4, "monthly": 12, "yearly": 3}
     await start_hourly_schedule(world, retention={**rules, "graceHours": 24, "dryRun": True})
     (first,) = await world.kube.list("Backup", world.namespace)
@@ -127,7 +127,7 @@ async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backup
     result = Result(
         ok=True, task="retain", reason=Reason.COMPLETED, message="ok", backups=9, going=expiring, going_count=3
     )
-    await world.finish(job, result)
+    await world.complete_job(job, result)
     for _ in range(2):  # the second reconcile must preserve the status
         seen = (await world.reconcile("BackupSchedule", "hourly"))["status"]["retention"]
         assert seen["expiring"] == [{"backup": "backup-1", "after": "2026-01-15T02:00:00Z"}]
@@ -135,15 +135,15 @@ async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backup
 
 
 async def test_denied_deletion_is_reported_and_fails_no_backup(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     await complete_backup(world, first["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("retain")
     message = "The store refuses to delete: the access key may only write."
-    await world.refuse(job, Result(ok=False, task="retain", reason=Reason.STORE_REFUSED, message=message))
+    await world.fail_job(job, Result(ok=False, task="retain", reason=Reason.STORE_REFUSED, message=message))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["frozen"] == message
     assert status_and_reason(schedule, "Ready") == ("True", "Scheduled")
@@ -151,14 +151,14 @@ async def test_denied_deletion_is_reported_and_fails_no_backup(world: World) -> 
 
 
 async def test_missing_delete_credentials_are_reported_until_fixed(world: World) -> None:
-    await world.credentials()
-    await world.cluster(stores=[{**S3, "s3": {**S3["s3"], "deleteCredentials": {"secretName": "s3-delete"}}}])
+    await world.create_store_secret()
+    await world.create_cluster(stores=[{**S3, "s3": {**S3["s3"], "deleteCredentials": {"secretName": "s3-delete"}}}])
     await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     assert (await complete_backup(world, first["metadata"]["name"]))["status"]["phase"] == "Complete"
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert "Secret s3-delete does not exist" in schedule["status"]["retention"]["frozen"]
-    await world.make("Secret", "s3-delete", stringData={"ACCESS_KEY_ID": "a"})
+    await world.create("Secret", "s3-delete", stringData={"ACCESS_KEY_ID": "a"})
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert "has no SECRET_ACCESS_KEY" in schedule["status"]["retention"]["frozen"]
     missing_entry = {"stringData": {"SECRET_ACCESS_KEY": "b"}}
@@ -172,7 +172,7 @@ async def test_missing_delete_credentials_are_reported_until_fixed(world: World)
     [({"cron": "0 0 31 2/12 *"}, "NeverFires"), ({"cron": "0 2 * * *", "timeZone": "Mars/Base"}, "InvalidSchedule")],
 )
 async def test_unusable_schedule_is_stalled_with_a_reason(world: World, spec: Object, reason: str) -> None:
-    await world.make("BackupSchedule", "odd", {"cluster": "orders", **spec})
+    await world.create("BackupSchedule", "odd", {"cluster": "orders", **spec})
     schedule = await world.reconcile("BackupSchedule", "odd")
     assert status_and_reason(schedule, "Stalled") == ("True", reason)
     assert status_and_reason(schedule, "Ready") == ("False", reason)
@@ -180,7 +180,7 @@ async def test_unusable_schedule_is_stalled_with_a_reason(world: World, spec: Ob
 
 
 async def test_schedule_reports_a_missing_cluster(world: World) -> None:
-    await world.make("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
+    await world.create("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert status_and_reason(schedule, "Ready") == ("False", "MissingCluster")
     assert status_and_reason(schedule, "Reconciling") == ("True", "MissingCluster"), (
@@ -193,8 +193,8 @@ async def test_schedule_reports_a_missing_cluster(world: World) -> None:
     assert await world.kube.list("Backup", world.namespace) == []
     metric_labels = (world.namespace, "orders", "hourly")
     assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 1
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert status_and_reason(schedule, "Ready") == ("True", "Scheduled")
     assert METRICS.schedules[metric_labels]["matriarch_backup_schedule_stalled"] == 0
@@ -203,10 +203,10 @@ async def test_schedule_reports_a_missing_cluster(world: World) -> None:
 
 @pytest.mark.core
 async def test_only_the_first_active_schedule_backs_up_at_once(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     for name, suspend in (("suspended", True), ("first", False), ("second", False)):
-        await world.make("BackupSchedule", name, {"cluster": "orders", "cron": "7 3 1 7 *", "suspend": suspend})
+        await world.create("BackupSchedule", name, {"cluster": "orders", "cron": "7 3 1 7 *", "suspend": suspend})
         await world.reconcile("BackupSchedule", name)
     (backup,) = await world.kube.list("Backup", world.namespace)
     assert backup["metadata"]["labels"]["matriarch.dev/schedule"] == "first"

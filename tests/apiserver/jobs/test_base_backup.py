@@ -28,15 +28,15 @@ async def set_status(world: World, kind: str, name: str, **status: object) -> No
 
 
 async def create_cluster(world: World, **spec: object) -> None:
-    await world.credentials()
-    await world.make("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
-    await world.cluster(**spec)
+    await world.create_store_secret()
+    await world.create("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
+    await world.create_cluster(**spec)
 
 
 async def restored(world: World, steps: list[str], *, state: str = "done", in_place: bool = True) -> None:
     """Record a finished Restore. One with the steps of a physical restore also changes the system identifier."""
     spec = {"source": {"backup": {"name": "old"}}, "target": {"cluster": "orders"}}
-    await world.make("Restore", "back", spec | ({"inPlace": {"confirm": "orders"}} if in_place else {}))
+    await world.create("Restore", "back", spec | ({"inPlace": {"confirm": "orders"}} if in_place else {}))
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     await set_status(
         world,
@@ -77,7 +77,7 @@ async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) 
     )
 
     (job,) = await world.jobs("backup")
-    await world.refuse(job, failed_result("backup", Reason.STORE_FULL, "The store is full."))
+    await world.fail_job(job, failed_result("backup", Reason.STORE_FULL, "The store is full."))
     backups, health = await reconcile(world)
     assert (len(backups), health[0]) == (1, "False")
 
@@ -85,7 +85,7 @@ async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) 
     (_, second), _ = await reconcile(world)
     name = second["metadata"]["name"]
     (job,) = (j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
-    await world.finish(job, backup_result(second["status"]["backupName"]))
+    await world.complete_job(job, backup_result(second["status"]["backupName"]))
     await reconcile(world)
     await set_status(world, "Backup", name, startedAt=timestamp(90), finishedAt=timestamp(99))
     world.env.ahead[0] += 900
@@ -123,7 +123,7 @@ async def test_a_copy_is_backed_up_once_it_has_a_schedule(world: World) -> None:
     await create_cluster(world)
     await restored(world, COPY, in_place=False)
     assert await reconcile(world) == ([], ("False", "NoBackup"))
-    await world.make("BackupSchedule", "yearly", {"cluster": "orders", "cron": "7 3 1 7 *", "method": "physical"})
+    await world.create("BackupSchedule", "yearly", {"cluster": "orders", "cron": "7 3 1 7 *", "method": "physical"})
     (backup,), health = await reconcile(world)
     assert (backup["metadata"]["labels"][SCHEDULE_LABEL], health) == ("yearly", ("False", "DataReplaced"))
 
@@ -162,7 +162,7 @@ async def test_an_archive_without_a_base_gets_one_unless_the_schedule_is_suspend
         gap = {"after": bases["backups"][-1]["finishedAt"], "lacking": "000000010000000000000007 is missing."}
         await set_status(world, "DatabaseCluster", "orders", recoveryGap=gap)
     schedule = {"cluster": "orders", "cron": "7 3 1 7 *", "method": "physical", "suspend": True}
-    await world.make("BackupSchedule", "yearly", schedule)
+    await world.create("BackupSchedule", "yearly", schedule)
     assert await reconcile(world) == ([], ("False", "NoBaseBackup"))
 
     await world.kube.patch("BackupSchedule", world.namespace, "yearly", {"spec": {"suspend": False}})

@@ -52,7 +52,7 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
     pod = job["spec"]["template"]["spec"]
     assert pod["containers"][0]["command"][-1] == "matriarch.drill.job"
     assert pod["automountServiceAccountToken"] is False
-    await world.finish(job, passed_drill_result(backup))  # the pod is admitted under the restricted standard
+    await world.complete_job(job, passed_drill_result(backup))  # the pod is admitted under the restricted standard
     schedule = await world.reconcile("BackupSchedule", "hourly")
     last = schedule["status"]["lastDrill"]
     assert (last["result"], last["backup"], last["rtoSeconds"], last["rpoSeconds"]) == (
@@ -70,7 +70,7 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
 
 async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world: World) -> None:
     schedule, backup, job = await start_drill(world)
-    await world.refuse(job, failed_result("drill", Reason.OBJECT_CORRUPT, "The object x is damaged."))
+    await world.fail_job(job, failed_result("drill", Reason.OBJECT_CORRUPT, "The object x is damaged."))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert status_and_reason(schedule, "Restorable") == ("False", "ObjectCorrupt")
     assert "The object x is damaged." in schedule["status"]["lastDrill"]["message"]
@@ -81,7 +81,7 @@ async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world:
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     assert schedule["status"]["drill"]["handled"] == "again"
     assert status_and_reason(schedule, "Restorable") == ("False", "ObjectCorrupt"), "the new drill has no result yet"
-    await world.finish(again, passed_drill_result(backup))
+    await world.complete_job(again, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert status_and_reason(schedule, "Restorable") == ("True", "DrillPassed")
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed", "Failed"]
@@ -90,8 +90,8 @@ async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world:
 
 @pytest.mark.parametrize("crash_before", range(8))
 async def test_controller_crash_before_any_write_yields_one_job_and_one_result(world: World, crash_before: int) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     schedule = await start_hourly_schedule(world, drill=DRILL)
     (created,) = await world.kube.list("Backup", world.namespace)
     backup = await complete_backup(world, created["metadata"]["name"])
@@ -103,25 +103,25 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
     try:
         await world.reconcile("BackupSchedule", "hourly")
         (job,) = await world.jobs("drill")
-        await world.finish(job, passed_drill_result(backup))
+        await world.complete_job(job, passed_drill_result(backup))
         await world.reconcile("BackupSchedule", "hourly")
     except ControllerCrash:
         pass
     world.kube.crash_before = None
-    world.forget()
+    world.restart_controller()
     world.env.ahead[0] = ahead
     schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")
     if not job["status"].get("succeeded"):
-        await world.finish(job, passed_drill_result(backup))
+        await world.complete_job(job, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 1
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed"]
 
 
 async def test_drill_fails_without_a_job_if_backup_or_secret_is_missing(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     schedule = await start_hourly_schedule(world, drill=DRILL)
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     schedule = await world.reconcile("BackupSchedule", "hourly")
@@ -138,13 +138,13 @@ async def test_drill_fails_without_a_job_if_backup_or_secret_is_missing(world: W
 
 async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_overdue(world: World) -> None:
     schedule, backup, job = await start_drill(world)
-    await world.finish(job, passed_drill_result(backup))
+    await world.complete_job(job, passed_drill_result(backup))
     await world.reconcile("BackupSchedule", "hourly")
     world.env.ahead[0] += 9 * HOUR + 600
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "only one of the nine missed drills should run"
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
-    await world.finish(again, passed_drill_result(backup))
+    await world.complete_job(again, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     world.env.ahead[0] += 2400
@@ -155,8 +155,8 @@ async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_over
 
 
 async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(world: World) -> None:
-    await world.credentials()
-    await world.cluster(backup={"stores": [S3], "walArchive": {"store": "offsite"}},
+    await world.create_store_secret()
+    await world.create_cluster(backup={"stores": [S3], "walArchive": {"store": "offsite"}},
                         objectives={"rpo": "user-data", "rto": "10s"})  # fmt: skip
     status = {
         "readyInstances": 3,
@@ -172,8 +172,8 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     obj = {"kind": "DatabaseCluster", "metadata": {"name": "orders", "namespace": world.namespace}, "status": status}
     await world.kube.apply_status(obj, manager="matriarch-controller")
     labels = {"matriarch.dev/schedule": "files"}
-    await world.make("BackupSchedule", "files", {"cluster": "orders", "cron": "0 1 * * *", "method": "physical"})
-    await world.make("Backup", "files-1", {"cluster": "orders", "method": "physical"}, metadata={"labels": labels})
+    await world.create("BackupSchedule", "files", {"cluster": "orders", "cron": "0 1 * * *", "method": "physical"})
+    await world.create("Backup", "files-1", {"cluster": "orders", "method": "physical"}, metadata={"labels": labels})
     name = "backup-2026-03-01T02:00:00.000Z-abcdefghij"
     done = backup_result(name).backup
     assert done is not None
@@ -199,7 +199,7 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     assert (task.method, task.archive, task.archived_to) == ("physical", True, "0/5000000")
     (volume,) = [v for v in job["spec"]["template"]["spec"]["volumes"] if v["name"] == "drill"]
     assert int(volume["emptyDir"]["sizeLimit"]) == 4 << 30
-    await world.finish(
+    await world.complete_job(
         job, passed_drill_result({"status": backup_status}, age=9000.0)
     )  # long idle, with no WAL pending
     schedule = await world.reconcile("BackupSchedule", "files")
@@ -227,10 +227,10 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
 )
 async def test_bad_input_is_refused_at_once(world: World, drill: Object, message: str) -> None:
     with pytest.raises(Invalid, match=message):
-        await world.make("BackupSchedule", "s", {"cluster": "orders", "cron": "0 1 * * *", "drill": drill})
+        await world.create("BackupSchedule", "s", {"cluster": "orders", "cron": "0 1 * * *", "drill": drill})
 
 
 @pytest.mark.parametrize("field", [{"rpo": "soon"}, {"rto": "user-data"}, {"rpo": "0m"}, {"rto": "5"}])
 async def test_bad_objectives_are_refused_at_once(world: World, field: Object) -> None:
     with pytest.raises(Invalid, match="objectives"):
-        await world.cluster(objectives=field)
+        await world.create_cluster(objectives=field)

@@ -21,20 +21,20 @@ from tests.apiserver.backup_world import (
 
 
 async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     _, job = await start_backup(world)
     secret = await world.kube.get("Secret", world.namespace, "orders-backup-key")
     assert secret is not None
     assert not secret["metadata"].get("ownerReferences"), "the key would be deleted with the cluster"
     backup = await world.kube.get("Backup", world.namespace, "by-hand")
     assert backup is not None
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", "by-hand")
     saved = {"metadata": {"annotations": {"matriarch.dev/saved": "true"}}}
     await world.kube.patch("Secret", world.namespace, "orders-backup-key", saved)
     await world.kube.delete("Secret", world.namespace, "orders-backup-key")
-    await world.make("Backup", "second", {"cluster": "orders"})
+    await world.create("Backup", "second", {"cluster": "orders"})
     second = await world.reconcile("Backup", "second")
     assert status_and_reason(second, "Ready") == ("False", "KeyLost")
     assert await world.kube.get("Secret", world.namespace, "orders-backup-key") is None
@@ -50,8 +50,10 @@ async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) ->
 
 
 async def test_explicitly_accepted_plaintext_backups_run_and_are_reported(world: World) -> None:
-    await world.credentials()
-    await world.cluster(stores=[], backup={"stores": [S3], "encryption": {"disabled": "i-accept-plaintext-backups"}})
+    await world.create_store_secret()
+    await world.create_cluster(
+        stores=[], backup={"stores": [S3], "encryption": {"disabled": "i-accept-plaintext-backups"}}
+    )
     backup, job = await start_backup(world)
     assert backup["status"]["backupName"].endswith(".sql.gz")
     assert task_of(job).keys == ()
@@ -80,7 +82,7 @@ async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, exp
         assert claim is not None
         return str(claim["spec"]["resources"]["requests"]["storage"])
 
-    await world.cluster(stores=stores("1Gi"))
+    await world.create_cluster(stores=stores("1Gi"))
     await start_backup(world)
     bound = {"phase": "Bound", "capacity": {"storage": "1Gi"}}
     claim = ("PersistentVolumeClaim", world.namespace, "orders-store-disk")
@@ -95,7 +97,7 @@ async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, exp
 
 
 async def test_a_local_store_gets_a_claim_that_outlives_the_cluster(world: World) -> None:
-    await world.cluster(stores=[{"name": "disk", "local": {"size": "1Gi"}}])
+    await world.create_cluster(stores=[{"name": "disk", "local": {"size": "1Gi"}}])
     _, job = await start_backup(world)
     claim = await world.kube.get("PersistentVolumeClaim", world.namespace, "orders-store-disk")
     assert claim is not None
@@ -112,15 +114,15 @@ async def test_a_local_store_gets_a_claim_that_outlives_the_cluster(world: World
 
 async def test_google_bucket_with_a_key_and_with_workload_identity(world: World) -> None:
     """The WAL archive uses the store without a key, for which instances mount no credentials."""
-    await world.make("Secret", "mine", stringData={"key": KEY_TEXT})
+    await world.create("Secret", "mine", stringData={"key": KEY_TEXT})
     bucket = {"bucket": "acme-backups", "prefix": "here", "projectId": "acme"}
     keyed = {"name": "keyed", "gcs": {**bucket, "credentials": {"secretName": "gcs", "key": "account.json"}}}
     backup = {"stores": [keyed, {"name": "own", "gcs": bucket}], "encryption": {"keySecret": {"name": "mine"}}}
-    await world.cluster(stores=[], backup={**backup, "walArchive": {"store": "own"}})
-    await world.make("Backup", "first", {"cluster": "orders"})
+    await world.create_cluster(stores=[], backup={**backup, "walArchive": {"store": "own"}})
+    await world.create("Backup", "first", {"cluster": "orders"})
     waiting = await world.reconcile("Backup", "first")
     assert status_and_reason(waiting, "Ready") == ("False", "MissingSecret")
-    await world.make("Secret", "gcs", stringData={"account.json": "{}"})
+    await world.create("Secret", "gcs", stringData={"account.json": "{}"})
     await world.reconcile("Backup", "first")
     (job,) = await world.jobs("backup")
     store = task_of(job).store.gcs
@@ -131,7 +133,7 @@ async def test_google_bucket_with_a_key_and_with_workload_identity(world: World)
     volumes = {v["name"]: v for v in job["spec"]["template"]["spec"]["volumes"]}
     (source,) = volumes["store"]["projected"]["sources"]
     assert source["secret"] == {"name": "gcs", "items": [{"key": "account.json", "path": "key.json"}]}
-    await world.finish(job, backup_result((await world.reconcile("Backup", "first"))["status"]["backupName"]))
+    await world.complete_job(job, backup_result((await world.reconcile("Backup", "first"))["status"]["backupName"]))
 
     _, job = await start_backup(world, "second", store="own")
     pod = job["spec"]["template"]["spec"]
@@ -141,12 +143,12 @@ async def test_google_bucket_with_a_key_and_with_workload_identity(world: World)
 
 
 async def test_an_azure_container_with_a_secret_and_with_workload_identity(world: World) -> None:
-    await world.make("Secret", "mine", stringData={"key": KEY_TEXT})
-    await world.make("Secret", "azure", stringData={"sas": "sv=1&sig=2"})
+    await world.create("Secret", "mine", stringData={"key": KEY_TEXT})
+    await world.create("Secret", "azure", stringData={"sas": "sv=1&sig=2"})
     container = {"account": "acme", "container": "backups"}
     keyed = {"name": "keyed", "azure": {**container, "credentials": {"secretName": "azure", "key": "sas"}}}
     stores = [keyed, {"name": "identity", "azure": container}]
-    await world.cluster(stores=[], backup={"stores": stores, "encryption": {"keySecret": {"name": "mine"}}})
+    await world.create_cluster(stores=[], backup={"stores": stores, "encryption": {"keySecret": {"name": "mine"}}})
     backup, job = await start_backup(world, "first")
     spec = task_of(job).store.azure
     assert spec is not None
@@ -155,7 +157,7 @@ async def test_an_azure_container_with_a_secret_and_with_workload_identity(world
     (source,) = next(v for v in pod["spec"]["volumes"] if v["name"] == "store")["projected"]["sources"]
     assert source["secret"] == {"name": "azure", "items": [{"key": "sas", "path": "azure-credential"}]}
     assert "azure.workload.identity/use" not in pod["metadata"]["labels"]
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
 
     _, job = await start_backup(world, "second", store="identity")
     pod = job["spec"]["template"]
@@ -164,9 +166,9 @@ async def test_an_azure_container_with_a_secret_and_with_workload_identity(world
 
 
 async def test_custom_secret_keys_are_mounted(world: World) -> None:
-    await world.make("Secret", "mine", stringData={"backup.key": KEY_TEXT})
-    await world.make("Secret", "creds", stringData={"user": "a", "pass": "b"})
-    await world.make("Secret", "ca", stringData={"root.pem": "x"})
+    await world.create("Secret", "mine", stringData={"backup.key": KEY_TEXT})
+    await world.create("Secret", "creds", stringData={"user": "a", "pass": "b"})
+    await world.create("Secret", "ca", stringData={"root.pem": "x"})
     store = {
         "name": "offsite",
         "s3": {
@@ -176,7 +178,7 @@ async def test_custom_secret_keys_are_mounted(world: World) -> None:
         },
     }
     encryption = {"keySecret": {"name": "mine", "key": "backup.key"}}
-    await world.cluster(stores=[], backup={"stores": [store], "encryption": encryption})
+    await world.create_cluster(stores=[], backup={"stores": [store], "encryption": encryption})
     _, job = await start_backup(world, target="primary")
     volumes = {v["name"]: v for v in job["spec"]["template"]["spec"]["volumes"]}
     items = {
@@ -197,9 +199,9 @@ async def test_custom_secret_keys_are_mounted(world: World) -> None:
 
 
 async def test_keys_with_the_aws_prefix_are_mounted_under_the_usual_file_names(world):
-    await world.make("Secret", "aws", stringData={"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"})
+    await world.create("Secret", "aws", stringData={"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"})
     store = {"name": "offsite", "s3": {"bucket": "backups", "credentials": {"secretName": "aws"}}}
-    await world.cluster(stores=[], backup={"stores": [store]})
+    await world.create_cluster(stores=[], backup={"stores": [store]})
     _, job = await start_backup(world)
     (volume,) = (each for each in job["spec"]["template"]["spec"]["volumes"] if each["name"] == "store")
     items = [{"key": "AWS_ACCESS_KEY_ID", "path": "access-key"}, {"key": "AWS_SECRET_ACCESS_KEY", "path": "secret-key"}]

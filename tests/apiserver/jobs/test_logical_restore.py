@@ -36,7 +36,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     await create_cluster_with_backup(world)
     overrides = {"instances": 1, "parameters": {"work_mem": "8MB"}}
     target = {"cluster": "again", "overrides": overrides, "postgresTablesInto": "reports"}
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
     restore = await world.reconcile("Restore", "back")
     assert step_states(restore) == {
         "check": "done", "verify": "running", "create-cluster": "pending", "wait-ready": "pending", "restore": "pending"
@@ -54,8 +54,8 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
         "parameters": {"work_mem": "8MB"},
     }
     assert await world.jobs("restore") == []
-    await world.serve("again", ready=1)
-    await world.serve_authority("again")
+    await world.mark_available("again", ready=1)
+    await world.create_ca_secret("again")
     restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     assert job["spec"]["suspend"] is False
@@ -73,7 +73,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert target is not None
     assert status_and_reason(target, "Restoring") == ("True", "RestoreInProgress")
-    await world.finish(job, restore_result(restore["status"]["backupName"]))
+    await world.complete_job(job, restore_result(restore["status"]["backupName"]))
     done = await world.reconcile("Restore", "back")
     assert status_and_reason(done, "Complete") == ("True", "Complete")
     assert done["status"]["verification"] == {"tables": 8, "rows": 214_000, "differing": [], "amcheck": "ok"}
@@ -91,10 +91,10 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
 
 
 async def test_restore_from_a_store_without_the_source_cluster(world: World) -> None:
-    await world.credentials()
-    await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
+    await world.create_store_secret()
+    await world.create("Secret", "old-key", stringData={"key": KEY_TEXT})
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
-    await world.make("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
+    await world.create("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
     restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job)
@@ -121,25 +121,27 @@ async def test_verify_job_uses_the_image_and_memory_of_the_new_cluster(world: Wo
         (container,) = pod["containers"]
         return container["image"], pod["imagePullSecrets"], container["resources"]["limits"]["memory"]
 
-    await world.credentials()
+    await world.create_store_secret()
     settings = {"stores": [S3], "jobMemory": "2Gi"}
-    await world.cluster(image="registry.here/postgres:17", imagePullSecrets=[{"name": "registry"}], backup=settings)
-    await world.serve_authority("orders")
-    await world.make("Backup", "good", {"cluster": "orders"})
+    await world.create_cluster(
+        image="registry.here/postgres:17", imagePullSecrets=[{"name": "registry"}], backup=settings
+    )
+    await world.create_ca_secret("orders")
+    await world.create("Backup", "good", {"cluster": "orders"})
     backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", "good")
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     assert pod_settings(job) == ("registry.here/postgres:17", [{"name": "registry"}], "2Gi")
 
-    await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
+    await world.create("Secret", "old-key", stringData={"key": KEY_TEXT})
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
     overrides = {"image": "there/postgres:17", "imagePullSecrets": [{"name": "new"}]}
     target = {"cluster": "other", "overrides": {**overrides, "backup": {"stores": [], "jobMemory": "3Gi"}}}
-    await world.make("Restore", "lost", {"source": {"store": store}, "target": target})
+    await world.create("Restore", "lost", {"source": {"store": store}, "target": target})
     await world.reconcile("Restore", "lost")
     jobs = [j for j in await world.jobs("verify") if j["metadata"]["name"] != job["metadata"]["name"]]
     assert [pod_settings(j) for j in jobs] == [("there/postgres:17", [{"name": "new"}], "3Gi")]
@@ -149,17 +151,17 @@ async def test_a_store_without_keys_needs_no_secret(world: World) -> None:
     """The Pods of both the backup Job and the restore Job authenticate with a cloud IAM role."""
     bucket = {key: value for key, value in S3["s3"].items() if key != "credentials"}
     role = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/backups"}
-    await world.cluster(stores=[{"name": "offsite", "s3": bucket}], serviceAccountAnnotations=role)
-    await world.serve_authority("orders")
-    await world.make("Backup", "good", {"cluster": "orders"})
+    await world.create_cluster(stores=[{"name": "offsite", "s3": bucket}], serviceAccountAnnotations=role)
+    await world.create_ca_secret("orders")
+    await world.create("Backup", "good", {"cluster": "orders"})
     backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
     pod = job["spec"]["template"]["spec"]
     assert "store" not in {volume["name"] for volume in pod["volumes"]}
     assert pod["serviceAccountName"] == "orders-backup"
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", "good")
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await complete_verify_job(world, "back")
     created = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert created is not None
@@ -168,16 +170,16 @@ async def test_a_store_without_keys_needs_no_secret(world: World) -> None:
 
 async def test_database_name_that_the_spec_forbids_is_omitted_and_reported(world: World) -> None:
     """PostgreSQL accepts any name. The cluster is still created, and the verify step reports the omission."""
-    await world.credentials()
+    await world.create_store_secret()
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
-    await world.make("Secret", "old-key", stringData={"key": KEY_TEXT})
-    await world.make("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
+    await world.create("Secret", "old-key", stringData={"key": KEY_TEXT})
+    await world.create("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     checked = backup_result(FILE, task="verify")
     assert checked.backup is not None
     databases = (DatabaseResult(name="orders 2024", owner="keeper", size=300_000_000),)
-    await world.finish(job, replace(checked, backup=replace(checked.backup, databases=databases)))
+    await world.complete_job(job, replace(checked, backup=replace(checked.backup, databases=databases)))
     restore = await world.reconcile("Restore", "back")
     message = next(s["message"] for s in restore["status"]["steps"] if s["name"] == "verify")
     assert "does not allow the database 'orders 2024'" in message
@@ -203,23 +205,23 @@ async def test_rejected_restore_changes_nothing(world: World, case: str, reason:
     if case == "target exists":
         target = "orders"
     elif case == "volumes left":
-        await world.make(
+        await world.create(
             "PersistentVolumeClaim",
             "again-1",
             {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
             metadata={"labels": {"matriarch.dev/cluster": "again"}},
         )
     elif case == "failed source":
-        await world.make("Backup", "bad", {"cluster": "orders", "store": "nowhere"})
+        await world.create("Backup", "bad", {"cluster": "orders", "store": "nowhere"})
         await world.reconcile("Backup", "bad")
         backup = "bad"
     elif case == "no store for safety":
         target = "plain"
         in_place = {"inPlace": {"confirm": "plain"}}
-        await world.cluster("plain", stores=[])
+        await world.create_cluster("plain", stores=[])
     before = len(await world.jobs())
     spec = {"source": {"backup": {"name": backup}}, "target": {"cluster": target}, **in_place}
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     restore = await world.reconcile("Restore", "back")
     assert restore["status"]["phase"] == "Failed"
     assert restore["status"]["error"]["reason"] == reason
@@ -231,10 +233,12 @@ async def test_rejected_restore_changes_nothing(world: World, case: str, reason:
 
 async def test_wrong_key_is_detected_before_the_cluster_is_created(world: World) -> None:
     await create_cluster_with_backup(world)
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.refuse(job, failed_result("verify", Reason.WRONG_KEY, "It is encrypted with key ab, key cd was given."))
+    await world.fail_job(
+        job, failed_result("verify", Reason.WRONG_KEY, "It is encrypted with key ab, key cd was given.")
+    )
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "WrongKey")
     assert restore["status"]["error"]["message"].endswith("Nothing was changed.")
@@ -244,9 +248,9 @@ async def test_wrong_key_is_detected_before_the_cluster_is_created(world: World)
 async def test_first_of_two_restores_into_the_same_cluster_wins(world: World) -> None:
     await create_cluster_with_backup(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}}
-    await world.make("Restore", "a", spec)
+    await world.create("Restore", "a", spec)
     await world.reconcile("Restore", "a")
-    await world.make("Restore", "b", spec)
+    await world.create("Restore", "b", spec)
     second = await world.reconcile("Restore", "b")
     assert status_and_reason(second, "Failed") == ("True", "AnotherRestore")
     assert (await world.reconcile("Restore", "a"))["status"]["phase"] == "Running"
@@ -255,9 +259,9 @@ async def test_first_of_two_restores_into_the_same_cluster_wins(world: World) ->
 async def test_restore_with_a_mistyped_source_yields_to_a_corrected_one(world: World) -> None:
     await create_cluster_with_backup(world)
     target = {"target": {"cluster": "again"}}
-    await world.make("Restore", "a", {"source": {"backup": {"name": "godo"}}, **target})
+    await world.create("Restore", "a", {"source": {"backup": {"name": "godo"}}, **target})
     assert status_and_reason(await world.reconcile("Restore", "a"), "Ready") == ("False", "MissingBackup")
-    await world.make("Restore", "b", {"source": {"backup": {"name": "good"}}, **target})
+    await world.create("Restore", "b", {"source": {"backup": {"name": "good"}}, **target})
     assert status_and_reason(await world.reconcile("Restore", "b"), "Ready") == ("False", "AnotherRestore")
     assert status_and_reason(await world.reconcile("Restore", "a"), "Failed") == ("True", "AnotherRestore")
     assert (await world.reconcile("Restore", "b"))["status"]["phase"] == "Running"
@@ -265,10 +269,10 @@ async def test_restore_with_a_mistyped_source_yields_to_a_corrected_one(world: W
 
 async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> None:
     await create_cluster_with_backup(world)
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await complete_verify_job(world, "back")
-    await world.serve("again")
-    await world.serve_authority("again")
+    await world.mark_available("again")
+    await world.create_ca_secret("again")
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     await world.kube.delete("Job", world.namespace, job["metadata"]["name"])
@@ -283,7 +287,7 @@ async def test_a_restore_job_that_vanished_is_never_repeated(world: World) -> No
 async def test_controller_crash_before_any_write_restores_once(world: World, crash_before: int) -> None:
     """Each case crashes the controller at a different write. A Job counts as started once it is unsuspended."""
     await create_cluster_with_backup(world)
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     world.kube.changes = 0
     world.kube.crash_before = crash_before
     started_jobs: set[str] = set()
@@ -292,7 +296,7 @@ async def test_controller_crash_before_any_write_restores_once(world: World, cra
             await world.reconcile("Restore", "back")
         if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
             world.kube.crash_before = None
-            world.forget()
+            world.restart_controller()
         # The test's own writes must not crash.
         saved_crash_point, world.kube.crash_before = world.kube.crash_before, None
         for purpose in ("verify", "restore"):
@@ -307,11 +311,11 @@ async def test_controller_crash_before_any_write_restores_once(world: World, cra
                         if purpose == "verify"
                         else restore_result(backup_name)
                     )
-                    await world.finish(job, result)
+                    await world.complete_job(job, result)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
-            await world.serve("again")
+            await world.mark_available("again")
             if await world.kube.get("Secret", world.namespace, "again-ca") is None:
-                await world.serve_authority("again")
+                await world.create_ca_secret("again")
         world.kube.crash_before = saved_crash_point
     restore = await world.kube.get("Restore", world.namespace, "back")
     assert restore is not None

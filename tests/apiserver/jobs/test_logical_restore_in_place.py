@@ -41,7 +41,7 @@ async def workload(world: World, kind: str, name: str, replicas: int, **labels: 
         "metadata": {"labels": {"pod": name}},
         "spec": {"containers": [{"name": "c", "image": "i"}]},
     }
-    await world.make(
+    await world.create(
         kind,
         name,
         {"replicas": replicas, "selector": {"matchLabels": {"pod": name}}, "template": template},
@@ -79,10 +79,10 @@ async def closed_by(world: World) -> str:
 async def set_up_application(world: World) -> Orders:
     """Create an available cluster, a logical Backup, the application's workloads and an unrelated workload."""
     orders = await create_orders_cluster(world)
-    await world.make("Backup", "good", {"cluster": "orders"})
+    await world.create("Backup", "good", {"cluster": "orders"})
     backup = await world.reconcile("Backup", "good")
     (job,) = await world.jobs("backup")
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     assert (await world.reconcile("Backup", "good"))["status"]["phase"] == "Complete"
     await workload(world, "Deployment", "web", 3, **SHOP)
     await workload(world, "StatefulSet", "queue", 2, **SHOP)
@@ -97,7 +97,7 @@ async def request_restore(world: World, *, source: Object | None = None, **in_pl
         "target": {"cluster": "orders"},
         "inPlace": {"confirm": "orders", "applicationSelector": {"matchLabels": SHOP}, **in_place},
     }
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     return await world.reconcile("Restore", "back")
 
 
@@ -135,18 +135,18 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "safety-backup"
     safety = restore["status"]["safetyBackup"]
-    await world.make("Backup", "meanwhile", {"cluster": "orders"})
+    await world.create("Backup", "meanwhile", {"cluster": "orders"})
     assert status_and_reason(await world.reconcile("Backup", "meanwhile"), "Ready") == ("False", "RestoreInProgress")
     backup = await world.reconcile("Backup", safety)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", safety)
     restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     task = task_of(job).restore
     assert task is not None
     assert task.mode == "in-place"
-    await world.finish(job, restore_result(restore["status"]["backupName"]))
+    await world.complete_job(job, restore_result(restore["status"]["backupName"]))
     assert (await world.reconcile("Restore", "back"))["status"]["step"] == "open-door"
     assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
     await orders.reconcile()
@@ -166,7 +166,7 @@ async def test_failed_restore_restarts_the_application_and_admits_clients(world:
     safety = restore["status"]["safetyBackup"]
     await world.reconcile("Backup", safety)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
-    await world.refuse(job, failed_result("backup", Reason.STORE_FULL, "The store is full."))
+    await world.fail_job(job, failed_result("backup", Reason.STORE_FULL, "The store is full."))
     await world.reconcile("Backup", safety)
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "SafetyBackupFailed")
@@ -220,7 +220,7 @@ async def test_clients_do_not_wait_for_a_pod_that_is_never_created(world: World,
     restore = await advance_to_closed_gate(world, orders)
     backup = await world.reconcile("Backup", restore["status"]["safetyBackup"])
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] != "good")
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", restore["status"]["safetyBackup"])
     restore = await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
@@ -300,7 +300,7 @@ async def test_clients_are_refused_while_a_pod_is_still_replacing_data(world: Wo
     orders = await set_up_application(world)
     restore = await request_restore(world)
     await advance_to_closed_gate(world, orders)
-    await world.make("Pod", "writes", POD, metadata={"labels": labels("orders", "restore")})
+    await world.create("Pod", "writes", POD, metadata={"labels": labels("orders", "restore")})
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile()
     assert await closed_by(world) == restore["metadata"]["uid"]
@@ -314,7 +314,7 @@ async def test_pod_on_a_lost_node_does_not_block_clients_forever(world: World) -
     orders = await set_up_application(world)
     restore = await request_restore(world)
     await advance_to_closed_gate(world, orders)
-    await world.make("Pod", "writes", {**POD, "nodeName": "gone"}, metadata={"labels": labels("orders", "restore")})
+    await world.create("Pod", "writes", {**POD, "nodeName": "gone"}, metadata={"labels": labels("orders", "restore")})
     await world.kube.delete("Restore", world.namespace, "back")
     await world.kube.delete("Pod", world.namespace, "writes")  # like deleting the Job; there is no kubelet
     await orders.reconcile()
@@ -337,7 +337,7 @@ async def test_restore_or_backup_recreated_without_status_does_not_run_again(wor
         assert before is not None
         await world.kube.delete(kind, world.namespace, name)
         annotations = {"annotations": before["metadata"]["annotations"]}
-        await world.make(kind, name, before["spec"], metadata=annotations)
+        await world.create(kind, name, before["spec"], metadata=annotations)
         again = await world.reconcile(kind, name)
         assert status_and_reason(again, "Failed") == ("True", "Recreated")
     assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
@@ -358,8 +358,8 @@ async def test_restore_waits_for_terminating_application_pods(world: World) -> N
     """A Deployment's status does not count terminating Pods. A Pod that merely shares its labels is ignored."""
     await set_up_application(world)
     await request_restore(world)
-    await world.make("Pod", "of-a-job", POD, metadata={"labels": {"pod": "web"}})
-    await world.make("Pod", "web-1", {**POD, "nodeName": "node1"}, metadata={"labels": {"pod": "web"}})
+    await world.create("Pod", "of-a-job", POD, metadata={"labels": {"pod": "web"}})
+    await world.create("Pod", "web-1", {**POD, "nodeName": "node1"}, metadata={"labels": {"pod": "web"}})
     await world.kube.delete("Pod", world.namespace, "web-1")  # stays terminating, as there is no kubelet
     await complete_verify_job(world, "back")
     await settle(world, "Deployment", "web")
@@ -416,7 +416,7 @@ async def test_restore_from_a_schedule_ignores_a_backup_that_finished_after_the_
     await set_up_application(world)
     labels = {"labels": {SCHEDULE_LABEL: "nightly"}}
     for name in ("before", "after"):
-        await world.make("Backup", name, {"cluster": "orders"}, metadata=labels)
+        await world.create("Backup", name, {"cluster": "orders"}, metadata=labels)
         backup = await world.reconcile("Backup", name)
         if name == "after":
             restore = await request_restore(world, source={"schedule": {"name": "nightly"}})
@@ -427,7 +427,7 @@ async def test_restore_from_a_schedule_ignores_a_backup_that_finished_after_the_
         if name == "after":
             ended = datetime.now(UTC).replace(microsecond=0) + timedelta(minutes=5)
             result = replace(result, backup=replace(result.backup, finished=f"{ended:%FT%T}.000Z"))
-        await world.finish(job, result)
+        await world.complete_job(job, result)
         assert (await world.reconcile("Backup", name))["status"]["phase"] == "Complete"
         if name == "before":
             chosen = backup["status"]["backupName"]

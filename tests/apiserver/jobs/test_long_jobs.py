@@ -37,8 +37,8 @@ async def drill_after(world, seconds):
 
 
 async def test_a_running_backup_outlives_its_first_deadline(world):
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     _, job = await start_backup(world)
     await start_pod(world, job, running())
     world.env.ahead[0] += 23 * HOUR
@@ -49,8 +49,8 @@ async def test_a_running_backup_outlives_its_first_deadline(world):
 
 
 async def test_a_backup_keeps_its_deadline_in_an_image_without_stall_detection(world):
-    await world.credentials()
-    await world.cluster(image="registry.example/postgres:old")
+    await world.create_store_secret()
+    await world.create_cluster(image="registry.example/postgres:old")
     _, job = await start_backup(world)
     await start_pod(world, job, running(ready=False))
     world.env.ahead[0] += 23 * HOUR
@@ -91,7 +91,7 @@ async def test_a_drill_that_fits_no_node_names_the_field(world):
 async def test_the_memory_of_a_restore_follows_the_number_of_files(world):
     await create_source_cluster(world)
     await create_physical_backup(world, "good", 2, physical={"files": 1_000_000})
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     assert quantity(container(job)["resources"]["limits"]["memory"]) > 2 << 30

@@ -23,8 +23,8 @@ def job_limits(job: Object) -> tuple[int | None, bool]:
     ("spec", "expected"), [({}, (None, False)), ({"maxRate": "20Mi"}, (20 * MIB, True))], ids=["none", "20Mi"]
 )
 async def test_backup_job_gets_the_rate_limit(world: World, spec: Object, expected: tuple[int | None, bool]) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     _, job = await start_backup(world, **spec)
     assert job_limits(job) == expected
     if not spec:
@@ -33,8 +33,8 @@ async def test_backup_job_gets_the_rate_limit(world: World, spec: Object, expect
 
 
 async def test_scheduled_backup_inherits_the_rate_limit(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await start_hourly_schedule(world, maxRate="20Mi")
     (backup,) = await world.kube.list("Backup", world.namespace)
     assert backup["spec"]["maxRate"] == "20Mi"
@@ -52,10 +52,10 @@ async def test_drill_has_its_own_rate_limit(world: World) -> None:
 async def test_logical_restore_passes_the_rate_limit_to_both_jobs(world: World) -> None:
     await create_cluster_with_backup(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}, "maxRate": "5Mi"}
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     await complete_verify_job(world, "back")
-    await world.serve("again", ready=1)
-    await world.serve_authority("again")
+    await world.mark_available("again", ready=1)
+    await world.create_ca_secret("again")
     await world.reconcile("Restore", "back")
     for purpose in ("verify", "restore"):
         (job,) = await world.jobs(purpose)
@@ -65,10 +65,12 @@ async def test_logical_restore_passes_the_rate_limit_to_both_jobs(world: World) 
 async def test_physical_restore_job_gets_the_rate_limit(world: World) -> None:
     await recoveries.create_source_cluster(world)
     await recoveries.create_physical_backup(world, "good", 2)
-    created = await world.make("Restore", "back", recoveries.restore_spec({"backup": {"name": "good"}}, maxRate="5Mi"))
+    created = await world.create(
+        "Restore", "back", recoveries.restore_spec({"backup": {"name": "good"}}, maxRate="5Mi")
+    )
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.finish(job, recoveries.verify_result(recoveries.backup_file(2)))
+    await world.complete_job(job, recoveries.verify_result(recoveries.backup_file(2)))
     await world.reconcile("Restore", "back")
     await recoveries.create_restore_hold(world, "again", created["metadata"]["uid"])
     await world.reconcile("Restore", "back")

@@ -12,8 +12,8 @@ from tests.apiserver.jobs.backup_sources import create_instances
 
 
 async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is_suspect(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await create_instances(world)
     backup, job = await start_backup(world, "files", method="physical")
     task = task_of(job)
@@ -26,7 +26,7 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     pages = PhysicalResult(start_lsn="0/2000028", files=1000, pages="suspect", pages_checked=5000, bad_pages=2)
     result = backup_result(f"{chosen}abcdef")
     assert result.backup is not None
-    await world.finish(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
+    await world.complete_job(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
     done = await world.reconcile("Backup", "files")
     assert status_and_reason(done, "Complete") == ("True", "Suspect")
     assert status_and_reason(done, "Suspect") == ("True", "PageChecksums")
@@ -41,15 +41,15 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     assert status_and_reason(cluster, "BackupHealthy") == ("False", "LastBackupSuspect")
     assert "lastBackup" not in cluster["status"]["backup"]
     restore = {"source": {"backup": {"name": "files"}}, "target": {"cluster": "copy"}}
-    await world.make("Restore", "of-bad-pages", restore)
+    await world.create("Restore", "of-bad-pages", restore)
     refused = await world.reconcile("Restore", "of-bad-pages")
     assert status_and_reason(refused, "Failed") == ("True", "Suspect")
     assert await world.jobs("verify") == []
 
 
 async def test_incremental_backup_is_requested_and_reports_its_parent(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await create_instances(world)
     backup, job = await start_backup(world, "files", method="physical", incremental={"maxIncrements": 3})
     task = task_of(job)
@@ -61,7 +61,7 @@ async def test_incremental_backup_is_requested_and_reports_its_parent(world: Wor
         start_lsn="0/2000028", files=1000, pages="passed", pages_checked=50, bad_pages=0, type="incremental",
         parent="k3vq7m2xw4abcdef", increments=2, whole_size=8 << 30,
     )  # fmt: skip
-    await world.finish(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
+    await world.complete_job(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
     shown = (await world.reconcile("Backup", "files"))["status"]["physical"]
     assert shown["type"] == "incremental"
     assert (shown["parent"], shown["increments"], shown["wholeBytes"]) == ("k3vq7m2xw4abcdef", 2, 8 << 30)
@@ -71,8 +71,8 @@ async def test_incremental_backup_is_requested_and_reports_its_parent(world: Wor
 async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_start(
     world: World,
 ) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await create_instances(world, archives=False)
 
     async def archive_status() -> object:
@@ -80,14 +80,16 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
         assert cluster is not None
         return cluster["status"]["backup"].get("archive")
 
-    await world.make("Backup", "rows", {"cluster": "orders"})
+    await world.create("Backup", "rows", {"cluster": "orders"})
     await world.reconcile("Backup", "rows")
     assert await archive_status() is None, "a logical backup needs no WAL"
     (job,) = await world.jobs("backup")
-    await world.finish(job, backup_result((await world.reconcile("Backup", "rows"))["status"]["backupName"] + "abcdef"))
+    await world.complete_job(
+        job, backup_result((await world.reconcile("Backup", "rows"))["status"]["backupName"] + "abcdef")
+    )
     await world.reconcile("Backup", "rows")
 
-    await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
+    await world.create("Backup", "files", {"cluster": "orders", "method": "physical"})
     waiting = await world.reconcile("Backup", "files")
     assert status_and_reason(waiting, "Ready") == ("False", "ArchiveBegins")
     archive = await archive_status()
@@ -101,10 +103,10 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
 
 
 async def test_backup_waits_longer_while_pods_lack_the_store_credentials(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await create_instances(world, archives=False, outdated=True)
-    await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
+    await world.create("Backup", "files", {"cluster": "orders", "method": "physical"})
     world.env.ahead[0] += 61
     assert status_and_reason(await world.reconcile("Backup", "files"), "Ready") == ("False", "ArchiveBegins")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
@@ -115,11 +117,11 @@ async def test_backup_waits_longer_while_pods_lack_the_store_credentials(world: 
 
 
 async def test_existing_archive_is_recognized_from_the_lease(world: World) -> None:
-    await world.credentials()
+    await world.create_store_secret()
     metadata = {"annotations": {"matriarch.dev/archives-to": "offsite"}}
     lease = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
     await world.kube.create({**lease, "metadata": {"name": "orders", "namespace": world.namespace, **metadata}})
-    await world.cluster()
+    await world.create_cluster()
     await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
@@ -127,10 +129,10 @@ async def test_existing_archive_is_recognized_from_the_lease(world: World) -> No
 
 
 async def test_read_write_once_pod_volumes_are_rejected_before_a_job_is_created(world: World) -> None:
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await create_instances(world, mode="ReadWriteOncePod")
-    await world.make("Backup", "files", {"cluster": "orders", "method": "physical"})
+    await world.create("Backup", "files", {"cluster": "orders", "method": "physical"})
     failed = await world.reconcile("Backup", "files")
     assert status_and_reason(failed, "Failed") == ("True", "VolumeNotShared")
     assert await world.jobs() == []
@@ -143,8 +145,8 @@ async def test_a_backup_fits_on_a_full_node_unless_a_limit_range_needs_requests(
     if rule:
         limits = {"apiVersion": "v1", "kind": "LimitRange", "spec": {"limits": [{"type": "Container", **rule}]}}
         world.kubectl.apply({**limits, "metadata": {"name": "limits"}}, namespace=world.namespace)
-    await world.credentials()
-    await world.cluster()
+    await world.create_store_secret()
+    await world.create_cluster()
     await create_instances(world)
     _, job = await start_backup(world, "files", method="physical")
     requests = job["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]

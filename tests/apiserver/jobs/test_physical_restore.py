@@ -42,7 +42,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     await create_physical_backup(world, "good", 2)
     spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": "2026-03-01T03:30:00.5Z"})
     spec["target"]["overrides"] = {"instances": 1}
-    created = await world.make("Restore", "back", spec)
+    created = await world.create("Restore", "back", spec)
     uid = created["metadata"]["uid"]
     restore = await world.reconcile("Restore", "back")
     steps = ["check", "verify", "create-cluster", "prepare-volume", "restore", "start"]
@@ -55,7 +55,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert job["spec"]["template"]["spec"]["containers"][0]["command"][-1] == "matriarch.recovery.job"
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
 
-    await world.finish(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(2)))
     restore = await world.reconcile("Restore", "back")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert cluster is not None
@@ -77,7 +77,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert (recover.backup, recover.restore_id, recover.moment.kind) == (backup_file(2), uid, "time")
     assert (await lease_of(world, "again")).held, "an instance could start on an empty volume"
 
-    await world.finish(job, recover_result(backup_file(2), "Subscriptions were disabled: shop.s."))
+    await world.complete_job(job, recover_result(backup_file(2), "Subscriptions were disabled: shop.s."))
     restore = await world.reconcile("Restore", "back")
     state = await lease_of(world, "again")
     assert state.filling == RestoreHold(uid, done=True)
@@ -125,7 +125,7 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
 ) -> None:
     await create_source_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await create_physical_backup(world, "good", 2, **backup)
-    await world.make("Restore", "back", {**restore_spec({"backup": {"name": "good"}}), **spec})
+    await world.create("Restore", "back", {**restore_spec({"backup": {"name": "good"}}), **spec})
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", reason)
     assert [await world.jobs(purpose) for purpose in ("verify", "restore")] == [[], []]
@@ -136,7 +136,7 @@ async def test_restore_from_a_schedule_rejects_a_nonexistent_date(world: World) 
     await create_source_cluster(world)
     await create_physical_backup(world, "nightly-2", 2, schedule="nightly")
     invalid = restore_spec({"schedule": {"name": "nightly"}}, recoveryTarget={"time": "2026-06-31T00:00:00Z"})
-    await world.make("Restore", "back", invalid)
+    await world.create("Restore", "back", invalid)
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "InvalidTarget")
 
@@ -144,21 +144,21 @@ async def test_restore_from_a_schedule_rejects_a_nonexistent_date(world: World) 
 async def test_logical_backup_rejects_a_recovery_target(world: World) -> None:
     await create_source_cluster(world)
     await create_physical_backup(world, "good", 2)
-    await world.make("Backup", "dump", {"cluster": "orders"})
+    await world.create("Backup", "dump", {"cluster": "orders"})
     obj = {"kind": "Backup", "metadata": {"name": "dump", "namespace": world.namespace}}
     status = {"phase": "Complete", "backupName": backup_file(3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
     await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
-    await world.make("Restore", "back", restore_spec({"backup": {"name": "dump"}}, recoveryTarget={"to": "latest"}))
+    await world.create("Restore", "back", restore_spec({"backup": {"name": "dump"}}, recoveryTarget={"to": "latest"}))
     assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "LogicalBackup")
 
 
 async def test_failed_verification_creates_no_cluster(world: World) -> None:
     await create_source_cluster(world)
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"lsn": "FF/0"}))
+    await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"lsn": "FF/0"}))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.refuse(job, failed_result("verify", Reason.TARGET_TOO_LATE, "FF/0 is after the newest archived WAL."))
+    await world.fail_job(job, failed_result("verify", Reason.TARGET_TOO_LATE, "FF/0 is after the newest archived WAL."))
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "TargetTooLate")
     assert "Nothing was changed" in restore["status"]["error"]["message"]
@@ -184,13 +184,13 @@ async def test_restore_from_a_schedule_selects_the_newest_good_backup_before_the
     await create_physical_backup(world, "nightly-5", 5, schedule="nightly", physical={"pages": "suspect"})
     await create_physical_backup(world, "by-hand", 6)
     more = {"recoveryTarget": target} if target else {}
-    await world.make("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, **more))
+    await world.create("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, **more))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
     assert task.backup == backup_file(chosen)
-    await world.finish(job, verify_result(backup_file(chosen)))
+    await world.complete_job(job, verify_result(backup_file(chosen)))
     await create_physical_backup(world, "nightly-7", 7, schedule="nightly")  # meanwhile
     restore = await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
@@ -217,13 +217,13 @@ async def test_job_selects_the_backup_if_only_the_store_can_locate_the_target(
     await create_source_cluster(world)
     for hour in (2, 3):
         await create_physical_backup(world, f"nightly-{hour}", hour, schedule="nightly")
-    await world.make("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, recoveryTarget=target))
+    await world.create("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, recoveryTarget=target))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
     assert (task.backup, task.manifest_sha256) == ("latest", None)
-    await world.finish(job, replace(verify_result(backup_file(chosen)), warnings=("It was taken.",)))
+    await world.complete_job(job, replace(verify_result(backup_file(chosen)), warnings=("It was taken.",)))
     await create_physical_backup(world, "nightly-7", 7, schedule="nightly")  # meanwhile
     restore = await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
@@ -244,7 +244,7 @@ async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_reject
     for name in ("nightly-2", "nightly-3"):
         await create_physical_backup(world, name, int(name[-1]), schedule="nightly", method="logical")
     more = {"recoveryTarget": target} if target else {}
-    await world.make("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, **more))
+    await world.create("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, **more))
     restore = await world.reconcile("Restore", "back")
     if reason is not None:
         assert status_and_reason(restore, "Failed") == ("True", reason)
@@ -255,7 +255,7 @@ async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_reject
     assert (task.method, task.backup) == ("logical", backup_file(3))
     await create_physical_backup(world, "nightly-4", 4, schedule="nightly")  # the schedule was changed meanwhile
     await world.reconcile("Restore", "back")
-    await world.finish(job, verify_result(backup_file(3)))
+    await world.complete_job(job, verify_result(backup_file(3)))
     restore = await world.reconcile("Restore", "back")
     assert [step["name"] for step in restore["status"]["steps"]][2:4] == ["create-cluster", "wait-ready"]
     assert restore["status"]["backupName"] == backup_file(3)
@@ -264,10 +264,10 @@ async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_reject
 async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World) -> None:
     await create_source_cluster(world)
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}))
+    await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.finish(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(2)))
     restore = await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
@@ -282,7 +282,7 @@ async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World)
 async def test_restore_completes_after_a_controller_crash_before_any_write(world: World, crash_before: int) -> None:
     await create_source_cluster(world)
     await create_physical_backup(world, "good", 2)
-    created = await world.make(
+    created = await world.create(
         "Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"})
     )
     world.kube.changes = 0
@@ -293,13 +293,13 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
             await world.reconcile("Restore", "back")
         if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
             world.kube.crash_before = None
-            world.forget()
+            world.restart_controller()
         saved_crash_point = world.kube.crash_before
         world.kube.crash_before = None
         for purpose, result in (("verify", verify_result), ("restore", recover_result)):
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
-                    await world.finish(job, result(backup_file(2)))
+                    await world.complete_job(job, result(backup_file(2)))
                     finished.add(purpose)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
             if await world.kube.get("Lease", world.namespace, "again") is None:

@@ -86,10 +86,10 @@ def base_of(restore: Object) -> str:
 
 async def verified_restore(world: World, **more: Any) -> Object:
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", in_place(**more))
+    await world.create("Restore", "back", in_place(**more))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.finish(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(2)))
     return await world.reconcile("Restore", "back")
 
 
@@ -218,7 +218,7 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     await orders.reconcile(2)
     assert await orders.pods() == []
 
-    await world.finish(job, recover_result(backup_file(2)))
+    await world.complete_job(job, recover_result(backup_file(2)))
     restore = await world.reconcile("Restore", "back")
     assert (await orders.lease()).filling == RestoreHold(uid, done=True, epoch=1)
     assert status_and_reason(restore, "Ready") == ("False", "WaitingForCluster")
@@ -285,7 +285,7 @@ async def test_a_job_that_fails_leaves_the_cluster_as_it_was(world: World) -> No
     assert held.filling is not None
     before = lease_changes.resumed(held, held.filling.restore)
     (job,) = await world.jobs("restore")
-    await world.refuse(job, failed_result("recover", Reason.OBJECT_CORRUPT, "Pack 3 is not what it was."))
+    await world.fail_job(job, failed_result("recover", Reason.OBJECT_CORRUPT, "Pack 3 is not what it was."))
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "ObjectCorrupt")
     assert "keeps its existing data" in restore["status"]["error"]["message"]
@@ -331,7 +331,7 @@ async def test_invalid_spec_does_not_prevent_the_cluster_from_resuming(world: Wo
 async def test_deleting_the_restore_after_its_job_succeeded_keeps_the_new_data(world: World) -> None:
     orders = await suspended_cluster(world)
     (job,) = await world.jobs("restore")
-    await world.finish(job, recover_result(backup_file(2)))
+    await world.complete_job(job, recover_result(backup_file(2)))
     await world.reconcile("Restore", "back")
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile(3)
@@ -366,7 +366,7 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
     orders = await create_orders_cluster(world, **cluster)
     before = await orders.lease_object()
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", in_place(**restore))
+    await world.create("Restore", "back", in_place(**restore))
     resource = await world.reconcile("Restore", "back")
     assert status_and_reason(resource, "Failed") == ("True", reason)
     assert message in resource["status"]["error"]["message"]
@@ -383,12 +383,12 @@ async def test_another_major_version_is_refused(world: World, *, recorded: bool)
     status = (await world.kube.get("Backup", world.namespace, "good"))["status"]
     status = {**status, "postgresVersion": "18.6" if recorded else "unknown"}
     await world.kube.apply_status({**backup, "status": status}, manager="matriarch-controller")
-    await world.make("Restore", "back", in_place())
+    await world.create("Restore", "back", in_place())
     restore = await world.reconcile("Restore", "back")
     if not recorded:
         (job,) = await world.jobs("verify")
         report = verify_result(backup_file(2))
-        await world.finish(job, replace(report, backup=replace(report.backup, server_version="18.6")))
+        await world.complete_job(job, replace(report, backup=replace(report.backup, server_version="18.6")))
         restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "VersionUnsupported")
     assert await orders.lease_object() == before
@@ -396,11 +396,13 @@ async def test_another_major_version_is_refused(world: World, *, recorded: bool)
 
 async def test_in_place_restore_of_a_replica_cluster_is_rejected(world: World) -> None:
     host = {"enabled": True, "source": {"host": "primary.example.com", "secret": {"name": "source"}}}
-    await world.cluster(replica=host)
-    await world.credentials()
-    await world.make("Secret", "orders-backup-key", stringData={"key": "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="})
+    await world.create_cluster(replica=host)
+    await world.create_store_secret()
+    await world.create(
+        "Secret", "orders-backup-key", stringData={"key": "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="}
+    )
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", in_place())
+    await world.create("Restore", "back", in_place())
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "ReplicaCluster")
     assert "primary.example.com" in restore["status"]["error"]["message"]
@@ -428,9 +430,11 @@ async def test_no_store_is_needed_if_the_safety_backup_is_skipped(world: World) 
 async def test_restore_waits_for_an_incomplete_backup(world: World) -> None:
     """Only a complete Backup is known to be physical, which skipping the safety backup requires."""
     await create_orders_cluster(world)
-    await world.make("Backup", "good", {"cluster": "orders", "method": "physical"})
-    await world.make("Restore", "back", in_place(inPlace={"skipSafetyBackup": True}))
-    await world.make("Restore", "other", {**in_place({"backup": {"name": "none"}}, inPlace={"skipSafetyBackup": True})})
+    await world.create("Backup", "good", {"cluster": "orders", "method": "physical"})
+    await world.create("Restore", "back", in_place(inPlace={"skipSafetyBackup": True}))
+    await world.create(
+        "Restore", "other", {**in_place({"backup": {"name": "none"}}, inPlace={"skipSafetyBackup": True})}
+    )
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Ready") == ("False", "BackupNotComplete")
 
@@ -438,10 +442,10 @@ async def test_restore_waits_for_an_incomplete_backup(world: World) -> None:
 async def test_logical_backups_replace_nothing_without_a_safety_backup(world: World) -> None:
     await create_orders_cluster(world)
     await create_physical_backup(world, "good", 2)
-    await world.make("Backup", "dump", {"cluster": "orders"})
+    await world.create("Backup", "dump", {"cluster": "orders"})
     await complete(world, "dump", 3)
     spec = in_place({"backup": {"name": "dump"}}, inPlace={"skipSafetyBackup": True})
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "SafetyBackupNeeded")
 
 
@@ -449,10 +453,10 @@ async def test_verify_job_uses_the_image_of_the_target_cluster(world: World) -> 
     """The source cluster may use a different image."""
     await create_orders_cluster(world, image="example.com/orders:1")
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "image": "example.com/other:1"}
-    await world.make("DatabaseCluster", "other", spec)
-    await world.make("Backup", "good", {"cluster": "other", "method": "physical"})
+    await world.create("DatabaseCluster", "other", spec)
+    await world.create("Backup", "good", {"cluster": "other", "method": "physical"})
     await complete(world, "good", 2)
-    await world.make("Restore", "back", in_place())
+    await world.create("Restore", "back", in_place())
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     assert job["spec"]["template"]["spec"]["containers"][0]["image"] == "example.com/orders:1"
@@ -480,7 +484,7 @@ async def test_deleting_a_suspended_cluster_fails_the_restore_and_follows_the_de
     assert await orders.policies() == KEEP
     # A new cluster with the same name adopts the volumes, which no Restore holds any longer.
     spec = {"version": "17", "instances": 3, "storage": {"size": "20Gi"}, "backup": {"stores": [S3]}}
-    await world.make("DatabaseCluster", "orders", spec)
+    await world.create("DatabaseCluster", "orders", spec)
     await orders.reconcile(3)
     assert same_state_at_later_revision(await orders.lease(), lease_changes.resumed(held, held.filling.restore))
     assert await orders.pods() == list(INSTANCES)
@@ -491,7 +495,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
     """The crash affects both reconcilers. The data is replaced once, and only by a successful Job."""
     orders = await create_orders_cluster(world)
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", in_place(recoveryTarget={"to": "latest"}))
+    await world.create("Restore", "back", in_place(recoveryTarget={"to": "latest"}))
     world.kube.changes = 0
     world.kube.crash_before = crash_before
     restored = False
@@ -501,7 +505,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
             await orders.reconcile()
         if world.kube.crash_before is not None and world.kube.changes >= world.kube.crash_before:
             world.kube.crash_before = None
-            world.forget()
+            world.restart_controller()
         saved_crash_point = world.kube.crash_before
         world.kube.crash_before = None
         restore = await world.kube.get("Restore", world.namespace, "back")
@@ -512,7 +516,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
                     assert purpose == "verify" or await orders.pods() == [], "the Job and an instance share a volume"
-                    await world.finish(job, result(backup_file(2)))
+                    await world.complete_job(job, result(backup_file(2)))
                     restored = restored or purpose == "restore"
         for name in (base_of(restore), (restore.get("status") or {}).get("safetyBackup")):
             if name and await world.kube.get("Backup", world.namespace, name) is not None:

@@ -27,7 +27,7 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
     await create_physical_backup(world, "good", 2)
     target_time = world.env.now()
     spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Ready") == ("False", "WaitingForWal")
     assert await world.jobs("verify") == []
@@ -49,7 +49,7 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
     assert task.written == WalPoint(timeline=2, lsn="0/5000000")
 
     orders.agents.segment = None  # the position is reported once, and reused by the restore Job
-    await world.finish(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(2)))
     await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
@@ -64,7 +64,7 @@ async def test_restore_to_an_older_time_does_not_wait_for_an_unreachable_source(
     await create_physical_backup(world, "good", 2)
     target_time = world.env.now() - timedelta(minutes=3)
     spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
@@ -79,7 +79,7 @@ async def test_current_wal_is_archived_before_the_restore(world: World, target: 
     """A Restore may directly follow a restore point or a mistake, and the segment could stay open for 45 s."""
     orders = await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget=target))
+    await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget=target))
     assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
         "no agent reply"
     )
@@ -95,7 +95,7 @@ async def test_current_wal_is_archived_before_the_restore(world: World, target: 
 async def test_unreachable_source_does_not_block_a_restore_to_latest(world: World) -> None:
     await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await create_physical_backup(world, "good", 2)
-    await world.make("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
+    await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
     world.env.ahead[0] += 20
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")

@@ -21,12 +21,12 @@ async def test_a_copy_of_a_deleted_cluster_with_pg_cron(world: World, hold: bool
     file = (await world.reconcile("Backup", "good"))["status"]["backupName"]
     await world.kube.delete("DatabaseCluster", world.namespace, "orders")
     target = {"cluster": "copy", "holdScheduledJobs": hold}
-    await world.make("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
     await world.reconcile("Restore", "back")
     checked = backup_result(file, task="verify")
     shop = DatabaseResult(name="shop", owner="keeper", size=1, preloads=("pg_cron",))
     (job,) = await world.jobs("verify")
-    await world.finish(job, replace(checked, backup=replace(checked.backup, databases=(shop,))))
+    await world.complete_job(job, replace(checked, backup=replace(checked.backup, databases=(shop,))))
     await world.reconcile("Restore", "back")
 
     copy = DatabaseCluster.model_validate(await world.kube.get("DatabaseCluster", world.namespace, "copy"))
@@ -35,11 +35,11 @@ async def test_a_copy_of_a_deleted_cluster_with_pg_cron(world: World, hold: bool
     assert copy.spec.parameters == (HOLD_PARAMETERS if hold else None)
     assert not validate(HOLD_PARAMETERS, "17")
 
-    await world.serve("copy", ready=1)
-    await world.serve_authority("copy")
+    await world.mark_available("copy", ready=1)
+    await world.create_ca_secret("copy")
     note = (await world.reconcile("Restore", "back"))["status"]["scheduledJobs"]
     assert ("will run" in note, "are held" in note) == (not hold, hold)
     (job,) = await world.jobs("restore")
-    await world.finish(job, restore_result(file))
+    await world.complete_job(job, restore_result(file))
     conditions = (await world.reconcile("Restore", "back"))["status"]["conditions"]
     assert note in next(c["message"] for c in conditions if c["type"] == "Complete")

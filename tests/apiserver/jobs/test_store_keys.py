@@ -23,17 +23,17 @@ def keys_of(job: Object) -> list[str]:
 
 
 async def two_stores(world: World) -> None:
-    await world.credentials()
-    await world.make("Secret", "far-key", stringData={"key": FAR_KEY})
-    await world.cluster(stores=[NEAR, FAR])
+    await world.create_store_secret()
+    await world.create("Secret", "far-key", stringData={"key": FAR_KEY})
+    await world.create_cluster(stores=[NEAR, FAR])
 
 
 async def backed_up(world: World, name: str, store: str) -> tuple[Object, Object]:
     """A complete Backup, and its Job."""
-    await world.make("Backup", name, {"cluster": "orders", "store": store})
+    await world.create("Backup", name, {"cluster": "orders", "store": store})
     started = await world.reconcile("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
-    await world.finish(job, backup_result(started["status"]["backupName"]))
+    await world.complete_job(job, backup_result(started["status"]["backupName"]))
     return await world.reconcile("Backup", name), job
 
 
@@ -60,7 +60,7 @@ async def test_jobs_mount_the_key_of_their_store_and_the_backup_records_it(world
 
     for backup, key in (("near-1", GENERATED_KEY), ("far-1", "far-key")):
         source = {"source": {"backup": {"name": backup}}, "target": {"cluster": f"from-{backup}"}}
-        await world.make("Restore", f"of-{backup}", source)
+        await world.create("Restore", f"of-{backup}", source)
         await world.reconcile("Restore", f"of-{backup}")
         jobs = [j for j in await world.jobs() if j["metadata"]["ownerReferences"][0]["name"] == f"of-{backup}"]
         assert [keys_of(j) for j in jobs] == [[key]]
@@ -88,7 +88,7 @@ async def test_lost_key_blocks_only_its_own_store(world: World) -> None:
     await two_stores(world)
     await backed_up(world, "far-1", "far")
     await world.kube.delete("Secret", world.namespace, "far-key")
-    await world.make("Backup", "far-2", {"cluster": "orders", "store": "far"})
+    await world.create("Backup", "far-2", {"cluster": "orders", "store": "far"})
     assert status_and_reason(await world.reconcile("Backup", "far-2"), "Ready") == ("False", "MissingSecret")
     near, _ = await backed_up(world, "near-1", "near")
     assert near["status"]["phase"] == "Complete"
@@ -99,14 +99,14 @@ async def test_lost_key_blocks_only_its_own_store(world: World) -> None:
 async def test_changed_key_applies_only_to_later_backups(world: World) -> None:
     await two_stores(world)
     await backed_up(world, "far-1", "far")
-    await world.make("Secret", "newer", stringData={"key": KEY_TEXT})
+    await world.create("Secret", "newer", stringData={"key": KEY_TEXT})
     newer = FAR | {"encryption": {"keySecret": {"name": "newer"}}}
     await world.kube.patch(
         "DatabaseCluster", world.namespace, "orders", {"spec": {"backup": {"stores": [NEAR, newer]}}}
     )
     _, job = await backed_up(world, "far-2", "far")
     assert keys_of(job) == ["newer"]
-    await world.make("Restore", "old", {"source": {"backup": {"name": "far-1"}}, "target": {"cluster": "copy"}})
+    await world.create("Restore", "old", {"source": {"backup": {"name": "far-1"}}, "target": {"cluster": "copy"}})
     await world.reconcile("Restore", "old")
     (check,) = [j for j in await world.jobs() if j["metadata"]["ownerReferences"][0]["name"] == "old"]
     assert keys_of(check) == ["far-key"]
@@ -120,7 +120,7 @@ async def test_changed_key_applies_only_to_later_backups(world: World) -> None:
             message="Done.",
             tend=MaintenanceResult(backups=1, head=None, other_keys=others),
         )
-        await world.finish(maintenance_job, result)
+        await world.complete_job(maintenance_job, result)
     cluster = await cluster_of(world)
     (far,) = cluster["status"]["backup"]["stores"]
     assert far["otherKeys"] == [{"keyId": backup_key_id(FAR_KEY), "backups": 1}]
@@ -132,22 +132,22 @@ async def test_key_is_generated_before_the_first_backup_whichever_store_uses_it(
     world: World, store_with_generated_key: str
 ) -> None:
     """This gives the administrator time to save a copy."""
-    await world.make("Secret", "mine", stringData={"key": KEY_TEXT})
+    await world.create("Secret", "mine", stringData={"key": KEY_TEXT})
     other = {"keySecret": {"name": GENERATED_KEY}}
     mine = {"keySecret": {"name": "mine"}}
     stores = [NEAR | {"encryption": mine}, FAR | {"encryption": mine}]
     stores[store_with_generated_key == "far"]["encryption"] = other
-    await world.cluster(stores=stores)
+    await world.create_cluster(stores=stores)
     assert status_and_reason(await cluster_of(world), "BackupKeySaved") == ("False", "NotSaved")
     assert await world.kube.get("Secret", world.namespace, GENERATED_KEY) is not None
 
 
 async def test_one_store_can_use_a_write_only_public_key(world: World) -> None:
     """The cluster cannot decrypt backups in the remote store. The other store stays readable."""
-    await world.credentials()
+    await world.create_store_secret()
     public = "x25519-public:3p7bfXt9wbTTW2HC7OQ1Nz+DQ8hbeGdNrfx+FG+IK08="
-    await world.make("Secret", "far-key", stringData={"key": public})
-    await world.cluster(stores=[NEAR, FAR])
+    await world.create("Secret", "far-key", stringData={"key": public})
+    await world.create_cluster(stores=[NEAR, FAR])
     far, job = await backed_up(world, "far-1", "far")
     assert keys_of(job) == ["far-key"]
     assert far["status"]["phase"] == "Complete"
@@ -161,21 +161,23 @@ async def test_passphrase_is_reported_as_weak_and_its_replacement_is_detected(
     world: World, monkeypatch: pytest.MonkeyPatch, *, switched: bool
 ) -> None:
     monkeypatch.delattr("matriarch.repository.crypto.passphrase.Scrypt")  # The controller must never derive a key.
-    await world.credentials()
-    await world.make("Secret", "far-key", stringData={"key": "passphrase:your-key"})
-    await world.cluster(stores=[FAR])
+    await world.create_store_secret()
+    await world.create("Secret", "far-key", stringData={"key": "passphrase:your-key"})
+    await world.create_cluster(stores=[FAR])
     backup, _ = await backed_up(world, "far-1", "far")
     cluster = await cluster_of(world)
     assert cluster["status"]["backup"]["keyId"] == "passphrase"
     (encrypted,) = [c for c in cluster["status"]["conditions"] if c["type"] == "BackupsEncrypted"]
     assert (encrypted["status"], WEAK in encrypted["message"]) == ("True", True)
     if switched:
-        await world.make("Secret", "newer", stringData={"key": KEY_TEXT})
+        await world.create("Secret", "newer", stringData={"key": KEY_TEXT})
         stores = [FAR | {"encryption": {"keySecret": {"name": "newer"}}}]
         await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"backup": {"stores": stores}}})
     unopened = MaintenanceResult(backups=1, head=None, other_keys={backup["status"]["keyId"]: 1})
     for job in await world.jobs("tend"):
-        await world.finish(job, Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=unopened))
+        await world.complete_job(
+            job, Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=unopened)
+        )
     cluster = await cluster_of(world)
     assert cluster["status"]["backup"]["stores"][0]["otherKeys"]
     assert status_and_reason(cluster, "BackupKeysPresent") == (None if switched else ("False", "KeyReplaced"))

@@ -23,16 +23,18 @@ SEGMENT = "000000010000000000000009"
 
 async def archived(world: World, **archive: Any) -> Object:
     """A cluster that archives to the store, with one complete backup in it."""
-    await world.credentials()
-    await world.cluster(stores=[STORE], backup={"stores": [STORE], "walArchive": {"store": "offsite", **archive}})
+    await world.create_store_secret()
+    await world.create_cluster(
+        stores=[STORE], backup={"stores": [STORE], "walArchive": {"store": "offsite", **archive}}
+    )
     return await backed_up(world, "first")
 
 
 async def backed_up(world: World, name: str) -> Object:
-    await world.make("Backup", name, {"cluster": "orders"})
+    await world.create("Backup", name, {"cluster": "orders"})
     backup = await world.reconcile("Backup", name)
     job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
-    await world.finish(job, backup_result(backup["status"]["backupName"]))
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     return await world.reconcile("Backup", name)
 
 
@@ -91,7 +93,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
 
     next_run = world.env.now().timestamp() + HOUR
     at = f"{world.env.now().fromtimestamp(next_run, world.env.now().tzinfo):%Y-%m-%dT%H:%M:%S.000Z}"
-    await world.finish(job, maintenance_result(wal=wal(again=at)))
+    await world.complete_job(job, maintenance_result(wal=wal(again=at)))
     cluster, store = await reconcile_store(world)
     assert (store["sequence"], store["newestSegment"], store["backups"]) == (1, SEGMENT, 1)
     assert (store["wal"]["goingFiles"], store["wal"]["keptFor"]) == (7, "backup abc")
@@ -105,7 +107,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     assert job_task.tend is not None
     assert job_task.tend.expected.head == KnownManifest(id="abc", sha256=SHA, sequence=1)
     assert job_task.tend.expected.wal == SEGMENT
-    await world.finish(second, maintenance_result(wal=wal(step="Delete", going=0, deleted=7, deleted_bytes=700)))
+    await world.complete_job(second, maintenance_result(wal=wal(step="Delete", going=0, deleted=7, deleted_bytes=700)))
     _, store = await reconcile_store(world)
     assert (store["wal"]["deletedFiles"], store["wal"]["goingFiles"]) == (7, 0)
     await reconcile_store(world)
@@ -122,7 +124,7 @@ async def test_manual_expiry_deletes_nothing(world: World) -> None:
     job_task = task_of(job).tend
     assert job_task is not None
     assert (job_task.wal, job_task.delete) == (True, False)
-    await world.finish(job, maintenance_result())
+    await world.complete_job(job, maintenance_result())
     cluster, _ = await reconcile_store(world)
     assert status_and_reason(cluster, "WalExpiry") == ("True", "ByHand")
 
@@ -131,13 +133,13 @@ async def test_replaced_key_is_reported_until_all_backups_can_be_decrypted(world
     await archived(world)
     await reconcile_store(world)
     (first,) = await world.jobs("tend")
-    await world.finish(first, maintenance_result(other_keys={"aaaaaaaaaaaaaaaa": 3}))
+    await world.complete_job(first, maintenance_result(other_keys={"aaaaaaaaaaaaaaaa": 3}))
     cluster, store = await reconcile_store(world)
     assert store["otherKeys"] == [{"keyId": "aaaaaaaaaaaaaaaa", "backups": 3}]
     assert status_and_reason(cluster, "BackupKeysPresent") == ("False", "KeyReplaced")
     world.env.ahead[0] += DAY
     await reconcile_store(world)
-    await world.finish((await world.jobs("tend"))[-1], maintenance_result())
+    await world.complete_job((await world.jobs("tend"))[-1], maintenance_result())
     cluster, store = await reconcile_store(world)
     assert "otherKeys" not in store
     assert "BackupKeysPresent" not in {c["type"] for c in cluster["status"]["conditions"]}
@@ -147,13 +149,13 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
     await archived(world)
     await reconcile_store(world)
     (first,) = await world.jobs("tend")
-    await world.finish(first, maintenance_result())
+    await world.complete_job(first, maintenance_result())
     await reconcile_store(world)
     world.env.ahead[0] += DAY
     await reconcile_store(world)
     second = (await world.jobs("tend"))[-1]
     loss_message = "Backup abc was the newest here and is gone without a trace."
-    await world.finish(
+    await world.complete_job(
         second,
         maintenance_result(backups=0, head=None, lost=(loss_message,), wal=wal(frozen=loss_message, newest=None)),
     )
@@ -178,7 +180,7 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
         (),
         1,
     )
-    await world.finish(third, maintenance_result(backups=0, head=None, wal=wal(newest=None)))
+    await world.complete_job(third, maintenance_result(backups=0, head=None, wal=wal(newest=None)))
     cluster, store = await reconcile_store(world)
     assert status_and_reason(cluster, "StoreIntact") == ("True", "Intact")
     assert "lost" not in store
@@ -190,7 +192,7 @@ async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(
     await archived(world)
     await reconcile_store(world)
     gap = GapResult(since="2026-03-01T14:05:00.000Z", until=None, lacking="000000010000000000000007 is missing.")
-    await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
+    await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
     cluster, _ = await reconcile_store(world)
     assert status_and_reason(cluster, "WalContinuous") == ("False", "WalGap")
     message = next(c["message"] for c in cluster["status"]["conditions"] if c["type"] == "WalContinuous")
@@ -201,7 +203,7 @@ async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
     gap = replace(gap, until="2026-03-01T15:00:00.000Z")
-    await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
+    await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
     cluster, _ = await reconcile_store(world)
     assert status_and_reason(cluster, "WalContinuous") == ("True", "EarlierGap")
     world.env.ahead[0] += HOUR + 2
@@ -219,7 +221,7 @@ async def test_archive_is_reported_as_continuous_only_after_a_check(world: World
         (None, None),  # the store was emptied
     ):
         await reconcile_store(world)
-        await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal_result))
+        await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal_result))
         cluster, _ = await reconcile_store(world)
         conditions = {c["type"]: (c["status"], c["reason"]) for c in cluster["status"]["conditions"]}
         assert conditions.get("WalContinuous") == expected
@@ -230,7 +232,9 @@ async def test_expiry_that_stays_frozen_for_days_is_reported(world: World) -> No
     await archived(world)
     for day in range(5):
         await reconcile_store(world)
-        await world.finish((await world.jobs("tend"))[-1], maintenance_result(wal=wal(frozen="A manifest is damaged.")))
+        await world.complete_job(
+            (await world.jobs("tend"))[-1], maintenance_result(wal=wal(frozen="A manifest is damaged."))
+        )
         cluster, store = await reconcile_store(world)
         assert status_and_reason(cluster, "WalExpiry") == (("True", "Waiting") if day < 3 else ("False", "Frozen"))
         world.env.ahead[0] += DAY
@@ -245,7 +249,7 @@ async def test_failed_job_is_retried_with_backoff(world: World) -> None:
     for failures in (1, 2, 3):
         await reconcile_store(world)
         assert len(await world.jobs("tend")) == failures
-        await world.refuse((await world.jobs("tend"))[-1], refused)
+        await world.fail_job((await world.jobs("tend"))[-1], refused)
         cluster, store = await reconcile_store(world)
         assert (store["failures"], store["error"]) == (failures, refused.message)
         assert status_and_reason(cluster, "StoreIntact") == ("Unknown", "NotChecked")
@@ -256,11 +260,11 @@ async def test_failed_job_is_retried_with_backoff(world: World) -> None:
 
 
 async def test_controller_crash_before_any_write_yields_one_job_per_run(world: World) -> None:
-    await world.credentials()
-    await world.cluster(stores=[STORE], backup={"stores": [STORE], "walArchive": {"store": "offsite"}})
-    await world.make("Backup", "first", {"cluster": "orders"})
+    await world.create_store_secret()
+    await world.create_cluster(stores=[STORE], backup={"stores": [STORE], "walArchive": {"store": "offsite"}})
+    await world.create("Backup", "first", {"cluster": "orders"})
     backup = await world.reconcile("Backup", "first")
-    await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
+    await world.complete_job((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
     for number in itertools.count():
         world.kube.changes = 0
         world.kube.crash_before = number
@@ -268,7 +272,7 @@ async def test_controller_crash_before_any_write_yields_one_job_per_run(world: W
             await world.reconcile("Backup", "first")
             await reconcile_store(world)
         except ControllerCrash:
-            world.forget()
+            world.restart_controller()
             continue
         finally:
             world.kube.crash_before = None
@@ -277,7 +281,7 @@ async def test_controller_crash_before_any_write_yields_one_job_per_run(world: W
     (job,) = await world.jobs("tend")
     _, store = await reconcile_store(world)
     assert store["run"] == 1
-    await world.finish(job, maintenance_result())
+    await world.complete_job(job, maintenance_result())
     _, store = await reconcile_store(world)
     assert store["finishedAt"]
 
@@ -286,7 +290,7 @@ async def test_controller_crash_before_any_write_yields_one_job_per_run(world: W
 async def test_changing_the_store_location_resets_its_status(world: World, field: str) -> None:
     await archived(world)
     await reconcile_store(world)
-    await world.finish((await world.jobs("tend"))[0], maintenance_result())
+    await world.complete_job((await world.jobs("tend"))[0], maintenance_result())
     _, store = await reconcile_store(world)
     assert store["manifestSha256"] == SHA
     moved = {**STORE, "s3": {**STORE["s3"], field: "another"}}

@@ -28,7 +28,7 @@ async def rollback_check(world: World, backup: str) -> str:
 @pytest.mark.core
 async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
     _, backup, job = await start_drill(world, cluster={"objectives": {"rpo": "15m"}})
-    await world.refuse(job, failed_result("drill", Reason.RESTORE_FAILED, "psql could not load it."))
+    await world.fail_job(job, failed_result("drill", Reason.RESTORE_FAILED, "psql could not load it."))
     await world.reconcile("BackupSchedule", "hourly")
     assert await health(world) == ("False", "LastBackupUnrestorable")
     assert await health(world, "ObjectivesMet") == ("False", "DrillFailed")
@@ -38,7 +38,7 @@ async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", request)
     await world.reconcile("BackupSchedule", "hourly")
     (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
-    await world.finish(again, passed_drill_result(backup))
+    await world.complete_job(again, passed_drill_result(backup))
     await world.reconcile("BackupSchedule", "hourly")
     assert await health(world) == ("True", "BackedUp")
     assert await rollback_check(world, backup["metadata"]["name"]) == "pass"
@@ -53,7 +53,7 @@ async def test_a_failed_drill_withdraws_the_recovery_point_and_records_an_event(
 
     _, backup, job = await start_drill(world)
     assert await covered_until() == backup["status"]["startedAt"]
-    await world.refuse(job, failed_result("drill", Reason.RESTORE_FAILED, "psql could not load it."))
+    await world.fail_job(job, failed_result("drill", Reason.RESTORE_FAILED, "psql could not load it."))
     await world.reconcile("BackupSchedule", "hourly")
     assert await covered_until() is None
     (event,) = [e for e in await world.kube.list("Event", world.namespace) if e["reason"] == "HealthDegraded"]
@@ -63,8 +63,8 @@ async def test_a_failed_drill_withdraws_the_recovery_point_and_records_an_event(
 async def test_retention_is_informed_of_an_unrestorable_backup_and_its_resource_is_kept(world: World) -> None:
     schedule, backup, job = await start_drill(world, history={"failed": 0})
     (first,) = await world.jobs("retain")
-    await world.finish(first, Result(ok=True, task="retain", reason=Reason.COMPLETED, message=""))
-    await world.refuse(job, failed_result("drill", Reason.OBJECT_CORRUPT, "An object is damaged."))
+    await world.complete_job(first, Result(ok=True, task="retain", reason=Reason.COMPLETED, message=""))
+    await world.fail_job(job, failed_result("drill", Reason.OBJECT_CORRUPT, "An object is damaged."))
     await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["nextRun"])
     schedule = await world.reconcile("BackupSchedule", "hourly")
@@ -78,12 +78,12 @@ async def test_retention_is_informed_of_an_unrestorable_backup_and_its_resource_
 async def test_a_failed_verification_outlives_its_restore(world: World, reason: Reason, healthy: str) -> None:
     await create_cluster_with_backup(world)
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "copy"}}
-    await world.make("Restore", "first", spec)
+    await world.create("Restore", "first", spec)
     await world.reconcile("Restore", "first")
     (job,) = await world.jobs("verify")
-    await world.refuse(job, failed_result("verify", reason, "It cannot be read."))
+    await world.fail_job(job, failed_result("verify", reason, "It cannot be read."))
     await world.reconcile("Restore", "first")
     await world.kube.delete("Restore", world.namespace, "first")
     assert (await health(world))[0] == healthy
-    await world.make("Restore", "second", spec)
+    await world.create("Restore", "second", spec)
     assert (await world.reconcile("Restore", "second"))["status"]["step"] == "verify", "a user may still try it"

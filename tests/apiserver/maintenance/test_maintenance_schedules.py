@@ -28,23 +28,23 @@ async def names(world, kind):
     ],
 )
 async def test_a_schedule_that_cannot_run_is_stalled(world, cluster, spec, reason):
-    await world.cluster(**cluster)
-    await world.make(KIND, "care", {"cluster": "orders", **spec})
+    await world.create_cluster(**cluster)
+    await world.create(KIND, "care", {"cluster": "orders", **spec})
     assert status_and_reason(await request_maintenance(world, "1"), "Stalled") == ("True", reason)
     assert await world.jobs() == []
 
 
 @pytest.mark.core
 async def test_a_failed_job_is_reported_and_loses_its_access(world):
-    await world.cluster()
-    await world.serve_authority("orders")
-    await world.make(KIND, "care", {**ON_REQUEST, "cleanup": [{"table": "a$$b", "column": "expires"}]})
+    await world.create_cluster()
+    await world.create_ca_secret("orders")
+    await world.create(KIND, "care", {**ON_REQUEST, "cleanup": [{"table": "a$$b", "column": "expires"}]})
     await request_maintenance(world, "1 cleanup")
     (job,) = await world.jobs()
     assert task_of(job).maintain.cleanups[0].table == "a$$b"
     assert "$" not in json.dumps(job["spec"]["template"]["spec"]["containers"][0]["env"])
     assert await names(world, "Secret") == await names(world, "Role") == {job["metadata"]["name"]}
-    await world.refuse(job, Result(ok=False, task="maintain", reason="BadSpec", message="Too old."))
+    await world.fail_job(job, Result(ok=False, task="maintain", reason="BadSpec", message="Too old."))
     found = await reconcile(world)
     assert status_and_reason(found, "Maintained") == ("False", "TaskFailed")
     assert await names(world, "Secret") == await names(world, "Role") == await names(world, "RoleBinding") == set()
@@ -53,11 +53,11 @@ async def test_a_failed_job_is_reported_and_loses_its_access(world):
 
 @pytest.mark.core
 async def test_the_job_gets_what_a_rule_states_and_a_certificate_for_row_security(world):
-    await world.cluster()
-    await world.serve_authority("orders")
+    await world.create_cluster()
+    await world.create_ca_secret("orders")
     rule = {"table": "log", "column": "at"}
     stated = {**rule, "olderThanDays": 0, "unit": "seconds", "timeZone": "Asia/Tokyo"}
-    await world.make(KIND, "care", {**ON_REQUEST, "cleanup": [rule, stated]})
+    await world.create(KIND, "care", {**ON_REQUEST, "cleanup": [rule, stated]})
     await request_maintenance(world, "1 cleanup")
     (job,) = await world.jobs()
     received = [(each.older_than_days, each.unit, each.time_zone) for each in task_of(job).maintain.cleanups]
@@ -68,13 +68,13 @@ async def test_the_job_gets_what_a_rule_states_and_a_certificate_for_row_securit
 
 
 async def test_a_restore_stops_the_job_and_its_work_so_far_is_reported(world):
-    await world.cluster()
-    await world.serve_authority("orders")
-    await world.make(KIND, "care", ON_REQUEST)
+    await world.create_cluster()
+    await world.create_ca_secret("orders")
+    await world.create(KIND, "care", ON_REQUEST)
     name = (await request_maintenance(world, "1 cleanup analyze"))["status"]["active"]["job"]
     saved = json.dumps([{"name": "cleanup", "outcome": "unfinished", "gains": {"rowsDeleted": 7}}])
     await world.kube.patch("ConfigMap", world.namespace, name, {"data": {RESULTS_KEY: saved}})
-    await world.make("Restore", "back", {"source": {"backup": {"name": "b"}}, "target": {"cluster": "orders"}})
+    await world.create("Restore", "back", {"source": {"backup": {"name": "b"}}, "target": {"cluster": "orders"}})
     await reconcile(world)
     assert status_and_reason(await reconcile(world), "Ready") == ("True", "WaitingForCluster")
     report = json.loads((await world.kube.get("ConfigMap", world.namespace, name))["data"]["report.json"])
@@ -82,8 +82,8 @@ async def test_a_restore_stops_the_job_and_its_work_so_far_is_reported(world):
 
 
 async def test_old_reports_are_deleted_except_the_latest_of_each_task(world):
-    await world.cluster()
-    await world.make(KIND, "care", {**ON_REQUEST, "keepReports": 2})
+    await world.create_cluster()
+    await world.create(KIND, "care", {**ON_REQUEST, "keepReports": 2})
     for words in ("1 documentation", "2 updates", "3 updates", "4 updates"):
         found = await request_maintenance(world, words)
     reports = found["status"]["reports"]

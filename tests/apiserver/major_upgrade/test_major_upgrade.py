@@ -128,7 +128,7 @@ async def test_the_jobs_warnings_stay_in_the_status(world):
     await stop_for_upgrade(world)
     result = Result(ok=True, task="upgrade", reason="Completed", message="Done.", warnings=("Refresh the views.",))
     job = await world.get("Job", f"orders-{UPGRADE}-run")
-    await World(world.kube, world.env, world.namespace, None).finish(job, result)
+    await World(world.kube, world.env, world.namespace, None).complete_job(job, result)
     await world.reconcile(4)
     upgrade = (await world.status())["majorUpgrade"]
     assert (upgrade["step"], upgrade["warnings"]) == ("Start", ["Refresh the views."])

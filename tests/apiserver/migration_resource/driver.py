@@ -20,10 +20,10 @@ def migration_result(pending, failure=None, failed=()):
 
 
 async def start_migration(world, **spec):
-    await world.cluster()
-    await world.credentials()
-    await world.make("Deployment", "works", idle_deployment(2)["spec"], metadata={"labels": {"app": "works"}})
-    await world.make("Migration", "shop", {**IMAGE, **spec})
+    await world.create_cluster()
+    await world.create_store_secret()
+    await world.create("Deployment", "works", idle_deployment(2)["spec"], metadata={"labels": {"app": "works"}})
+    await world.create("Migration", "shop", {**IMAGE, **spec})
 
 
 async def finish_open_jobs(world, deploy, check=None, rehearsal=None):
@@ -32,12 +32,12 @@ async def finish_open_jobs(world, deploy, check=None, rehearsal=None):
         if not job["status"].get("conditions"):
             spec = task_of(job)
             if spec.backup is not None:
-                await world.finish(job, backup_result(spec.backup.name))
+                await world.complete_job(job, backup_result(spec.backup.name))
             elif spec.migrate is not None or spec.rehearse is not None:
                 earlier = (check if spec.migrate else rehearsal) or migration_result(2)
                 outcome = deploy if spec.migrate and spec.migrate.action == "deploy" else earlier
                 if outcome is not None:
-                    await (world.finish if outcome.ok else world.refuse)(job, outcome)
+                    await (world.complete_job if outcome.ok else world.fail_job)(job, outcome)
     generation = (await world.kube.get("Deployment", world.namespace, "works"))["metadata"]["generation"]
     observed = {"status": {"observedGeneration": generation}}
     await world.kube.patch("Deployment", world.namespace, "works", observed, subresource="status")
@@ -46,13 +46,13 @@ async def finish_open_jobs(world, deploy, check=None, rehearsal=None):
 async def reconcile_until(world, until, deploy=None, *, crash=False, **results):
     """Reconcile until the Ready condition has the reason `until`. With `crash`, each controller makes one write."""
     for _ in range(80):
-        world.forget()
+        world.restart_controller()
         world.kube.crash_before = world.kube.changes + 1 if crash else None
         world.env.queue.add(Key("Migration", world.namespace, "shop"))
         with contextlib.suppress(ControllerCrash):
             await world.run()
         world.kube.crash_before = None
-        world.forget()
+        world.restart_controller()
         await world.reconcile_backups("orders")
         migration = await world.kube.get("Migration", world.namespace, "shop")
         if (status_and_reason(migration, "Ready") or ("", ""))[1] == until:

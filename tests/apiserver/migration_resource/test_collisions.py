@@ -27,14 +27,14 @@ async def reconcile(world, kind, name):
 @pytest.mark.core
 async def test_a_backup_that_arrives_while_hibernation_begins_waits(world, monkeypatch):
     """Hibernation has found the cluster free, but has not written its status yet."""
-    await world.credentials()
+    await world.create_store_secret()
     await sqlite_world.create_sqlite_cluster(world)
     await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
     delete = world.kube.delete
     arrivals = []
 
     async def delete_slowly(*args, **options):
-        await world.make("Backup", "late", {"cluster": "notes"})
+        await world.create("Backup", "late", {"cluster": "notes"})
         arrivals.append(asyncio.create_task(reconcile(world, OF_CLUSTER, "notes")))
         await asyncio.wait(arrivals, timeout=1)
         return await delete(*args, **options)
@@ -46,14 +46,14 @@ async def test_a_backup_that_arrives_while_hibernation_begins_waits(world, monke
 
 
 async def test_sqlite_hibernates_after_its_queued_backup(world):
-    await world.credentials()
+    await world.create_store_secret()
     await sqlite_world.create_sqlite_cluster(world)
-    await world.make("Backup", "last", {"cluster": "notes"})
+    await world.create("Backup", "last", {"cluster": "notes"})
     await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": True}})
     assert "Backup last" in waits_for(await sqlite_world.reconcile(world))
     backup = await world.reconcile("Backup", "last")
     assert status_and_reason(await sqlite_world.reconcile(world), "Ready") == ("False", "HibernationPending")
-    await world.finish((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
+    await world.complete_job((await world.jobs("backup"))[0], backup_result(backup["status"]["backupName"]))
     await world.reconcile("Backup", "last")
     cluster = await sqlite_world.reconcile(world)
     assert (status_and_reason(cluster, "Ready"), waits_for(cluster)) == (("False", "Hibernating"), "")
@@ -62,7 +62,7 @@ async def test_sqlite_hibernates_after_its_queued_backup(world):
 async def test_a_backup_waits_for_a_migration_whose_own_backup_passes_it(world):
     await start_migration(world, applicationSelector={"matchLabels": {"app": "works"}})
     await reconcile_until(world, "StoppingApplication")
-    await world.make("Backup", "by-hand", {"cluster": "orders"})
+    await world.create("Backup", "by-hand", {"cluster": "orders"})
     await reconcile_until(world, "Deploying")
     assert "Migration shop" in waits_for(await world.reconcile("Backup", "by-hand"))
     await reconcile_until(world, "UpToDate", migration_result(0))
@@ -76,14 +76,14 @@ async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
     await reconcile_until(world, "Deploying")
     await world.reconcile("Migration", "shop")
     spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
-    await world.make("Restore", "back", spec)
+    await world.create("Restore", "back", spec)
     assert "Migration shop" in waits_for(await world.reconcile("Restore", "back"))
 
     world.env.ahead[0] += 301
     assert (await world.reconcile("Restore", "back"))["status"]["step"] == "verify"
     assert status_and_reason(await world.reconcile("Migration", "shop"), "Ready") == ("False", "Deploying")
     (job,) = await world.jobs("verify")
-    await world.finish(job, report)
+    await world.complete_job(job, report)
     await world.reconcile("Restore", "back")
     await reconcile(world, "Migration", "shop")
     assert status_and_reason(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "DatabaseRestored")

@@ -69,7 +69,7 @@ async def test_an_edited_config_map_starts_a_run(world):
 async def test_a_second_migration_waits_for_the_first(world):
     await start_migration(world, backup={"enabled": False})
     await reconcile_until(world, "Deploying")
-    await world.make("Migration", "another", IMAGE)
+    await world.create("Migration", "another", IMAGE)
     assert status_and_reason(await world.reconcile("Migration", "another"), "Ready") == ("False", "AnotherMigration")
 
 
@@ -97,7 +97,9 @@ async def test_a_migration_waits_for_the_extensions_of_its_database(world, datab
     if not database_first:
         await reconcile_until(world, "Checking")
     for name in ("app", "unrelated"):
-        await world.make("Database", name, {"cluster": "orders", "extensions": [{"name": "vector", "version": "0.8"}]})
+        await world.create(
+            "Database", name, {"cluster": "orders", "extensions": [{"name": "vector", "version": "0.8"}]}
+        )
     await reconcile_until(world, "WaitingForExtensions")
     await install("0.7")
     assert status_and_reason(await world.reconcile("Migration", "shop"), "Ready") == ("False", "WaitingForExtensions")
@@ -116,7 +118,7 @@ async def test_a_migration_waits_for_a_stalled_database_only_until_its_restart(w
         await world.kube.patch("Database", world.namespace, "app", status, subresource="status")
 
     await start_migration(world, backup={"enabled": False})
-    await world.make("Database", "app", {"cluster": "orders", "extensions": [{"name": "typo"}, {"name": "pg_cron"}]})
+    await world.create("Database", "app", {"cluster": "orders", "extensions": [{"name": "typo"}, {"name": "pg_cron"}]})
     await stall("The image has no extension typo. Waiting for the cluster to restart with the library pg_cron.")
     await reconcile_until(world, "WaitingForExtensions")
     await stall("The image has no extension typo.")

@@ -14,14 +14,14 @@ from tests.apiserver.migration_resource.driver import IMAGE, migration_result, r
 
 @pytest.fixture
 async def connection(world, monkeypatch):
-    await world.make("Secret", "orders-app", stringData={"username": "app"})
+    await world.create("Secret", "orders-app", stringData={"username": "app"})
     connection = mock.AsyncMock(**{"fetchval.return_value": False})
     monkeypatch.setattr(sql, "connect", lambda *_: contextlib.nullcontext(connection))
     return connection
 
 
 async def declare(world):
-    await world.make("Database", "preview", {"cluster": "orders", "name": "pr_7", "owner": "author"})
+    await world.create("Database", "preview", {"cluster": "orders", "name": "pr_7", "owner": "author"})
     status = {"status": {"owner": "author", "appliedGeneration": 1}}
     await world.kube.patch("Database", world.namespace, "preview", status, subresource="status")
 
@@ -36,7 +36,7 @@ async def test_the_jobs_and_the_restore_concern_only_the_named_database(world, c
     await reconcile_until(world, "Deploying")
     secret = (await world.reconcile("Migration", "shop"))["status"]["job"]
     assert pki.text(await world.kube.get("Secret", world.namespace, secret), "uri").endswith("/pr_7")
-    await world.make("Migration", "main", IMAGE)
+    await world.create("Migration", "main", IMAGE)
     assert status_and_reason(await world.reconcile("Migration", "main"), "Ready") == ("False", "AnotherMigration")
 
     await reconcile_until(world, "Restoring", migration_result(1, "CommandFailed"))
@@ -71,7 +71,7 @@ async def test_an_owner_who_controls_the_server_gets_no_login(world, connection)
 
 
 async def test_sqlite_has_no_other_database(world):
-    await world.make("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
-    await world.serve("orders")
-    await world.make("Migration", "shop", IMAGE | {"database": "app", "backup": {"enabled": False}})
+    await world.create("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
+    await world.mark_available("orders")
+    await world.create("Migration", "shop", IMAGE | {"database": "app", "backup": {"enabled": False}})
     assert status_and_reason(await world.reconcile("Migration", "shop"), "Stalled") == ("True", "UnsupportedByEngine")

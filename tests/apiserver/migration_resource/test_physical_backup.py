@@ -46,8 +46,8 @@ async def test_retention_keeps_the_backup_of_a_failed_deploy(world):
 
 
 async def test_sqlite_is_refused_before_a_run_starts(world):
-    await world.make("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
-    await world.make("Migration", "shop", IMAGE | PHYSICAL)
+    await world.create("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
+    await world.create("Migration", "shop", IMAGE | PHYSICAL)
     migration = await world.reconcile("Migration", "shop")
     assert status_and_reason(migration, "Stalled") == ("True", "UnsupportedByEngine")
     assert "run" not in migration["status"]

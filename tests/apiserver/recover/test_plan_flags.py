@@ -17,7 +17,7 @@ from tests.specs.api_manifests import REPLICA, manifest
 @pytest.fixture
 async def run(world, api_server, tmp_path):
     """Create the replica cluster `standby`, and return a function that runs a command with --dry-run."""
-    await world.cluster("standby", replica=REPLICA)
+    await world.create_cluster("standby", replica=REPLICA)
     status = {"status": {"leadership": {"mode": "follow"}}}
     await world.kube.patch("DatabaseCluster", world.namespace, "standby", status, subresource="status")
     config = json.loads(api_server.kubeconfig.read_text())
@@ -61,16 +61,16 @@ async def test_start_over_plans_again_and_a_dry_run_changes_nothing(world, run, 
 
 
 async def test_a_failover_is_refused_while_the_named_cluster_accepts_writes(world, run):
-    await world.cluster("orders")
+    await world.create_cluster("orders")
     assert "[SourceAlive]" in run("site", "failover", "standby", "--from", "orders", expect=1)
 
 
 async def test_a_failover_fences_the_cluster_in_the_named_namespace(world, run, kubectl):
-    await world.cluster("orders")  # an unrelated cluster of the same name, which accepts writes
+    await world.create_cluster("orders")  # an unrelated cluster of the same name, which accepts writes
     first_site = f"{world.namespace}-first"
     kubectl.run("create", "namespace", first_site)
     spec = manifest("DatabaseCluster", {"replica": {**REPLICA, "enabled": False}})["spec"]
-    await world.make("DatabaseCluster", "orders", spec, metadata={"namespace": first_site})
+    await world.create("DatabaseCluster", "orders", spec, metadata={"namespace": first_site})
     try:
         status = {"status": {"systemIdentifier": SYSTEM}}
         await world.kube.patch("DatabaseCluster", first_site, "orders", status, subresource="status")
@@ -81,7 +81,7 @@ async def test_a_failover_fences_the_cluster_in_the_named_namespace(world, run, 
 
 
 async def test_a_switchover_from_another_cluster_needs_start_over_and_is_checked_again(world, run):
-    await world.cluster("orders")
+    await world.create_cluster("orders")
     await leave_unfinished_plan(world, "switchover")
     command = ("site", "switchover", "standby", "--from", "orders")
     assert "[RecoveryUnfinished]" in run(*command, expect=1)

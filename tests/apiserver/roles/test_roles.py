@@ -35,7 +35,7 @@ class Roles:
         self.server = server
 
     async def create(self, resource, **spec):
-        await self.world.make("DatabaseRole", resource, {"cluster": "orders", "name": resource, **spec})
+        await self.world.create("DatabaseRole", resource, {"cluster": "orders", "name": resource, **spec})
 
     async def get(self, name, kind="DatabaseRole"):
         return await self.world.kube.get(kind, self.world.namespace, name)
@@ -101,9 +101,9 @@ async def roles(world, box, monkeypatch):
             await connection.close()
 
     monkeypatch.setattr(sql, "connect", connect)
-    await world.cluster(stores=[])
+    await world.create_cluster(stores=[])
     data = secrets.credential_data("orders", world.namespace, secrets.Login("app", "secret", "app"), "CA", ["rw"])
-    await world.make("Secret", "orders-app", data=data, metadata={"labels": {"matriarch.dev/cluster": "orders"}})
+    await world.create("Secret", "orders-app", data=data, metadata={"labels": {"matriarch.dev/cluster": "orders"}})
     return Roles(world, server)
 
 
@@ -256,7 +256,7 @@ async def test_the_applications_password_rotates_with_an_overlap(roles):
 async def test_a_password_follows_the_users_secret(roles):
     await roles.create("own", password={"secretKeyRef": {"name": "mine"}})
     assert await roles.reconcile() == {"own": ("False", "PasswordMissing")}
-    await roles.world.make("Secret", "mine")
+    await roles.world.create("Secret", "mine")
     for password in ("p@ss:w/'rd", "sécond"):
         await roles.patch("mine", {"stringData": {"password": f"{password}\n"}}, "Secret")
         assert await roles.reconcile() == {"own": READY}
@@ -287,7 +287,7 @@ async def test_deletion_drops_only_by_policy_and_never_data(roles):
 
 async def test_one_roles_problem_does_not_stop_the_others(roles):
     await roles.admin("CREATE ROLE boss SUPERUSER; CREATE ROLE staff IN ROLE boss")
-    await roles.world.make("Secret", "taken-credentials", stringData={"password": "theirs"})
+    await roles.world.create("Secret", "taken-credentials", stringData={"password": "theirs"})
     rules = ["hostssl app +fine,listed all scram-sha-256", "host all all all reject"]
     await roles.patch("orders", {"spec": {"pgHba": rules}}, "DatabaseCluster")
     cases = {
@@ -318,7 +318,7 @@ async def test_roles_wait_for_their_cluster(roles):
     await roles.delete("orders", "DatabaseCluster")
     await roles.delete("old")
     assert await roles.reconcile() == {"new": ("False", "ClusterMissing")}
-    await roles.world.make("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
+    await roles.world.create("DatabaseCluster", "orders", {"engine": "sqlite", "storage": {"size": "1Gi"}})
     assert await roles.reconcile() == {"new": ("False", "NotSupported")}
 
 
@@ -326,14 +326,14 @@ async def test_a_password_never_comes_from_a_protected_secret(roles):
     world = roles.world
     key = base64.b64encode(bytes(range(32))).decode()
     store = {"name": "files", "local": {"size": "1Gi"}, "encryption": {"keySecret": {"name": "shared"}}}
-    await world.cluster("billing", stores=[store])
-    await world.make("Backup", "old", {"cluster": "billing"})
+    await world.create_cluster("billing", stores=[store])
+    await world.create("Backup", "old", {"cluster": "billing"})
     status = {"status": {"keySecret": {"name": "retired"}}}
     await world.kube.patch("Backup", world.namespace, "old", status, subresource="status")
     refused = ("orders-superuser", "billing-superuser", "billing-ca", "gone-backup-key", "shared", "retired")
     for name in (*refused, "my-superuser"):
         labels = {"matriarch.dev/backup-of": "gone"} if name == "gone-backup-key" else {}
-        await world.make("Secret", name, stringData={"key": key, "password": "mine"}, metadata={"labels": labels})
+        await world.create("Secret", name, stringData={"key": key, "password": "mine"}, metadata={"labels": labels})
         await roles.create(name, password={"secretKeyRef": {"name": name, "key": "key"}})
     await roles.create("beside", password={"secretKeyRef": {"name": "shared"}})
 

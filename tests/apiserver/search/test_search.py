@@ -40,7 +40,9 @@ class Search:
         self.is_down = False
 
     async def create(self, **spec):
-        await self.world.make("SearchIndex", "items", {"cluster": "orders", "table": "items", "target": TARGET, **spec})
+        await self.world.create(
+            "SearchIndex", "items", {"cluster": "orders", "table": "items", "target": TARGET, **spec}
+        )
 
     async def get(self, kind="SearchIndex", name="items"):
         return await self.world.kube.get(kind, self.world.namespace, name)
@@ -91,8 +93,8 @@ async def search(world, box, monkeypatch):
             await connection.close()
 
     monkeypatch.setattr(sql, "connect", connect)
-    await world.cluster(stores=[])
-    await world.serve_authority("orders")
+    await world.create_cluster(stores=[])
+    await world.create_ca_secret("orders")
     await search.execute("CREATE TABLE items (id int PRIMARY KEY, note text); INSERT INTO items VALUES (1)")
     return search
 
@@ -103,7 +105,7 @@ async def test_the_life_of_an_index(search):
     definition = {"mappings": mappings, "settings": {"number_of_shards": 3}}
     await search.create(maxRetainedWal="64Mi", target={**TARGET, **definition, "credentials": {"secretName": "s"}})
     assert await search.reconcile() == "SecretMissing"
-    await world.make("Secret", "s", stringData={"apiKey": "k"})
+    await world.create("Secret", "s", stringData={"apiKey": "k"})
     assert await search.reconcile() == "WorkerUnavailable"
     config = pki.text(await search.get("Secret", "items-search"), "config.json")
     assert '"raw"' in config
@@ -151,7 +153,7 @@ async def test_the_annotation_and_a_failover_with_loss_replace_the_slot(search):
     holder = Member("orders-1", "aaaa")
     state = LeaseState(epoch=2, holder=holder, bootstrap="done", mode="async", loss=Loss(2, holder, UNKNOWN, UNKNOWN))
     annotations = {lease_codec.ANNOTATION: lease_codec.encode(state)}
-    await search.world.make(
+    await search.world.create(
         "Lease", "orders", apiVersion="coordination.k8s.io/v1", metadata={"annotations": annotations}
     )
     await search.reconcile()
@@ -199,8 +201,8 @@ async def test_deletion_ends_without_the_cluster_and_the_target(search):
 
 
 async def test_other_kinds_of_clusters_are_refused(search):
-    await search.world.make("DatabaseCluster", "small", {"engine": "sqlite", "storage": {"size": "1Gi"}})
-    await search.world.cluster(
+    await search.world.create("DatabaseCluster", "small", {"engine": "sqlite", "storage": {"size": "1Gi"}})
+    await search.world.create_cluster(
         "writers", stores=[], replication={"mode": "multi-primary", "multiPrimary": {"writers": 2}}
     )
     for cluster in ("small", "writers"):
@@ -212,7 +214,7 @@ async def test_other_kinds_of_clusters_are_refused(search):
 
 async def test_a_protected_secret_is_refused_and_a_public_certificate_is_not(search):
     public = {**TARGET, "ca": {"secretName": "orders-ca", "key": "tls.crt"}, "credentials": None}
-    await search.world.make("Secret", "orders-superuser", stringData={"username": "postgres", "password": "p"})
+    await search.world.create("Secret", "orders-superuser", stringData={"username": "postgres", "password": "p"})
     await search.create()
     for change in ({"credentials": {"secretName": "orders-superuser"}}, {"ca": {"key": "tls.key"}}):
         await search.patch({"spec": {"target": public}})

@@ -36,10 +36,10 @@ async def test_the_controller_keeps_its_lease_and_makes_progress(
         return None if key.name == "orders" else await reconcile_cluster(key, env)
 
     monkeypatch.setitem(RECONCILERS, "DatabaseCluster", except_orders)
-    await world.credentials()
-    await world.cluster()
-    await world.make("Backup", "nightly", {"cluster": "orders"})
-    await world.make("DatabaseCluster", "new", SPEC)
+    await world.create_store_secret()
+    await world.create_cluster()
+    await world.create("Backup", "nightly", {"cluster": "orders"})
+    await world.create("DatabaseCluster", "new", SPEC)
     settings = replace(world.env.settings, namespace=world.namespace, watch_namespace=world.namespace, pod_name="one")
     env = Env(slow_kube, world.env.agents, Recorder(slow_kube, MANAGER), WorkQueue(), settings)
     stop = asyncio.Event()
@@ -65,7 +65,7 @@ async def test_the_controller_keeps_its_lease_and_makes_progress(
     try:
         await until(lambda: world.jobs("backup"))
         (job,) = await world.jobs("backup")
-        await world.finish(job, backup_result(await status("Backup", "nightly", "backupName")))
+        await world.complete_job(job, backup_result(await status("Backup", "nightly", "backupName")))
         await until(is_complete)
         await until(lambda: status("DatabaseCluster", "new", "instances"))
     finally:

@@ -18,26 +18,26 @@ STORE = {"store": {"s3": S3["s3"]}}
 
 @pytest.fixture(autouse=True)
 async def notes(world: World) -> None:
-    await world.credentials()
+    await world.create_store_secret()
     await create_sqlite_cluster(world)
 
 
 async def complete(world: World, name: str) -> Object:
     """Finish the Job of a Backup that has begun, and return the Backup."""
     backup = await world.reconcile("Backup", name)
-    await world.finish(
+    await world.complete_job(
         await require_object(world, "Job", backup["status"]["job"]), backup_result(backup["status"]["backupName"])
     )
     return await world.reconcile("Backup", name)
 
 
 async def restore(world: World, source: Object, target: str = "notes", **spec: object) -> Object:
-    await world.make("Restore", "undo", {"source": source, "target": {"cluster": target}, **spec})
+    await world.create("Restore", "undo", {"source": source, "target": {"cluster": target}, **spec})
     return await world.reconcile("Restore", "undo")
 
 
 async def verified(world: World, file: str) -> Object:
-    await world.finish((await world.jobs("verify"))[0], backup_result(file, task="verify"))
+    await world.complete_job((await world.jobs("verify"))[0], backup_result(file, task="verify"))
     return await world.reconcile("Restore", "undo")
 
 
@@ -70,9 +70,9 @@ async def test_recovery_point_is_the_start_of_the_newest_backup(world: World, ku
 
 @pytest.mark.parametrize("option", [{"method": "physical"}, {"format": "directory"}], ids=str)
 async def test_postgresqls_backup_options_are_refused(world: World, option: Object) -> None:
-    await world.make("Backup", "by-hand", {"cluster": "notes", **option})
+    await world.create("Backup", "by-hand", {"cluster": "notes", **option})
     assert status_and_reason(await world.reconcile("Backup", "by-hand"), "Failed") == ("True", "UnsupportedByEngine")
-    await world.make("BackupSchedule", "nightly", {"cluster": "notes", "cron": "0 2 * * *", **option})
+    await world.create("BackupSchedule", "nightly", {"cluster": "notes", "cron": "0 2 * * *", **option})
     assert status_and_reason(await world.reconcile("BackupSchedule", "nightly"), "Stalled") == (
         "True",
         "InvalidSchedule",
@@ -81,7 +81,7 @@ async def test_postgresqls_backup_options_are_refused(world: World, option: Obje
 
 
 async def test_the_safety_backup_waits_until_no_pod_mounts_the_volume(world: World) -> None:
-    await world.make("Pod", "application", (await require_object(world, "Pod", "notes-1"))["spec"])
+    await world.create("Pod", "application", (await require_object(world, "Pod", "notes-1"))["spec"])
     await restore(world, STORE, inPlace={"confirm": "notes"})
     assert status_and_reason(await verified(world, FILE.format("db")), "Ready") == ("False", "DatabaseInUse")
     assert await world.kube.list("Backup", world.namespace) == []
@@ -91,7 +91,7 @@ async def test_the_safety_backup_waits_until_no_pod_mounts_the_volume(world: Wor
     await world.reconcile("Restore", "undo")
     (job,) = await world.jobs("restore")
     assert claims(job) == ["notes-1"]
-    await world.finish(job, RESTORED)
+    await world.complete_job(job, RESTORED)
     assert status_and_reason(await world.reconcile("Restore", "undo"), "Complete") == ("True", "Complete")
     assert "ttlSecondsAfterFinished" in (await world.jobs("restore"))[0]["spec"]
 
@@ -105,7 +105,7 @@ async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: 
     assert await world.kube.get("Secret", world.namespace, "copy-app") is None
 
     await world.reconcile("Restore", "undo")
-    await world.finish((await world.jobs("restore"))[0], RESTORED)
+    await world.complete_job((await world.jobs("restore"))[0], RESTORED)
     await world.reconcile("Restore", "undo")
     assert status_and_reason(await reconcile(world, "copy"), "Ready") == ("True", "AllInstancesReady")
     assert await world.kube.get("Secret", world.namespace, "copy-app") is not None
@@ -113,7 +113,7 @@ async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: 
 
 @pytest.mark.parametrize(("target", "extension"), [("notes", "sql"), ("orders", "db")])
 async def test_a_backup_of_the_other_engine_is_refused(world: World, target: str, extension: str) -> None:
-    await world.cluster("orders")
+    await world.create_cluster("orders")
     await restore(world, STORE, target, inPlace={"confirm": target})
     assert status_and_reason(await verified(world, FILE.format(extension)), "Failed") == ("True", "WrongEngine")
     assert await world.kube.list("Backup", world.namespace) == []

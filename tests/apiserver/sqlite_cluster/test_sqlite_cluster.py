@@ -21,7 +21,7 @@ PVC = "PersistentVolumeClaim"
 
 
 async def test_the_secret_appears_once_the_database_exists(world: World) -> None:
-    await world.make("DatabaseCluster", "notes", SPEC)
+    await world.create("DatabaseCluster", "notes", SPEC)
     cluster = await reconcile(world)
     assert status_and_reason(cluster, "Reconciling") == ("True", "Creating")
     assert cluster_gauges(cluster).gauges["matriarch_cluster_new"] == 1
@@ -47,7 +47,7 @@ async def test_the_report_of_the_pod_reaches_the_status(world: World, tmp_path: 
         threading.Thread(target=server.serve_forever).start()
         try:
             server.report = monitor.poll()
-            await world.make("DatabaseCluster", "notes", SPEC)
+            await world.create("DatabaseCluster", "notes", SPEC)
             await reconcile(world)
             await start_pod(world, ip=address)
             assert (await reconcile(world))["status"]["sqlite"]["sizeBytes"] == path.stat().st_size
@@ -96,7 +96,7 @@ async def delete(world: World) -> None:
 async def test_a_retained_volume_is_adopted_by_sqlite_only(world: World) -> None:
     identifier = (await create_sqlite_cluster(world))["status"]["systemIdentifier"]
     await delete(world)
-    await world.make("DatabaseCluster", "notes", {"version": "17", "instances": 1, "storage": {"size": "1Gi"}})
+    await world.create("DatabaseCluster", "notes", {"version": "17", "instances": 1, "storage": {"size": "1Gi"}})
     assert status_and_reason(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
     assert await world.kube.get("Pod", world.namespace, "notes-1") is None
     await delete(world)
@@ -104,11 +104,11 @@ async def test_a_retained_volume_is_adopted_by_sqlite_only(world: World) -> None
 
 
 async def test_sqlite_does_not_adopt_a_volume_of_postgresql(world: World) -> None:
-    await world.make("DatabaseCluster", "notes", {"version": "17", "instances": 1, "storage": {"size": "1Gi"}})
+    await world.create("DatabaseCluster", "notes", {"version": "17", "instances": 1, "storage": {"size": "1Gi"}})
     await reconcile(world)
     await start_pod(world)
     await delete(world)
-    await world.make("DatabaseCluster", "notes", SPEC | {"deletionPolicy": "Delete"})
+    await world.create("DatabaseCluster", "notes", SPEC | {"deletionPolicy": "Delete"})
     assert status_and_reason(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
     await delete(world)
     assert "deletionTimestamp" not in (await require_object(world, PVC, "notes-1"))["metadata"]
@@ -129,7 +129,7 @@ async def test_a_foreign_secret_is_left_alone(world: World) -> None:
     await world.kube.apply(
         {"kind": "Secret", "metadata": {"name": "notes-app", "namespace": world.namespace}}, manager="kubectl"
     )
-    await world.make("DatabaseCluster", "notes", SPEC)
+    await world.create("DatabaseCluster", "notes", SPEC)
     assert status_and_reason(await reconcile(world), "Stalled") == ("True", "NameTaken")
     assert "data" not in await require_object(world, "Secret", "notes-app")
 

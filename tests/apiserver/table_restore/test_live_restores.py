@@ -19,18 +19,20 @@ LOGICAL = backup_file(2).replace("physical", "sql.gz")
 
 async def prepare(world: World, **spec: object) -> None:
     await create_source_cluster(world, **spec)
-    await world.serve_authority("orders")
+    await world.create_ca_secret("orders")
     await create_physical_backup(world, "base", 1)
     await create_physical_backup(world, "dump", 2, method="logical", backupName=LOGICAL)
 
 
 async def start(world: World, name: str, spec: Object, backup: str = "base") -> Object:
-    await world.make("Restore", name, {"source": {"backup": {"name": backup}}, "target": {"cluster": "orders"}, **spec})
+    await world.create(
+        "Restore", name, {"source": {"backup": {"name": backup}}, "target": {"cluster": "orders"}, **spec}
+    )
     return await world.reconcile("Restore", name)
 
 
 async def finish(world: World, name: str, purpose: str, result: Result) -> Object:
-    await world.finish((await world.jobs(purpose))[0], result)
+    await world.complete_job((await world.jobs(purpose))[0], result)
     return await world.reconcile("Restore", name)
 
 
@@ -102,8 +104,8 @@ async def test_a_span_reaches_the_job_only_if_it_is_complete(world: World) -> No
 async def test_refusals_start_no_job(world: World) -> None:
     await prepare(world)
     role = {"cluster": "orders", "name": "analyst", "preset": "read-only", "schemas": ["old"]}
-    await world.make("DatabaseRole", "analyst", role)
-    await world.cluster("writers", replication={"mode": "multi-primary", "multiPrimary": {"writers": 2}})
+    await world.create("DatabaseRole", "analyst", role)
+    await world.create_cluster("writers", replication={"mode": "multi-primary", "multiPrimary": {"writers": 2}})
     cases = [
         (TABLES, "BadSpec"),
         (UNDO, "ArchiveElsewhere"),
@@ -130,7 +132,7 @@ async def test_the_job_loads_only_the_selected_database(world: World) -> None:
     await prepare(world)
     await start(world, "one", {"database": "shop", "target": {"cluster": "copy"}}, "dump")
     await finish(world, "one", "verify", verify_result(LOGICAL))
-    await world.serve("copy")
-    await world.serve_authority("copy")
+    await world.mark_available("copy")
+    await world.create_ca_secret("copy")
     await world.reconcile("Restore", "one")
     assert task_of((await world.jobs("restore"))[0]).restore.databases == ("shop",)

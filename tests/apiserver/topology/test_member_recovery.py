@@ -66,8 +66,8 @@ def databases(monkeypatch):
 
 @pytest.fixture
 async def store(world, tmp_path):
-    await world.credentials()
-    await world.make("Secret", "key", stringData={"key": KEY_TEXT})
+    await world.create_store_secret()
+    await world.create("Secret", "key", stringData={"key": KEY_TEXT})
     folders = MemberFolders(tmp_path, world.namespace)
     for member in SHARDS:
         folders.back_up(member, resource=f"first-{member}")
@@ -99,7 +99,7 @@ async def advance(world, store, name):
         await reconcile(world, "Restore", name)
         for job in await world.jobs("locate"):
             if "conditions" not in job["status"]:
-                await world.finish(job, store.run(task_of(job).locate))
+                await world.complete_job(job, store.run(task_of(job).locate))
     conditions = (await world.kube.get("Restore", world.namespace, name))["status"]["conditions"]
     return next(c["reason"] for c in conditions if c["type"] == "Ready")
 
@@ -108,13 +108,13 @@ async def pass_checks(world, *restores):
     for name in restores:
         await reconcile(world, "Restore", name, 3)
         (job,) = (job for job in await world.jobs("verify") if "conditions" not in job["status"])
-        await world.finish(job, backup_result(backup_file(2), task="verify"))
+        await world.complete_job(job, backup_result(backup_file(2), task="verify"))
         await reconcile(world, "Restore", name, 2)
 
 
 async def restore_shard(world, store, name, **in_place):
     target = {"target": {"cluster": "orders-s2"}, "inPlace": {"confirm": "orders-s2", **in_place}}
-    await world.make("Restore", name, {"source": SOURCE, **target})
+    await world.create("Restore", name, {"source": SOURCE, **target})
     return await advance(world, store, name)
 
 
@@ -216,7 +216,7 @@ async def test_the_store_supplies_a_large_spec_and_the_point_before_a_time(world
     store.record("wanted", 10, 2, ("co", "s2"), spec=spec)
     store.record("later", 1, 3)
     target = {"target": {"cluster": "orders"}, "recoveryTarget": {"time": minutes_ago(5)}}
-    await world.make("Restore", "all", {"source": SOURCE, **target})
+    await world.create("Restore", "all", {"source": SOURCE, **target})
     await advance(world, store, "all")
     await pass_checks(world, "all-co", "all-s2")
     await advance(world, store, "all")
@@ -229,7 +229,7 @@ async def test_the_store_supplies_a_large_spec_and_the_point_before_a_time(world
 
 
 async def test_a_backup_without_a_record_takes_the_replication_from_the_restore(world, store):
-    await world.make(
+    await world.create(
         "Restore", "all", {"source": SOURCE, "target": {"cluster": "copy", "overrides": {"replication": SHARDED}}}
     )
     await advance(world, store, "all")
@@ -242,7 +242,7 @@ async def test_a_backup_without_a_record_takes_the_replication_from_the_restore(
 async def test_a_parent_refuses_to_bootstrap_from_a_store(world):
     spec = {**SPEC, "replication": SHARDED, "backup": {"stores": [S3]}, "bootstrap": {"fromStore": "IfPresent"}}
     with pytest.raises(Invalid, match="fromStore"):
-        await world.make("DatabaseCluster", "orders", spec)
+        await world.create("DatabaseCluster", "orders", spec)
 
 
 async def test_a_backup_expires_with_one_of_its_parts(world, orders):
@@ -251,7 +251,7 @@ async def test_a_backup_expires_with_one_of_its_parts(world, orders):
         await world.kube.patch(
             "Backup", world.namespace, name, {"metadata": {"labels": {"matriarch.dev/schedule": "rare"}}}
         )
-    await world.make("BackupSchedule", "rare", {"cluster": "orders", "cron": "0 0 29 2 *"})
+    await world.create("BackupSchedule", "rare", {"cluster": "orders", "cron": "0 0 29 2 *"})
     await reconcile(world, "BackupSchedule", "rare")
     assert await orders.get("Backup", "first") is not None
     await world.kube.delete("Backup", world.namespace, "first-s1")

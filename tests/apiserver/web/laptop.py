@@ -104,14 +104,14 @@ async def laptop(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncIt
     address = await own_address()
     monitor = MockMonitor()
     mock = web.Application()
-    await world.cluster()
+    await world.create_cluster()
     security = {
         "runAsNonRoot": True,
         "allowPrivilegeEscalation": False,
         "capabilities": {"drop": ["ALL"]},
         "seccompProfile": {"type": "RuntimeDefault"},
     }
-    await world.make("Pod", "orders-1", {"containers": [{"name": "db", "image": "db", "securityContext": security}]})
+    await world.create("Pod", "orders-1", {"containers": [{"name": "db", "image": "db", "securityContext": security}]})
     for kind, name, status in (
         ("Pod", "orders-1", {"podIP": address, "podIPs": [{"ip": address}]}),
         # Without an address, the monitor is reachable only through the API server.

@@ -46,7 +46,7 @@ class Replicas:
     log: Path
     authority: str
 
-    async def ask(
+    async def request(
         self, method: str, path: str, token: str | None, body: object = None, *, port: int = 0, **headers: str
     ) -> Answer:
         """Send a request to the replica with index `port`. Header names use underscores in place of hyphens."""
@@ -110,13 +110,13 @@ def web(api_server: ApiServer, kubectl: Kubectl, tmp_path_factory: pytest.TempPa
             timeout=60,
             show=log.read_text,
         )
-        found = kubectl.need("configmap", "matriarch-web-ca", HOME)
+        found = kubectl.require("configmap", "matriarch-web-ca", HOME)
         yield Replicas(ports, log, found["data"]["ca.crt"])
 
 
 async def create_completed_backup(world: World, name: str, file: str) -> Object:
     """A Backup that has succeeded."""
-    await world.make("Backup", name, {"cluster": "orders"})
+    await world.create("Backup", name, {"cluster": "orders"})
     status = {
         "phase": "Complete",
         "backupName": file,

@@ -142,7 +142,7 @@ async def monitor_tls(world: World, folder: Path) -> ssl.SSLContext:
     ca = pki.create_ca("orders", world.namespace, datetime.now(UTC))
     host = f"orders-1.{names.members_service('orders')}.{world.namespace}.svc"
     pair = pki.issue(ca, "orders-1", [host], datetime.now(UTC), server=True)
-    await world.make("Secret", "orders-insights", stringData={"token": "for-query-text", "ca.crt": ca.certificate})
+    await world.create("Secret", "orders-insights", stringData={"token": "for-query-text", "ca.crt": ca.certificate})
     (folder / "pair.pem").write_text(pair.certificate + pair.key)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(folder / "pair.pem")
@@ -154,9 +154,9 @@ async def api(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncItera
     """The API under an account without permissions, and a healthy cluster with a Backup and a Restore."""
     tokens = await make_callers(world)
     monitor = MockMonitor()
-    await world.cluster()
+    await world.create_cluster()
     await create_completed_backup(world, "nightly", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
-    await world.make("Restore", "nightly", {"source": {"backup": {"name": "nightly"}}, "target": {"cluster": "old"}})
+    await world.create("Restore", "nightly", {"source": {"backup": {"name": "nightly"}}, "target": {"cluster": "old"}})
     await world.kube.patch(
         "DatabaseCluster", world.namespace, "orders", {"metadata": {"annotations": {names.SYNC: "orders-3@1"}}}
     )

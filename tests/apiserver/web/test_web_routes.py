@@ -120,7 +120,7 @@ async def test_cluster_list_and_events_are_scoped_to_the_caller(api: Api) -> Non
     await bind_role(world, {"name": "nobody", "namespace": world.namespace}, "ClusterRole", "cluster-admin")
     assert await fleet("nobody") == (True, ["orders"])
 
-    await world.make("Backup", "orders-copy-1", {"cluster": "orders-copy"})
+    await world.create("Backup", "orders-copy-1", {"cluster": "orders-copy"})
     subjects = ("DatabaseCluster/orders", "Pod/orders-2", "Backup/nightly", "Backup/orders-copy-1", "Pod/shop-1")
     for number, subject in enumerate(subjects):
         kind, name = subject.split("/")

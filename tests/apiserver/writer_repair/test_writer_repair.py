@@ -56,7 +56,7 @@ async def advance(world, times):
 async def finish_job(world, name, comparison):
     job = await world.get("Job", name)
     result = Result(ok=True, task="compare", reason="Compared", message="Done.", comparison=comparison)
-    await World(world.kube, world.env, world.namespace, None).finish(job, result)
+    await World(world.kube, world.env, world.namespace, None).complete_job(job, result)
     return task_of(job).compare
 
 

@@ -156,7 +156,7 @@ def test_segment_that_is_damaged_on_every_instance_leads_to_a_new_backup(shop):
 
     wait_condition(shop, "WalContinuous", "EarlierGap", timeout=TIMEOUT)
     assert segment in condition_of(shop, "InstanceWarnings")["message"]
-    new_backup = shop.kubectl.need("Backup", shop.status()["backup"]["lastBackup"], shop.namespace)
+    new_backup = shop.kubectl.require("Backup", shop.status()["backup"]["lastBackup"], shop.namespace)
     assert new_backup["status"]["physical"]["type"] == "full"
     write(shop)
     assert_every_instance_archives(shop)

@@ -176,7 +176,7 @@ def test_a_broken_migration_raises_its_alert(watched, kubectl):
 
     (alert,) = watched.until(watched.firing("MatriarchMigrationFailed"))
     assert alert["migration"] == "schema"
-    migration = kubectl.need("migration", "schema", watched.cluster.namespace)
+    migration = kubectl.require("migration", "schema", watched.cluster.namespace)
     assert condition(migration, "Ready")["reason"] == "MigrationFailed"
 
 

@@ -7,7 +7,7 @@ import ssl
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster
 
 pytestmark = pytest.mark.timeout(850)
@@ -28,7 +28,7 @@ def test_volumes_and_replicas_follow_the_load(kubectl, namespace):
         "INSERT INTO bulk SELECT repeat('x', 1000000) FROM generate_series(1, 300)"
     )
     login = cluster.credentials()
-    address = kubectl.need("service", "shop-ro", namespace)["spec"]["clusterIP"]
+    address = kubectl.require("service", "shop-ro", namespace)["spec"]["clusterIP"]
 
     def until_instances(count):
         def reached():
@@ -48,7 +48,7 @@ def test_volumes_and_replicas_follow_the_load(kubectl, namespace):
     scaled = asyncio.run(hold_connections())
     assert {scaled["primary"], *scaled["leadership"]["voters"]} == {"shop-1", "shop-2"}
     until_instances(2)
-    claims = [kubectl.need("pvc", f"shop-{n}", namespace) for n in (1, 2)]
+    claims = [kubectl.require("pvc", f"shop-{n}", namespace) for n in (1, 2)]
     assert [claim["status"]["capacity"]["storage"] for claim in claims] == ["2Gi", "2Gi"]
     assert cluster.get()["metadata"]["generation"] == 1
     events = [event["reason"] for event in kubectl.list("event", namespace)]
@@ -58,10 +58,10 @@ def test_volumes_and_replicas_follow_the_load(kubectl, namespace):
 def test_the_cache_needs_tls_and_its_password_and_keeps_within_its_memory(kubectl, namespace):
     cluster = Cluster(kubectl, namespace, "shop")
     cluster.apply(instances=1, cache={"memory": "8Mi"}, deletionPolicy="Delete")
-    wait("the cache", lambda: holds(cluster.get(), "CacheAvailable") or None, timeout=TIMEOUT)
+    wait("the cache", lambda: has_condition(cluster.get(), "CacheAvailable") or None, timeout=TIMEOUT)
     secret = kubectl.secret("shop-cache", namespace)
     assert secret["REDIS_URL"] == f"rediss://default:{secret['password']}@{secret['host']}:6379"
-    address = kubectl.need("service", "shop-cache", namespace)["spec"]["clusterIP"]
+    address = kubectl.require("service", "shop-cache", namespace)["spec"]["clusterIP"]
     context = ssl.create_default_context(cadata=secret["ca.crt"])
 
     def connect():

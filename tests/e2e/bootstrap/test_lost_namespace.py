@@ -10,7 +10,7 @@ from dataclasses import replace
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.kubectl import Kubectl, has_condition, wait
 from dev.clients.product import Cluster, cluster_manifest, one_shot, resource, s3_store
 from dev.clusters.cluster import KubeCluster
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
@@ -36,7 +36,7 @@ def shop(kubectl: Kubectl, namespace: str) -> Cluster:
 def wait_for_all(shop: Cluster) -> None:
     def ready() -> bool:
         found = (shop.kubectl.get(each["kind"], each["metadata"]["name"], shop.namespace) for each in DEPENDANTS)
-        return all(holds(each, "Ready") for each in found)
+        return all(has_condition(each, "Ready") for each in found)
 
     wait("the cluster's dependants", ready, timeout=TIMEOUT, poll=2, show=shop.describe)
     shop.wait_ready(timeout=TIMEOUT)

@@ -7,9 +7,9 @@ import os
 import asyncpg
 import pytest
 
-from bench.availability.faults import FAULTS, Victim, struck
+from bench.availability.faults import FAULTS, Victim, inject_fault
 from bench.common.client import Resolver
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, resource
 from matriarch.sql.sessions import DRIVER_ERRORS
 from tests.e2e.topology.members import make_cluster, migrate, run
@@ -31,7 +31,7 @@ def wait_for_shards(bank, buckets):
     def has_expected_shards():
         found = bank.get()
         members = found.get("status", {}).get("topology", {}).get("members", ())
-        return (holds(found, "Ready") and [m.get("buckets", 0) for m in members[1:]] == buckets) or None
+        return (has_condition(found, "Ready") and [m.get("buckets", 0) for m in members[1:]] == buckets) or None
 
     wait(f"shards with {buckets} buckets", has_expected_shards, timeout=TIMEOUT, show=bank.describe)
 
@@ -47,7 +47,7 @@ def kill_primary(bank, name):
             return database.value("SELECT count(*) FROM account", timeout=10)
 
     former = member.primary
-    with struck(FAULTS["postmaster-kill"], Victim(member, former, None)):
+    with inject_fault(FAULTS["postmaster-kill"], Victim(member, former, None)):
         wait("another primary", lambda: member.status().get("primary") not in (None, former) or None, timeout=TIMEOUT)
         wait(f"{name} after the kill", responds, timeout=TIMEOUT)
 

@@ -24,7 +24,7 @@ ORDER = "SELECT string_agg(x, ' ' ORDER BY x) FROM unnest(ARRAY['apple', 'Äpfel
 
 def query(cluster: Cluster, service: str, sql: str, *, ca: str | None, database: str = "app") -> object:
     """Run `sql` through a Service, with TLS verified by `ca` or without TLS. Return an error instead of raising it."""
-    address = cluster.kubectl.need("service", f"{cluster.name}-{service}", cluster.namespace)["spec"]["clusterIP"]
+    address = cluster.kubectl.require("service", f"{cluster.name}-{service}", cluster.namespace)["spec"]["clusterIP"]
     password = cluster.credentials()["password"]
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname = False  # the connection is made to an address

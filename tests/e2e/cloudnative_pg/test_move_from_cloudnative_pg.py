@@ -14,7 +14,7 @@ from bench.cloudnative_pg.cluster import CloudNativePG
 from bench.cloudnative_pg.installation import installed
 from bench.common.client import TABLE
 from bench.common.load import Load
-from dev.clients.imports import Import, as_superuser, pooled
+from dev.clients.imports import Import, as_superuser, pooled_database
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster, Database
 from dev.host import PROJECT
@@ -110,7 +110,7 @@ def move(imported, manifests, source, secret, logs):
 def test_two_databases_move_under_writes_without_a_loss(new, old, kubectl, namespace, tmp_path):
     old.wait_ready(timeout=300)
     new.wait_ready()
-    pooled(new)
+    pooled_database(new)
     assert kubectl.secret("pg-app", namespace).keys() & new.credentials().keys() == SHARED_KEYS
     plaintext_clients = without_tls(old.database()).rows(example("pg_stat_ssl"))
     assert [user for _, user, _ in plaintext_clients] == ["app"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import yaml
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster
 from dev.containers import images
 from dev.host import PROJECT
@@ -26,11 +26,11 @@ def run_job(kubectl, namespace, name):
     kubectl.run("create", "job", name, "--from=cronjob/staging-refresh", "-n", namespace)
 
     def finished():
-        job = kubectl.need("job", name, namespace)
-        return job if holds(job, "Complete") or holds(job, "Failed") else None
+        job = kubectl.require("job", name, namespace)
+        return job if has_condition(job, "Complete") or has_condition(job, "Failed") else None
 
     job = wait(f"Job {name}", finished, timeout=240)
-    return holds(job, "Complete"), kubectl.run("logs", f"job/{name}", "-n", namespace)
+    return has_condition(job, "Complete"), kubectl.run("logs", f"job/{name}", "-n", namespace)
 
 
 def test_the_sample_fills_and_refreshes_a_scrubbed_copy(kube_cluster, kubectl, namespace):

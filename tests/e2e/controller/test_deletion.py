@@ -67,7 +67,7 @@ def test_deletion_policy_delete_removes_the_volumes(kubectl: Kubectl, namespace:
 
 
 def test_data_survives_deletion_and_recreation_while_the_operator_is_down(kept: Cluster, operator: Operator) -> None:
-    with operator.away():
+    with operator.stopped():
         kept.kubectl.delete("databasecluster", kept.name, kept.namespace, "--wait=false")
     kept.apply(instances=2)
     kept.wait_ready(timeout=240)
@@ -80,7 +80,7 @@ def test_clients_are_unaffected_while_the_operator_is_down(
     orders.wait_ready()
     with Load(orders.database(), artifacts / "load" / "operator-away.log") as load:
         steady_since = load.flowing()
-        with operator.away():
+        with operator.stopped():
             load.flowing(more=500)
         orders.wait_ready()
         load.flowing()

@@ -130,7 +130,7 @@ def test_expansion_that_the_storage_class_forbids_can_be_reverted(kubectl: Kubec
     cluster = Cluster(kubectl, namespace, "fixed")
     cluster.apply(instances=1, size="1Gi")
     cluster.wait_ready()
-    storage_class = kubectl.need("pvc", "fixed-1", namespace)["spec"]["storageClassName"]
+    storage_class = kubectl.require("pvc", "fixed-1", namespace)["spec"]["storageClassName"]
 
     def allow_expansion(allowed: bool) -> None:
         change = json.dumps({"allowVolumeExpansion": allowed})

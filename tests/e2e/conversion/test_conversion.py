@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from dev.applications.wagtail import Wagtail
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from tests.topology.citus.bank import IMAGE_VARIABLE
 from tests.topology.conversion.shop import ORDERS, SHOP
@@ -77,10 +77,14 @@ def migrate_django(cluster, site, app, migration):
     kubectl.apply(files, resource("Migration", "site", spec, annotations=adopt), namespace=namespace)
 
     def read():
-        return kubectl.need("migration", "site", namespace)
+        return kubectl.require("migration", "site", namespace)
 
-    wait("the migration", lambda: holds(read(), "Ready") or holds(read(), "Stalled") or None, timeout=TIMEOUT)
-    assert holds(read(), "Ready"), read()["status"]
+    wait(
+        "the migration",
+        lambda: has_condition(read(), "Ready") or has_condition(read(), "Stalled") or None,
+        timeout=TIMEOUT,
+    )
+    assert has_condition(read(), "Ready"), read()["status"]
     site.manage("migrate", app, migration, "--fake")
 
 

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.kubectl import Kubectl, has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters.cluster import KubeCluster
 from dev.containers import images
@@ -65,7 +65,7 @@ def test_postgis_survives_a_failover_and_restores(
     kubectl.apply(PROJECT / "manifests/samples/database-postgis.yaml", namespace=namespace)
     wait(
         "Database maps",
-        lambda: holds(kubectl.get("databases", "maps", namespace), "Ready") or None,
+        lambda: has_condition(kubectl.get("databases", "maps", namespace), "Ready") or None,
         timeout=WAIT,
         show=lambda: str(kubectl.get("databases", "maps", namespace)),
     )

@@ -7,7 +7,7 @@ import uuid
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.containers import images
 from dev.host import run
@@ -51,7 +51,7 @@ def test_library_and_passwords_work_through_restores_and_a_drill(kube_cluster, k
         kubectl.apply(secret, namespace=namespace)
 
     def value(secret, key):
-        return pki.text(kubectl.need("secret", secret, namespace), key)
+        return pki.text(kubectl.require("secret", secret, namespace), key)
 
     def login(secret):
         uri = value(secret, "uri").rpartition("/")[0] + "/app"
@@ -108,7 +108,7 @@ def test_library_and_passwords_work_through_restores_and_a_drill(kube_cluster, k
     for copy in ("logical", "physical"):
         wait(
             f"Restore {copy}",
-            lambda name=copy: holds(kubectl.need("restore", name, namespace), "Complete") or None,
+            lambda name=copy: has_condition(kubectl.require("restore", name, namespace), "Complete") or None,
             timeout=WAIT,
             show=lambda: str([each.get("status") for each in kubectl.list("restore", namespace)]),
         )

@@ -111,7 +111,7 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     cluster.wait_ready(timeout=240)  # although the sidecars crash
     primary = cluster.primary
     assert PodShell(cluster, primary).run("cat", "/mnt/files/greeting") == "hello"
-    assert kubectl.need("service", "shop-rw", namespace)["spec"]["ports"][0]["nodePort"]
+    assert kubectl.require("service", "shop-rw", namespace)["spec"]["ports"][0]["nodePort"]
     cluster.database().execute("CREATE TABLE t AS SELECT generate_series(1, 1000) AS n")
 
     one_shot(kubectl, resource("Backup", "first", {"cluster": "shop", "method": "physical"}), namespace, timeout=180)

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.codepal import schema
 from dev.host import PROJECT
@@ -39,7 +39,7 @@ def wait_for(cluster, name, check, kind="databases"):
     """Wait until `check` accepts the resource, and return the resource."""
 
     def read():
-        return cluster.kubectl.need(kind, name, cluster.namespace)
+        return cluster.kubectl.require(kind, name, cluster.namespace)
 
     def accepted():
         return found if check(found := read()) else None
@@ -88,7 +88,7 @@ def test_the_samples_survive_a_failover_and_a_physical_restore(kube_cluster, kub
         wait_for(cluster, name, has_reason(reason))
     cluster.wait_ready(timeout=WAIT)
     client(cluster).run(schema.deploy)
-    assert "drift" not in wait_for(cluster, "codepal", lambda found: holds(found, "TablesProtected"))["status"]
+    assert "drift" not in wait_for(cluster, "codepal", lambda found: has_condition(found, "TablesProtected"))["status"]
     client(cluster).execute(TENANTS)
     check_all(cluster, 0)
 
@@ -123,7 +123,7 @@ def test_the_samples_survive_a_failover_and_a_physical_restore(kube_cluster, kub
     kubectl.patch("databasecluster", "copy", namespace, unknown)
     wait_for(copy, "copy", lambda found: found["metadata"]["annotations"][PRELOADED_FOR] == recorded, "databasecluster")
 
-    role = wait_for(cluster, "analytics-user", lambda found: holds(found, "Ready"), "databaserole")
+    role = wait_for(cluster, "analytics-user", lambda found: has_condition(found, "Ready"), "databaserole")
     assert client(cluster, secret=role["status"]["secret"]).value('SELECT count(*) FROM "Project"') == 2
 
 
@@ -140,7 +140,7 @@ def check_conflict_and_deletion(cluster):
     kubectl.apply(resource("Database", "first", spec), namespace=namespace)
     wait_for(cluster, "first", has_reason("Applied"))
     kubectl.apply(resource("Database", "second", spec), namespace=namespace)
-    wait_for(cluster, "second", lambda found: holds(found, "Conflict"))
+    wait_for(cluster, "second", lambda found: has_condition(found, "Conflict"))
     kubectl.delete("databases", "second", namespace)
     assert exists()
     kubectl.delete("databases", "first", namespace)

@@ -8,7 +8,7 @@ import pytest
 from bench.common.processes import first_process, pod_processes
 from bench.history import clock
 from bench.soak.peaks import PodPeaks
-from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.kubectl import Kubectl, has_condition, wait
 from dev.containers import images
 from dev.kubebox import cgroups, faults, nodeimages, slowness
 from dev.kubebox import cluster as lifecycle
@@ -68,7 +68,7 @@ def pod_uid(api, image):
     create(api, "PersistentVolumeClaim", "data", claim)
     create(api, "Service", "web", {"selector": {"app": "web"}, "ports": [{"port": 8000}]})
     pod = create_limited_pod(api, "web", image, ["python", "-m", "http.server"], volumes=[volume])
-    wait("the Pod's readiness", lambda: holds(get_pod(api, "web"), "Ready"), timeout=TIMEOUT, poll=1)
+    wait("the Pod's readiness", lambda: has_condition(get_pod(api, "web"), "Ready"), timeout=TIMEOUT, poll=1)
     return pod["metadata"]["uid"]
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from dev.clients import dashboard
-from dev.clients.kubectl import Kubectl, holds, wait
+from dev.clients.kubectl import Kubectl, has_condition, wait
 from dev.clients.product import Cluster
 from dev.clusters import install
 from dev.clusters.cluster import KubeCluster, Nodes
@@ -57,13 +57,13 @@ def test_the_laptop_has_no_root_and_reaches_only_the_api_server(laptop: Laptop, 
 def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -> None:
     make(laptop, "demo", "CLUSTER=existing", timeout=570)
 
-    assert [holds(r, "Complete") for r in kubectl.list("restore", NAMESPACE) if "undo" in r["spec"]] == [True]
-    assert holds(kubectl.get("restore", "orders-copy", NAMESPACE), "Complete")
+    assert [has_condition(r, "Complete") for r in kubectl.list("restore", NAMESPACE) if "undo" in r["spec"]] == [True]
+    assert has_condition(kubectl.get("restore", "orders-copy", NAMESPACE), "Complete")
     assert Cluster(kubectl, NAMESPACE, "orders-copy").database().value("SELECT count(*) FROM outage_writes") >= 400
 
     orders = Cluster(kubectl, NAMESPACE, "orders")
     pages = asyncio.run(visit_every_page(dashboard.url(orders), dashboard.create_token(orders, "admin"), "demo"))
-    assert kubectl.need("migration", "codepal", NAMESPACE)["status"]["rehearsal"][0]["lock"] in pages["migrations"]
+    assert kubectl.require("migration", "codepal", NAMESPACE)["status"]["rehearsal"][0]["lock"] in pages["migrations"]
     assert "Backup/" in pages["events"]
     assert "orders-app" in pages["connect"]
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from dev.clients.kubectl import KubectlError, holds, wait
+from dev.clients.kubectl import KubectlError, has_condition, wait
 from dev.kubebox.volumes import Volume
 
 if TYPE_CHECKING:
@@ -123,7 +123,7 @@ def test_a_volume_has_its_size_and_grows_in_use(
     )
     wait(
         "the claim's new size",
-        lambda: kubectl.need("pvc", "data", plain_namespace)["status"]["capacity"]["storage"] == "800Mi" or None,
+        lambda: kubectl.require("pvc", "data", plain_namespace)["status"]["capacity"]["storage"] == "800Mi" or None,
         timeout=60,
     )
     _sh(kubectl, plain_namespace, "a", f"dd if=/dev/zero of={folder}/more bs=1M count=300 conv=fsync")
@@ -135,7 +135,7 @@ def test_a_volume_has_its_size_and_grows_in_use(
             plain_namespace,
             {"spec": {"resources": {"requests": {"storage": "500Mi"}}}},
         )
-    name = kubectl.need("pvc", "data", plain_namespace)["spec"]["volumeName"]
+    name = kubectl.require("pvc", "data", plain_namespace)["spec"]["volumeName"]
     volume = Volume(nodes.cluster.folder / "volumes" / "node2" / name)
     assert volume.image.exists()
     kubectl.delete("pod", "a", plain_namespace)
@@ -148,7 +148,7 @@ def test_names_of_services_and_pods_resolve(kubectl: Kubectl, plain_namespace: s
     kubectl.apply(_pod("a", image, "node1"), _pod("b", image, "node2"), _service("b"), namespace=plain_namespace)
     for pod in ("a", "b"):
         _wait_ready(kubectl, plain_namespace, pod)
-    cluster_ip = kubectl.need("service", "b", plain_namespace)["spec"]["clusterIP"]
+    cluster_ip = kubectl.require("service", "b", plain_namespace)["spec"]["clusterIP"]
     for name in ("b", f"b.{plain_namespace}", f"b.{plain_namespace}.svc.cluster.local"):
         assert _sh(kubectl, plain_namespace, "a", f"getent hosts {name}").split()[0] == cluster_ip
     # The Pod becomes ready slightly before kube-proxy on the other node updates its rules.
@@ -174,7 +174,7 @@ def test_services_are_reached_from_the_machine_whichever_node_is_lost(
     for node in names:
         _wait_ready(kubectl, plain_namespace, f"on-{node}")
         _sh(kubectl, plain_namespace, f"on-{node}", f"echo {node} > /var/lib/matriarch/kept; sync")
-        addresses[node] = f"http://{kubectl.need('service', f'on-{node}', plain_namespace)['spec']['clusterIP']}/"
+        addresses[node] = f"http://{kubectl.require('service', f'on-{node}', plain_namespace)['spec']['clusterIP']}/"
         wait(f"an answer from {node}", lambda url=addresses[node]: _responds(url) or None, timeout=20)  # type: ignore[misc]  # a default argument
     for lost in names:
         nodes.kill_node(lost)
@@ -201,7 +201,7 @@ def test_network_partition_drops_packets_silently_and_heals(
 ) -> None:
     kubectl.apply(_pod("a", image, "node3"), _service("a"), namespace=plain_namespace)
     _wait_ready(kubectl, plain_namespace, "a")
-    url = f"http://{kubectl.need('service', 'a', plain_namespace)['spec']['clusterIP']}/"
+    url = f"http://{kubectl.require('service', 'a', plain_namespace)['spec']['clusterIP']}/"
     wait("an answer", lambda: _responds(url) or None, timeout=20)
     nodes.cut("node3", direction)  # type: ignore[arg-type]  # a valid literal
     try:
@@ -219,7 +219,7 @@ def test_refused_connection_fails_immediately_and_the_node_stays_ready(
 ) -> None:
     kubectl.apply(_pod("a", image, "node3"), _service("a"), namespace=plain_namespace)
     _wait_ready(kubectl, plain_namespace, "a")
-    url = f"http://{kubectl.need('service', 'a', plain_namespace)['spec']['clusterIP']}/"
+    url = f"http://{kubectl.require('service', 'a', plain_namespace)['spec']['clusterIP']}/"
     wait("an answer", lambda: _responds(url) or None, timeout=20)
     nodes.refuse("node3")  # type: ignore[attr-defined]  # only local nodes have this method
     try:
@@ -227,7 +227,7 @@ def test_refused_connection_fails_immediately_and_the_node_stays_ready(
         started = time.monotonic()
         assert not _responds(url)
         assert time.monotonic() - started < 0.9, "the connection timed out instead of being refused"
-        assert holds(kubectl.need("node", "node3"), "Ready")
+        assert has_condition(kubectl.require("node", "node3"), "Ready")
     finally:
         nodes.heal("node3")
     wait("an answer", lambda: _responds(url) or None, timeout=20)

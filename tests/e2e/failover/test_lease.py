@@ -29,7 +29,7 @@ for p in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
 
 
 def _lease(cluster: Cluster) -> Object:
-    return cluster.kubectl.need("lease", cluster.name, cluster.namespace)
+    return cluster.kubectl.require("lease", cluster.name, cluster.namespace)
 
 
 def _state(cluster: Cluster) -> dict[str, Any]:
@@ -110,7 +110,7 @@ def test_former_primary_named_in_a_stale_lease_stays_a_replica(orders: Cluster, 
     orders.wait_primary(other)
     orders.wait_ready(timeout=120)
     former_instance = PodShell(orders, former)
-    with operator.away():
+    with operator.stopped():
         _overwrite_state(orders, older)
         former_instance.run("rm", f"{VOLUME}/member/lease.json")
         former_instance.python(KILL_AGENT)
@@ -140,7 +140,7 @@ def test_without_a_holder_every_member_must_answer(
     node = cluster.node_of(unreachable)
     kubectl.run("cordon", node)  # so that the operator restarts on another node
     try:
-        with operator.away():  # a Pod that still runs, or is back at once, would write the Lease again
+        with operator.stopped():  # a Pod that still runs, or is back at once, would write the Lease again
             nodes.cut(node)
             kubectl.run("delete", "pod", "--all", "-n", namespace, "--force", "--grace-period=0", timeout=60)
             kubectl.delete("lease", cluster.name, namespace)

@@ -43,7 +43,7 @@ def test_primary_on_an_old_snapshot_is_replaced(
 ) -> None:
     assert kube_cluster.nodes is not None
     old = orders.primary
-    claim = orders.kubectl.need("persistentvolumeclaim", old, orders.namespace)
+    claim = orders.kubectl.require("persistentvolumeclaim", old, orders.namespace)
     (mount,) = (kube_cluster.nodes.cluster.folder / "volumes").glob(f"*/{claim['spec']['volumeName']}/mount")
     database = orders.database()
     database.execute("CREATE TABLE late (i int)")
@@ -63,7 +63,7 @@ def test_primary_on_an_old_snapshot_is_replaced(
     end = parse_lsn(PodShell(orders, old).sql("SELECT pg_current_wal_flush_lsn()"))
 
     def lease_has_wal_position() -> bool:
-        wal = from_manifest(orders.kubectl.need("lease", orders.name, orders.namespace)).state.wal
+        wal = from_manifest(orders.kubectl.require("lease", orders.name, orders.namespace)).state.wal
         return wal is not None and wal.lsn >= end
 
     wait("a Lease renewal with the current WAL position", lease_has_wal_position, timeout=60)

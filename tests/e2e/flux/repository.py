@@ -5,7 +5,7 @@ from pathlib import Path
 
 import yaml
 
-from dev.clients.kubectl import Kubectl, condition, holds, wait
+from dev.clients.kubectl import Kubectl, condition, has_condition, wait
 from dev.host import run
 
 NAMESPACE = "flux-system"
@@ -57,7 +57,7 @@ class Repository:
 
     def wait_applied(self, name):
         """Wait until a Kustomization is ready at the newest commit."""
-        self._wait(name, "lastAppliedRevision", lambda found: holds(found, "Ready"))
+        self._wait(name, "lastAppliedRevision", lambda found: has_condition(found, "Ready"))
 
     def wait_unhealthy(self, name):
         """Wait until a Kustomization has failed its health check at the newest commit."""

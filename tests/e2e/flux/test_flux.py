@@ -11,7 +11,7 @@ from dataclasses import replace
 
 import pytest
 
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource
 from dev.clusters import cluster, install
 from dev.containers import images
@@ -135,8 +135,8 @@ def customers(shop):
 
 def check_first_release(repository, shop):
     repository.wait_applied("shop-application")
-    migrated = condition(shop.kubectl.need("migration", "shop", "shop"), "Ready")
-    application = shop.kubectl.need("deployment", "shop", "shop")
+    migrated = condition(shop.kubectl.require("migration", "shop", "shop"), "Ready")
+    application = shop.kubectl.require("deployment", "shop", "shop")
     assert migrated["status"] == "True"
     assert migrated["lastTransitionTime"] <= application["metadata"]["creationTimestamp"]
     assert "${name}" in shop.database().value("SELECT prosrc FROM pg_proc WHERE proname = 'greeting'")
@@ -150,17 +150,17 @@ def release_failing_migration(repository, shop):
     repository.replace("shop/application/deployment.yaml", ") VALUES ('guest')", ", channel) VALUES ('member', 'app')")
     repository.commit("Second release")
     repository.wait_unhealthy("shop-schema")
-    migration = shop.kubectl.need("migration", "shop", "shop")
-    assert holds(migration, "Stalled")
+    migration = shop.kubectl.require("migration", "shop", "shop")
+    assert has_condition(migration, "Stalled")
     assert "002_channel" in condition(migration, "Stalled")["message"]
-    assert shop.kubectl.need("deployment", "shop", "shop")["metadata"]["generation"] == 1
+    assert shop.kubectl.require("deployment", "shop", "shop")["metadata"]["generation"] == 1
 
 
 def release_corrected_migration(repository, shop):
     repository.replace(SECOND_MIGRATION, "NOT NULL", "NOT NULL DEFAULT 'web'")
     repository.commit("Correct the migration")
     repository.wait_applied("shop-application")
-    assert holds(shop.kubectl.need("migration", "shop", "shop"), "Ready")
+    assert has_condition(shop.kubectl.require("migration", "shop", "shop"), "Ready")
     wait("an order of the second release", lambda: "member" in customers(shop), timeout=60, poll=1)
     assert shop.get()["metadata"]["generation"] == 1, "Flux and the operator do not undo each other's changes"
 
@@ -194,7 +194,7 @@ def check_substitution_of_shipped_files(repository):
     repository.wait_applied("crds")
     repository.wait_applied("dashboards")
     for path in DASHBOARDS.glob("*.json"):
-        found = repository.kubectl.need("configmap", f"{path.stem}-dashboard", "default")
+        found = repository.kubectl.require("configmap", f"{path.stem}-dashboard", "default")
         assert found["data"] == {path.name: path.read_text()}
 
 

@@ -49,7 +49,7 @@ class GitOps:
         self.kubectl.run("annotate", APPLICATION, "databases", annotation, "--overwrite", "-n", argocd.NAMESPACE)
 
     def get(self):
-        return self.kubectl.need(APPLICATION, "databases", argocd.NAMESPACE)
+        return self.kubectl.require(APPLICATION, "databases", argocd.NAMESPACE)
 
     def wait_for(self, health):
         """Wait until the newest commit is synced and has this health, and return the Application's status."""

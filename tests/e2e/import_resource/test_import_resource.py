@@ -8,8 +8,8 @@ import asyncpg
 import pytest
 
 from dev.applications.prisma_shop import PrismaShop
-from dev.clients.imports import Import, as_superuser, hosted_database, pooled
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.imports import Import, as_superuser, hosted_database, pooled_database
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, Database, resource
 from tests.postgres.import_resource.pooler_pod import LEFTOVERS, TABLE, background_writes
 
@@ -87,7 +87,9 @@ def ready_poolers(cluster):
     labels = f"matriarch.dev/pooler-of={cluster.name},matriarch.dev/pooler=rw"
     pods = cluster.kubectl.list("pod", cluster.namespace, labels)
     return [
-        pod["status"]["podIP"] for pod in pods if holds(pod, "Ready") and "deletionTimestamp" not in pod["metadata"]
+        pod["status"]["podIP"]
+        for pod in pods
+        if has_condition(pod, "Ready") and "deletionTimestamp" not in pod["metadata"]
     ]
 
 
@@ -103,15 +105,15 @@ def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl
     old.apply(instances=2, size="2Gi", pooler={**pooler, "mode": "both"})
     new.apply(instances=1, version="18", pooler=pooler, bootstrap={"database": "shop"})
     old.wait_ready()
-    shop = shop_at(pooled(old))
+    shop = shop_at(pooled_database(old))
     imported = Import(new)
     old.database().execute(f"{next(shop.migrations.glob('*/migration.sql')).read_text()}; {TABLE}")
     shop.populate(users=4)
     kubectl.apply(resource("Database", "app", {"cluster": "old", **PROTECTION}), namespace=namespace)
-    wait("the audit trail", lambda: holds(kubectl.get("database", "app", namespace), "Ready"), timeout=60)
+    wait("the audit trail", lambda: has_condition(kubectl.get("database", "app", namespace), "Ready"), timeout=60)
     imported.create(source={"cluster": "old"}, consent=True)
     imported.reach("Following")
-    pooled(new)
+    pooled_database(new)
     version = "SELECT current_setting('server_version_num')::int / 10000"
 
     def scenario():
@@ -123,13 +125,13 @@ def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl
         print(imported.reach("CutOver"))
         uri = old.credentials()["pooler-ro-uri"]
         reader = Database(uri, kubectl.resolve(uri))
-        assert (pooled(old).value(version), reader.value(version)) == (18, 18)
+        assert (pooled_database(old).value(version), reader.value(version)) == (18, 18)
         for _ in range(2):  # also after the session was reset
             assert reader.value("SHOW transaction_read_only") == "on"
         assert shop.use().order_id > before.order_id
         on_18 = shop.dumpdata()
         print(imported.reach("RolledBack"))
-        assert (pooled(new).value(version), shop.dumpdata()) == (17, on_18)
+        assert (pooled_database(new).value(version), shop.dumpdata()) == (17, on_18)
         imported.reach("Finished")
 
     acknowledged = under_load(scenario, old, new)
@@ -156,7 +158,7 @@ def test_a_rollback_returns_every_write_to_a_hosted_database(kubectl, namespace)
     imported = Import(target)
     imported.create(source={"secretName": "old-database"}, consent=True, exclude={"tables": ["log"]})
     imported.reach("Following")
-    pooled(target)
+    pooled_database(target)
 
     def scenario():
         source.execute("UPDATE leader SET term = term + 1")

@@ -97,14 +97,14 @@ def test_primary_switches_over_to_a_replica_with_free_space(kubectl: Kubectl, na
     cluster.database().execute("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     before = cluster.primary
     inside = PodShell(cluster, before)
-    inside.occupy(leave=24 * MB)
+    inside.fill_volume(leave=24 * MB)
     try:
         wait("another primary", lambda: (cluster.status().get("primary") or before) != before or None, timeout=60)
         cluster.database().execute("INSERT INTO t VALUES (1001)")
         assert any("switching over to" in m for m in event_messages(cluster, "VolumeFull"))
         assert condition_of(cluster, "VolumePressure")["status"] == "True"
     finally:
-        inside.vacate()
+        inside.remove_filler()
     cluster.wait_ready(timeout=120)
     assert cluster.database().value("SELECT count(*) FROM t") == 1001
 
@@ -118,7 +118,7 @@ def test_single_instance_restarts_on_a_full_volume_by_releasing_its_ballast(kube
     database = cluster.database()
     database.execute("CREATE TABLE filler (id bigserial PRIMARY KEY, data bytea)")
     inside = PodShell(cluster, "lone-1")
-    inside.occupy(leave=0)
+    inside.fill_volume(leave=0)
     with contextlib.suppress(
         OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError
     ):
@@ -136,7 +136,7 @@ def test_single_instance_restarts_on_a_full_volume_by_releasing_its_ballast(kube
     cluster.wait_ready(timeout=120)
     _assert_has_rows(cluster, acknowledged)
     cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
-    inside.vacate()
+    inside.remove_filler()
 
 
 @pytest.mark.parametrize("instances", [1, 3])
@@ -149,8 +149,8 @@ def test_bulk_insert_leaves_space_for_reads_and_drop(kubectl: Kubectl, namespace
     primary = PodShell(cluster, cluster.primary)
     replicas = [PodShell(cluster, name) for name in cluster.instances() if name != primary.instance]
     for replica in replicas:
-        replica.occupy(leave=30 * MB)  # they fill first, but the DROP needs one of them
-    primary.occupy(leave=60 * MB)
+        replica.fill_volume(leave=30 * MB)  # they fill first, but the DROP needs one of them
+    primary.fill_volume(leave=60 * MB)
     started = database.value("SELECT pg_postmaster_start_time()")
     for _ in range(3):
         with pytest.raises(asyncpg.DiskFullError):
@@ -169,7 +169,7 @@ def test_bulk_insert_leaves_space_for_reads_and_drop(kubectl: Kubectl, namespace
     database.execute("BEGIN READ WRITE; DROP TABLE big; COMMIT")
 
     for inside in (primary, *replicas):
-        inside.vacate()
+        inside.remove_filler()
     cluster.wait_ready(timeout=120)
     database.execute("INSERT INTO kept VALUES (2)")
 

@@ -67,7 +67,7 @@ def test_three_instances_on_three_nodes_move_to_directory_volumes(kubectl, names
             timeout=240,
             show=cluster.describe,
         )
-        with operator.away():
+        with operator.stopped():
             assert PodShell(cluster, "moved-4").sql("SELECT count(*) > 0 FROM outage_writes") == "t"
         cluster.wait_ready(timeout=480)
         load.flowing()

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster
 from dev.clusters import cluster as dev_cluster
 from dev.clusters.install import CHART, RELEASE, Helm
@@ -47,7 +47,7 @@ def now() -> str:
 
 
 def wait_shipping(cluster: Cluster) -> None:
-    wait("shipping", lambda: holds(cluster.get(), "Shipping") or None, timeout=TIMEOUT, show=cluster.describe)
+    wait("shipping", lambda: has_condition(cluster.get(), "Shipping") or None, timeout=TIMEOUT, show=cluster.describe)
 
 
 @pytest.mark.usefixtures("_litestream_image")

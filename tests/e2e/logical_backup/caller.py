@@ -25,7 +25,7 @@ class Caller:
     authority: str
     token: str
 
-    def ask(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
+    def request(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
         async def call() -> tuple[int, Any]:
             async with (
                 aiohttp.ClientSession(headers={"Authorization": f"Bearer {self.token}"}) as session,
@@ -42,13 +42,13 @@ class Caller:
 
         return asyncio.run(call())
 
-    def done(self, body: object, path: str = BACKUPS) -> dict[str, Any]:
+    def post_and_wait(self, body: object, path: str = BACKUPS) -> dict[str, Any]:
         """Start an operation, and poll it until it has completed."""
-        status, made = self.ask("POST", path, body)
+        status, made = self.request("POST", path, body)
         assert status == 202, made
 
         def poll() -> dict[str, Any] | None:
-            _, found = self.ask("GET", made["watch"])
+            _, found = self.request("GET", made["watch"])
             return found if found["state"] in ("Complete", "Failed") else None
 
         found = wait(f"the end of {made['watch']}", poll, timeout=TIMEOUT)

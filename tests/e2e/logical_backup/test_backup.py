@@ -14,7 +14,7 @@ from typing import Any
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from dev.codepal import data, schema
@@ -47,7 +47,7 @@ class Shop:
     def manifest(self, name: str, **spec: Any) -> Object:
         return resource("Backup", name, {"cluster": self.cluster.name, **spec})
 
-    def ended(self, kind: str, name: str) -> Object:
+    def wait_finished(self, kind: str, name: str) -> Object:
         """Wait until the resource has completed or failed, and return it."""
         return wait(
             f"{kind} {name} to finish",
@@ -77,7 +77,7 @@ class Shop:
 
 
 def _is_finished(found: Object) -> bool:
-    return holds(found, "Complete") or holds(found, "Failed")
+    return has_condition(found, "Complete") or has_condition(found, "Failed")
 
 
 def fingerprints(database: Database) -> dict[str, tuple[int, str]]:
@@ -189,7 +189,7 @@ def test_restore_into_a_new_cluster_reproduces_every_table(shop: Shop) -> None:
     assert condition(copy.get(), "Restoring") == {}
     copy.database().execute("CREATE TABLE works (n int); INSERT INTO works VALUES (1)")
     shop.kubectl.apply(manifest, namespace=shop.namespace)  # applied once more: nothing happens
-    assert shop.get("Restore", "to-new") == shop.ended("Restore", "to-new")
+    assert shop.get("Restore", "to-new") == shop.wait_finished("Restore", "to-new")
     assert copy.database().value("SELECT count(*) FROM works") == 1
     shop.kubectl.delete("databasecluster", "copy", shop.namespace)
 
@@ -245,7 +245,7 @@ def test_in_place_restore_takes_a_safety_backup_with_all_acknowledged_writes(sho
     assert not writer.is_alive(), "the writer was not disconnected"
     assert fingerprints(shop.cluster.database()) == before
     safety = shop.get("Backup", restore["status"]["safetyBackup"])
-    assert holds(safety, "Complete")
+    assert has_condition(safety, "Complete")
     names = [step["name"] for step in restore["status"]["steps"]]
     assert names == [
         "check", "verify", "stop-application", "close-door", "safety-backup", "restore", "open-door",
@@ -253,7 +253,7 @@ def test_in_place_restore_takes_a_safety_backup_with_all_acknowledged_writes(sho
     ]  # fmt: skip
     databases = {row[0] for row in shop.cluster.database().rows("SELECT datname FROM pg_database")}
     assert databases == {"postgres", "template0", "template1", "app"}, "a temporary database remains"
-    deployment = shop.kubectl.need("Deployment", "works", shop.namespace)
+    deployment = shop.kubectl.require("Deployment", "works", shop.namespace)
     assert deployment["spec"]["replicas"] == 2
     assert "matriarch.dev/stopped-by" not in deployment["metadata"]["labels"]
 
@@ -282,7 +282,7 @@ def test_restore_needs_only_the_store_and_the_correct_key(shop: Shop, namespace:
     elsewhere = Shop(shop.kubectl, namespace, shop.server, Cluster(shop.kubectl, namespace, "rescued"), shop.prefix)
     wrong = restore_manifest("wrong", {"store": {**store, "keySecret": {"name": "wrong"}}}, "never")
     shop.kubectl.apply(wrong, namespace=namespace)
-    failed = elsewhere.ended("Restore", "wrong")
+    failed = elsewhere.wait_finished("Restore", "wrong")
     assert condition(failed, "Failed")["reason"] == "WrongKey"
     assert backup["status"]["keyId"] in condition(failed, "Failed")["message"]
     assert elsewhere.get("DatabaseCluster", "never") is None
@@ -301,7 +301,7 @@ def test_corrupted_byte_is_detected_before_a_cluster_is_created(shop: Shop) -> N
     client.put_object(Bucket=BUCKET, Key=key, Body=bytes(body))
     manifest = restore_manifest("altered", {"backup": {"name": "to-be-altered"}}, "never")
     shop.kubectl.apply(manifest, namespace=shop.namespace)
-    failed = condition(shop.ended("Restore", "altered"), "Failed")
+    failed = condition(shop.wait_finished("Restore", "altered"), "Failed")
     assert failed["reason"] == "ObjectCorrupt"
     assert "Nothing was changed" in failed["message"]
     assert shop.get("DatabaseCluster", "never") is None
@@ -309,7 +309,7 @@ def test_corrupted_byte_is_detected_before_a_cluster_is_created(shop: Shop) -> N
 
 def test_missing_bucket_and_secret_are_named(shop: Shop) -> None:
     shop.start("nowhere", store="no-bucket")
-    failed = condition(shop.ended("Backup", "nowhere"), "Failed")
+    failed = condition(shop.wait_finished("Backup", "nowhere"), "Failed")
     assert failed["reason"] == "BucketMissing"
     assert MISSING_BUCKET in failed["message"]
     shop.start("waits", store="no-secret")
@@ -322,7 +322,7 @@ def test_missing_bucket_and_secret_are_named(shop: Shop) -> None:
     assert "Secret later does not exist" in ready["message"]
     assert (shop.get("Backup", "waits") or {})["status"].get("job") is None
     _credentials(shop.kubectl, shop.namespace, "later", shop.server)
-    assert holds(shop.ended("Backup", "waits"), "Complete")
+    assert has_condition(shop.wait_finished("Backup", "waits"), "Complete")
 
 
 def test_killing_the_job_pod_during_a_backup_yields_one_backup(shop: Shop) -> None:
@@ -334,8 +334,8 @@ def test_killing_the_job_pod_during_a_backup_yields_one_backup(shop: Shop) -> No
         shop.kubectl.run("delete", "pod", pod, "-n", shop.namespace, "--grace-period=0", "--force")
     finally:
         shop.server.thaw()
-    done = shop.ended("Backup", "killed")
-    assert holds(done, "Complete")
+    done = shop.wait_finished("Backup", "killed")
+    assert has_condition(done, "Complete")
     assert len(shop.objects("/manifests/")) == before + 1
     assert len(shop.objects(done["status"]["id"])) >= 1
 
@@ -351,8 +351,8 @@ def test_s3_killed_in_the_middle_leaves_one_backup(shop: Shop) -> None:
         shop.server.stop()
     time.sleep(10)  # long enough for a request to fail, and the one after it
     shop.server.start()
-    done = shop.ended("Backup", "cut-off")
-    assert holds(done, "Complete")
+    done = shop.wait_finished("Backup", "cut-off")
+    assert has_condition(done, "Complete")
     assert len(shop.objects("/manifests/")) == before + 1
 
 
@@ -360,7 +360,7 @@ def test_concurrent_backups_run_sequentially(shop: Shop) -> None:
     shop.kubectl.apply(shop.manifest("one"), shop.manifest("two"), namespace=shop.namespace)
     times = []
     for name in ("one", "two"):
-        status = shop.ended("Backup", name)["status"]
+        status = shop.wait_finished("Backup", name)["status"]
         assert status["phase"] == "Complete"
         times.append((status["startedAt"], status["finishedAt"]))
     first, second = sorted(times)
@@ -378,7 +378,7 @@ def test_schedule_takes_backups_and_deletes_expired_ones(shop: Shop) -> None:
     try:
         first = wait(
             "a scheduled backup",
-            lambda: next((b for b in scheduled_backups() if holds(b, "Complete")), None),
+            lambda: next((b for b in scheduled_backups() if has_condition(b, "Complete")), None),
             timeout=TIMEOUT,
         )
         first_id = first["status"]["id"]
@@ -392,7 +392,7 @@ def test_schedule_takes_backups_and_deletes_expired_ones(shop: Shop) -> None:
     finally:
         suspend = {"spec": {"suspend": True}}
         shop.kubectl.patch("backupschedule", "minutely", shop.namespace, suspend)
-    kept = [b for b in scheduled_backups() if holds(b, "Complete")]
+    kept = [b for b in scheduled_backups() if has_condition(b, "Complete")]
     assert kept
     assert shop.objects(kept[-1]["status"]["id"]), "the newest one has to stay"
     schedule = shop.get("BackupSchedule", "minutely")

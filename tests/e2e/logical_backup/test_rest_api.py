@@ -25,8 +25,8 @@ def editor(kubectl: Kubectl, namespace: str, operator: Operator) -> Caller:
         "create", "rolebinding", "app", "--clusterrole=edit", f"--serviceaccount={namespace}:app", "-n", namespace
     )
     return Caller(
-        kubectl.need("service", NAME, operator.namespace)["spec"]["clusterIP"],
-        kubectl.need("configmap", f"{NAME}-ca", operator.namespace)["data"]["ca.crt"],
+        kubectl.require("service", NAME, operator.namespace)["spec"]["clusterIP"],
+        kubectl.require("configmap", f"{NAME}-ca", operator.namespace)["data"]["ca.crt"],
         kubectl.run("create", "token", "app", "-n", namespace).strip(),
     )
 
@@ -47,18 +47,20 @@ def test_lost_table_is_recovered_with_a_backup_and_a_restore_request(
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
 
     caller = editor(kubectl, namespace, operator)
-    backup = caller.done({"action": "create"})
+    backup = caller.post_and_wait({"action": "create"})
     cluster.database().execute("DROP TABLE t")
     day, moment = backup["backupId"].removeprefix("backup-").split("T")
     short = f"backup-{day}-{moment[:8].replace(':', '')}"
-    restored = caller.done({"action": "restore", "backupId": short})
+    restored = caller.post_and_wait({"action": "restore", "backupId": short})
     assert restored["backupId"] == backup["backupId"]
     assert cluster.database().value("SELECT count(*) FROM t") == 2
 
-    status, found = caller.ask("GET", f"{BACKUPS}?action=list")
+    status, found = caller.request("GET", f"{BACKUPS}?action=list")
     assert status == 200
     assert {b["name"]: b["verified"] for b in found["backups"]}[backup["name"]]
-    wait("healthy backups", lambda: caller.ask("GET", f"{BACKUPS}?action=health")[0] == 200 or None, timeout=TIMEOUT)
+    wait(
+        "healthy backups", lambda: caller.request("GET", f"{BACKUPS}?action=health")[0] == 200 or None, timeout=TIMEOUT
+    )
 
 
 def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) -> None:
@@ -69,15 +71,15 @@ def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) 
     cluster.database().execute("CREATE TABLE t (n int); INSERT INTO t VALUES (1)")
 
     def healthy_nodes() -> dict[str, str] | None:
-        _, replication = caller.ask("GET", f"{REPLICATION}/status")
+        _, replication = caller.request("GET", f"{REPLICATION}/status")
         settled = sum(node["promotable"] for node in replication["nodes"]) == 2
-        healthy = caller.ask("GET", f"{REPLICATION}/health")[0] == 200
+        healthy = caller.request("GET", f"{REPLICATION}/health")[0] == 200
         return {node["nodeId"]: node["name"] for node in replication["nodes"]} if settled and healthy else None
 
     before = wait("healthy replication", healthy_nodes, timeout=TIMEOUT)
     assert before["master-1"] == cluster.primary
-    assert caller.ask("GET", "/api/database/health")[0] == 200
-    assert caller.done({"nodeId": "slave-1"}, f"{REPLICATION}/promote")["instance"] == before["slave-1"]
+    assert caller.request("GET", "/api/database/health")[0] == 200
+    assert caller.post_and_wait({"nodeId": "slave-1"}, f"{REPLICATION}/promote")["instance"] == before["slave-1"]
     after = wait("healthy replication", healthy_nodes, timeout=TIMEOUT)
     assert after["master-1"] == before["slave-1"]
 
@@ -87,7 +89,7 @@ def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) 
     receiver = replica.sql("SELECT pid FROM pg_stat_wal_receiver")
     replica.sql("SELECT pg_wal_replay_pause()")
     cluster.database().execute("INSERT INTO t VALUES (2)")
-    caller.done({"nodeId": "replica-2"}, f"{REPLICATION}/sync")
+    caller.post_and_wait({"nodeId": "replica-2"}, f"{REPLICATION}/sync")
     assert replica.sql("SELECT count(*) FROM t") == "2"
     assert replica.sql("SELECT pid FROM pg_stat_wal_receiver") != receiver
     assert replica.status()["incarnation"] == incarnation
@@ -96,13 +98,13 @@ def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) 
     replica.run("rm", f"{VOLUME}/pgdata/global/pg_control")
     replica.signal("startup", signal.SIGKILL)
     cluster.database().execute("INSERT INTO t VALUES (3)")
-    caller.done({"nodeId": replica.instance}, f"{REPLICATION}/sync")
+    caller.post_and_wait({"nodeId": replica.instance}, f"{REPLICATION}/sync")
     assert replica.sql("SELECT count(*) FROM t") == "3"
     assert replica.status()["incarnation"] != incarnation
 
-    assert "SwitchedOver" in {event["reason"] for event in caller.ask("GET", "/api/database/events")[1]["events"]}
-    status, report = caller.ask("GET", "/api/database/insights")
+    assert "SwitchedOver" in {event["reason"] for event in caller.request("GET", "/api/database/events")[1]["events"]}
+    status, report = caller.request("GET", "/api/database/insights")
     assert (status, report.get("hasQueryText")) == (200, True), report
-    status, history = caller.ask("GET", "/api/database/metrics")
+    status, history = caller.request("GET", "/api/database/metrics")
     assert status == 200, history
     assert history["points"]

@@ -51,10 +51,10 @@ def scheduled_report(cluster):
     """Wait for the run of the open window, and return its tasks by name."""
 
     def read():
-        return cluster.kubectl.need("maintenanceschedule", cluster.name, cluster.namespace).get("status", {})
+        return cluster.kubectl.require("maintenanceschedule", cluster.name, cluster.namespace).get("status", {})
 
     status = wait("the scheduled run", lambda: s if (s := read()).get("lastWindow") else None, timeout=180, show=read)
-    data = cluster.kubectl.need("configmap", status["reports"][0]["configMap"], cluster.namespace)["data"]
+    data = cluster.kubectl.require("configmap", status["reports"][0]["configMap"], cluster.namespace)["data"]
     print(data["report.txt"])
     return {task["name"]: task for task in json.loads(data["report.json"])["tasks"]}
 
@@ -83,7 +83,7 @@ def test_postgresql_waits_for_the_window_and_then_restarts_and_cleans_up(kubectl
     assert shop.database().value("SHOW max_connections") == "77"
     for kind in ("secret", "role", "rolebinding"):
         assert kubectl.list(kind, namespace, "matriarch.dev/job=maintain") == []
-    found = kubectl.need("maintenanceschedule", "shop", namespace)
+    found = kubectl.require("maintenanceschedule", "shop", namespace)
     assert condition(found, "Maintained")["reason"] == "NeedsAttention"
 
     kubectl.run("delete", "maintenanceschedule", "shop", "-n", namespace)
@@ -96,7 +96,7 @@ def check_that_a_suspended_run_reports_its_work_and_continues(shop):
         return shop.database().value('SELECT count(*) FROM "Session"')
 
     def reports():
-        return shop.kubectl.need("maintenanceschedule", "shop", shop.namespace)["status"].get("reports")
+        return shop.kubectl.require("maintenanceschedule", "shop", shop.namespace)["status"].get("reports")
 
     shop.database().execute(POSTGRES_SESSIONS.replace("BEGIN", "BEGIN PERFORM pg_sleep(0.1);"))
     spec = {"window": maintenance_window(is_open=True)}
@@ -138,7 +138,7 @@ def test_the_log_reviews_cover_all_instances_and_the_pooler(kubectl, namespace):
         with pytest.raises(asyncpg.PostgresError):
             shop.database().execute(statement)
     for pod in ("shop-1", "shop-2", poolers[0]):
-        address = kubectl.need("pod", pod, namespace)["status"]["podIP"]
+        address = kubectl.require("pod", pod, namespace)["status"]["podIP"]
         url = f"postgresql://hunter2:x@{address}/app?sslmode=require"
         login = subprocess.run([sys.executable, "-c", LOGIN, url], capture_output=True, timeout=60, check=False)
         assert b"asyncpg.exceptions." in login.stderr
@@ -175,7 +175,7 @@ def test_sqlite_is_maintained_on_request_and_by_its_schedule_with_a_drill(kubect
     assert kubectl.list("maintenanceschedule", namespace) == []
 
     def backed_up():
-        return kubectl.need("backupschedule", "notes", namespace).get("status", {}).get("lastSuccess")
+        return kubectl.require("backupschedule", "notes", namespace).get("status", {}).get("lastSuccess")
 
     wait("the first backup", backed_up, timeout=180, show=notes.describe)
     kubectl.apply(resource("BackupSchedule", "notes", {**backups, "suspend": True}), namespace=namespace)
@@ -184,5 +184,5 @@ def test_sqlite_is_maintained_on_request_and_by_its_schedule_with_a_drill(kubect
     assert [name for name, task in tasks.items() if task["outcome"] not in ("done", "skipped")] == []
     assert sql("SELECT id FROM Session") == [["c"]]
     assert (tasks["restore-drill"]["outcome"], tasks["restore-drill"]["findings"]) == ("done", [])
-    assert kubectl.need("backupschedule", "notes", namespace)["status"]["lastDrill"]["result"] == "Passed"
+    assert kubectl.require("backupschedule", "notes", namespace)["status"]["lastDrill"]["result"] == "Passed"
     assert run_maintain(notes, "--last")["gains"]["rowsDeleted"] == 2

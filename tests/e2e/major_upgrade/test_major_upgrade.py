@@ -8,7 +8,7 @@ import pytest
 
 from bench.common.client import CLIENT_ERRORS
 from bench.common.load import Load
-from dev.clients.kubectl import KubectlError, condition, holds, wait
+from dev.clients.kubectl import KubectlError, condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.codepal import data, schema
 from matriarch.decide.ha.lease_codec import from_manifest
@@ -77,7 +77,7 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
         PodShell(cluster, cluster.primary).sql("CREATE EXTENSION age")
         cluster.patch({"version": "18"})
         assert until_upgrade(cluster, phase="Failed")["reason"] == "NotUpgradable"
-        wait("Stalled", lambda: holds(cluster.get(), "Stalled") or None, timeout=30)
+        wait("Stalled", lambda: has_condition(cluster.get(), "Stalled") or None, timeout=30)
         assert pod_uids(cluster) == pods
         assert kubectl.list("backup", cluster.namespace) == []
         PodShell(cluster, cluster.primary).sql("DROP SCHEMA ag_catalog CASCADE")
@@ -112,7 +112,7 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
         cluster.patch({"version": "17"})
 
     wait_archived(cluster)
-    after = kubectl.need("backup", f"codepal-{done['id']}-after", cluster.namespace)["status"]
+    after = kubectl.require("backup", f"codepal-{done['id']}-after", cluster.namespace)["status"]
     assert after["systemIdentifier"] == status["systemIdentifier"] != old_system
     primary = PodShell(cluster, cluster.primary)
     wait("the old data's removal", lambda: "pgdata." not in primary.run("ls", VOLUME) or None, timeout=60)
@@ -144,5 +144,5 @@ def first_write_on_18(cluster):
             time.sleep(0.2)
         else:
             assert database.value("SELECT version FROM first_write").startswith("PostgreSQL 18")
-            lease = cluster.kubectl.need("lease", cluster.name, cluster.namespace)
+            lease = cluster.kubectl.require("lease", cluster.name, cluster.namespace)
             return len(from_manifest(lease).state.voters)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource
 from tests.e2e.topology.members import TIMEOUT, ids, make_cluster, migrate, run
 from tests.topology.citus.bank import IMAGE_VARIABLE
@@ -72,7 +72,7 @@ def restore_elsewhere(kubectl, namespace):
 
     def restore(live):
         for name in ("s3", "shop-backup-key"):
-            secret = {**kubectl.need("secret", name, namespace), "metadata": {"name": name}}
+            secret = {**kubectl.require("secret", name, namespace), "metadata": {"name": name}}
             kubectl.apply(secret, namespace=elsewhere)
         store = {"s3": live.get()["spec"]["backup"]["stores"][0]["s3"], "keySecret": {"name": "shop-backup-key"}}
         kubectl.run("delete", "backupschedule,databasecluster,backup", "--all", "-n", namespace, "--ignore-not-found")
@@ -104,7 +104,7 @@ def test_a_shard_is_lost_and_then_the_namespace(request, make_cluster, restore_e
         assert counted.stdout == "40\n", counted.stderr
 
     live.kubectl.run("delete", "pvc,pod", "-n", live.namespace, "-l", "matriarch.dev/cluster=shop-s2", "--wait=false")
-    wait("the loss", lambda: not holds(live.get(), "Available") or None, timeout=TIMEOUT, show=live.describe)
+    wait("the loss", lambda: not has_condition(live.get(), "Available") or None, timeout=TIMEOUT, show=live.describe)
     command = ("restore", "shop-s2", "--from", "latest", "--in-place", "--yes", "--accept-data-loss")
     restored = matriarch(live, *command)
     assert restored.returncode == 0, restored.stderr
@@ -123,7 +123,12 @@ def test_writers_are_drilled_and_come_back_with_their_archived_writes(make_clust
     insert(writers[1], range(40))
     drilled = matriarch(live, "drill", "rare")
     assert drilled.returncode == 0, drilled.stdout + drilled.stderr
-    wait("the objectives", lambda: holds(live.get(), "ObjectivesMet") or None, timeout=TIMEOUT, show=live.describe)
+    wait(
+        "the objectives",
+        lambda: has_condition(live.get(), "ObjectivesMet") or None,
+        timeout=TIMEOUT,
+        show=live.describe,
+    )
     assert live.status()["objectives"]["measuredRpoSeconds"] <= 300
     wait_until_archived(writers[0])
     copy = restore_elsewhere(live)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import uuid
 from dataclasses import dataclass
 
-from dev.clients.kubectl import Kubectl, condition, holds, wait
+from dev.clients.kubectl import Kubectl, condition, has_condition, wait
 from dev.clients.product import Cluster, resource
 
 TIMEOUT = 420
@@ -28,27 +28,27 @@ class Shop:
         self.kubectl.apply(resource("Migration", "shop", {"cluster": "shop", **spec}), namespace=self.namespace)
 
     def get(self):
-        return self.kubectl.need("migration", "shop", self.namespace)
+        return self.kubectl.require("migration", "shop", self.namespace)
 
-    def until(self, what, test):
+    def wait_until(self, what, test):
         return wait(what, lambda: m if test(m := self.get()) else None, timeout=TIMEOUT, show=lambda: str(self.get()))
 
-    def ended(self, reason, *, run=None):
+    def wait_finished(self, reason, *, run=None):
         """Wait for the end of the current spec's run, check its reason, and return the status."""
 
         def is_over(found):
             status = found["status"]
             current = status["observedGeneration"] == found["metadata"]["generation"]
             numbered = run is None or status.get("run", {}).get("number") == run
-            return current and numbered and (holds(found, "Ready") or holds(found, "Stalled"))
+            return current and numbered and (has_condition(found, "Ready") or has_condition(found, "Stalled"))
 
-        found = self.until("the end of the run", is_over)
+        found = self.wait_until("the end of the run", is_over)
         assert condition(found, "Ready")["reason"] == reason, found["status"]
         return found["status"]
 
     def deploy(self, reason, files=None, **spec):
         self.apply(files, **spec)
-        return self.ended(reason)
+        return self.wait_finished(reason)
 
     def annotate(self, annotation):
         self.kubectl.run("annotate", "--overwrite", "migration/shop", "-n", self.namespace, annotation)

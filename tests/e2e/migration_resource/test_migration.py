@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, resource, s3_store
 from dev.containers import images
 from tests.e2e.migration_resource.shop import TIMEOUT, Shop, step_names
@@ -61,7 +61,7 @@ def test_a_migration_is_backed_up_rehearsed_and_deployed(make_shop):
     assert "Destructive" in {finding["kind"] for finding in status["findings"]}
     (rehearsed,) = status["rehearsal"]
     assert (rehearsed["lock"], rehearsed["lost"]) == ("AccessExclusiveLock on item", ["column item.legacy (2 rows)"])
-    assert holds(shop.kubectl.need("backup", status["backup"], shop.namespace), "Complete")
+    assert has_condition(shop.kubectl.require("backup", status["backup"], shop.namespace), "Complete")
     jobs = shop.kubectl.list("job", shop.namespace, "matriarch.dev/job=rehearse")
     pod = jobs[0]["spec"]["template"]["spec"]
     assert "shop-app" not in str(pod)
@@ -90,7 +90,7 @@ def test_refusals_a_failure_and_its_resolution(make_shop, application_image):
     shop.cluster.database().execute("UPDATE item SET name = id::text")
     number = shop.get()["status"]["run"]["number"]
     shop.annotate("matriarch.dev/resolve=rolled-back/002_unique")
-    assert shop.ended("UpToDate", run=number + 1)["resolved"] == "rolled-back/002_unique"
+    assert shop.wait_finished("UpToDate", run=number + 1)["resolved"] == "rolled-back/002_unique"
     assert "note" in shop.columns()
 
 
@@ -114,9 +114,9 @@ def test_a_failed_command_is_followed_by_a_restore_while_the_application_is_stop
     assert status["rehearsal"][0]["lock"] == "AccessExclusiveLock on item"
 
     shop.apply(**spec, allowDestructive=[application_image])
-    shop.until("the restore", lambda found: found["status"]["run"].get("step") == "Restore")
-    assert shop.kubectl.need("deployment", "works", shop.namespace)["spec"]["replicas"] == 0
-    status = shop.ended("CommandFailed")
+    shop.wait_until("the restore", lambda found: found["status"]["run"].get("step") == "Restore")
+    assert shop.kubectl.require("deployment", "works", shop.namespace)["spec"]["replicas"] == 0
+    status = shop.wait_finished("CommandFailed")
 
     assert step_names(status) == [
         "Check",
@@ -128,7 +128,7 @@ def test_a_failed_command_is_followed_by_a_restore_while_the_application_is_stop
         "StartApplication",
     ]
     assert shop.cluster.database().rows("SELECT * FROM item") == [(1, "kept", "x")]
-    assert shop.kubectl.need("deployment", "works", shop.namespace)["spec"]["replicas"] == 1
+    assert shop.kubectl.require("deployment", "works", shop.namespace)["spec"]["replicas"] == 1
 
 
 def test_a_backfill_under_row_security_changes_every_row_or_fails(make_shop, application_image):
@@ -174,7 +174,7 @@ def test_a_failover_and_a_deleted_job_end_in_a_true_status(make_shop):
     start(files)
     old = shop.cluster.primary
     shop.kubectl.run("delete", "pod", old, "-n", shop.namespace, "--grace-period=1", "--wait=false")
-    status = shop.ended("UpToDate")
+    status = shop.wait_finished("UpToDate")
     assert shop.cluster.primary != old
     assert status["history"]["appliedCount"] == 2
     assert shop.cluster.database().value("SELECT count(*) FROM _prisma_migrations WHERE finished_at IS NOT NULL") == 2
@@ -182,7 +182,7 @@ def test_a_failover_and_a_deleted_job_end_in_a_true_status(make_shop):
     start({**files, "003_slow": "ALTER TABLE item ADD b text; SELECT pg_sleep(120);"})
     began = time.monotonic()
     shop.kubectl.delete("job", shop.get()["status"]["job"], shop.namespace)
-    status = shop.ended("DeployInterrupted")
+    status = shop.wait_finished("DeployInterrupted")
     assert time.monotonic() - began < 110, "the server rolled the migration back without finishing its sleep"
     assert step_names(status) == ["Check", "Deploy!", "Inspect"]
     assert status["history"]["pending"] == ["003_slow"]
@@ -198,7 +198,7 @@ def test_a_restart_waits_for_a_deploy_and_hibernation_for_queued_backups(make_sh
 
     def waits_for(kind, name, holder):
         def message():
-            return condition(shop.kubectl.need(kind, name, shop.namespace), "Waiting").get("message", "")
+            return condition(shop.kubectl.require(kind, name, shop.namespace), "Waiting").get("message", "")
 
         wait(f"{name} to wait for {holder}", lambda: holder in message() or None, timeout=120, show=message)
 
@@ -216,14 +216,14 @@ def test_a_restart_waits_for_a_deploy_and_hibernation_for_queued_backups(make_sh
     assert shop.cluster.epoch() == epoch
 
     database.execute("INSERT INTO item VALUES (1)")
-    assert "invalidIndexes" not in shop.ended("UpToDate")
+    assert "invalidIndexes" not in shop.wait_finished("UpToDate")
     shop.cluster.wait_ready(timeout=TIMEOUT)
     assert database.value("SHOW max_connections") == "150"
 
     shop.kubectl.apply(resource("Backup", "last", {"cluster": "shop"}), namespace=shop.namespace)
     shop.cluster.patch({"hibernate": True})
-    wait("hibernation", lambda: holds(shop.cluster.get(), "Hibernated") or None, timeout=TIMEOUT)
-    assert [holds(each, "Complete") for each in shop.kubectl.list("backup", shop.namespace)] == [True] * 3
+    wait("hibernation", lambda: has_condition(shop.cluster.get(), "Hibernated") or None, timeout=TIMEOUT)
+    assert [has_condition(each, "Complete") for each in shop.kubectl.list("backup", shop.namespace)] == [True] * 3
 
 
 def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
@@ -256,9 +256,9 @@ def test_a_physical_backup_is_incremental_after_the_stop_and_restores_the_last_w
     files |= {"002_note": "ALTER TABLE item ADD note text;", "003_unique": "CREATE UNIQUE INDEX ON item (name);"}
     safeguards = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
     shop.apply(files, backup={"method": "physical"}, rehearse=True, **safeguards)
-    shop.until("the rehearsal", lambda found: "Rehearse" in step_names(found["status"]))
+    shop.wait_until("the rehearsal", lambda found: "Rehearse" in step_names(found["status"]))
     shop.cluster.database().execute("INSERT INTO item VALUES (2, 'same')")  # The copy lacks this duplicate.
-    status = shop.ended("MigrationFailed")
+    status = shop.wait_finished("MigrationFailed")
 
     assert step_names(status)[1:8] == [
         "BaseBackup",
@@ -269,7 +269,9 @@ def test_a_physical_backup_is_incremental_after_the_stop_and_restores_the_last_w
         "Deploy!",
         "Restore",
     ]
-    assert shop.kubectl.need("backup", status["backup"], shop.namespace)["status"]["physical"]["type"] == "incremental"
+    assert (
+        shop.kubectl.require("backup", status["backup"], shop.namespace)["status"]["physical"]["type"] == "incremental"
+    )
     assert shop.cluster.database().rows("SELECT * FROM item ORDER BY id") == [(1, "same", None), (2, "same", None)]
     assert status["history"]["pending"] == ["002_note", "003_unique"]
 
@@ -286,9 +288,9 @@ def test_another_database_is_migrated_as_its_owner_and_restored_alone(make_shop)
 
     files |= {"002_note": "ALTER TABLE item ADD note text;", "003_fail": "SELECT pg_sleep(3); SELECT 1 / 0;"}
     shop.apply(files, database="pr-7", onFailure="restore", applicationSelector={"matchLabels": {"app": "works"}})
-    shop.until("the deploy", lambda found: found["status"]["run"].get("step") == "Deploy")
+    shop.wait_until("the deploy", lambda found: found["status"]["run"].get("step") == "Deploy")
     shop.cluster.database().execute("CREATE TABLE later ()")
-    status = shop.ended("MigrationFailed")
+    status = shop.wait_finished("MigrationFailed")
 
     assert status["history"]["pending"] == ["002_note", "003_fail"]
     assert shop.cluster.database().rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == [("later",)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, cluster_manifest
 from tests.e2e.multi_primary.writers import wait_for_writers, writer_cluster
 from tests.topology.pglogical.migration_history import HISTORY
@@ -29,7 +29,7 @@ def test_one_edit_of_the_cluster_completes_the_migration(kubectl, namespace) -> 
     def migration() -> dict:
         return kubectl.get("migration", "shop", namespace)
 
-    wait("the refusal", lambda: holds(migration(), "Stalled"), timeout=300, show=lambda: str(migration()))
+    wait("the refusal", lambda: has_condition(migration(), "Stalled"), timeout=300, show=lambda: str(migration()))
     assert "member, team" in condition(migration(), "Ready")["message"]
     assert migration()["status"]["history"]["appliedCount"] == len(HISTORY)
     with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
@@ -37,7 +37,7 @@ def test_one_edit_of_the_cluster_completes_the_migration(kubectl, namespace) -> 
 
     cluster.patch({"replication": {"multiPrimary": {"homeWriter": "w1"}}})
 
-    wait("the Migration", lambda: holds(migration(), "Ready"), timeout=180, show=lambda: str(migration()))
+    wait("the Migration", lambda: has_condition(migration(), "Ready"), timeout=180, show=lambda: str(migration()))
     wait_for_writers(cluster, "w1", "w2")
     first, second = (writer_cluster(cluster, name).database() for name in ("w1", "w2"))
     first.execute(ADD)

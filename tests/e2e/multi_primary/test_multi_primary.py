@@ -12,7 +12,7 @@ import asyncpg
 import pytest
 import yaml
 
-from dev.clients.kubectl import Kubectl, condition, holds, wait
+from dev.clients.kubectl import Kubectl, condition, has_condition, wait
 from dev.clients.product import Cluster, cluster_manifest
 from dev.codepal.schema import migrations
 from tests.e2e.inside import PodShell
@@ -77,10 +77,10 @@ def deploy_sample(kubectl: Kubectl, namespace: str) -> Cluster:
 
     def ended() -> dict | None:
         found = kubectl.get("migration", "codepal", namespace)
-        return found if holds(found, "Ready") or holds(found, "Stalled") else None
+        return found if has_condition(found, "Ready") or has_condition(found, "Stalled") else None
 
     found = wait("the Migration", ended, timeout=180, show=lambda: str(kubectl.get("migration", "codepal", namespace)))
-    assert holds(found, "Ready"), condition(found, "Ready")
+    assert has_condition(found, "Ready"), condition(found, "Ready")
     return cluster
 
 

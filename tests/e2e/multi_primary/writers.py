@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster
 
 
@@ -16,6 +16,6 @@ def wait_for_writers(cluster: Cluster, *names: str) -> None:
         topology = found.get("status", {}).get("topology", {})
         active = [member["name"] for member in topology.get("members", ()) if member["state"] == "Active"]
         links = [link for link in topology.get("links", ()) if link["up"]]
-        return holds(found, "Ready") and active == list(names) and len(links) == len(names) * (len(names) - 1)
+        return has_condition(found, "Ready") and active == list(names) and len(links) == len(names) * (len(names) - 1)
 
     wait(f"writers {names}", is_ready, timeout=180, show=lambda: str(cluster.status()))

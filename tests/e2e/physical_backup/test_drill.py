@@ -61,14 +61,14 @@ def test_drill_reports_metrics_and_fails_for_a_damaged_backup(
     kubectl.apply(resource("BackupSchedule", "files", spec), namespace=namespace)
 
     def backed_up() -> Object | None:
-        found = kubectl.need("backupschedule", "files", namespace)
+        found = kubectl.require("backupschedule", "files", namespace)
         return found if found.get("status", {}).get("lastSuccess") else None
 
     wait("a backup by the schedule", backed_up, timeout=240, show=cluster.describe)
     kubectl.patch("backupschedule", "files", namespace, {"spec": {"suspend": True}})
     wait(
         "the last backup's end",
-        lambda: not kubectl.need("backupschedule", "files", namespace)["status"].get("active") or None,
+        lambda: not kubectl.require("backupschedule", "files", namespace)["status"].get("active") or None,
         timeout=240,
     )
     # These rows are only in the WAL archive.

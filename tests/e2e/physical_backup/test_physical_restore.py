@@ -13,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from dev.servers import s3
@@ -114,7 +114,7 @@ def test_target_outside_the_recovery_window_is_rejected_and_creates_nothing(ledg
 
         def ended(name: str = name) -> Object | None:
             restore = ledger.kubectl.get("Restore", name, ledger.namespace)
-            return restore if holds(restore, "Failed") or holds(restore, "Complete") else None
+            return restore if has_condition(restore, "Failed") or has_condition(restore, "Complete") else None
 
         failed = condition(wait(f"the end of Restore {name}", ended, timeout=TIMEOUT), "Failed")
         assert failed["reason"] == reason, failed
@@ -229,8 +229,8 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
         "check", "verify", "base-backup", "stop-application", "close-door", "safety-backup", "stop-instances",
         "restore", "start", "open-door", "start-application",
     ]  # fmt: skip
-    safety = kubectl.need("Backup", status["safetyBackup"], namespace)["status"]
-    bulk = kubectl.need("Backup", f"{status['safetyBackup']}-base", namespace)["status"]
+    safety = kubectl.require("Backup", status["safetyBackup"], namespace)["status"]
+    bulk = kubectl.require("Backup", f"{status['safetyBackup']}-base", namespace)["status"]
     assert (safety["phase"], safety["physical"]["parent"]) == ("Complete", bulk["id"])
     assert status["rtoSeconds"] > 0
     assert marks(cluster.database()) == expected
@@ -242,8 +242,8 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     cluster.database().execute("INSERT INTO marks VALUES (1000)")
     folder = f"{namespace}/ledger-{now['systemIdentifier']}"
     wait("WAL in a folder of its own", lambda: ledger.objects(folder) or None, timeout=240, show=cluster.describe)
-    wait("a backup of the new data", lambda: holds(cluster.get(), "BackupHealthy") or None, timeout=TIMEOUT)
-    base = kubectl.need("Backup", cluster.status()["backup"]["lastBackup"], namespace)
+    wait("a backup of the new data", lambda: has_condition(cluster.get(), "BackupHealthy") or None, timeout=TIMEOUT)
+    base = kubectl.require("Backup", cluster.status()["backup"]["lastBackup"], namespace)
     assert (base["spec"]["method"], base["status"]["folder"]) == ("physical", folder)
 
     target = {"cluster": "replaced", "overrides": {"instances": 1}}
@@ -255,7 +255,7 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
 
     kept = f"pgdata.before-{uid}"
     assert kept in PodShell(cluster, primary).run("ls", VOLUME)
-    wait("the kept data named", lambda: holds(cluster.get(), "ReplacedDataKept") or None, timeout=60)
+    wait("the kept data named", lambda: has_condition(cluster.get(), "ReplacedDataKept") or None, timeout=60)
     switchover_target = next(i for i in cluster.instances() if i != cluster.primary)
     cluster.hand_over(switchover_target)
     cluster.wait_primary(switchover_target)
@@ -265,7 +265,7 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     wait(
         "the replaced data gone", lambda: kept not in PodShell(cluster, primary).run("ls", VOLUME) or None, timeout=120
     )
-    wait("nothing kept", lambda: not holds(cluster.get(), "ReplacedDataKept") or None, timeout=60)
+    wait("nothing kept", lambda: not has_condition(cluster.get(), "ReplacedDataKept") or None, timeout=60)
     cluster.wait_ready(timeout=TIMEOUT)
 
 

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from dev.applications.prisma_shop import SHOP, PrismaShop
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, s3_store
 from tests.e2e.migration_resource.shop import Shop, step_names
 from tests.e2e.operations import idle_deployment, maintenance_window, run_maintain
@@ -71,10 +71,12 @@ class Production:
 
     def until(self, kind, name, condition_type):
         def read():
-            return self.kubectl.need(kind, name, self.namespace)
+            return self.kubectl.require(kind, name, self.namespace)
 
         what = f"{condition_type} of {kind} {name}"
-        wait(what, lambda: holds(read(), condition_type), timeout=TIMEOUT, show=lambda: str(read().get("status")))
+        wait(
+            what, lambda: has_condition(read(), condition_type), timeout=TIMEOUT, show=lambda: str(read().get("status"))
+        )
 
     def wait_ready(self):
         self.cluster.wait_ready(timeout=TIMEOUT)
@@ -133,7 +135,7 @@ def prisma(database):
 
 def first_commit(shop):
     shop.apply()
-    shop.migration.ended("UpToDate")
+    shop.migration.wait_finished("UpToDate")
     shop.wait_ready()
     prisma(shop.office).populate()
     shop.rows = prisma(shop.office).dumpdata()
@@ -149,29 +151,31 @@ def rotation_and_cleanup(shop):
 
 def backup_and_drill(shop):
     def schedule():
-        return shop.kubectl.need("backupschedule", "shop", shop.namespace)["status"]
+        return shop.kubectl.require("backupschedule", "shop", shop.namespace)["status"]
 
     shop.kubectl.patch("backupschedule", "shop", shop.namespace, {"spec": {"cron": "* * * * *"}})
     wait("a scheduled backup", lambda: schedule().get("lastSuccess"), timeout=TIMEOUT, show=lambda: str(schedule()))
     shop.kubectl.patch("backupschedule", "shop", shop.namespace, {"spec": shop.spec("BackupSchedule")})
     shop.kubectl.run("annotate", "-n", shop.namespace, "backupschedule/shop", "matriarch.dev/drill=1")
-    shop.until("backupschedule", "shop", "Restorable")
+    shop.wait_until("backupschedule", "shop", "Restorable")
 
 
 def backfill(shop):
     shop.files["20260103_backfill"] = BACKFILL
     shop.apply()
-    assert "Rehearse" in step_names(shop.migration.ended("UpToDate"))
+    assert "Rehearse" in step_names(shop.migration.wait_finished("UpToDate"))
     shop.backfilled = len(shop.rows["Order"])
 
 
 def failed_deploy(shop):
     shop.spec("Migration")["rehearse"] = False  # A rehearsal would stop this deploy before it does harm.
     shop.apply(FAILING)
-    assert {"Deploy!", "Restore", "StartApplication"} <= set(step_names(shop.migration.ended("MigrationFailed")))
+    assert {"Deploy!", "Restore", "StartApplication"} <= set(
+        step_names(shop.migration.wait_finished("MigrationFailed"))
+    )
     shop.spec("Migration")["rehearse"] = True
     shop.apply()
-    shop.migration.ended("UpToDate")
+    shop.migration.wait_finished("UpToDate")
 
 
 def failover(shop):
@@ -188,7 +192,7 @@ def loss_of_the_namespace(shop):
     shop.kubectl.delete("namespace", shop.namespace, timeout=TIMEOUT)
     shop.kubectl.run("create", "namespace", shop.namespace)
     shop.apply()
-    assert "Deploy" not in step_names(shop.migration.ended("UpToDate"))
+    assert "Deploy" not in step_names(shop.migration.wait_finished("UpToDate"))
 
 
 def test_rows_and_tenant_isolation_survive_every_step(kube_cluster, kubectl, namespace):

@@ -6,7 +6,7 @@ import os
 import pytest
 import yaml
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database
 from dev.host import PROJECT
 from matriarch.common.units import quantity
@@ -44,7 +44,7 @@ def test_the_production_sample(kube_cluster, kubectl, namespace):
     cluster = Cluster(kubectl, namespace, "orders")
     cluster.wait_ready(timeout=TIMEOUT)
     for name in ("PoolerAvailable", "ArchivingWal"):
-        wait(name, lambda name=name: holds(cluster.get(), name), timeout=TIMEOUT, show=cluster.describe)
+        wait(name, lambda name=name: has_condition(cluster.get(), name), timeout=TIMEOUT, show=cluster.describe)
     assert len({cluster.node_of(f"orders-{n}") for n in (1, 2, 3)}) == 3
 
     uri = cluster.credentials()["pooler-uri"]
@@ -53,18 +53,18 @@ def test_the_production_sample(kube_cluster, kubectl, namespace):
     assert pooled.value("SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "TLSv1.3"
 
     def schedule():
-        return kubectl.need("backupschedule", "orders-nightly", namespace)
+        return kubectl.require("backupschedule", "orders-nightly", namespace)
 
     def show():
         return str(schedule()["status"])
 
     wait("the first backup", lambda: schedule()["status"].get("lastSuccess"), timeout=TIMEOUT, show=show)
     run_drill(kubectl, namespace, "orders-nightly")
-    wait("a passed drill", lambda: holds(schedule(), "Restorable"), timeout=60, show=show)
+    wait("a passed drill", lambda: has_condition(schedule(), "Restorable"), timeout=60, show=show)
     assert [task["outcome"] for task in run_maintain(cluster, "--task", "analyze")["tasks"]] == ["done"]
 
     instance = cluster.pod("orders-1")["spec"]
-    pooler = kubectl.need("deployment", "orders-pooler-rw", namespace)["spec"]["template"]["spec"]
+    pooler = kubectl.require("deployment", "orders-pooler-rw", namespace)["spec"]["template"]["spec"]
     drill_pod = kubectl.list("job", namespace, "matriarch.dev/job=drill")[0]["spec"]["template"]["spec"]
     fullest_node = (instance, pooler, pooler, drill_pod)
     for resource, allocatable in ALLOCATABLE.items():
@@ -82,7 +82,7 @@ def test_the_production_sample(kube_cluster, kubectl, namespace):
     cluster.patch({"pooler": {"instances": 3, "scheduling": scheduling}})
     wait(
         "three poolers",
-        lambda: kubectl.need("deployment", "orders-pooler-rw", namespace)["spec"]["replicas"] == 3,
+        lambda: kubectl.require("deployment", "orders-pooler-rw", namespace)["spec"]["replicas"] == 3,
         timeout=60,
     )
     for action in ("status", "restart", "status"):

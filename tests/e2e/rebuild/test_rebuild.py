@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster
 from dev.host import PROJECT
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace
@@ -88,7 +88,7 @@ def rebuild_with_bad_placement(cluster, manifests):
     with pod_rejected(kubectl, cluster.namespace, "orders-1"), only_two_nodes(kubectl):
         kubectl.apply(*manifests, namespace=cluster.namespace)
         by_node = wait("nodes for the empty instances", placed, timeout=TIMEOUT, poll=1, show=cluster.describe)
-    restored = kubectl.need("pvc", "orders-1", cluster.namespace)
+    restored = kubectl.require("pvc", "orders-1", cluster.namespace)
     blocker = by_node[restored["metadata"]["annotations"]["volume.kubernetes.io/selected-node"]]
 
     cluster.wait_ready(timeout=TIMEOUT)
@@ -109,7 +109,7 @@ def write_until_recoverable(cluster):
 
     def is_protected():
         found = cluster.get()
-        return holds(found, "ArchivingWal") and holds(found, "BackupHealthy")
+        return has_condition(found, "ArchivingWal") and has_condition(found, "BackupHealthy")
 
     wait("a backup and a working archive", is_protected, timeout=TIMEOUT, poll=1, show=lambda: str(cluster.status()))
     database = cluster.database()

@@ -19,7 +19,7 @@ import asyncpg
 import pytest
 
 from bench.common.processes import pod_processes
-from dev.clients.kubectl import Kubectl, KubectlError, Object, holds, wait
+from dev.clients.kubectl import Kubectl, KubectlError, Object, has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
@@ -78,7 +78,7 @@ def count(cluster: Cluster) -> int:
 
 
 def volume_uid(cluster: Cluster, instance: str) -> str:
-    return str(cluster.kubectl.need("pvc", instance, cluster.namespace)["metadata"]["uid"])
+    return str(cluster.kubectl.require("pvc", instance, cluster.namespace)["metadata"]["uid"])
 
 
 def replica_of(cluster: Cluster) -> str:
@@ -264,15 +264,15 @@ def test_ransomware_keeps_the_evidence_and_restores_dropped_tables_with_new_cred
     assert login(copy, ODD_ROLE, passwords[ODD_ROLE]).value("SELECT current_user") == ODD_ROLE
     assert passwords[ODD_ROLE] not in json.dumps(report)
 
-    assert holds(cluster.get(), "Hibernated")
+    assert has_condition(cluster.get(), "Hibernated")
     assert (cluster.get() or {})["spec"]["deletionPolicy"] == "Retain"
     evidence = kubectl.list("pvc", namespace, "matriarch.dev/evidence")
     assert {claim["metadata"]["name"]: claim["metadata"]["uid"] for claim in evidence} == volumes
     assert any("pg_sleep(100)" in file.read_text() for file in tmp_path.glob("*/*.sessions.json"))
     assert [file.stat().st_size > 0 for file in tmp_path.glob("*/*.log")] == [True, True]
-    assert kubectl.need("networkpolicy", "isolate-shop", namespace)
-    assert kubectl.need("backupschedule", "yearly", namespace)["spec"]["suspend"]
-    assert kubectl.need("backup", "base", namespace)["metadata"]["labels"]["matriarch.dev/pinned"] == "true"
+    assert kubectl.require("networkpolicy", "isolate-shop", namespace)
+    assert kubectl.require("backupschedule", "yearly", namespace)["spec"]["suspend"]
+    assert kubectl.require("backup", "base", namespace)["metadata"]["labels"]["matriarch.dev/pinned"] == "true"
     assert kubectl.secret("shop-backup-key", namespace) == key
 
 

@@ -71,7 +71,7 @@ def sites(kubectl: Kubectl, namespace: str, other_namespace: str, tmp_path: Path
 
 
 def stable_names(cluster: Cluster) -> tuple[str, str | None]:
-    alias, direct = (cluster.kubectl.need("service", name, cluster.namespace) for name in ("db", "orders-rw"))
+    alias, direct = (cluster.kubectl.require("service", name, cluster.namespace) for name in ("db", "orders-rw"))
     return alias["spec"]["externalName"], direct["metadata"].get("annotations", {}).get(HOSTNAME)
 
 

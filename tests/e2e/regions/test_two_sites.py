@@ -116,7 +116,7 @@ def wait_for_slots(site: Cluster, number: int) -> None:
 
 
 def stable_name(site: Cluster) -> str:
-    return str(site.kubectl.need("service", "db", site.namespace)["spec"]["externalName"])
+    return str(site.kubectl.require("service", "db", site.namespace)["spec"]["externalName"])
 
 
 def test_the_primary_moves_to_another_kubernetes_and_returns_when_that_is_lost(

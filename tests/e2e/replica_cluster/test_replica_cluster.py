@@ -37,7 +37,7 @@ def designated(cluster: Cluster) -> str:
 
 def lease_holder(cluster: Cluster) -> str:
     """Return the designated primary according to the Lease."""
-    return str(cluster.kubectl.need("lease", cluster.name, cluster.namespace)["spec"]["holderIdentity"])
+    return str(cluster.kubectl.require("lease", cluster.name, cluster.namespace)["spec"]["holderIdentity"])
 
 
 def rows(cluster: Cluster, instance: str) -> str:
@@ -102,7 +102,7 @@ def test_the_role_moves_to_the_other_site_and_back(
 
     # The designated primary is lost, and then the source's primary.
     before = lease_holder(away)
-    with operator.away():  # otherwise the Pod would be recreated before a failover starts
+    with operator.stopped():  # otherwise the Pod would be recreated before a failover starts
         force_delete(away, before)
         wait("another designated primary", lambda: lease_holder(away) != before or None, timeout=90)
         away.kubectl.delete("persistentvolumeclaim", before, namespace, "--wait=false")

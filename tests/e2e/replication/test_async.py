@@ -47,7 +47,7 @@ def test_async_mode_is_reported_in_the_conditions(events: Cluster) -> None:
     _wait_for_mode(events, "async")
     assert wait_condition(events, "SyncDegraded", "Asynchronous", status="False")["message"]
     assert condition_of(events, "PossibleLoss") == {}
-    lease = events.kubectl.need("lease", events.name, events.namespace)
+    lease = events.kubectl.require("lease", events.name, events.namespace)
     assert lease["spec"]["leaseDurationSeconds"] == 15
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.availability.faults import FAULTS, Victim, struck
+from bench.availability.faults import FAULTS, Victim, inject_fault
 from bench.common.load import Load
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
@@ -26,7 +26,7 @@ class Consumer:
         folder.mkdir(parents=True, exist_ok=True)
         folder.chmod(0o777)
         self.file = folder / "changes"
-        address = cluster.kubectl.need("service", f"{cluster.name}-rw", cluster.namespace)["spec"]["clusterIP"]
+        address = cluster.kubectl.require("service", f"{cluster.name}-rw", cluster.namespace)["spec"]["clusterIP"]
         connection = f"host={address} dbname=app user=cdc password=cdc sslmode=require connect_timeout=2"
         loop = (
             'while :; do pg_recvlogical -d "$0" -S cdc --start -f /tmp/out/changes -s 1 -F 1 --no-loop; sleep 0.3; done'
@@ -69,7 +69,7 @@ def test_no_change_is_missing_after_a_switchover_and_a_failover(
             cluster.wait_ready(timeout=120)
             _wait_for_synced_slots(cluster)
             before = cluster.primary
-            with struck(FAULTS["pod-delete-now"], Victim(cluster, before, None)):
+            with inject_fault(FAULTS["pod-delete-now"], Victim(cluster, before, None)):
                 wait(
                     "another primary", lambda: cluster.status().get("primary") not in (None, before) or None, timeout=60
                 )

@@ -19,7 +19,7 @@ from bench.availability.faults import FAULTS, Nodes, Victim, pooler_node
 from bench.availability.placement import place_operator, place_primary
 from bench.common.load import Load
 from bench.common.processes import pod_processes
-from dev.clients.kubectl import Object, condition, holds, wait
+from dev.clients.kubectl import Object, condition, has_condition, wait
 from dev.clients.product import Cluster, Database
 from tests.e2e.operations import pick_replica
 
@@ -34,7 +34,7 @@ def pooled(orders: Cluster) -> Iterator[Cluster]:
 
     def served() -> Object | None:
         found = orders.get()
-        return found if holds(found, "PoolerAvailable") and holds(found, "Ready") else None
+        return found if has_condition(found, "PoolerAvailable") and has_condition(found, "Ready") else None
 
     def is_routed() -> int | None:
         try:

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from matriarch.api.role import ROTATE
 
@@ -79,7 +79,9 @@ def test_rotation_fails_no_login_and_roles_survive_a_failover(kubectl, namespace
         namespace=namespace,
     )
     cluster.wait_ready()
-    wait("the roles", lambda: all(holds(r, "Ready") for r in kubectl.list("databaserole", namespace)), timeout=60)
+    wait(
+        "the roles", lambda: all(has_condition(r, "Ready") for r in kubectl.list("databaserole", namespace)), timeout=60
+    )
     wait("the pooler", lambda: works(client(cluster, "analytics-credentials", "pooler-uri")), timeout=90)
     original = cluster.database()
     original.execute("CREATE TABLE visits (id serial)")

@@ -8,7 +8,7 @@ from contextlib import suppress
 import asyncpg
 import pytest
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, resource
 from dev.servers import opensearch
 
@@ -35,7 +35,7 @@ def test_an_index_continues_through_a_failover(kube_cluster, kubectl, namespace)
             return engine.request("GET", "/items/_mapping")["items"]["mappings"]["_meta"]["matriarch"]
 
         def is_streaming():
-            return holds(kubectl.need("searchindex", "items", namespace), "Ready")
+            return has_condition(kubectl.require("searchindex", "items", namespace), "Ready")
 
         target = {"url": engine.endpoint, "index": "items", "credentials": {"secretName": "engine"}}
         login = {"username": "sync", "password": "unchecked"}

@@ -9,7 +9,7 @@ import asyncpg
 import pytest
 import yaml
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database
 from dev.codepal import schema as codepal
 from dev.host import PROJECT
@@ -37,7 +37,7 @@ def wait_for_buckets(cluster, **expected):
         found = cluster.get()
         members = found.get("status", {}).get("topology", {}).get("members", [])
         buckets = {member["name"]: member.get("buckets") for member in members if member["role"] == "shard"}
-        return (holds(found, "Ready") and buckets == expected) or None
+        return (has_condition(found, "Ready") and buckets == expected) or None
 
     wait(f"the buckets {expected}", is_done, timeout=TIMEOUT, poll=1, show=cluster.describe)
 
@@ -70,9 +70,14 @@ def test_codepal_on_two_shards_then_three(kubectl, operator, namespace):
     wait_for_buckets(cluster, s1=6, s2=6)
 
     def migration():
-        return kubectl.need("migration", "codepal", namespace)
+        return kubectl.require("migration", "codepal", namespace)
 
-    wait("the migrations", lambda: holds(migration(), "Ready") or None, timeout=TIMEOUT, show=lambda: str(migration()))
+    wait(
+        "the migrations",
+        lambda: has_condition(migration(), "Ready") or None,
+        timeout=TIMEOUT,
+        show=lambda: str(migration()),
+    )
     database = cluster.database()
 
     async def fill(connection):
@@ -84,7 +89,7 @@ def test_codepal_on_two_shards_then_three(kubectl, operator, namespace):
     database.run(fill)
     assert database.value('SELECT count(*) FROM "Project" JOIN "User" u ON u.id = "ownerId"') == PROJECTS
     assert database.value("SHOW transaction_isolation") == "serializable"
-    assert not holds(cluster.get(), "Advice")
+    assert not has_condition(cluster.get(), "Advice")
     read_uri = cluster.credentials()["uri"].replace("codepal-rw", "codepal-ro")
     on_replica = 'SELECT count(*) FROM "Project" WHERE pg_is_in_recovery()'
     assert Database(read_uri, kubectl.resolve(read_uri)).value(on_replica) == PROJECTS

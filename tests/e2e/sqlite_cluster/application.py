@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from dev.clients.kubectl import Kubectl, Object, holds, wait
+from dev.clients.kubectl import Kubectl, Object, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from dev.host import PROJECT
@@ -53,7 +53,7 @@ class Application:
 
         def running() -> str | None:
             pods = kubectl.list("pod", namespace, f"app={self.cluster.name}")
-            ready = (p for p in pods if holds(p, "Ready") and "deletionTimestamp" not in p["metadata"])
+            ready = (p for p in pods if has_condition(p, "Ready") and "deletionTimestamp" not in p["metadata"])
             return next((str(p["metadata"]["name"]) for p in ready), None)
 
         pod = wait("the application's Pod", running, timeout=120, show=self.cluster.describe)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster, resource
 from tests.e2e.fixtures import Operator
 from tests.e2e.logical_backup.caller import BACKUPS, NAME, Caller
@@ -40,7 +40,7 @@ def test_an_application_writes_before_and_after_a_restore_in_place(
     spec = {"source": {"backup": {"name": "before"}}, "target": {"cluster": "notes"}, "inPlace": in_place}
     restore = run_to_completion(cluster, "Restore", "undo", spec)["status"]
 
-    assert kubectl.need("backup", restore["safetyBackup"], namespace)["status"]["rows"] == 2
+    assert kubectl.require("backup", restore["safetyBackup"], namespace)["status"]["rows"] == 2
     written = application.sql("INSERT INTO notes VALUES ('second'); SELECT text FROM notes; PRAGMA journal_mode")
     assert written == [["first"], ["second"], ["wal"]]
 
@@ -90,7 +90,7 @@ def test_a_schedule_expires_old_backups_and_drills_the_newest(kubectl: Kubectl, 
     kubectl.apply(resource("BackupSchedule", "often", spec), namespace=namespace)
 
     def schedule() -> Object:
-        status: Object = kubectl.need("backupschedule", "often", namespace)["status"]
+        status: Object = kubectl.require("backupschedule", "often", namespace)["status"]
         return status
 
     def expired() -> Object | None:
@@ -101,8 +101,13 @@ def test_a_schedule_expires_old_backups_and_drills_the_newest(kubectl: Kubectl, 
     kubectl.patch("backupschedule", "often", namespace, {"spec": {"suspend": True}})
     last = run_drill(kubectl, namespace, "often")["status"]["lastDrill"]
     assert (last["result"], last.get("tables"), last.get("queries")) == ("Passed", 1, 1), last
-    wait("an intact store", lambda: holds(cluster.get(), "StoreIntact") or None, timeout=120, show=cluster.describe)
-    assert holds(cluster.get(), "BackupHealthy")
+    wait(
+        "an intact store",
+        lambda: has_condition(cluster.get(), "StoreIntact") or None,
+        timeout=120,
+        show=cluster.describe,
+    )
+    assert has_condition(cluster.get(), "BackupHealthy")
 
 
 def test_a_damaged_file_is_reported_and_restored(
@@ -115,12 +120,14 @@ def test_a_damaged_file_is_reported_and_restored(
     account = f"--serviceaccount={namespace}:app"
     kubectl.run("create", "rolebinding", "app", "--clusterrole=edit", account, "-n", namespace)
     caller = Caller(
-        kubectl.need("service", NAME, operator.namespace)["spec"]["clusterIP"],
-        kubectl.need("configmap", f"{NAME}-ca", operator.namespace)["data"]["ca.crt"],
+        kubectl.require("service", NAME, operator.namespace)["spec"]["clusterIP"],
+        kubectl.require("configmap", f"{NAME}-ca", operator.namespace)["data"]["ca.crt"],
         kubectl.run("create", "token", "app", "-n", namespace).strip(),
     )
-    backup = caller.done({"action": "create"})
-    assert [b["backupId"] for b in caller.ask("GET", f"{BACKUPS}?action=list")[1]["backups"]] == [backup["backupId"]]
+    backup = caller.post_and_wait({"action": "create"})
+    assert [b["backupId"] for b in caller.request("GET", f"{BACKUPS}?action=list")[1]["backups"]] == [
+        backup["backupId"]
+    ]
 
     kubectl.delete("deployment", "notes-web", namespace, "--cascade=foreground")
     damage = "cd /var/lib/matriarch/sqlite; rm -f app.db-*; echo not a database > new; chmod 666 new; mv new app.db"
@@ -135,6 +142,6 @@ def test_a_damaged_file_is_reported_and_restored(
     in_place = {"confirm": "notes", "skipSafetyBackup": True}
     spec = {"source": {"backup": {"name": backup["name"]}}, "target": {"cluster": "notes"}, "inPlace": in_place}
     run_to_completion(cluster, "Restore", "repair", spec)
-    assert holds(cluster.wait_ready(), "ReplacedDataKept")
+    assert has_condition(cluster.wait_ready(), "ReplacedDataKept")
     application.deploy()
     assert application.sql("SELECT text FROM notes") == [["first"]]

@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from dev.clients.kubectl import holds, wait
+from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 
 BUCKET = "e2e-members"
@@ -40,10 +40,14 @@ def migrate(cluster, **spec):
     cluster.kubectl.apply(manifest, namespace=cluster.namespace)
 
     def read():
-        return cluster.kubectl.need("migration", "shop", cluster.namespace)
+        return cluster.kubectl.require("migration", "shop", cluster.namespace)
 
-    wait("the migration", lambda: holds(read(), "Ready") or holds(read(), "Stalled") or None, timeout=TIMEOUT)
-    assert holds(read(), "Ready"), read()["status"]
+    wait(
+        "the migration",
+        lambda: has_condition(read(), "Ready") or has_condition(read(), "Stalled") or None,
+        timeout=TIMEOUT,
+    )
+    assert has_condition(read(), "Ready"), read()["status"]
 
 
 def run(cluster, kind, name, spec):

@@ -58,7 +58,7 @@ def test_a_restored_copy_of_writers_takes_no_change_from_the_live_ones(make_clus
     )
 
     def schedule():
-        return live.kubectl.need("backupschedule", "often", live.namespace)
+        return live.kubectl.require("backupschedule", "often", live.namespace)
 
     wait("a scheduled backup", lambda: schedule()["status"].get("lastSuccess"), timeout=TIMEOUT)
     live.kubectl.patch("backupschedule", "often", live.namespace, {"spec": {"suspend": True}})

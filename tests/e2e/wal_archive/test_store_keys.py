@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from dev.clients.kubectl import Kubectl, Object, condition, holds, wait
+from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
@@ -29,9 +29,9 @@ def failure(kubectl: Kubectl, namespace: str, restore: str) -> Object:
     """Wait until a Restore fails, and return its Failed condition."""
 
     def failed_condition() -> Object | None:
-        found = kubectl.need("Restore", restore, namespace)
-        assert not holds(found, "Complete"), "it was restored with the other store's key"
-        return condition(found, "Failed") if holds(found, "Failed") else None
+        found = kubectl.require("Restore", restore, namespace)
+        assert not has_condition(found, "Complete"), "it was restored with the other store's key"
+        return condition(found, "Failed") if has_condition(found, "Failed") else None
 
     return wait(f"Restore {restore} to fail", failed_condition, timeout=TIMEOUT)
 

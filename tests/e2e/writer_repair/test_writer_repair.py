@@ -8,7 +8,7 @@ import uuid
 
 import pytest
 
-from dev.clients.kubectl import condition, holds, wait
+from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, resource, s3_store
 
 pytestmark = pytest.mark.timeout(850)
@@ -41,11 +41,15 @@ def test_divergence_is_found_and_repaired(kube_cluster, kubectl, namespace):
     shop = Cluster(kubectl, namespace, "shop")
     stores = [s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])]
     shop.apply(instances=1, replication={"mode": "multi-primary"}, backup={"stores": stores}, deletionPolicy="Delete")
-    wait("the writers", lambda: holds(shop.get(), "Ready") or None, timeout=TIMEOUT, show=shop.describe)
+    wait("the writers", lambda: has_condition(shop.get(), "Ready") or None, timeout=TIMEOUT, show=shop.describe)
     source = {"configMap": {"name": "files"}}
     spec = {"cluster": "shop", "tool": "sql", "source": source, "backup": {"enabled": False}}
     kubectl.apply(resource("Migration", "shop", spec), namespace=namespace)
-    wait("the migration", lambda: holds(kubectl.need("migration", "shop", namespace), "Ready") or None, timeout=TIMEOUT)
+    wait(
+        "the migration",
+        lambda: has_condition(kubectl.require("migration", "shop", namespace), "Ready") or None,
+        timeout=TIMEOUT,
+    )
     psql = ("psql", "-h", "/run/matriarch/pg", "-U", "postgres", "-d", "app", "-c", UNREPLICATED)
     kubectl.run("exec", "-n", namespace, "shop-w2-1", "--", *psql)
 
@@ -57,10 +61,10 @@ def test_divergence_is_found_and_repaired(kube_cluster, kubectl, namespace):
     assert writers(shop, "repair", "--from", "w3", "--yes").returncode == 3
     assert writers(shop, "repair", "--from", "w1", "--yes").returncode == 0
 
-    assert holds(shop.get(), "WritersConsistent")
+    assert has_condition(shop.get(), "WritersConsistent")
     backups = {b["spec"]["cluster"]: b["status"]["phase"] for b in kubectl.list("backup", namespace)}
     assert backups == {"shop-w1": "Complete", "shop-w2": "Complete"}
     second = Cluster(kubectl, namespace, "shop-w2").database()
     assert second.rows("SELECT name FROM item ORDER BY id") == [("one",), ("two",)]
     second.execute("INSERT INTO item VALUES (3, 'three')")
-    wait("the end of the operation", lambda: holds(shop.get(), "Ready") or None, timeout=60, show=shop.describe)
+    wait("the end of the operation", lambda: has_condition(shop.get(), "Ready") or None, timeout=60, show=shop.describe)

@@ -19,7 +19,7 @@ from matriarch.agent.status import instance_status
 from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.sql.reindex import collations
-from tests.postgres.backup.bed import Postgres, local
+from tests.postgres.backup.bed import Postgres, local_store
 from tests.postgres.backup.conftest import short_folder, tools
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import run_checked_drill
@@ -75,7 +75,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tupl
     monkeypatch.setattr(agent_collations, "RETRY_AFTER", agent_collations.SECOND)
     async with two_sites(box, monkeypatch) as (home, away):
         await home.start()
-        await home.leads()
+        await home.wait_primary()
         yield home, away
         for site in home.cluster.values():
             await site.crash()
@@ -110,7 +110,7 @@ async def test_a_primary_rebuilds_the_affected_indexes_before_it_admits_clients(
 
     before = await kept_files()
     await restart(home)
-    await home.leads()
+    await home.wait_primary()
     assert await found_by_index(member) == 2500
     assert await kept_files() == before
     closed = await member.sql("SELECT datname FROM pg_database WHERE NOT datallowconn ORDER BY 1")
@@ -144,7 +144,7 @@ async def test_keys_that_now_collide_keep_clients_out_until_they_are_changed(
     assert "secret" not in events["IndexRebuildFailed"]
     await restart(home)
     await run_when_up(home.member, "DELETE FROM users WHERE ctid = '(0,2)'")
-    await home.leads()
+    await home.wait_primary()
     assert not await home.member.value("SELECT datallowconn FROM pg_database WHERE datname = 'template0'")
 
 
@@ -219,7 +219,7 @@ def test_a_drill_rebuilds_the_indexes_as_a_restore_would(server: Postgres, tmp_p
         TO_GERMAN,
         database="app",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     backup = physical_backup(store, server)
     query = DrillQuery(name="words", sql=FOUND, database="app", expect="2500")
     result = run_checked_drill(

@@ -25,7 +25,7 @@ async def test_volume_under_new_claim_becomes_primary_only_after_manual_takeover
     """No other instance has the data, so only an explicit request may change the primary."""
     async with two_sites(box, monkeypatch) as (home, _):
         await home.start()
-        await home.leads()
+        await home.wait_primary()
         await home.member.sql("INSERT INTO t VALUES (1)")
         lost = home.api.state
         await home.crash()
@@ -41,9 +41,9 @@ async def test_volume_under_new_claim_becomes_primary_only_after_manual_takeover
         assert home.api.state == lost
         monkeypatch.setattr(takeover, "SILENCE_TIMEOUT", takeover.SECOND)
         await take_over(home.instance, lost.epoch)
-        await home.leads()
+        await home.wait_primary()
         assert home.api.state.holder == Named(home.member.instance, incarnation.id)
-        await home.counts(1)
+        await home.wait_row_count(1)
         await home.member.sql("INSERT INTO t VALUES (2)")
 
 
@@ -53,7 +53,7 @@ async def test_changed_passwords_are_applied_to_running_primary(box: Box, monkey
         monkeypatch.setattr(leadership, "_secret", mounted.get)
         monkeypatch.setattr(leadership, "PASSWORDS_INTERVAL", 0.2)
         await home.start()
-        await home.leads()
+        await home.wait_primary()
 
         async def verifier(role: str) -> str | None:
             return await home.member.value(f"SELECT rolpassword FROM pg_authid WHERE rolname = '{role}'")
@@ -80,7 +80,7 @@ async def test_operator_roles_regain_connect_after_revoke_from_public(
     async with two_sites(box, monkeypatch) as (home, _):
         monkeypatch.setattr(leadership, "SYNC_OVERRIDES_INTERVAL", 0.5)
         await home.start()
-        await home.leads()
+        await home.wait_primary()
         can_connect = "SELECT has_database_privilege('{}', '{}', 'CONNECT')"
         await eventually(
             lambda: home.member.value("SELECT true FROM pg_roles WHERE rolname = 'matriarch_backup'"), "the role exists"
@@ -100,7 +100,7 @@ async def test_databases_that_need_vacuum_or_reindex_are_reported(box: Box, monk
     async with two_sites(box, monkeypatch) as (home, _):
         monkeypatch.setattr(leadership, "SYNC_OVERRIDES_INTERVAL", 0.5)
         await home.start()
-        await home.leads()
+        await home.wait_primary()
         assert home.instance.primary.xid_age_warnings == ()
         await home.member.sql("UPDATE pg_database SET datcollversion = '0' WHERE datname = 'app'")
         await eventually(lambda: home.instance.primary.xid_age_warnings, "a collation warning")

@@ -55,7 +55,7 @@ async def test_a_rolled_back_replica_is_elected_only_after_it_has_caught_up(box:
 
         try:
             await primary.start()
-            await primary.leads()
+            await primary.wait_primary()
             await replica.start()
             await eventually(lambda: primary.api.state.mode == "quorum", "the replica is a voter", within=120)
             await replica.crash()
@@ -71,14 +71,14 @@ async def test_a_rolled_back_replica_is_elected_only_after_it_has_caught_up(box:
             await eventually(is_refused, "the election is refused")
 
             await primary.start()
-            await primary.leads()
+            await primary.wait_primary()
             await write_and_wait_for_renewal(primary, replica)
             await primary.crash()
             await replica.crash()
             await start_standby(replica)
             await eventually(wins, "the replica wins after a crash of both instances")
-            await replica.leads()
-            await replica.counts(2)
+            await replica.wait_primary()
+            await replica.wait_row_count(2)
 
             # The former primary becomes a voter on the new timeline, and a crash does not exclude it either.
             await primary.start()

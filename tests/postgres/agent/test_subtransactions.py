@@ -55,7 +55,7 @@ async def test_a_replica_follows_before_it_takes_connections(sites: list[Site]) 
     await session.execute("COMMIT")
     await session.close()
     await one.member.sql("CHECKPOINT")  # avoids waiting several seconds for PostgreSQL
-    await two.counts(SAVEPOINTS + 3)
+    await two.wait_row_count(SAVEPOINTS + 3)
 
 
 async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noqa: F811
@@ -70,10 +70,10 @@ async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noq
     for site in sites:
         await site.start()
         configure_cascading(site, enabled=False, number=1)
-    await one.leads()
+    await one.wait_primary()
     await insert_rows(one, 3)
     for site in sites:
-        await site.counts(3, within=60)
+        await site.wait_row_count(3, within=60)
 
 
 async def test_a_former_primary_past_the_fork_is_rewound_before_it_takes_connections(
@@ -84,7 +84,7 @@ async def test_a_former_primary_past_the_fork_is_rewound_before_it_takes_connect
     await insert_rows(one, 3)
     session = await _begin(one.member)
     for site in (two, three):
-        await site.counts(3)
+        await site.wait_row_count(3)
         await site.member.server.following.cut_stream()
     await insert_rows(one, 5)
     await one.crash()
@@ -95,4 +95,4 @@ async def test_a_former_primary_past_the_fork_is_rewound_before_it_takes_connect
     await wait_streaming(two, one)
     await two.member.sql("CHECKPOINT")
     for site in (one, three):
-        await site.counts(4, within=60)
+        await site.wait_row_count(4, within=60)

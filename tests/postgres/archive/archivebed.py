@@ -70,7 +70,7 @@ class Archiver:
         assert self.process is not None
         assert self.process.poll() is None, self.log
         try:
-            self.ask("status" if self.config.mode == "archive" else "hello")
+            self.request("status" if self.config.mode == "archive" else "hello")
         except OSError:
             return False
         return True
@@ -85,7 +85,7 @@ class Archiver:
     def log(self) -> str:
         return (self.folder / "log").read_text()[-4000:]
 
-    def ask(self, line: str) -> str:
+    def request(self, line: str) -> str:
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(60)
             connection.connect(self.config.socket)
@@ -93,7 +93,7 @@ class Archiver:
             return connection.makefile().readline().strip()
 
     def status(self) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self.ask("status"))
+        found: dict[str, Any] = json.loads(self.request("status"))
         return found
 
     def command(self, verb: str, *options: str) -> str:

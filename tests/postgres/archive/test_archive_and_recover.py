@@ -104,7 +104,7 @@ def test_a_timeline_switch_archives_its_history_first(place: Path, store: StoreS
         primary.stop(signal.SIGQUIT)
         standby.sql("SELECT pg_promote()")
         standby.sql("INSERT INTO marks VALUES (100)", "SELECT pg_switch_wal()")
-        assert archiver.ask("status leads").startswith("{")
+        assert archiver.request("status leads").startswith("{")
         wait_until(lambda: not pending_wal_files(standby), "all is archived", within=60)
         keys = {e.key: e.modified for e in archiver.store.list("wal")}
         stored = {k.rpartition("/")[2].removesuffix(".zst.enc") for k in keys}

@@ -19,7 +19,7 @@ from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.postgres.lsn import parse_lsn, segment_name
 from matriarch.postgres.timeline import Switch
-from tests.postgres.backup.bed import CLUSTER, KEY, local
+from tests.postgres.backup.bed import CLUSTER, KEY, local_store
 from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
@@ -80,7 +80,7 @@ async def archiving(member: Member, folder: Path, *, leads: bool) -> AsyncIterat
     """Run an archiver on the member's WAL. The test calls it directly, and PostgreSQL does not."""
 
     def open_repository(system: int) -> WalRepository:
-        return WalRepository(local(folder), Keyring((KEY,), time.time), system=system, cluster=CLUSTER, level=1)
+        return WalRepository(local_store(folder), Keyring((KEY,), time.time), system=system, cluster=CLUSTER, level=1)
 
     archiver = Archiver(WalDirectory(member.paths.pgdata), open_repository, leads=leads, patience=15.0)
     task = asyncio.create_task(archiver.run())

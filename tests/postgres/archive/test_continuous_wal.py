@@ -24,7 +24,7 @@ def test_the_reported_time_follows_the_archived_commits(place, store):
         after = time.time()
 
         def report():
-            return json.loads(archiver.ask(f"status leads 1 {flushed}"))["continuous"] or {}
+            return json.loads(archiver.request(f"status leads 1 {flushed}"))["continuous"] or {}
 
         wait_until(lambda: report().get("until"), "a recoverable time", within=20)
         wal = decode(ContinuousWal, report())

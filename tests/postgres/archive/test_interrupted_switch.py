@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.timeout(300), pytest.mark.usefixtures("tools")]
 async def test_the_unmarked_segment_is_archived_and_can_be_replayed(far: RemoteSite) -> None:
     home = far.home
     await far.back_up()
-    await far.writes(1, finished=False)
+    await far.insert_row(1, finished=False)
     session = await home.member.connect()
     backend, segment = await session.fetchrow("SELECT pg_backend_pid(), pg_walfile_name(pg_current_wal_lsn())")
     # The backend writes the switch record, and panics halfway through the padding.
@@ -27,11 +27,13 @@ async def test_the_unmarked_segment_is_archived_and_can_be_replayed(far: RemoteS
     await home.crash()
 
     await home.start()
-    await home.leads()
-    await far.writes(2)
-    await eventually(lambda: any(len(n) == 24 and n[8:] > segment[8:] for n in far.stored()), "later WAL", within=60)
+    await home.wait_primary()
+    await far.insert_row(2)
+    await eventually(
+        lambda: any(len(n) == 24 and n[8:] > segment[8:] for n in far.source_wal_files()), "later WAL", within=60
+    )
     assert not list((home.member.paths.pgdata / "pg_wal" / "archive_status").glob(f"{segment}.*"))
-    await eventually(lambda: segment in far.stored(), "the unmarked segment is archived", within=60)
+    await eventually(lambda: segment in far.source_wal_files(), "the unmarked segment is archived", within=60)
     follow_archive_only(far.away)
     await far.away.start()
-    await far.brings(2)
+    await far.wait_row_count(2)

@@ -23,7 +23,7 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
-from tests.postgres.backup.bed import Postgres, local, make_backup, s3_store
+from tests.postgres.backup.bed import Postgres, local_store, make_backup, s3_store
 from tests.postgres.backup.incrbed import incremental_backup, set_summarize_wal
 
 pytestmark = pytest.mark.timeout(240)
@@ -132,8 +132,8 @@ def test_verify_works_from_the_root_of_a_bucket(
     s3server.make_bucket("everything")
     bucket = Path(s3server.folder) / "data" / "everything"
     remote_store = s3_store(s3server, "everything", tmp_path / "c", prefix="")
-    for entry in (local_store := local(world.root)).list(""):
-        remote_store.put(entry.key, local_store.get(entry.key) or b"")
+    for entry in (source_store := local_store(world.root)).list(""):
+        remote_store.put(entry.key, source_store.get(entry.key) or b"")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3server.access_key)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3server.secret_key)
     where = ("s3://everything", "--endpoint", s3server.endpoint, "--max-rate", "900Mi")

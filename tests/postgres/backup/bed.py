@@ -326,7 +326,7 @@ def load_by_hand(store: LocalDirectory, opened: OpenedManifest, target: Postgres
     subprocess.run(["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", conninfo, "-f", path], check=True)
 
 
-def local(folder: Path) -> LocalDirectory:
+def local_store(folder: Path) -> LocalDirectory:
     folder.mkdir(parents=True, exist_ok=True)
     return LocalDirectory(LocalStore(path=str(folder)))
 
@@ -363,9 +363,9 @@ def copy_store(made: Path, kind: str, server: Any, tmp_path: Path) -> Store:
     """Copy a local store to a new one that a test may damage. `kind` is "local" or "s3"."""
     if kind == "local":
         shutil.copytree(made, tmp_path / "store")
-        return local(tmp_path / "store")
+        return local_store(tmp_path / "store")
     store = OpenS3(server, s3_spec(server, "backups", tmp_path / "credentials", prefix=tmp_path.name))
-    for entry in (source := local(made)).list(""):
+    for entry in (source := local_store(made)).list(""):
         with source.read(entry.key) as pieces:
             store.put(entry.key, b"".join(pieces))
     return store

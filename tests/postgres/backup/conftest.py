@@ -16,7 +16,7 @@ from dev.servers import s3 as s3_server
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.postgres.sql import quote
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import Postgres, create_sample_databases, install_tools, local, make_backup
+from tests.postgres.backup.bed import Postgres, create_sample_databases, install_tools, local_store, make_backup
 
 
 @pytest.fixture(scope="session")
@@ -78,7 +78,7 @@ def target(target_server: Postgres) -> Postgres:
 
 @pytest.fixture
 def store(tmp_path: Path) -> LocalDirectory:
-    return local(tmp_path / "store")
+    return local_store(tmp_path / "store")
 
 
 @pytest.fixture

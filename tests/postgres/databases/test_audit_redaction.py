@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from tests.postgres.backup.bed import in_loop, local, make_backup, restore_backup
+from tests.postgres.backup.bed import in_loop, local_store, make_backup, restore_backup
 from tests.postgres.databases.server import Managed
 
 pytestmark = pytest.mark.timeout(240)
@@ -84,7 +84,7 @@ def test_a_migration_exposes_nothing(database, layout, change):
 def test_a_logical_restore_keeps_the_redaction_without_the_operator(database, target, tmp_path, before, after):
     create(database)
     logged(database, before)
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, database.server)
     restore_backup(store, target)
     assert logged(Managed(target, database.name), after, write("t", "name"))["id"] == 2

@@ -17,7 +17,7 @@ from matriarch.sql.server import Server
 from tests.maintenance.support import run_task
 from tests.migrations.project import Project
 from tests.migrations.rehearsals import back_up_and_rehearse
-from tests.postgres.backup.bed import KEY, in_loop, local, make_backup, restore_backup
+from tests.postgres.backup.bed import KEY, in_loop, local_store, make_backup, restore_backup
 from tests.postgres.databases.server import Managed
 from tests.postgres.drill.drillbed import run_checked_drill
 from tests.postgres.move.databases import Databases
@@ -67,7 +67,7 @@ def assert_partitions_protected(database):
 
 @pytest.mark.parametrize("form", ["plain", "directory"])
 def test_a_logical_restore_keeps_the_partitions_protected(partitioned, database, target, tmp_path, form):
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, database.server, task={"form": form})
     restore_backup(store, target)
 
@@ -79,7 +79,7 @@ def test_a_logical_restore_keeps_the_partitions_protected(partitioned, database,
 def test_the_owner_backs_up_and_restores_protected_partitions_in_place(partitioned, database, tmp_path):
     spec = {"rowSecurity": SPEC["rowSecurity"]}
     database.apply(**spec)
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     servers = [Server.from_url(partitioned.url)]
     make_backup(store, database.server, servers=servers, cluster=None, task={"databases": (database.name,)})
     database.sql("TRUNCATE notes")
@@ -91,7 +91,7 @@ def test_the_owner_backs_up_and_restores_protected_partitions_in_place(partition
 
 
 def test_a_drill_passes_with_protected_partitions(partitioned, database, tmp_path):
-    backup = make_backup(local(tmp_path / "store"), database.server)
+    backup = make_backup(local_store(tmp_path / "store"), database.server)
     result = run_checked_drill(StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), tmp_path / "drill", backup)
     assert result.ok, result
 
@@ -134,7 +134,7 @@ def test_a_logical_restore_keeps_the_policies_the_log_and_the_mark_of_init_sql(d
     spec = {**SPEC, "extensions": [{"name": "vector"}], "initSql": TABLES + ROWS}
     database.apply(**spec)
     database.sql("SET app.tenant = 'ann'", "UPDATE notes SET id = 3")
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, database.server)
     restore_backup(store, target)
 

@@ -27,7 +27,7 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.backup.bed import KEY, Postgres, in_loop, local, make_backup
+from tests.postgres.backup.bed import KEY, Postgres, in_loop, local_store, make_backup
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import ArchivingServer, run_checked_drill
 
@@ -327,7 +327,7 @@ def test_query_on_a_missing_database_is_refused(instance: TemporaryServer) -> No
 def test_drill_refuses_an_unencrypted_backup_without_showing_the_key(
     folder_store: StoreSpec, source: Postgres, tmp_path: Path
 ) -> None:
-    backup = make_backup(local(tmp_path / "store"), source, key=None)
+    backup = make_backup(local_store(tmp_path / "store"), source, key=None)
     result = run_checked_drill(folder_store, tmp_path / "drill", backup)
     refused(result, Reason.UNENCRYPTED)
     assert KEY.secret.hex() not in result.to_json()

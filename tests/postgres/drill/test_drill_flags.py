@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.insights.health.cli import matriarch
-from tests.postgres.backup.bed import Postgres, local
+from tests.postgres.backup.bed import Postgres, local_store
 from tests.postgres.backup.physbed import physical_backup
 
 
@@ -16,7 +16,7 @@ def test_only_heapallindexed_finds_rows_that_an_index_lacks(place, tmp_path):
             "CREATE INDEX stale_index ON t (f(i))",
             "CREATE OR REPLACE FUNCTION f(i int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT -i'",
         )
-        physical_backup(local(tmp_path / "store"), server, key=None)
+        physical_backup(local_store(tmp_path / "store"), server, key=None)
     finally:
         server.stop()
     drill = ("drill", "--store", tmp_path / "store")

@@ -19,7 +19,7 @@ from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.jobs.result import Result
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.backup.bed import Postgres, job_environment, local, make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, job_environment, local_store, make_backup, restore_backup
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import building_unlogged_index, physical_backup
 from tests.postgres.drill.drillbed import (
@@ -199,7 +199,7 @@ def test_timeout_names_the_step_that_was_running(store: StoreSpec, source: Postg
 
 def test_cli_runs_a_drill_with_local_programs(source: Postgres, tmp_path: Path) -> None:
     place = tmp_path / "store"
-    backup = make_backup(local(place), source)
+    backup = make_backup(local_store(place), source)
     work_folder = tmp_path / "room"
     work_folder.mkdir()
     where = ("--store", str(place), "--folder", str(work_folder))

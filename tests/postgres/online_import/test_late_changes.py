@@ -7,7 +7,7 @@ import pytest
 
 from matriarch.common.progress import ProgressTracker
 from matriarch.online_import.model import DIFFERS
-from tests.postgres.backup.bed import local, make_backup, restore_backup
+from tests.postgres.backup.bed import local_store, make_backup, restore_backup
 from tests.postgres.online_import.servers import Database, wait_until
 
 UNLOGGED = "SET log_statement = none"
@@ -128,7 +128,7 @@ async def test_a_restored_copy_of_the_closed_side_is_reported_and_can_be_reopene
     target = pair.target.server
     await pair.source.execute(write)
     await pair.importer().start()
-    store = local(tmp_path)
+    store = local_store(tmp_path)
     tracker = ProgressTracker()
     copy = Database(server(18, "cluster_name = restored"), pair.target.name, "postgres")
     await asyncio.to_thread(make_backup, store, target, servers=[target.server()], task={"databases": (copy.name,)})

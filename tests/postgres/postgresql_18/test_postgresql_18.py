@@ -24,7 +24,7 @@ from matriarch.postgres.minimum_versions import find_outdated
 from matriarch.postgres.version import IMAGE_EXTENSIONS, MAJOR_VERSIONS, MajorVersion
 from matriarch.repository.spec import LocalStore, StoreSpec
 from tests.postgres.agent.test_lifecycle import test_a_stop_is_final_before_the_archiver_ends as stop_is_final
-from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, install_tools, local, make_backup, restore_backup
+from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, install_tools, local_store, make_backup, restore_backup
 from tests.postgres.backup.conftest import short_folder, source, tools
 from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
 from tests.postgres.drill.drillbed import drill_job_spec
@@ -134,7 +134,7 @@ def run_job(image: rootfs.Rootfs, module: str, spec: JobSpec, folder: Path) -> R
 
 
 def test_the_image_drills_and_recovers_backups_of_17(image: rootfs.Rootfs, source: Postgres, tmp_path: Path) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     inside = StoreSpec(local=LocalStore(path="/tmp/job/store"))
     physical = physical_backup(store, source)
     logical = make_backup(store, source)
@@ -153,7 +153,7 @@ def test_the_image_drills_and_recovers_backups_of_17(image: rootfs.Rootfs, sourc
 
 
 def test_a_logical_backup_of_17_loads_into_18(source: Postgres, tmp_path: Path, request) -> None:
-    store = local(tmp_path)
+    store = local_store(tmp_path)
     make_backup(store, source)
     target = request.getfixturevalue("postgres_18")
     restore_backup(store, target)
@@ -169,7 +169,7 @@ def test_a_backup_of_another_timescaledb_is_refused_and_not_called_damaged(
         server.stop()
         return server.start()
 
-    store = local(tmp_path)
+    store = local_store(tmp_path)
     old = preload(Postgres(short_folder / "timescaledb").create())
     try:
         old.sql("CREATE DATABASE app")
@@ -216,7 +216,7 @@ def test_the_new_kinds_of_columns_and_constraints_survive_a_logical_backup(
         "ANALYZE",
         database="shop",
     )
-    store = local(tmp_path)
+    store = local_store(tmp_path)
     before = postgres_18.dump("shop")
     make_backup(store, postgres_18, servers=[postgres_18.server()], task={"form": form})
     postgres_18.sql("DROP DATABASE shop")
@@ -234,7 +234,7 @@ def test_a_copy_starts_with_more_replication_origins_than_the_default(postgres_1
         "SELECT pg_replication_origin_advance('o' || g, '1/0') FROM generate_series(1, 12) g",
     )
     settings.write_text(before)
-    store = local(tmp_path)
+    store = local_store(tmp_path)
     copy = postgres_18.folder.with_name("copy")
     physical_backup(store, postgres_18)
     copy.mkdir()

@@ -33,9 +33,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tupl
     async with two_sites(box, monkeypatch) as (home, away):
         home.wal_hours = away.wal_hours = 24
         await home.start()
-        await home.leads()
+        await home.wait_primary()
         await away.start()
-        await away.follows()
+        await away.wait_following()
         await slots_become(home, {SLOT: False})
         yield home, away
         for site in (*home.cluster.values(), *away.cluster.values()):
@@ -57,7 +57,7 @@ async def add_instance(to: Site, box: Box, number: int) -> Site:
     to.instance.config = replace(to.instance.config, instances=tuple(sorted(to.cluster)), number=1)
     to.instance.addresses[added.member.instance] = added.member.address
     await added.start()
-    await added.counts(0, within=60)
+    await added.wait_row_count(0, within=60)
     return added
 
 
@@ -83,11 +83,11 @@ async def test_a_replica_cluster_catches_up_after_failovers_at_both_sites(
 
     await write_segments(home, 7)
     await home.member.sql("INSERT INTO t VALUES (1)")
-    await home_standby.counts(8)
+    await home_standby.wait_row_count(8)
     await home.crash()
     monkeypatch.setattr(takeover, "_primary_silence", lambda _: SILENCE_TIMEOUT)
     await takeover.take_over(home_standby.instance, home.api.state.epoch)
-    await home_standby.leads()
+    await home_standby.wait_primary()
     # Its slot for the lost primary would keep the same WAL for a while.
     await home_standby.member.sql("SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", home.member.slot)
     await home_standby.member.sql("CHECKPOINT")
@@ -95,7 +95,7 @@ async def test_a_replica_cluster_catches_up_after_failovers_at_both_sites(
 
     away_standby.replica = replace(away.replica, host=home_standby.member.address)
     await away_standby.start()
-    await away_standby.counts(9, within=60)
+    await away_standby.wait_row_count(9, within=60)
     assert away.api.state.holder == away_standby.instance.me == data, "it took over, and was not re-cloned"
 
     async def released() -> bool:
@@ -136,9 +136,9 @@ async def test_the_slot_moves_with_the_primary_role_and_is_dropped_when_switched
     home, away = sites
     for old, new in ((home, away), (away, home)):
         old.configure_replica(enabled=True, token="")
-        new.configure_replica(enabled=False, token=await old.demoted())
-        await new.leads()
-        await old.follows()
+        new.configure_replica(enabled=False, token=await old.wait_demoted())
+        await new.wait_primary()
+        await old.wait_following()
         await slots_become(new, {SLOT: False})
         await slots_become(old, {})
     assert home.instance.config is not None

@@ -43,10 +43,10 @@ class RemoteSite:
         """The source cluster's folder in the bucket."""
         return open_store(self.bucket.below(f"home/n/c-{self.system}"))
 
-    def stored(self) -> set[str]:
+    def source_wal_files(self) -> set[str]:
         return _wal(self.store)
 
-    def stored_away(self) -> set[str]:
+    def replica_wal_files(self) -> set[str]:
         return _wal(open_store(self.bucket.below(f"away/n/c-{self.system}")))
 
     def mount(self, site: Site) -> None:
@@ -69,18 +69,18 @@ class RemoteSite:
             )
         )
 
-    async def writes(self, row: int, *, finished: bool = True) -> None:
+    async def insert_row(self, row: int, *, finished: bool = True) -> None:
         """Insert a row at the source. With `finished`, also switch WAL so that the segment can be archived."""
         await self.home.member.sql(f"INSERT INTO t VALUES ({row})")
         if finished:
             await self.home.member.sql("SELECT pg_switch_wal()")
 
-    async def brings(self, rows: int, *to: Site) -> None:
+    async def wait_row_count(self, rows: int, *to: Site) -> None:
         """Wait until each site has `rows` rows. The timeout allows for archiving on a busy machine."""
         for site in to or (self.away,):
-            await site.counts(rows, within=100)
+            await site.wait_row_count(rows, within=100)
 
-    async def replays(self) -> None:
+    async def wait_replaying(self) -> None:
         await eventually(lambda: self.away.instance.report.site.get("replays"), "it replays the archive", within=90)
 
 
@@ -123,7 +123,7 @@ async def far_sites(
         sites = RemoteSite(home, away, bucket, system, folder / "keys")
         sites.mount(away)
         await home.start()
-        await home.leads()
+        await home.wait_primary()
         yield sites
 
 

@@ -48,22 +48,22 @@ async def test_only_writes_close_segments(tools, far, monkeypatch):
         away.archive = None
         follow_archive_only(away)
         await away.start()
-        await far.replays()
-        await far.writes(1)
+        await far.wait_replaying()
+        await far.insert_row(1)
         await eventually(lambda: away.instance.standby.source_idle_until, "the first idle record", within=150)
 
-        before = far.stored()
+        before = far.source_wal_files()
         await asyncio.sleep(IDLE_SECONDS)
-        segments = len(far.stored() - before)
+        segments = len(far.source_wal_files() - before)
         print(f"{segments} segments in {IDLE_SECONDS / 60:g} idle minutes")
         assert segments <= 4 * IDLE_SECONDS / 3600
         assert time.time() - home.instance.volume.archive["continuous"]["until"] < 60
         assert away.instance.report.site["replays"]
         assert (await instance_status(away.instance))["lag_seconds"] < 70
 
-        before = far.stored()
-        await far.writes(2, finished=False)
-        await eventually(lambda: far.stored() - before, "the write in the archive", within=60)
-        await far.brings(2)
+        before = far.source_wal_files()
+        await far.insert_row(2, finished=False)
+        await eventually(lambda: far.source_wal_files() - before, "the write in the archive", within=60)
+        await far.wait_row_count(2)
     finally:
         canary.cancel()

@@ -24,9 +24,9 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tupl
     """Yield the primary site `home` and its newly cloned replica site `away`."""
     async with two_sites(box, monkeypatch) as (home, away):
         await home.start()
-        await home.leads()
+        await home.wait_primary()
         await away.start()
-        await away.follows()
+        await away.wait_following()
         yield home, away
 
 
@@ -34,19 +34,19 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tupl
 async def test_token_moves_primary_role_to_other_site_and_back(sites: tuple[Site, Site]) -> None:
     home, away = sites
     await home.member.sql("INSERT INTO t VALUES (1)")
-    await away.counts(1)
+    await away.wait_row_count(1)
     state = away.api.state
     assert (state.mode, state.epoch, state.holder) == ("follow", 1, away.instance.me)
     for old, new, rows in ((home, away, 2), (away, home, 3)):
         new.configure_replica(enabled=True, token="")
         old.configure_replica(enabled=True, token="")
-        token = await old.demoted()
+        token = await old.wait_demoted()
         new.configure_replica(enabled=False, token=token)
-        await new.leads()
+        await new.wait_primary()
         assert new.api.state.mode == "alone"
         await new.member.sql("INSERT INTO t VALUES (2)")
-        await old.follows()
-        await old.counts(rows)
+        await old.wait_following()
+        await old.wait_row_count(rows)
         timeline = new.api.state.timeline
         await eventually(lambda o=old, t=timeline: o.api.state.timeline == t, "the timeline is recorded", within=20)
 
@@ -57,17 +57,17 @@ async def test_promotion_requires_a_token_that_is_valid_only_once(sites: tuple[S
     await eventually(lambda: away.instance.report.site.get("promotion") == "refuse", "refused without a token")
     assert "needs replica.promotionToken" in away.instance.report.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
-    await away.counts(1)  # replication continues
+    await away.wait_row_count(1)  # replication continues
     await away.member.server.following.cut_stream()
     away.instance.standby.following = None
     home.configure_replica(enabled=True)
-    token = await home.demoted()
+    token = await home.wait_demoted()
     away.configure_replica(token=token)
-    await away.leads()
+    await away.wait_primary()
     assert away.api.state.site is not None
     used = away.api.state.epoch
     away.configure_replica(enabled=True, token="")
-    await away.demoted()
+    await away.wait_demoted()
     away.configure_replica(enabled=False, token=token)
     await eventually(
         lambda: away.instance.report.site.get("promotion") == "refuse", "refused the second time", within=30
@@ -84,28 +84,28 @@ async def test_role_change_survives_crashes_after_demotion_and_promotion(
     home, away = sites
     home.api.responses_to_lose = away.api.responses_to_lose = int(lost)
     home.configure_replica(enabled=True)
-    token = await home.demoted()
+    token = await home.wait_demoted()
     await home.crash()
     away.configure_replica(enabled=False, token=token)
     await eventually(lambda: away.api.state.mode == "alone", "the promotion is decided", within=60)
     await away.crash()
     await home.start()
     await away.start()
-    await away.leads()
+    await away.wait_primary()
     await away.member.sql("INSERT INTO t VALUES (1)")
-    await home.follows()
-    await home.counts(1)
+    await home.wait_following()
+    await home.wait_row_count(1)
     assert home.instance.server_role == "standby"
 
 
 async def switch_sites(home: Site, away: Site) -> dict[str, Any]:
     """Move the primary role to `away` with a token. Return the Lease that `away` had cached before."""
     home.configure_replica(enabled=True)
-    token = await home.demoted()
+    token = await home.wait_demoted()
     before = away.files.lease()
     assert before is not None
     away.configure_replica(enabled=False, token=token)
-    await away.leads()
+    await away.wait_primary()
     await eventually(lambda: away.api.state.promoting is None, "the promotion is recorded", within=20)
     return before
 
@@ -131,21 +131,21 @@ async def test_primary_started_as_standby_from_stale_lease_becomes_primary_again
     await restart_from_cached_lease(before, away)
     await eventually(lambda: away.instance.server_role == "standby", "it runs as a standby", within=30)
     away.api.unavailable = False
-    await away.leads()
-    await away.counts(1)
+    await away.wait_primary()
+    await away.wait_row_count(1)
     assert away.api.state.timeline > timeline
     assert away.api.state.epoch > epoch
-    await home.follows()
-    await home.counts(1)
+    await home.wait_following()
+    await home.wait_row_count(1)
 
 
 async def test_stale_cached_lease_never_causes_a_rewind(sites: tuple[Site, Site]) -> None:
     """The source was force-promoted meanwhile, so it diverged from a primary that the cached Lease does not record."""
     home, away = sites
     before = await switch_sites(home, away)
-    await home.follows()
+    await home.wait_following()
     home.configure_replica(enabled=False, forced=True)
-    await home.leads()
+    await home.wait_primary()
     await home.member.sql("INSERT INTO t VALUES (7), (8)")
     await away.member.sql("INSERT INTO t VALUES (2), (3), (4)")  # acknowledged by the primary of its own Lease
     await restart_from_cached_lease(before, away)
@@ -154,21 +154,21 @@ async def test_stale_cached_lease_never_causes_a_rewind(sites: tuple[Site, Site]
         lambda: expected in away.instance.report.site.get("problem", ""), "the reason is reported", within=40
     )
     away.api.unavailable = False
-    await away.leads()
-    await away.counts(3)
+    await away.wait_primary()
+    await away.wait_row_count(3)
 
 
 async def test_old_primary_keeps_acknowledged_writes_after_forced_promotion(sites: tuple[Site, Site]) -> None:
     home, away = sites
     away.configure_replica(enabled=False, forced=True)
-    await away.leads()
+    await away.wait_primary()
     assert away.api.state.site is not None
     assert away.api.state.site.forced
     assert away.api.state.timeline >= 17
     await away.member.sql("INSERT INTO t VALUES (1)")
     await home.member.sql("INSERT INTO t VALUES (2), (3)")
     home.configure_replica(enabled=True)
-    await home.demoted()
+    await home.wait_demoted()
     expected = "lacks its last writes"
     await eventually(
         lambda: expected in home.instance.report.site.get("problem", ""), "divergence is reported", within=40
@@ -195,7 +195,7 @@ async def _start_third(two: Site, box: Box) -> Site:
     mount_source_secret(three.member, box.ca)
     await two.crash()
     await two.start()  # so that its configuration lists both instances
-    await two.follows()
+    await two.wait_following()
     await three.start()
     return three
 
@@ -205,7 +205,7 @@ async def test_cascading_instance_takes_over_as_designated_primary(sites: tuple[
     home, two = sites
     three = await _start_third(two, box)
     await home.member.sql("INSERT INTO t VALUES (1)")
-    await three.counts(1)
+    await three.wait_row_count(1)
 
     async def streams() -> bool:
         return len(await two.member.server.queries.replication()) == 1  # the row may have come with the copy
@@ -217,34 +217,34 @@ async def test_cascading_instance_takes_over_as_designated_primary(sites: tuple[
 
     await two.crash()
     await eventually(lambda: three.api.state.holder == three.instance.me, "the third takes over", within=30)
-    await three.follows()
+    await three.wait_following()
     await home.member.sql("INSERT INTO t VALUES (2)")
-    await three.counts(2)
+    await three.wait_row_count(2)
     await two.start()
-    await two.counts(2)
+    await two.wait_row_count(2)
     assert two.instance.server_role == "standby"
     assert len(await home.member.server.queries.replication()) == 1
     await eventually(lambda: _streams_from(three, two), "the other one cascades", within=30)
 
     target = await role_changes.check_designation_target(three.instance, two.member.instance)
     await role_changes.designate(three.instance, target)
-    await two.follows()
+    await two.wait_following()
     await eventually(lambda: _streams_from(two, three), "the roles are swapped", within=30)
     await home.member.sql("INSERT INTO t VALUES (3)")
-    await three.counts(3)
+    await three.wait_row_count(3)
     assert two.api.state.claimed == 1
 
     home.configure_replica(enabled=True)
-    token = await home.demoted()
+    token = await home.wait_demoted()
     for each in (two, three):
         each.configure_replica(enabled=False, token=token)
-    await two.leads()
+    await two.wait_primary()
     await eventually(lambda: two.api.state.mode == "quorum", "it has a voter again", within=40)
     await two.member.sql("INSERT INTO t VALUES (4)")
-    await three.counts(4)
+    await three.wait_row_count(4)
     await eventually(lambda: _copies_slots(three), "it copies logical slots, which the next failover needs", within=30)
-    await home.follows()
-    await home.counts(4)
+    await home.wait_following()
+    await home.wait_row_count(4)
 
 
 async def test_replicas_restart_when_source_raises_max_connections(
@@ -263,18 +263,18 @@ async def test_replicas_restart_when_source_raises_max_connections(
     assert await two.member.value("SELECT pg_is_wal_replay_paused()"), "a manual pause must be kept"
     assert await two.member.value("SELECT pg_postmaster_start_time()") == started
     await two.member.sql("SELECT pg_wal_replay_resume()")
-    await two.counts(1)
+    await two.wait_row_count(1)
 
     await home.crash()
     settings = home.member.settings
     home.member.settings = replace(settings, parameters={**settings.parameters, "max_connections": "150"})
     await home.start()
-    await home.leads()
+    await home.wait_primary()
     await home.member.sql("INSERT INTO t VALUES (2)")
     for each in (two, three):
-        await each.counts(2, within=60)
+        await each.wait_row_count(2, within=60)
         assert await each.member.value("SHOW max_connections") == "150"
-    await two.follows()
+    await two.wait_following()
     await eventually(lambda: _streams_from(two, three), "the third follows the second again", within=30)
     assert two.api.state.holder == two.instance.me
 

@@ -98,7 +98,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     try:
         for site in made:
             await start_cascading(site)
-            await (site.leads() if site is made[0] else site.counts(0, within=60))
+            await (site.wait_primary() if site is made[0] else site.wait_row_count(0, within=60))
         yield made
     finally:
         for site in made:
@@ -144,4 +144,4 @@ async def force_takeover(site: Site) -> None:
         return True
 
     await eventually(taken, "it takes over", within=30)
-    await site.leads()
+    await site.wait_primary()

@@ -59,7 +59,7 @@ async def test_replica_streams_from_relay_and_survives_its_loss(sites: list[Site
     one, two, three = sites
     await wait_streaming(two, three)
     await insert_rows(one, 10)
-    await three.counts(10)
+    await three.wait_row_count(10)
     names = [s.application_name for s in await one.member.server.queries.replication()]
     assert str(three.instance.me) not in names, "the replica must not stream from the primary"
 
@@ -93,38 +93,38 @@ async def test_replica_streams_from_relay_and_survives_its_loss(sites: list[Site
     await wait_streaming(one, three)
     await eventually(lambda: "orders-2 does not answer" in three.instance.report.reason, "the reason is reported")
     await insert_rows(one, 5)
-    await three.counts(15)
+    await three.wait_row_count(15)
     await start_cascading(two)
     await wait_streaming(two, three)
     await insert_rows(one, 5)
-    await three.counts(20)
+    await three.wait_row_count(20)
 
 
 async def test_replica_follows_failover_to_and_from_its_relay(sites: list[Site]) -> None:
     one, two, three = sites
     await wait_streaming(two, three)
     await insert_rows(one, 10)
-    await three.counts(10)
+    await three.wait_row_count(10)
     await one.crash()
     await force_takeover(two)
     await insert_rows(two, 1)
-    await three.counts(11)
+    await three.wait_row_count(11)
     await wait_streaming(two, three)
     assert three.instance.standby.following is not None
     assert three.instance.standby.following[0] == two.instance.me
     await start_cascading(one)
-    await one.counts(11, within=60)
+    await one.wait_row_count(11, within=60)
 
     await two.crash()
     await force_takeover(one)
     await insert_rows(one, 1)
-    await three.counts(12)
+    await three.wait_row_count(12)
     await wait_streaming(one, three)
     await start_cascading(two)
     await wait_streaming(two, three)
     await insert_rows(one, 1)
     for site in sites:
-        await site.counts(13, within=60)
+        await site.wait_row_count(13, within=60)
 
 
 @pytest.mark.parametrize("sites", [4], indirect=True)
@@ -133,11 +133,11 @@ async def test_relay_and_replica_discard_wal_that_new_primary_lacks(sites: list[
     one, two, three, lagging = sites
     await wait_streaming(two, three)
     await insert_rows(one, 10)
-    await lagging.counts(10)
+    await lagging.wait_row_count(10)
     async with lagging.instance.control:  # its agent would attach it again
         await lagging.member.server.following.cut_stream()
         await insert_rows(one, 5)
-        await three.counts(15)
+        await three.wait_row_count(15)
         await one.crash()
         winner = lagging.instance.me
         position = await lagging.instance.position()
@@ -145,13 +145,13 @@ async def test_relay_and_replica_discard_wal_that_new_primary_lacks(sites: list[
         await lagging.instance.leases.change(
             lambda s: lease_changes.force_takeover(s, winner, s.epoch + 1, position, new_nonce())
         )
-    await lagging.leads()
+    await lagging.wait_primary()
     await insert_rows(lagging, 2)
     for site in (two, three):
-        await site.counts(12, within=90)
+        await site.wait_row_count(12, within=90)
     await wait_streaming(two, three)
     await insert_rows(lagging, 1)
-    await three.counts(13)
+    await three.wait_row_count(13)
     assert three.api.state.holder == winner
 
 
@@ -165,7 +165,7 @@ async def test_a_replica_that_begins_to_cascade_gives_up_its_copies_of_logical_s
     await eventually(lambda: has_no_copy(three), "the copy is gone", within=60)
     await wait_streaming(two, three)
     await insert_rows(one, 3)
-    await three.counts(3)
+    await three.wait_row_count(3)
     assert await has_no_copy(three)
 
 
@@ -193,7 +193,7 @@ async def test_a_voter_that_begins_to_cascade_holds_up_no_commit(sites: list[Sit
     assert one.api.state.voters == (two.instance.me,)
     assert str(three.instance.me) not in str(await one.member.value("SHOW synchronous_standby_names"))
     await insert_rows(one, 3)
-    await three.counts(3)
+    await three.wait_row_count(3)
 
 
 async def test_paused_delayed_replica_stays_paused_across_failover(
@@ -203,7 +203,7 @@ async def test_paused_delayed_replica_stays_paused_across_failover(
     monkeypatch.setattr(replica_repair, "PAUSED_FOR", 3 * replica_repair.SECOND)
     one, two, three = sites
     await insert_rows(one, 10)
-    await three.counts(10)
+    await three.wait_row_count(10)
     for site in sites:
         assert site.instance.config is not None
         site.instance.config = replace(site.instance.config, cascading={}, delays={"orders-3": 2})
@@ -212,7 +212,7 @@ async def test_paused_delayed_replica_stays_paused_across_failover(
         await site.member.sql("SELECT pg_wal_replay_pause()")
     started = await three.member.value("SELECT pg_postmaster_start_time()")
     await one.member.sql("TRUNCATE t")
-    await two.counts(0)
+    await two.wait_row_count(0)
     assert await three.count() == 10
 
     await one.crash()
@@ -222,7 +222,7 @@ async def test_paused_delayed_replica_stays_paused_across_failover(
     assert await three.count() == 10
     assert await three.member.value("SELECT pg_postmaster_start_time()") == started
     await three.member.sql("SELECT pg_wal_replay_resume()")
-    await three.counts(3, within=60)
+    await three.wait_row_count(3, within=60)
 
 
 async def _is_delayed(site: Site) -> bool:

@@ -4,7 +4,7 @@ import asyncpg
 import pytest
 
 from matriarch.common.progress import ProgressTracker
-from tests.postgres.backup.bed import Postgres, local, make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, local_store, make_backup, restore_backup
 from tests.postgres.backup.conftest import short_folder, target, target_server, tools
 
 __all__ = ["short_folder", "target", "target_server", "tools"]
@@ -52,7 +52,7 @@ def test_a_logical_restore_adds_no_password_to_an_existing_role(source, target, 
         source.sql(f"CREATE ROLE {role} LOGIN", f"CREATE ROLE {role}_login_a LOGIN PASSWORD 'old' IN ROLE {role}")
     source.sql("CREATE ROLE shop_login_b LOGIN PASSWORD 'unrelated'", "CREATE DATABASE shop OWNER shop")
     target.sql("CREATE ROLE shop LOGIN PASSWORD 'new'")
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, source)
     tracker = ProgressTracker()
     restore_backup(store, target, tracker=tracker)

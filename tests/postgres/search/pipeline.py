@@ -55,7 +55,7 @@ class WorkerProcess:
             return from_document(Report, json.load(response))
         return Report()
 
-    async def reaches(self, *reasons: str) -> None:
+    async def wait_reason(self, *reasons: str) -> None:
         await wait_until(lambda: self.report().reason in reasons, f"the worker reports {reasons}")
 
     def peak_memory(self) -> int:
@@ -102,7 +102,7 @@ class Pipeline:
         """Publish the table, start a worker, and wait for the end of its copy."""
         self.source = replace(self.source, **source)
         await self.as_operator(publication.install, "1")
-        await self.start_worker().reaches("Streaming")
+        await self.start_worker().wait_reason("Streaming")
 
     def start_worker(self, *, delete: bool = False) -> WorkerProcess:
         folder = self.folder / "postgres"
@@ -118,7 +118,7 @@ class Pipeline:
         """SIGKILL the worker, PostgreSQL and OpenSearch in turn, each while documents are being written."""
 
         async def resumes() -> None:
-            await self.worker.reaches("Copying", "CatchingUp", "Streaming")
+            await self.worker.wait_reason("Copying", "CatchingUp", "Streaming")
             await asyncio.sleep(1)
 
         await asyncio.sleep(1)
@@ -126,11 +126,11 @@ class Pipeline:
         self.start_worker()
         await resumes()
         self.server.kill()
-        await self.worker.reaches("ClusterUnavailable")
+        await self.worker.wait_reason("ClusterUnavailable")
         await self.server.server.lifecycle.start_primary()
         await resumes()
         self.engine.stop()
-        await self.worker.reaches("TargetUnavailable")
+        await self.worker.wait_reason("TargetUnavailable")
         await asyncio.to_thread(self.engine.start)
         await resumes()
 
@@ -146,7 +146,7 @@ class Pipeline:
     def copies(self) -> int:
         return self.log.read_text().count('"copying the table"')
 
-    async def converges(self, key: str = "id::text", document: str = "to_json(items)", where: str = "true") -> None:
+    async def wait_in_sync(self, key: str = "id::text", document: str = "to_json(items)", where: str = "true") -> None:
         """Wait until the index has exactly one document for each row, with the row's content."""
         query = f"SELECT {key}, {document} FROM items WHERE {where}"
         rows = {row[0]: json.loads(row[1]) for row in await self.server.sql(query, TimeZone="UTC", DateStyle="ISO")}

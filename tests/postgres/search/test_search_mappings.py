@@ -26,9 +26,9 @@ async def test_the_first_row_does_not_decide_a_type(pipeline, templates):
             '{"a": {"n": "none"}}');
         ALTER TABLE items ADD later float8 DEFAULT 10
     """)
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     await pipeline.execute("UPDATE items SET later = 10.75 WHERE id = 2")
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     limits = dict.fromkeys(("price", "wei.ght (*)", "ratio", "data.a.n", "size.width", "later"), 10.5)
     for field, limit in (limits | {"history": 1234567.01, "big": 2**53, "due": "2026-01-01T09:59:00Z"}).items():
         assert pipeline.find(range={field: {"gt": limit}}) == [2], field
@@ -36,7 +36,7 @@ async def test_the_first_row_does_not_decide_a_type(pipeline, templates):
         assert pipeline.find(term={f"{field}.keyword": value}) == [2], field
     assert pipeline.find(match={"note": "hello"}) == [2]
     assert pipeline.find(term={"_ignored": "due"}) == [1, 3]
-    await pipeline.worker.reaches("Streaming")
+    await pipeline.worker.wait_reason("Streaming")
     assert (pipeline.worker.report().rejected, pipeline.worker.report().lossy_fields) == (0, "")
 
 
@@ -56,7 +56,7 @@ async def test_the_users_mappings_and_templates_win(pipeline):
 
     pipeline.engine.request("PUT", f"/{pipeline.index}/_mapping", {"dynamic": False})
     await pipeline.execute("ALTER TABLE items ADD hidden numeric DEFAULT 1")
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     assert "hidden" not in pipeline.types()
 
 
@@ -77,10 +77,10 @@ async def test_a_released_index_with_lossy_mappings_is_reported_and_can_be_rebui
     assert (report.rejected, engine.documents(pipeline.index)["1"]) == (1, old)
 
     await pipeline.execute("INSERT INTO items SELECT n, 0, 'word' FROM generate_series(3, 1100) n")
-    await pipeline.worker.reaches("TargetRefused")
+    await pipeline.worker.wait_reason("TargetRefused")
     engine.request("DELETE", path)
-    await pipeline.worker.reaches("Streaming")
-    await pipeline.converges()
+    await pipeline.worker.wait_reason("Streaming")
+    await pipeline.wait_in_sync()
     assert pipeline.find(range={"price": {"gt": 10.5}}) == [2]
     assert (pipeline.worker.report().rejected, pipeline.worker.report().lossy_fields) == (0, "")
 
@@ -102,11 +102,11 @@ async def test_an_error_in_the_index_deletes_no_document(pipeline):
         await wait_until(lambda: (r := worker.report()).stalled or (r.reason, r.rejected) == ("Streaming", 3), setting)
         assert engine.documents(pipeline.index) == before
         engine.request("PUT", f"{path}/{endpoint}", {setting: repaired})
-        await pipeline.converges()
-        await worker.reaches("Streaming")
+        await pipeline.wait_in_sync()
+        await worker.wait_reason("Streaming")
 
     await pipeline.execute("ALTER TABLE items ADD _id int DEFAULT 1")
-    await worker.reaches("TargetRefused")
+    await worker.wait_reason("TargetRefused")
     assert len(engine.documents(pipeline.index)) == 3
 
 

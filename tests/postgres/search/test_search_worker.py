@@ -30,13 +30,13 @@ async def drop_slot(connection, source):
 async def test_no_document_is_missing_or_stale_after_a_kill_on_each_side(pipeline):
     await pipeline.execute(ITEMS.format(rows=8000))
     await pipeline.as_operator(publication.install, "1")
-    await pipeline.start_worker().reaches("Copying", "Streaming")
+    await pipeline.start_worker().wait_reason("Copying", "Streaming")
     stop = asyncio.Event()
     writing = asyncio.create_task(pipeline.write(10_000, 2500, stop))
     await pipeline.kill_each_side()
     stop.set()
     assert await writing > 200  # bench/search.py measures the rate on an idle machine
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     assert pipeline.copies() == 1
 
 
@@ -58,14 +58,14 @@ async def test_keys_toast_partitions_and_large_rows(pipeline):
         INSERT INTO items VALUES (repeat('long ', 400000), 'a', 'ü"\ '' --', DEFAULT, E'{"a":\n1}');
         UPDATE items SET body = repeat('text ', 5000) WHERE "Na'me" LIKE '7_'
     """)
-    await pipeline.converges(key)
+    await pipeline.wait_in_sync(key)
     await pipeline.execute("""
         UPDATE items SET at = now() WHERE length(body) > 1;
         UPDATE items SET "Na'me" = "Na'me" || '!' WHERE "Na'me" LIKE '7%';
         UPDATE items SET kind = 'b' WHERE "Na'me" LIKE 'ü%';
         DELETE FROM items WHERE "Na'me" LIKE '5%'
     """)
-    await pipeline.converges(key)
+    await pipeline.wait_in_sync(key)
     assert pipeline.copies() == 1
 
     for statement in (
@@ -75,7 +75,7 @@ async def test_keys_toast_partitions_and_large_rows(pipeline):
         "ALTER TABLE items DETACH PARTITION b",
     ):
         await pipeline.execute(statement)
-        await pipeline.converges(key)
+        await pipeline.wait_in_sync(key)
 
 
 async def test_a_key_has_the_same_text_in_the_slot_and_in_queries(pipeline):
@@ -92,7 +92,7 @@ async def test_a_key_has_the_same_text_in_the_slot_and_in_queries(pipeline):
     await pipeline.start()
     await pipeline.execute(f"UPDATE items SET n = 1.00 WHERE f < 0.5; DELETE FROM items WHERE f > 0.9; {insert}")
     await pipeline.execute("UPDATE items SET label = 1")
-    await pipeline.converges(r"""format('["%s","t","a   ","\\x78","%s","%s","%s"]', t, u, f, n)""")
+    await pipeline.wait_in_sync(r"""format('["%s","t","a   ","\\x78","%s","%s","%s"]', t, u, f, n)""")
     assert pipeline.copies() == 1
 
 
@@ -103,7 +103,7 @@ async def test_a_large_transaction_needs_little_memory_and_an_idle_table_retains
         ALTER TABLE items ALTER title SET STORAGE EXTERNAL;
         INSERT INTO items SELECT n, n, repeat('x', 12000) FROM generate_series(1, 10000) n
     """)
-    await pipeline.converges(document="json_build_object('n', n)")
+    await pipeline.wait_in_sync(document="json_build_object('n', n)")
     assert pipeline.worker.peak_memory() < 80e6  # for a transaction of 120 MB
 
     await pipeline.execute("INSERT INTO other SELECT repeat('x', 1000) FROM generate_series(1, 20000)")
@@ -126,7 +126,7 @@ async def test_a_commit_is_read_only_when_it_is_visible(pipeline):
     assert not committing.done()
     await quorum.set_standby_names("")
     await committing
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
 
 
 async def test_rejected_documents_are_reported_until_their_rows_are_corrected(pipeline):
@@ -138,16 +138,16 @@ async def test_rejected_documents_are_reported_until_their_rows_are_corrected(pi
         UPDATE items SET size = 'confidential' WHERE id = 'spoiled';
         INSERT INTO items VALUES ('', '3', ''), (repeat('k', 600), '4', ''), ('huge', '5', repeat('x', 9000000))
     """)
-    await pipeline.converges(where="id = 'good'")
+    await pipeline.wait_in_sync(where="id = 'good'")
     await wait_until(lambda: pipeline.worker.report().rejected == 5, "all are counted")
     pipeline.worker.kill()
-    await pipeline.start_worker().reaches("Streaming")
+    await pipeline.start_worker().wait_reason("Streaming")
     assert pipeline.worker.report().rejected == 5
     assert "spoiled" in pipeline.log.read_text()
     assert "confidential" not in pipeline.log.read_text()
 
     await pipeline.execute("DELETE FROM items WHERE length(id) NOT IN (3, 4); UPDATE items SET size = '9', body = ''")
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     await wait_until(lambda: pipeline.worker.report().rejected == 0, "none is left")
 
 
@@ -158,23 +158,23 @@ async def test_a_lost_slot_or_index_causes_a_copy_that_also_removes_documents(pi
     pipeline.worker.kill()
     await pipeline.execute("DELETE FROM items WHERE id % 3 = 0; UPDATE items SET n = 1 WHERE id < 100")
     await pipeline.as_operator(drop_slot)
-    await pipeline.start_worker().reaches("Streaming")
-    await pipeline.converges()
+    await pipeline.start_worker().wait_reason("Streaming")
+    await pipeline.wait_in_sync()
 
     for change in ("UPDATE items SET n = 2", "DELETE FROM items WHERE id < 50"):
         copies = pipeline.copies()
         pipeline.engine.request("DELETE", f"/{pipeline.index}")
         await pipeline.execute(change)
         await wait_until(lambda before=copies: pipeline.copies() > before, "a new copy")
-        await pipeline.worker.reaches("Streaming")
-        await pipeline.converges()
+        await pipeline.worker.wait_reason("Streaming")
+        await pipeline.wait_in_sync()
         ((name, index),) = pipeline.engine.request("GET", f"/{pipeline.index}*/_mapping").items()
         assert (name, index["mappings"]["properties"]["title"]) == (pipeline.index, {"type": "keyword"})
 
     # As after a failover that lost writes: the index has a row that the table and the slot never had.
     pipeline.engine.request("PUT", f"/{pipeline.index}/_doc/99999", {"id": 99999})
     await pipeline.as_operator(publication.install, "2")
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
 
 
 async def test_a_second_worker_waits_and_takes_over_from_a_frozen_one(pipeline):
@@ -183,16 +183,16 @@ async def test_a_second_worker_waits_and_takes_over_from_a_frozen_one(pipeline):
     stop = asyncio.Event()
     first = pipeline.worker
     writing = asyncio.create_task(pipeline.write(500, 500, stop))
-    await pipeline.start_worker().reaches("SlotInUse")
+    await pipeline.start_worker().wait_reason("SlotInUse")
     first.process.send_signal(signal.SIGSTOP)
     await pipeline.execute("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots")
-    await pipeline.worker.reaches("Streaming")
+    await pipeline.worker.wait_reason("Streaming")
     stop.set()
     await writing
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     first.process.send_signal(signal.SIGCONT)
-    await first.reaches("SlotInUse")
-    await pipeline.converges()
+    await first.wait_reason("SlotInUse")
+    await pipeline.wait_in_sync()
     assert pipeline.copies() == 1
 
 
@@ -202,27 +202,27 @@ async def test_only_its_own_index_is_used_or_deleted(pipeline):
     engine = pipeline.engine
     path = f"/{pipeline.index}"
     pipeline.definition = {"mappings": {"properties": {"title": {"type": "txet"}}}}
-    await pipeline.start_worker().reaches("TargetRefused")
+    await pipeline.start_worker().wait_reason("TargetRefused")
     assert "txet" in pipeline.worker.report().message
     pipeline.worker.kill()
     engine.request("PUT", f"{path}/_doc/theirs", {"a": 1})
-    await pipeline.start_worker().reaches("IndexTaken")
+    await pipeline.start_worker().wait_reason("IndexTaken")
     pipeline.worker.kill()
-    await pipeline.start_worker(delete=True).reaches("IndexDeleted")
+    await pipeline.start_worker(delete=True).wait_reason("IndexDeleted")
     pipeline.worker.kill()
     assert engine.documents(pipeline.index) == {"theirs": {"a": 1}}
     assert await pipeline.as_operator(read_slot) is None
 
     engine.request("DELETE", f"{path}/_doc/theirs")
     await pipeline.start()
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     pipeline.worker.kill()
     own = pipeline.source
     pipeline.source = replace(pipeline.source, resource="test/other")
-    await pipeline.start_worker().reaches("IndexTaken")
+    await pipeline.start_worker().wait_reason("IndexTaken")
     pipeline.worker.kill()
     pipeline.source = own
-    await pipeline.start_worker(delete=True).reaches("IndexDeleted")
+    await pipeline.start_worker(delete=True).wait_reason("IndexDeleted")
     assert engine.request("GET", f"{path}*") == {}
 
 
@@ -259,14 +259,14 @@ async def test_tls_credentials_and_back_pressure(pipeline):
         pipeline.url = f"https://127.0.0.1:{port}/"
         await pipeline.execute(ITEMS.format(rows=1500))
         await pipeline.as_operator(publication.install, "1")
-        await pipeline.start_worker().reaches("TargetRefused")
+        await pipeline.start_worker().wait_reason("TargetRefused")
         (folder / "proxy").rename(folder / "target-ca")
         await wait_until(lambda: "401" in pipeline.worker.report().message, "the certificate is trusted")
         (folder / "credentials").mkdir()
         (folder / "credentials/username").write_text("sync")
         (folder / "credentials/password").write_text("s3cret\n")
-        await pipeline.worker.reaches("Streaming")
-        await pipeline.converges()
+        await pipeline.worker.wait_reason("Streaming")
+        await pipeline.wait_in_sync()
         assert busy > 8
     finally:
         await runner.cleanup()
@@ -277,7 +277,7 @@ async def test_the_logins_have_no_further_privileges(pipeline):
         ITEMS.format(rows=3) + "; CREATE TABLE other (); ALTER TABLE items ENABLE ROW LEVEL SECURITY"
     )
     await pipeline.start(bypass_row_security=True)
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     for role, statement in (
         (pipeline.source.slot, "TABLE items"),
         (pipeline.source.reader, "TABLE other"),

@@ -16,7 +16,7 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoveryTarget, TablesTask
 from matriarch.postgres.server_spec import ServerSpec
 from tests.insights.health.cli import json_output, matriarch
-from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, local, make_backup
+from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, in_loop, local_store, make_backup
 from tests.postgres.backup.physbed import physical_backup
 from tests.postgres.drill.drillbed import ArchivingServer
 
@@ -33,9 +33,9 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
     monkeypatch.setattr(large_tables, "LEAST", 0)
     store = tmp_path / "store"
     if form == "physical":
-        physical_backup(local(store), source, key=None)
+        physical_backup(local_store(store), source, key=None)
     else:
-        make_backup(local(store), source, key=None, task={"form": form})
+        make_backup(local_store(store), source, key=None, task={"form": form})
     target.sql("CREATE DATABASE other")
     names = [name for (name,) in source.sql(TABLES, database="app")]
     done = json_output(

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.common.commandline import Ended, place, positive
+from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.environment import CALLED_FROM
 from dev.host import DevError
 
@@ -36,7 +36,7 @@ def _restore_sigterm_handler() -> Iterator[None]:
 def test_abort_is_reported_with_its_cause_and_exit_code(
     error: BaseException, code: int, text: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with Ended("bench") as ended:
+    with AbortCatcher("bench") as ended:
         raise error
     assert (ended.code, ended.why) == (code, {"error": text})
     captured = capsys.readouterr()
@@ -46,14 +46,14 @@ def test_abort_is_reported_with_its_cause_and_exit_code(
 
 
 def test_completed_measurement_has_no_error() -> None:
-    with Ended("bench") as ended:
+    with AbortCatcher("bench") as ended:
         pass
     assert (ended.code, ended.why) == (0, {})
 
 
 def test_second_sigterm_does_not_interrupt_cleanup() -> None:
     healed = []
-    with Ended("bench") as ended:
+    with AbortCatcher("bench") as ended:
         try:
             os.kill(os.getpid(), signal.SIGTERM)
         finally:
@@ -67,7 +67,7 @@ def test_second_sigterm_does_not_interrupt_cleanup() -> None:
 LOSES_ITS_TERMINAL = """
 import os, pty, signal, sys, time
 from pathlib import Path
-from bench.common.commandline import Ended
+from bench.common.commandline import AbortCatcher
 
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # under nohup it is ignored, also by child processes
 pid, terminal = pty.fork()
@@ -76,7 +76,7 @@ if pid:
     os.close(terminal)
     os.waitpid(pid, 0)
     sys.exit()
-with Ended("bench") as ended:
+with AbortCatcher("bench") as ended:
     try:
         print("started", flush=True)
         while True:
@@ -103,7 +103,7 @@ def test_a_count_is_at_least_one() -> None:
 
 def test_relative_path_resolves_against_the_callers_directory(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.delenv(CALLED_FROM, raising=False)
-    assert place("out.jsonl") == Path.cwd() / "out.jsonl"
+    assert caller_path("out.jsonl") == Path.cwd() / "out.jsonl"
     monkeypatch.setenv(CALLED_FROM, str(tmp_path))
-    assert place("out.jsonl") == tmp_path / "out.jsonl"
-    assert place("/out.jsonl") == Path("/out.jsonl")
+    assert caller_path("out.jsonl") == tmp_path / "out.jsonl"
+    assert caller_path("/out.jsonl") == Path("/out.jsonl")

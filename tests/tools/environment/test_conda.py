@@ -26,7 +26,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the install directory, and prepare PATH for a fake `micromamba`."""
     (tmp_path / "path").mkdir()
     monkeypatch.setenv("PATH", f"{tmp_path / 'path'}:/usr/bin:/bin")
-    monkeypatch.setattr(conda, "at_hand", lambda: True)
+    monkeypatch.setattr(conda, "is_supported", lambda: True)
     target = tmp_path / "made"
     target.mkdir()
     return target

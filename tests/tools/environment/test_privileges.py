@@ -71,5 +71,5 @@ def test_buildah_pulls_the_base_where_apt_knows_no_debian_archive(monkeypatch, m
 
 def test_demo_uses_versitygw_without_micromamba(monkeypatch, tmp_path):
     monkeypatch.setattr(programs, "BIN", tmp_path)
-    monkeypatch.setattr(conda, "at_hand", lambda: False)
+    monkeypatch.setattr(conda, "is_supported", lambda: False)
     assert s3_servers.for_kubebox.__wrapped__() is s3_servers.VERSITYGW

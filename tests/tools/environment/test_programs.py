@@ -29,7 +29,7 @@ def test_printed_exports_put_kubectl_on_the_path(tmp_path: Path, monkeypatch: py
     monkeypatch.setattr(sys, "argv", ["programs"])
     monkeypatch.setenv("PATH", str(tmp_path))  # a machine without kubectl
     programs.main()
-    lines = [*kubectl.exports(Path("/k")), "kubectl get 'a b'"]
+    lines = [*kubectl.shell_exports(Path("/k")), "kubectl get 'a b'"]
     assert subprocess.check_output(["/bin/sh", "-c", "\n".join(lines)], text=True) == "/k kubectl get a b\n"
 
 

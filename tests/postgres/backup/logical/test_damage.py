@@ -27,7 +27,7 @@ from tests.postgres.backup.bed import (
     Postgres,
     copy_store,
     keys_in,
-    local,
+    local_store,
     make_backup,
     restore_backup,
     store_directory,
@@ -38,8 +38,8 @@ from tests.postgres.backup.bed import (
 def two_backups(source: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A store with two complete backups of one server."""
     folder = tmp_path_factory.mktemp("damage") / "store"
-    make_backup(local(folder), source)
-    make_backup(local(folder), source)
+    make_backup(local_store(folder), source)
+    make_backup(local_store(folder), source)
     return folder
 
 
@@ -216,7 +216,7 @@ def test_key_added_by_rotation_decrypts_older_backups(store: Store, target: Post
 
 
 def test_a_backup_without_its_key_writes_nothing(tmp_path: Path, source: Postgres) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     with pytest.raises(Refused) as error:
         make_backup(store, source, key=None, task={"encryption": True})
     assert error.value.reason == "KeyMissing"

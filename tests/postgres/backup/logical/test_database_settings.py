@@ -15,7 +15,7 @@ from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Session
-from tests.postgres.backup.bed import Postgres, count_rows, local, make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, count_rows, local_store, make_backup, restore_backup
 
 
 def test_a_databases_own_settings_and_triggers_do_not_stop_its_restore(
@@ -58,7 +58,7 @@ def test_constraints_are_checked_in_the_time_zone_of_their_database(
         "INSERT INTO t SELECT i, '2026-03-01 23:30+00', '2026-03-02' FROM generate_series(1, 500) i",
         database="shop",
     )
-    store = local(tmp_path / "own")
+    store = local_store(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
     restore_backup(store, target, mode="in-place")
     assert count_rows(target) == 500
@@ -74,7 +74,7 @@ def test_money_is_restored_into_a_server_with_another_currency(target: Postgres,
         "CREATE MATERIALIZED VIEW said AS SELECT price::text FROM t WHERE i = 1",
         database="shop",
     )
-    store = local(tmp_path / "own")
+    store = local_store(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form})
     restore_backup(store, target, mode="in-place")
     target.sql("INSERT INTO t (i) VALUES (501)", database="shop")
@@ -106,7 +106,7 @@ def test_functions_called_while_loading_rows_resolve_unqualified_names(
             "INSERT INTO t SELECT i, 'Ä' || i FROM generate_series(1, 500) i",
             database=name,
         )
-    store = local(tmp_path / "own")
+    store = local_store(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
     restore_backup(store, target, mode="in-place")
     assert count_rows(target) == 500
@@ -174,7 +174,7 @@ def test_restored_definitions_bind_to_the_same_functions(
     )
     sources = "SELECT proname, prosrc, proconfig FROM pg_proc WHERE pronamespace = 'public'::regnamespace ORDER BY 1"
     before = [target.sql("SET search_path = ''", query, database="shop") for query in (_BOUND, sources)]
-    store = local(tmp_path / "own")
+    store = local_store(tmp_path / "own")
     make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
     restore_backup(store, target, mode="in-place")
     assert count_rows(target) == 500
@@ -200,7 +200,7 @@ def test_functions_in_definitions_resolve_their_nested_calls(target: Postgres, t
         "INSERT INTO named SELECT i * 2 FROM t",
         database="shop",
     )
-    store = local(tmp_path / "own")
+    store = local_store(tmp_path / "own")
     make_backup(store, target, servers=[target.server()])
     tracker = ProgressTracker()
     restore_backup(store, target, mode="in-place", tracker=tracker)
@@ -219,7 +219,7 @@ def test_template_database_is_restored_as_a_template(target: Postgres, tmp_path:
         "CREATE DATABASE forms IS_TEMPLATE true", "CREATE DATABASE shut IS_TEMPLATE true ALLOW_CONNECTIONS false"
     )
     target.sql("CREATE TABLE form AS SELECT 1", database="forms")
-    store = local(tmp_path / "own")
+    store = local_store(tmp_path / "own")
     kind = "SELECT datistemplate FROM pg_database WHERE datname = 'forms'"
     try:
         opened = make_backup(store, target, servers=[target.server()])
@@ -246,7 +246,7 @@ def test_search_path_of_all_roles_applies_while_loading_a_new_cluster(target: Po
         "INSERT INTO t SELECT i, 'w' FROM generate_series(1, 500) i",
         database="shop",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, target, servers=[target.server()])
     target.sql("DROP DATABASE shop", "ALTER ROLE ALL RESET search_path")
     restore_backup(store, target, amcheck=False)

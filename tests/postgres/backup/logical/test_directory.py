@@ -39,7 +39,7 @@ from tests.postgres.backup.bed import (
     Postgres,
     job_environment,
     keys_in,
-    local,
+    local_store,
     make_backup,
     restore_backup,
 )
@@ -94,7 +94,7 @@ def dump_lines(server: Postgres, database: str) -> list[str]:
 
 @pytest.mark.core
 def test_restored_server_matches_the_source(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = directory_backup(store, source)
     assert {d.name for d in opened.details.databases} == {"app", ODD, big}
     assert sum(p.table == "a" for p in opened.details.parts) > 5
@@ -113,7 +113,7 @@ def test_large_database_read_by_one_session_gets_a_warning(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     monkeypatch.setattr(directory_objects, "LARGE_DATABASE_BYTES", 0)
-    warnings = directory_backup(local(tmp_path / "store"), source, ODD, big).body.warnings
+    warnings = directory_backup(local_store(tmp_path / "store"), source, ODD, big).body.warnings
     assert [w for w in warnings if "one session" in w] == [
         (
             f"All rows of {ODD} were read by one session; for the possible causes, see Large databases in "
@@ -126,7 +126,7 @@ def test_documented_commands_restore_without_matriarch(
     source: Postgres, target: Postgres, tmp_path: Path, big: str
 ) -> None:
     """Run the commands of docs/recovery/README.md."""
-    directory_backup(local(tmp_path / "store"), source)
+    directory_backup(local_store(tmp_path / "store"), source)
     (tmp_path / "key").write_bytes(KEY.secret)
     out = tmp_path / "sql"
     run_decryptor("backup", tmp_path / "key", tmp_path / "store", out)
@@ -151,14 +151,14 @@ def backup_folder(source: Postgres, big: str, tmp_path_factory: pytest.TempPathF
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(parallel, "RANGE_BYTES", 2 << 20)
         patch.setattr("matriarch.backup.postgresql.dump.large_tables.LEAST", 0)
-        directory_backup(local(folder), source, big)
+        directory_backup(local_store(folder), source, big)
     return folder
 
 
 @pytest.fixture
 def store(backup_folder: Path, tmp_path: Path) -> LocalDirectory:
     subprocess.run(["cp", "-a", backup_folder, tmp_path / "store"], check=True)
-    return local(tmp_path / "store")
+    return local_store(tmp_path / "store")
 
 
 def parts(store: LocalDirectory, kind: str) -> list[Path]:
@@ -259,7 +259,7 @@ def test_post_data_failure_leaves_the_target_unchanged(
 
 def failed_backup(source: Postgres, folder: Path, name: str, **options: Any) -> MatriarchError:
     """Assert that a backup fails and leaves no objects or sessions. Return its error."""
-    store = local(folder)
+    store = local_store(folder)
     sessions = "SELECT pid, backend_start FROM pg_stat_activity WHERE application_name ~ '^matriarch backup'"
     before = set(source.sql(sessions))  # other tests share the server
     with pytest.raises(MatriarchError) as error:
@@ -307,7 +307,7 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
 
 def test_killed_job_leaves_only_intact_backups(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
     """The Job's next attempt results in exactly one backup, and the sweeper removes the leftovers."""
-    where = local(tmp_path / "store")
+    where = local_store(tmp_path / "store")
     server = ServerSpec(hosts=(str(source.folder),), tls=None)
     duration = 0.0
     for kill in (1.5, 0.3, 0.5, 0.7, 0.9, 1.0):  # fractions of the first run's duration

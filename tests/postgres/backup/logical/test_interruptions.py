@@ -39,7 +39,7 @@ from tests.postgres.backup.bed import (
     Postgres,
     job_environment,
     keys_in,
-    local,
+    local_store,
     make_backup,
     s3_spec,
     s3_store,
@@ -97,7 +97,7 @@ def test_crash_between_any_two_store_calls_is_recoverable(tmp_path: Path, source
             finished = True
         except Crash:
             pass
-        store = local(folder)
+        store = local_store(folder)
         known = catalog.read_catalog(store)
         assert known.broken == ()
         for manifest in known.manifests:  # every listed backup must be intact
@@ -167,7 +167,7 @@ def test_stop_during_any_store_call_leaves_nothing(tmp_path: Path, source: Postg
         under_way = stopped_at(store, source, small)
         if store.calls < last:
             break
-        after = local(folder)
+        after = local_store(folder)
         if not keys_in(after, "manifests"):  # once the manifest is written, the backup is complete
             assert under_way
             assert list(after.unfinished()) == [], last
@@ -185,7 +185,7 @@ def test_the_manifest_of_an_attempt_that_lost_its_object_does_not_count(
     tmp_path: Path, source: Postgres, small: str
 ) -> None:
     """A zombie wrote its manifest after the next attempt had replaced the data."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     first = make_backup(store, source, task={"name": NAME, "databases": (small,)})
     path = tmp_path / "store" / first.body.object.path
     path.write_bytes(path.read_bytes()[:-1])
@@ -254,7 +254,7 @@ def test_killed_job_leaves_no_backup_and_its_retry_succeeds(
     tmp_path: Path, source: Postgres, small: str, number: signal.Signals
 ) -> None:
     folder = tmp_path / "store"
-    store = local(folder)
+    store = local_store(folder)
     spec = backup_spec(source, StoreSpec(local=LocalStore(path=str(folder))), databases=(small,))
     with blocked(source, small):
         process = job(spec, tmp_path / "job")
@@ -365,7 +365,7 @@ def age(path: Path, by: timedelta) -> None:
 
 def test_sweeper_removes_only_abandoned_objects(tmp_path: Path, source: Postgres, small: str) -> None:
     folder = tmp_path / "store"
-    store = local(folder)
+    store = local_store(folder)
     complete = make_backup(store, source, task={"databases": (small,)})
     old = timedelta(hours=49)
     age(folder / complete.body.object.path, old)
@@ -409,7 +409,7 @@ def test_sweeper_removes_only_abandoned_objects(tmp_path: Path, source: Postgres
 
 
 def test_a_running_backup_survives_a_sweep_at_any_moment(tmp_path: Path, source: Postgres, small: str) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     with blocked(source, small):
         spec = backup_spec(source, StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), databases=(small,))
         process = job(spec, tmp_path / "job")
@@ -422,7 +422,7 @@ def test_a_running_backup_survives_a_sweep_at_any_moment(tmp_path: Path, source:
 def test_deleting_a_backup_is_atomic(tmp_path: Path, source: Postgres, small: str) -> None:
     for last in range(8):
         folder = tmp_path / str(last)
-        store = local(folder)
+        store = local_store(folder)
         opened = make_backup(store, source, task={"databases": (small,)})
         dying = CrashingStore(LocalStore(path=str(folder)))
         dying.last = last

@@ -11,7 +11,7 @@ import pytest
 from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.repository.manifest_body import LargeObjects
-from tests.postgres.backup.bed import Postgres, in_loop, local, make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, in_loop, local_store, make_backup, restore_backup
 
 PIECE = 4096
 CONTENT_DIFFERS = [Difference("large objects", "their content differs from the backup")]
@@ -58,7 +58,7 @@ def read(server: Postgres, database: str) -> LargeObjects:
 def test_large_objects_are_hashed_in_pieces_and_verified_by_a_restore(
     source: Postgres, target: Postgres, tmp_path: Path, films: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, source, task={"databases": (films,)})
     recorded = opened.details.databases[0].large_objects
     assert (recorded.count, recorded.piece) == (4, PIECE)

@@ -18,7 +18,7 @@ from matriarch.backup.postgresql.logical.row_checksum import RowChecksum
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.sql import server as server_module
-from tests.postgres.backup.bed import ODD, Postgres, in_loop, keys_in, local, make_backup, restore_backup
+from tests.postgres.backup.bed import ODD, Postgres, in_loop, keys_in, local_store, make_backup, restore_backup
 from tests.postgres.backup.timing import at_first_rows
 
 pytestmark = [
@@ -46,7 +46,7 @@ def big(source: Postgres) -> Iterator[str]:
 
 
 def text_of(folder: Path, source: Postgres, *databases: str) -> str:
-    store = local(folder)
+    store = local_store(folder)
     opened = make_backup(
         store, source, key=None, task={"databases": databases, "compression": False, "encryption": False}
     )
@@ -76,7 +76,7 @@ def test_the_text_is_what_pg_dump_would_have_written(
 
 
 def test_restored_server_matches_the_source(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, source)
     result = restore_backup(store, target)
     assert (result.tables, result.rows) == (opened.body.tables, opened.body.rows)
@@ -108,7 +108,7 @@ def test_interleaved_tables_are_restored_completely(
     heads = [head for head, _ in _ROWS.findall(text_of(tmp_path / "text", source, big))]
     assert heads.count('"public"."a" ("i", "w")') > 1
     assert len(set(heads)) == 2
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, source, task={"databases": (big,)})
     assert restore_backup(store, target).rows == 20002
     assert target.dump(big) == source.dump(big)
@@ -117,7 +117,7 @@ def test_interleaved_tables_are_restored_completely(
 def test_every_large_table_is_read_without_pg_dump(
     source: Postgres, tmp_path: Path, big: str, written_dumps: list[sql_dump.SqlDump]
 ) -> None:
-    opened = make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
+    opened = make_backup(local_store(tmp_path / "store"), source, task={"databases": (big,)})
     assert {key: rows.rows for key, rows in written_dumps[0].sums.items()} == {
         ("public", "a"): 20000,
         ("public", "b"): 2,
@@ -147,7 +147,7 @@ def test_copy_header_in_a_function_body_does_not_distort_row_counts(
     """The text after it looks like the rows of another table, so the server's own count and hash are used."""
     body = "BEGIN RETURN '\nCOPY public.b (i, w, last) FROM stdin;\n'; END"
     source.sql(f"CREATE FUNCTION f() RETURNS text LANGUAGE plpgsql AS $${body}$$", database=big)
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, source, task={"databases": (big,)})
     assert {t.name: t.rows for t in opened.details.databases[0].tables} == {"a": 20000, "b": 2}
     assert restore_backup(store, target).rows == 20002
@@ -164,7 +164,7 @@ def test_partitions_loaded_through_their_root_are_left_to_pg_dump(
         "INSERT INTO h SELECT (ARRAY['a', 'b', 'c', 'd'])[i % 4 + 1]::kind, i FROM generate_series(1, 400) i",
         database=big,
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, source, task={"databases": (big,)})
     assert set(written_dumps[0].sums) == {("public", "a"), ("public", "b")}
     for number in range(4):  # each with other OIDs
@@ -185,7 +185,7 @@ def test_a_check_that_reads_another_table_gets_pg_dumps_order(
         "INSERT INTO z VALUES (7)",
         database=big,
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     monkeypatch.setattr(large_tables, "LEAST", 1 << 20)  # z is not big
     make_backup(store, source, task={"databases": (big,)})
     assert written_dumps[0].sums == {}
@@ -202,7 +202,7 @@ def test_lock_on_a_temporary_table_does_not_block_the_backup(
         await holder.execute("CREATE TEMP TABLE mine AS SELECT 1")
         await holder.execute("BEGIN; TRUNCATE mine")
         try:
-            await asyncio.to_thread(make_backup, local(tmp_path / "store"), source, task={"databases": (big,)})
+            await asyncio.to_thread(make_backup, local_store(tmp_path / "store"), source, task={"databases": (big,)})
         finally:
             await holder.close()
 
@@ -216,7 +216,7 @@ def test_tables_are_left_to_pg_dump_if_they_would_take_too_many_locks(
               * (current_setting('max_connections')::int + current_setting('max_prepared_transactions')::int)"""
     ((lock_capacity,),) = source.sql(capacity_query)
     monkeypatch.setattr(large_tables, "_LOCKS_PER_TABLE", lock_capacity // 2 + 1)  # two tables
-    make_backup(local(tmp_path / "store"), source, task={"databases": (big,)})
+    make_backup(local_store(tmp_path / "store"), source, task={"databases": (big,)})
     assert written_dumps[0].sums == {}
 
 
@@ -240,7 +240,7 @@ def test_malicious_rows_cannot_run_psql_commands(
 
 
 def failed_backup(source: Postgres, folder: Path, name: str, **more: Any) -> Refused | Unavailable:
-    store = local(folder)
+    store = local_store(folder)
     sessions = "SELECT pid, backend_start FROM pg_stat_activity WHERE application_name LIKE 'matriarch backup%'"
     before = set(source.sql(sessions))  # other tests share the server
     with pytest.raises(MatriarchError) as error:
@@ -266,7 +266,7 @@ def test_terminated_session_leaves_no_partial_backup(
     end = f"""SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
               WHERE application_name ~ '^matriarch backup [0-9a-f]+ {which}$'"""
     at_first_rows(monkeypatch, lambda: source.sql(end))
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     reason = ""
     try:
         make_backup(store, source, task={"databases": (big,)})

@@ -13,7 +13,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.sql.server import Session
-from tests.postgres.backup.bed import Postgres, in_loop, load_by_hand, local, make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, in_loop, load_by_hand, local_store, make_backup, restore_backup
 
 
 def differences(opened: OpenedManifest, server: Postgres) -> list[str]:
@@ -52,7 +52,7 @@ def test_materialized_views_of_foreign_tables_come_back_without_rows(
         "CREATE UNIQUE INDEX ON of_view (i)",
         database="app",
     )  # fmt: skip
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     far.unlink()
@@ -79,7 +79,7 @@ def test_failed_materialized_view_refresh_does_not_fail_the_restore(
         "INSERT INTO t VALUES (0)",
         database="app",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     tracker = ProgressTracker()
@@ -107,7 +107,7 @@ def test_columns_with_dangling_oids_are_not_compared(target: Postgres, tmp_path:
         "INSERT INTO alone SELECT what FROM logged",
         database="app",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     restore_backup(store, target, amcheck=False)
@@ -138,7 +138,7 @@ def test_xml_that_changes_on_every_round_trip_is_not_compared(target: Postgres, 
         "INSERT INTO logged (i) VALUES (2)",
         database="app",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     restore_backup(store, target, amcheck=False)
@@ -155,7 +155,7 @@ def test_security_label_without_its_provider_is_skipped_with_a_warning(target: P
         "CREATE ROLE skynet LOGIN",
         "INSERT INTO pg_shseclabel VALUES ('skynet'::regrole, 'pg_authid'::regclass, 'anon', 'MASKED')",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, target, servers=[target.server()])
     target.sql("DROP DATABASE app", "DROP ROLE skynet")
     tracker = ProgressTracker()
@@ -185,7 +185,7 @@ def test_a_role_created_during_the_backup_is_restored_without_login(
         return found
 
     monkeypatch.setattr(roles, "read_roles", read_then_create_role)
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     task = {"form": form, "compression": False}
     opened = make_backup(store, target, key=None, servers=[target.server()], task=task)
     (warning,) = [w for w in opened.body.warnings if "created during the backup" in w]
@@ -214,7 +214,7 @@ def test_superuser_only_objects_are_restored_with_a_superuser_as_owner(
         "ALTER ROLE app NOSUPERUSER",
         database="app",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     tracker = ProgressTracker()
@@ -233,7 +233,7 @@ def test_non_ascii_role_is_not_mistaken_for_a_new_one_in_another_encoding(target
     target.sql('CREATE ROLE "Käthe"', 'CREATE ROLE "Иван"')
     for encoding in ("LATIN1", "WIN1251"):
         target.sql(f"CREATE DATABASE {encoding} ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
-    opened = make_backup(local(tmp_path / "store"), target, servers=[target.server()])
+    opened = make_backup(local_store(tmp_path / "store"), target, servers=[target.server()])
     assert not [w for w in opened.body.warnings if "created during the backup" in w]
 
 
@@ -248,7 +248,7 @@ def test_restore_error_does_not_quote_the_failing_row(target: Postgres, tmp_path
         "INSERT INTO patients VALUES ('Erika Mustermann')",
         database="app",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
     with pytest.raises(Corrupt, match='new row for relation "patients" violates check constraint') as error:
@@ -270,7 +270,9 @@ def test_a_table_with_rows_on_another_server_needs_consent(target, tmp_path, for
         f"CREATE FOREIGN TABLE cold {link} SERVER far",
         database="app",
     )
-    back_up = partial(make_backup, local(tmp_path / "store"), target, servers=[target.server()], task={"form": form})
+    back_up = partial(
+        make_backup, local_store(tmp_path / "store"), target, servers=[target.server()], task={"form": form}
+    )
     with pytest.raises(Refused) as caught:
         back_up()
     assert caught.value.reason == "ForeignPartitions"

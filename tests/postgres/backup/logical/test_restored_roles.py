@@ -12,7 +12,7 @@ from matriarch.common.errors import Corrupt
 from matriarch.common.progress import ProgressTracker
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Session
-from tests.postgres.backup.bed import Postgres, local, make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, local_store, make_backup, restore_backup
 
 
 def test_roles_that_exist_keep_their_passwords(store: LocalDirectory, shop: Postgres) -> None:
@@ -106,7 +106,7 @@ def test_grant_on_an_unknown_parameter_is_skipped(store: LocalDirectory, target:
 
 def test_passwords_are_not_logged(store: LocalDirectory, target: Postgres, tmp_path: Path) -> None:
     target.sql("CREATE ROLE teller LOGIN PASSWORD 'word'", "CREATE DATABASE till OWNER teller")
-    own_store = local(tmp_path / "own")
+    own_store = local_store(tmp_path / "own")
     make_backup(own_store, target, servers=[target.server()])
     target.sql("DROP DATABASE till", "DROP ROLE teller", "ALTER SYSTEM SET log_statement = 'all'")
     target.sql("SELECT pg_reload_conf()")

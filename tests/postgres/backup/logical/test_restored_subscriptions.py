@@ -10,7 +10,7 @@ from matriarch.backup.postgresql.load import restore
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.errors import Corrupt
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import Postgres, count_rows, local, make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, count_rows, local_store, make_backup, restore_backup
 
 
 def test_subscription_workers_do_not_block_the_switch(store: LocalDirectory, shop: Postgres) -> None:
@@ -47,7 +47,7 @@ def test_copy_restored_over_other_data_does_not_use_the_slot_of_its_source(
     source: Postgres, target: Postgres, tmp_path: Path
 ) -> None:
     """An example is a staging server that is refreshed from production every night, and has its own subscription."""
-    store = local(tmp_path / "own")
+    store = local_store(tmp_path / "own")
     source.sql("CREATE DATABASE news")
     try:
         source.sql(CREATE_SUBSCRIPTION, database="news")

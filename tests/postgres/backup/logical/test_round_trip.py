@@ -23,7 +23,7 @@ from tests.postgres.backup.bed import (
     Postgres,
     keys_in,
     load_by_hand,
-    local,
+    local_store,
     make_backup,
     restore_backup,
     s3_store,
@@ -34,7 +34,7 @@ from tests.postgres.backup.gcsbed import gcs_store
 @pytest.fixture(params=["s3", "gcs", "azure", "local"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "local":
-        return local(tmp_path / "store")
+        return local_store(tmp_path / "store")
     if request.param == "azure":
         return azure_store(request.getfixturevalue("azure_server"), tmp_path / "credentials", tmp_path.name)
     if request.param == "gcs":
@@ -71,7 +71,7 @@ def test_restore_works_on_a_server_without_the_role_postgres(
         "CREATE EVENT TRIGGER made ON ddl_command_end EXECUTE FUNCTION nothing()",
         database="app",
     )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     make_backup(store, target, servers=[target.server()])
     other = Postgres(short_folder / "dev")
     try:
@@ -135,7 +135,7 @@ def test_retention_keeps_the_newest_backup(store: Store, source: Postgres) -> No
 @pytest.mark.core
 def test_the_file_is_plain_sql_once_it_is_decrypted(tmp_path: Path, source: Postgres, target: Postgres) -> None:
     """There is no lock-in: the key, gunzip and psql are enough."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, source)
     (tmp_path / "key").write_text(KEY.secret.hex())
     script = Path(__file__).parents[4] / "docs" / "recovery" / "matriarch-decrypt.py"
@@ -162,7 +162,7 @@ def test_database_settings_do_not_block_a_manual_load(target: Postgres, tmp_path
             f"ALTER DATABASE {name} SET role = app",
             database=name,
         )
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     server = replace(target.server(), parameters={"role": "none"})
     opened = make_backup(store, target, key=None, servers=[server], task={"compression": False})
     target.sql("DROP DATABASE one", "DROP DATABASE two")
@@ -177,7 +177,7 @@ def test_database_settings_do_not_block_a_manual_load(target: Postgres, tmp_path
 def test_file_name_reflects_compression_and_encryption(
     tmp_path: Path, source: Postgres, target: Postgres, compression: bool, encryption: bool
 ) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     key = KEY if encryption else None
     opened = make_backup(store, source, key=key, task={"compression": compression})
     endings = ".sql" + (".gz" if compression else "") + (".enc" if encryption else "")

@@ -22,7 +22,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import manifest_reader
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, Postgres, in_loop, local, make_backup, restore_backup
+from tests.postgres.backup.bed import KEY, Postgres, in_loop, local_store, make_backup, restore_backup
 
 pytestmark = pytest.mark.usefixtures("all_tables_large")
 
@@ -56,7 +56,7 @@ def wait_until_caught_up(primary: Postgres, standby: Postgres) -> None:
 def test_a_standby_is_preferred(pair: tuple[Postgres, Postgres], tmp_path: Path, target: Postgres) -> None:
     primary, standby = pair
     wait_until_caught_up(primary, standby)
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, primary, servers=[primary.server(), standby.server()], prefer="standby")
     (database,) = opened.details.databases
     assert (opened.body.origin.source, database.source) == ("standby", "standby")
@@ -98,7 +98,7 @@ def test_recovery_conflict_on_the_standby_falls_back_to_the_primary(
         return await original(session, *dump_args)
 
     monkeypatch.setattr(dump_module, "_same_server", slow)
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, primary, servers=[standby.server(), primary.server()], prefer="standby")
     assert roles[0] == "standby"
     assert opened.body.origin.source == "primary"
@@ -120,12 +120,12 @@ def test_database_dropped_during_the_backup_is_skipped(
         return found
 
     monkeypatch.setattr(backup_module, "dump_database", dump)
-    opened = make_backup(local(tmp_path / "store"), primary, servers=[primary.server()])
+    opened = make_backup(local_store(tmp_path / "store"), primary, servers=[primary.server()])
     assert [d.name for d in opened.details.databases] == ["app"]
     assert any("passing was dropped" in w for w in opened.body.warnings)
     with pytest.raises(Refused, match="no database passing"):
         make_backup(
-            local(tmp_path / "store"), primary, servers=[primary.server()], task={"databases": ("app", "passing")}
+            local_store(tmp_path / "store"), primary, servers=[primary.server()], task={"databases": ("app", "passing")}
         )
 
 
@@ -145,7 +145,7 @@ def test_promotion_during_the_dump_fails_the_backup(
         return await original(session, *dump_args)
 
     monkeypatch.setattr(dump_module, "_same_server", promote)
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     with pytest.raises(Unavailable) as error:
         make_backup(store, primary, servers=[standby.server()], prefer="any")
     assert error.value.reason == "SourceChanged"
@@ -191,7 +191,7 @@ def test_backup_under_load_is_consistent(source: Postgres, target: Postgres, tmp
     for thread in clients:
         thread.start()
     try:
-        store = local(tmp_path / "store")
+        store = local_store(tmp_path / "store")
         for number in range(3):
             make_backup(store, source, task={"databases": ("busy",)})
             restore_backup(store, target, restore_id=str(number), mode="in-place", amcheck=False)
@@ -204,7 +204,7 @@ def test_backup_under_load_is_consistent(source: Postgres, target: Postgres, tmp
 
 
 def test_permission_error_names_the_missing_privilege(source: Postgres, tmp_path: Path) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     source.sql("CREATE DATABASE closed", "ALTER ROLE matriarch_backup NOBYPASSRLS")
     source.sql(
         "CREATE TABLE r (i int)",
@@ -237,7 +237,7 @@ def test_omitted_extension_tables_get_a_warning(target: Postgres, tmp_path: Path
            WHERE extname = 'pg_stat_statements'""",
     )
     target.sql(*statements, database="app")
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     try:
         target.sql(*statements)
         opened = make_backup(store, target, servers=[target.server()])
@@ -260,9 +260,9 @@ def test_objects_that_only_a_superuser_can_dump_get_a_warning(source: Postgres, 
     )
     task = {"databases": ("linked", "app")}
     try:
-        warnings = make_backup(local(tmp_path / "store"), source, task=task).body.warnings
+        warnings = make_backup(local_store(tmp_path / "store"), source, task=task).body.warnings
         superuser_warnings = make_backup(
-            local(tmp_path / "store"), source, servers=[source.server()], task=task
+            local_store(tmp_path / "store"), source, servers=[source.server()], task=task
         ).body.warnings
     finally:
         source.sql("DROP SUBSCRIPTION u", database="linked")
@@ -310,7 +310,7 @@ def test_relation_swapped_in_for_a_sequence_runs_no_code(
 
     monkeypatch.setattr(fingerprint, "lock_tables", swap)
     with pytest.raises(Unavailable) as error:
-        make_backup(local(tmp_path / "store"), target, task={"databases": ("swapped",)})
+        make_backup(local_store(tmp_path / "store"), target, task={"databases": ("swapped",)})
     assert "run by" not in str(error.value)
     assert refused in str(error.value)
 
@@ -330,7 +330,7 @@ def test_user_defined_cast_is_not_executed(target: Postgres, tmp_path: Path) -> 
         database="casting",
         user="app",
     )
-    opened = make_backup(local(tmp_path / "store"), target, task={"databases": ("casting",)})
+    opened = make_backup(local_store(tmp_path / "store"), target, task={"databases": ("casting",)})
     (warning,) = (w for w in opened.body.warnings if "regclass" in w)
     assert warning.endswith("does not compare them: a.t.gone.")
 
@@ -348,7 +348,7 @@ def test_backup_ignores_the_role_setting_of_a_database(target: Postgres, tmp_pat
         user="app",
     )
     servers = [Server.from_spec(ServerSpec(hosts=(), tls=None), str(target.folder))]
-    opened = make_backup(local(tmp_path / "store"), target, servers=servers, task={"databases": ("owned",)})
+    opened = make_backup(local_store(tmp_path / "store"), target, servers=servers, task={"databases": ("owned",)})
     assert [t.rows for t in opened.details.databases[0].tables] == [1]
 
 
@@ -356,9 +356,9 @@ def test_backup_ignores_the_role_setting_of_a_database(target: Postgres, tmp_pat
 def test_name_that_would_inject_a_psql_command_is_refused(target: Postgres, tmp_path: Path, sign: str) -> None:
     target.sql(f'CREATE DATABASE "a{sign}\\! true"', "CREATE DATABASE b")
     with pytest.raises(Refused, match="has a line break") as error:
-        make_backup(local(tmp_path / "store"), target, servers=[target.server()])
+        make_backup(local_store(tmp_path / "store"), target, servers=[target.server()])
     assert error.value.reason == "BadSpec"
-    make_backup(local(tmp_path / "store"), target, servers=[target.server()], task={"databases": ("b",)})
+    make_backup(local_store(tmp_path / "store"), target, servers=[target.server()], task={"databases": ("b",)})
 
 
 def test_wait_for_a_locked_table_times_out(source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -373,7 +373,9 @@ def test_wait_for_a_locked_table_times_out(source: Postgres, tmp_path: Path, mon
         await holder.execute("BEGIN; LOCK TABLE t")
         try:
             with pytest.raises(Unavailable) as error:
-                await asyncio.to_thread(make_backup, local(tmp_path / "store"), source, task={"databases": ("held",)})
+                await asyncio.to_thread(
+                    make_backup, local_store(tmp_path / "store"), source, task={"databases": ("held",)}
+                )
             assert error.value.reason == "SourceChanged"
             assert "lock timeout" in str(error.value)
         finally:
@@ -386,7 +388,7 @@ def test_wait_for_a_locked_table_times_out(source: Postgres, tmp_path: Path, mon
 
 
 def test_every_object_of_a_real_server_verifies(source: Postgres, tmp_path: Path) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = make_backup(store, source)
     tracker = ProgressTracker()
     loader.check_object(store, manifest_reader.find_trusted(store, opened.body.id, (KEY,), False), tracker, StopFlag())

@@ -20,7 +20,7 @@ from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository.pipeline import Packer
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import CLUSTER, KEY, local
+from tests.postgres.backup.bed import CLUSTER, KEY, local_store
 from tests.postgres.pgbox import Box, Member
 
 
@@ -63,7 +63,12 @@ async def test_backup_survives_a_store_stall_longer_than_tcp_user_timeout(
     monkeypatch.setattr(Packer, "write", slow)
     reader = server(box, one, "matriarch_backup", tmp_path / "backup-tls", names)
     request = engine.BackupRequest(
-        store=local(tmp_path / "store"), servers=[reader], prefer="any", key=KEY, task=BackupTask(), cluster=CLUSTER
+        store=local_store(tmp_path / "store"),
+        servers=[reader],
+        prefer="any",
+        key=KEY,
+        task=BackupTask(),
+        cluster=CLUSTER,
     )
     opened, _ = await engine.backup(request)
     assert opened.body.rows == 60000
@@ -83,7 +88,7 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     lsn = await one.value("SELECT pg_current_wal_flush_lsn()::text")
     while not await two.value(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'"):
         pass
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     readers = [server(box, m, "matriarch_backup", tmp_path / "backup-tls", names) for m in (two, one)]
     request = engine.BackupRequest(
         store=store,

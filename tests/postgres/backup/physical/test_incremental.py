@@ -29,7 +29,7 @@ from matriarch.repository.inventory import inspect_backups
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.base import Store
-from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local, s3_store
+from tests.postgres.backup.bed import CLUSTER, KEY, Postgres, keys_in, local_store, s3_store
 from tests.postgres.backup.incrbed import (
     Workload,
     assert_checksums_valid,
@@ -67,7 +67,7 @@ def pack_bytes(opened: OpenedManifest) -> int:
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_random_workload_is_restored_from_its_chain(server: Postgres, folder: Path, tmp_path: Path, seed: int) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     work = Workload(server, seed)
     work.steps(25)
     full, _ = incremental_backup(store, server)
@@ -137,7 +137,7 @@ def test_chain_taken_under_load_restores_from_s3(
 
 def test_changes_recorded_only_as_limit_blocks_are_restored(server: Postgres, folder: Path, tmp_path: Path) -> None:
     """A database is dropped and recreated by file copy with its old OID, and a table shrinks and grows again."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     wide = "SELECT g AS id, repeat(md5((g * {0})::text), 20) AS t FROM generate_series(1, 4000) g"
     server.sql("CREATE DATABASE one")
     server.sql(f"CREATE TABLE held AS {wide.format(1)}", database="one")
@@ -178,7 +178,7 @@ def test_changes_recorded_only_as_limit_blocks_are_restored(server: Postgres, fo
 @pytest.fixture
 def chain(server: Postgres, tmp_path: Path) -> Iterator[tuple[Store, list[OpenedManifest]]]:
     """A full backup and two increments."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     server.sql("CREATE TABLE c AS SELECT g AS id, md5(g::text) AS t FROM generate_series(1, 5000) g")
     backups = []
     for n in range(3):
@@ -358,7 +358,7 @@ def test_unusable_parent_falls_back_to_a_full_backup_or_an_older_parent(
 
 
 def test_missing_and_damaged_summaries_end_in_a_full_backup(server: Postgres, tmp_path: Path) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     incremental_backup(store, server)
     folder = server.folder / "data" / wal_summaries.FOLDER
     server.sql("CREATE TABLE more AS SELECT generate_series(1, 1000)", "CHECKPOINT", "DROP TABLE more", "CHECKPOINT")

@@ -20,7 +20,7 @@ from matriarch.agent.postgres.bootstrap import _BACKUP_FUNCTIONS
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import Retention
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import KEY, ROLES, Postgres, local
+from tests.postgres.backup.bed import KEY, ROLES, Postgres, local_store
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.incrbed import assert_checksums_valid, incremental_backup, logged_content, set_summarize_wal
 from tests.postgres.backup.physbed import amcheck, physical_restore, start_restored_server
@@ -52,7 +52,7 @@ def assert_restore_matches(server: Postgres, store: object, folder: Path) -> Non
 
 
 def test_chain_continues_across_standbys_and_a_promotion(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     place = short_folder / f"s{time.monotonic_ns() % 10**9}"
     standby = primary.clone(place / "a")
     late = primary.clone(place / "b")
@@ -95,7 +95,7 @@ def test_chain_continues_across_standbys_and_a_promotion(primary: Postgres, shor
 
 def test_rolled_back_server_is_backed_up_in_full(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """A restored volume snapshot has the same system and timeline, but writes different WAL at the same LSNs."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     data = primary.folder / "data"
     snapshot = tmp_path / "snapshot"
     primary.stop()
@@ -119,7 +119,7 @@ def test_rollback_is_detected_when_another_backup_began_at_the_same_lsn(
     primary: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
     """A backup starts in a new segment, so backups of both histories can have the same start LSN."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     data = primary.folder / "data"
     snapshot = tmp_path / "snapshot"
     primary.sql("CHECKPOINT")
@@ -133,7 +133,7 @@ def test_rollback_is_detected_when_another_backup_began_at_the_same_lsn(
     shutil.copytree(snapshot, data)
     primary.start()
     primary.sql("UPDATE t SET md5 = 'after' WHERE id > 19900")
-    other, _ = incremental_backup(local(tmp_path / "other"), primary)
+    other, _ = incremental_backup(local_store(tmp_path / "other"), primary)
     assert lost.body.physical is not None
     assert other.body.physical is not None
     assert other.body.physical.start_lsn == lost.body.physical.start_lsn
@@ -151,7 +151,7 @@ def test_changes_at_wal_level_minimal_force_a_full_backup(
     primary: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
     """At that level, rows loaded into a table just after its truncation are in neither the WAL nor a summary."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     incremental_backup(store, primary)
     usual = {"wal_level": "replica", "max_wal_senders": 10, "summarize_wal": "on"}
     for settings in ({"wal_level": "minimal", "max_wal_senders": 0, "summarize_wal": "off"}, usual):
@@ -167,17 +167,17 @@ def test_changes_at_wal_level_minimal_force_a_full_backup(
 _CHILD = """
 import asyncio, sys
 from pathlib import Path
-from tests.postgres.backup.bed import Postgres, local
+from tests.postgres.backup.bed import Postgres, local_store
 from tests.postgres.backup.physbed import physical_request
 from matriarch.backup.postgresql.basebackup import backup
 source = Postgres(Path(sys.argv[1]))
-asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), source, max_increments=50)))
+asyncio.run(backup.backup(physical_request(local_store(Path(sys.argv[2])), source, max_increments=50)))
 """
 
 
 def test_random_kills_leave_chains_intact(primary: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """Every backup with a manifest has its whole chain, and retention deletes nothing that is needed."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     rng = random.Random(11)
     command = [sys.executable, "-c", _CHILD, str(primary.folder), str(tmp_path / "store")]
     environment = {**os.environ, "PYTHONPATH": "operator:."}
@@ -206,7 +206,7 @@ def test_backup_role_can_take_incremental_backups(primary: Postgres, tmp_path: P
     primary.sql(*ROLES[:4], "ALTER ROLE matriarch_backup REPLICATION", "GRANT pg_checkpoint TO matriarch_backup")
     for function in _BACKUP_FUNCTIONS:
         primary.sql(f"GRANT EXECUTE ON FUNCTION pg_catalog.{function} TO matriarch_backup")
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     role = Postgres(primary.folder)
     role.server = lambda user="postgres": Server.from_url(primary.url(user="matriarch_backup"))  # type: ignore[method-assign]
     incremental_backup(store, role)

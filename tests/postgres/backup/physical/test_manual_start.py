@@ -19,7 +19,7 @@ from matriarch.backup.postgresql.basebackup.request import PhysicalBackupRequest
 from matriarch.postgres.config.preload import GATE_LIBRARY, SYNC_WAIT
 from matriarch.postgres.standby_names import UNSATISFIABLE
 from matriarch.sql.server import Server
-from tests.postgres.backup.bed import CLUSTER, KEY, local
+from tests.postgres.backup.bed import CLUSTER, KEY, local_store
 from tests.postgres.backup.commands import matriarch, run_decryptor
 from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION, Box
 
@@ -58,7 +58,7 @@ async def back_up_member(box: Box, folder: Path) -> None:
     )
     url = f"postgresql://postgres@/postgres?host={member.paths.socket_dir}&port={box.port}"
     request = PhysicalBackupRequest(
-        store=local(folder), server=Server.from_url(url), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY
+        store=local_store(folder), server=Server.from_url(url), pgdata=member.paths.pgdata, cluster=CLUSTER, key=KEY
     )
     await backup.backup(request)
     await member.server.close()

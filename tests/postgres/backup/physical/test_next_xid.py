@@ -6,7 +6,7 @@ import threading
 from pathlib import Path
 
 from tests.postgres.archive.archivebed import wait_until
-from tests.postgres.backup.bed import Postgres, local
+from tests.postgres.backup.bed import Postgres, local_store
 from tests.postgres.backup.physbed import physical_backup
 
 
@@ -14,7 +14,7 @@ def test_next_xid_follows_a_commit_that_waits_for_a_replica(
     source: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
     """The commit is already in the WAL, but no snapshot's xmax is past it yet."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     standby = source.clone(short_folder / "numbers")
     try:
         source.sql("CREATE TABLE numbers (n int)")

@@ -22,7 +22,15 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import KEY, Postgres, copy_store, local, make_backup, restore_backup, store_directory
+from tests.postgres.backup.bed import (
+    KEY,
+    Postgres,
+    copy_store,
+    local_store,
+    make_backup,
+    restore_backup,
+    store_directory,
+)
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 
 
@@ -39,9 +47,9 @@ def backup_folder(source: Postgres, tmp_path_factory: pytest.TempPathFactory) ->
             """CREATE TABLE noise AS SELECT g, (SELECT string_agg(uuid_send(gen_random_uuid()), ''::bytea)
                FROM generate_series(1, 400) WHERE g > 0) AS w FROM generate_series(1, 1500) g"""
         )
-        make_backup(local(folder), source, task={"databases": ("app",)})
-        physical_backup(local(folder), source)
-        physical_backup(local(folder), source)
+        make_backup(local_store(folder), source, task={"databases": ("app",)})
+        physical_backup(local_store(folder), source)
+        physical_backup(local_store(folder), source)
         source.sql("DROP TABLE noise")
     return folder
 
@@ -150,7 +158,7 @@ def test_swapped_packs_and_objects_of_another_backup_are_refused(store: Store, t
 
 
 def test_restore_does_not_clear_a_wrong_piece_digest_that_verify_found(source, tmp_path, monkeypatch):
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     piece = pack_reader.Piece
     monkeypatch.setattr(pack_reader, "Piece", lambda **fields: dataclasses.replace(piece(**fields), sha256="0" * 64))
     physical_backup(store, source)

@@ -18,7 +18,7 @@ from matriarch.jobs.spec import BackupTask, Exit, JobSpec, VerifyTask
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
-from tests.postgres.backup.bed import CLUSTER, KEY, keys_in, local
+from tests.postgres.backup.bed import CLUSTER, KEY, keys_in, local_store
 from tests.postgres.backup.physbed import physical_restore
 from tests.postgres.pgbox import Box, Member, eventually
 
@@ -72,7 +72,7 @@ async def test_job_backs_up_a_replica_by_name_and_fails_on_promotion(
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     system = await one.value("SELECT system_identifier::text FROM pg_control_system()")
     (tmp_path / "store").mkdir()
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
 
     wrong_role = await job(box, two, tmp_path, system, user="matriarch_pooler").run()
     assert (wrong_role.reason, exit_code(wrong_role)) == (Reason.PERMISSION_DENIED, Exit.REFUSED)
@@ -164,7 +164,7 @@ async def test_incremental_only_job_never_takes_a_full_backup_and_survives_a_fai
 
     refused = await back_up(one, incremental_only=True)
     assert (refused.reason, exit_code(refused)) == (Reason.FULL_BACKUP_NEEDED, Exit.REFUSED)
-    assert not catalog.read_catalog(local(tmp_path / "store")).manifests
+    assert not catalog.read_catalog(local_store(tmp_path / "store")).manifests
 
     full = await back_up(one)
     replayed = f"SELECT pg_last_wal_replay_lsn() >= '{full.backup.snapshot_lsn}'"

@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from matriarch.jobs.backup_result import describe
-from tests.postgres.backup.bed import Postgres, local
+from tests.postgres.backup.bed import Postgres, local_store
 from tests.postgres.backup.physbed import physical_backup
 
 
 def test_the_largest_database_and_its_owner_come_first(source: Postgres, tmp_path: Path) -> None:
     """Even names that are invalid in a DatabaseCluster are recorded, for the reader to judge. All are encrypted."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     source.sql('CREATE ROLE "müller"')
     source.sql('CREATE DATABASE "orders 2024" OWNER "müller"')
     try:

@@ -14,7 +14,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.repository import catalog
 from matriarch.repository.stores.base import Store
 from tests.postgres.backup.azurebed import azure_store
-from tests.postgres.backup.bed import KEY, Postgres, keys_in, local, s3_store
+from tests.postgres.backup.bed import KEY, Postgres, keys_in, local_store, s3_store
 from tests.postgres.backup.gcsbed import gcs_store
 from tests.postgres.backup.physbed import (
     amcheck,
@@ -28,7 +28,7 @@ from tests.postgres.backup.physbed import (
 @pytest.fixture
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "local":
-        return local(tmp_path / "store")
+        return local_store(tmp_path / "store")
     if request.param == "azure":
         return azure_store(request.getfixturevalue("azure_server"), tmp_path / "credentials", tmp_path.name)
     if request.param == "gcs":
@@ -87,7 +87,7 @@ def test_under_load(source: Postgres, store: Store, short_folder: Path, tmp_path
 def test_catalog_lists_logical_and_physical_backups(source: Postgres, tmp_path: Path) -> None:
     from tests.postgres.backup.bed import make_backup
 
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     logical = make_backup(store, source, task={"databases": ("app",)})
     physical = physical_backup(store, source)
     assert catalog.find(store, "latest").body.id == physical.body.id
@@ -99,7 +99,7 @@ def test_catalog_lists_logical_and_physical_backups(source: Postgres, tmp_path: 
 
 
 def test_unencrypted_backup_restores_without_a_key(source: Postgres, tmp_path: Path) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     opened = physical_backup(store, source, key=None)
     assert "not encrypted" in opened.body.warnings[0]
     physical_restore(store, tmp_path / "data", keys=())

@@ -27,7 +27,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog, expire
 from matriarch.repository.spec import Retention
-from tests.postgres.backup.bed import KEY, Postgres, keys_in, local
+from tests.postgres.backup.bed import KEY, Postgres, keys_in, local_store
 from tests.postgres.backup.physbed import (
     amcheck,
     background_writes,
@@ -39,7 +39,7 @@ from tests.postgres.backup.timing import wait_for
 
 
 def test_backup_of_a_standby_under_load_is_consistent(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     standby = source.clone(short_folder / "standby")
     try:
         # Our replicas use this setting. Without it, and with no standby delay, every row cleanup cancels a query.
@@ -66,7 +66,7 @@ def test_backup_of_a_standby_under_load_is_consistent(source: Postgres, short_fo
 def test_promotion_during_a_physical_backup_fails_it(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     standby = source.clone(short_folder / "promoted")
     read = engine.read_control
 
@@ -96,7 +96,7 @@ def test_replica_can_be_backed_up_after_following_a_new_primary(
     source: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
     """Its last checkpoint lies in the new timeline's first segment, which begins as a copy of the old one's."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     new_primary = source.clone(short_folder / "heir")
     replica = source.clone(short_folder / "replica")
     try:
@@ -132,7 +132,7 @@ def test_backup_includes_all_rows_that_were_visible_on_the_standby(
     source: Postgres, short_folder: Path, tmp_path: Path
 ) -> None:
     """The standby is a killed primary. It follows the new primary, which has not completed a checkpoint yet."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     old = source.clone(short_folder / "old")
     old.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
     new_primary = old.clone(short_folder / "next")
@@ -170,7 +170,7 @@ def test_timeline_switch_of_the_replica_fails_the_backup(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The replica switches by a reload, so the backup's session survives and pg_control has the old timeline."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     old = source.clone(short_folder / "first")
     old.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
     new_primary = old.clone(short_folder / "second")
@@ -204,7 +204,7 @@ def test_missing_wal_at_the_end_leaves_no_backup(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The missing file is the first or last segment that replay needs, or the timeline's history file."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     end = engine.end
     hidden = tmp_path / "away"
     server = source.clone(short_folder / "lacking")
@@ -235,7 +235,7 @@ def test_missing_wal_at_the_end_leaves_no_backup(
 def test_cancellation_after_the_manifest_keeps_the_backup(
     source: Postgres, short_folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     complete = engine.complete
 
     def ended(*args: Any, **options: Any) -> Any:
@@ -252,7 +252,7 @@ def test_cancellation_after_the_manifest_keeps_the_backup(
 
 def test_page_check_agrees_with_pg_checksums(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """Both check every page of a stopped server, before and after one byte is changed."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     physical_backup(store, source)
     physical_restore(store, short_folder / "r3" / "data")
     start_restored_server(short_folder / "r3").stop()
@@ -286,7 +286,7 @@ def pg_checksums(data: Path) -> int:
 
 @pytest.mark.parametrize("offset", [3 * PAGE + 4000, 5 * PAGE + 8, 7 * PAGE + 14])
 def test_a_bad_page_makes_the_backup_suspect(source: Postgres, short_folder: Path, tmp_path: Path, offset: int) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     good = physical_backup(store, source)
     source.sql("CREATE TABLE broken AS SELECT g, md5(g::text) AS t FROM generate_series(1, 10000) g", "CHECKPOINT")
     (name,) = source.sql("SELECT pg_relation_filepath('broken')")[0]
@@ -314,7 +314,7 @@ def test_tablespaces_are_refused(source: Postgres, short_folder: Path, tmp_path:
     source.sql(f"CREATE TABLESPACE space LOCATION '{short_folder}/space'")
     try:
         with pytest.raises(Refused, match="tablespace"):
-            physical_backup(local(tmp_path / "store"), source)
+            physical_backup(local_store(tmp_path / "store"), source)
     finally:
         source.sql("DROP TABLESPACE space")
 
@@ -322,7 +322,7 @@ def test_tablespaces_are_refused(source: Postgres, short_folder: Path, tmp_path:
 def test_failed_backup_leaves_no_slot_or_objects(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
 
     def broken(*_: Any, **__: Any) -> Any:
         raise OSError(28, "No space left on device")
@@ -341,10 +341,10 @@ def test_failed_backup_leaves_no_slot_or_objects(
 _CHILD = """
 import asyncio, sys
 from pathlib import Path
-from tests.postgres.backup.bed import Postgres, local
+from tests.postgres.backup.bed import Postgres, local_store
 from tests.postgres.backup.physbed import physical_request
 from matriarch.backup.postgresql.basebackup import backup
-asyncio.run(backup.backup(physical_request(local(Path(sys.argv[2])), Postgres(Path(sys.argv[1])))))
+asyncio.run(backup.backup(physical_request(local_store(Path(sys.argv[2])), Postgres(Path(sys.argv[1])))))
 """
 
 
@@ -363,7 +363,7 @@ def test_random_kills_leave_only_restorable_backups(source: Postgres, tmp_path: 
         timer.start()
         child.wait()
         timer.cancel()
-    store = local(folder)
+    store = local_store(folder)
     known = catalog.read_catalog(store)
     assert known.broken == ()
     for number, manifest in enumerate(known.manifests):

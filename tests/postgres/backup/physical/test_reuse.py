@@ -25,7 +25,7 @@ from matriarch.common.throttle import Throttle
 from matriarch.repository import catalog
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
-from tests.postgres.backup.bed import KEY, Postgres, local, store_directory
+from tests.postgres.backup.bed import KEY, Postgres, local_store, store_directory
 from tests.postgres.backup.incrbed import assert_checksums_valid, incremental_backup, logged_content, set_summarize_wal
 from tests.postgres.backup.physbed import amcheck, background_writes, physical_restore, start_restored_server
 
@@ -80,8 +80,8 @@ def small_packs() -> Iterator[None]:
 def made(server: Postgres, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with one backup in `store`, and its restore without reuse in `plain`."""
     folder = tmp_path_factory.mktemp("reuse")
-    incremental_backup(local(folder / "store"), server)
-    physical_restore(local(folder / "store"), folder / "plain")
+    incremental_backup(local_store(folder / "store"), server)
+    physical_restore(local_store(folder / "store"), folder / "plain")
     return folder
 
 
@@ -270,7 +270,7 @@ def test_a_pack_of_which_one_piece_differs_is_fetched_whole(
 def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_folder: Path, tmp_path: Path) -> None:
     """Every backup of a chain is restored with the live data directory as the source of reuse."""
     folder = tmp_path / "store"
-    backups = [incremental_backup(local(folder), server)[0]]
+    backups = [incremental_backup(local_store(folder), server)[0]]
     expected: dict[str, object] = {}
     for number in (1, 2):
         server.sql(
@@ -278,7 +278,7 @@ def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_fol
             "CREATE TABLE IF NOT EXISTS more (id int)",
             "INSERT INTO more SELECT g FROM generate_series(1, 50000) g",
         )
-        backups.append(incremental_backup(local(folder), server)[0])
+        backups.append(incremental_backup(local_store(folder), server)[0])
         expected = logged_content(server)
     with background_writes(server, "other"):
         for backup in backups:

@@ -13,7 +13,7 @@ from dev.servers.s3 import S3Server
 from matriarch.repository.crypto.keys import PrivateKey
 from matriarch.repository.spec import StoreSpec
 from tests.postgres.archive.archivebed import Archiver, archived_wal_files, configure_archiving, wait_until
-from tests.postgres.backup.bed import KEY, ODD, Postgres, local, make_backup, s3_spec
+from tests.postgres.backup.bed import KEY, ODD, Postgres, local_store, make_backup, s3_spec
 from tests.postgres.backup.commands import matriarch, run_decryptor
 from tests.postgres.backup.incrbed import (
     Workload,
@@ -105,7 +105,7 @@ def test_decryptor_restores_backups_and_archived_wal(
 @pytest.mark.timeout(300)
 def test_decryptor_rejects_damage_and_leaves_no_files(source: Postgres, tmp_path: Path) -> None:
     folder = tmp_path / "store"
-    backup = physical_backup(local(folder), source)
+    backup = physical_backup(local_store(folder), source)
     (tmp_path / "key").write_bytes(KEY.secret)
     out = tmp_path / "out"
     packs = sorted((folder / "physical" / backup.body.id).glob("*"))
@@ -132,7 +132,7 @@ def test_decryptor_rejects_damage_and_leaves_no_files(source: Postgres, tmp_path
 @pytest.mark.timeout(420)
 def test_increments_are_restored_exactly_as_by_the_cli(tools: Path, short_folder: Path, tmp_path: Path) -> None:
     """In a chain of three, each increment matches `matriarch restore` byte for byte. The default is the newest."""
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     store_folder = tmp_path / "store"
     (tmp_path / "key").write_bytes(KEY.secret)
     server = Postgres(short_folder / "chain").create()

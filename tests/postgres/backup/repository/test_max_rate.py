@@ -24,7 +24,7 @@ from matriarch.repository import names
 from matriarch.repository.names import BackupName
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, keys_in, local, make_backup, s3_spec
+from tests.postgres.backup.bed import CLUSTER, Postgres, job_environment, keys_in, local_store, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_restore, start_restored_server
 
 pytestmark = pytest.mark.timeout(300)
@@ -194,7 +194,7 @@ def test_throttling_is_not_mistaken_for_a_stalled_server(
             )
         tracker = ProgressTracker(throttle=Throttle(MIB // 12, StopFlag().sleep))
         task = {"databases": ("slow",), "form": form}
-        opened = make_backup(local(tmp_path / "store"), source, task=task, tracker=tracker)
+        opened = make_backup(local_store(tmp_path / "store"), source, task=task, tracker=tracker)
         assert opened.body.rows == 2000
     finally:
         source.sql("DROP DATABASE slow WITH (FORCE)")

@@ -143,14 +143,14 @@ PEAK = """
 import os, sys
 from pathlib import Path
 from tests.postgres.backup.azurebed import azure_spec
-from tests.postgres.backup.bed import Postgres, local
+from tests.postgres.backup.bed import Postgres, local_store
 from tests.postgres.backup.physbed import physical_backup, physical_restore
 os.fsync = lambda _: None  # takes most of the time and no memory
 server, store, directory = map(Path, sys.argv[1:])
 if directory.name == "none":
-    physical_backup(local(store), Postgres(server))
+    physical_backup(local_store(store), Postgres(server))
 else:
-    physical_restore(local(store), directory)
+    physical_restore(local_store(store), directory)
 print(Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0])
 """
 

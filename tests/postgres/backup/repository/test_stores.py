@@ -22,14 +22,14 @@ from matriarch.repository.stores.gcs import Gcs
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup.azurebed import azure_store
-from tests.postgres.backup.bed import local, s3_spec, s3_store
+from tests.postgres.backup.bed import local_store, s3_spec, s3_store
 from tests.postgres.backup.gcsbed import gcs_store
 
 
 @pytest.fixture(params=["s3", "local", "gcs", "azure", "s3 over TLS"])
 def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     if request.param == "local":
-        return local(tmp_path / "store")
+        return local_store(tmp_path / "store")
     if request.param == "azure":
         return azure_store(request.getfixturevalue("azure_server"), tmp_path / "credentials", f"{tmp_path.name}/deep")
     if request.param == "gcs":

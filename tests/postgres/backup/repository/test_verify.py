@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgres.backup.bed import KEY, Postgres, local, make_backup
+from tests.postgres.backup.bed import KEY, Postgres, local_store, make_backup
 from tests.postgres.backup.commands import matriarch
 
 
 @pytest.mark.parametrize("method", ["logical", "physical"])
 def test_a_changed_byte_in_any_backup_is_found(target: Postgres, tmp_path: Path, method: str) -> None:
-    store = local(tmp_path / "store")
+    store = local_store(tmp_path / "store")
     target.sql("CREATE DATABASE app")
     target.sql("CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 1000) i", database="app")
     first = make_backup(store, target, servers=[target.server()])
