@@ -34,6 +34,8 @@ _NO_LIMIT = 2**31 - 1
 # `prisma db push` keeps no history table, but its CREATE TABLE has a layout of its own.
 _PRISMA_TABLE = re.compile(r'CREATE TABLE "[^"]+" \(\n    "[^"]+" (TEXT|INTEGER|BIGINT|DATETIME) NOT NULL\b')
 _EXTERNAL_CONTENT = re.compile(r"[(,]\s*content\s*=", re.IGNORECASE)
+_FULL_TEXT_MODULE = re.compile(r"\bUSING\s+\W?fts", re.IGNORECASE)
+_LANGUAGE_ID_OPTION = re.compile(r"[(,]\s*languageid\s*=\W*(\w+)", re.IGNORECASE)
 # Without the extension, SQLite lists the storage of sqlite-vec and sqlite-vss as ordinary tables.
 _VECTOR_MODULE = re.compile(r"\bUSING\s+(vec0|vss0)\b", re.IGNORECASE)
 _VECTOR_STORAGE = {
@@ -116,7 +118,8 @@ class Source:
         names = [table.name for table in tables if table.kind == "table"]
         virtual = {table.name for table in tables} - set(names)
         shadows = self.query("SELECT name FROM pragma_table_list WHERE type = 'shadow'")
-        for name in names + [name for (name,) in shadows if name.rpartition("_")[0] in virtual]:
+        storage_tables = [name for (name,) in shadows if _virtual_table_of(name) in virtual]
+        for name in names + storage_tables:
             if page_faults(self._connection, name):
                 raise apsw.CorruptError(f"table {name} or one of its indexes fails PRAGMA quick_check")
 
@@ -126,23 +129,16 @@ class Source:
             "WHERE schema = 'main' AND name NOT GLOB 'sqlite_*' AND object.type <> 'trigger' ORDER BY name"
         )
         names = {name for name, *_ in listed}
-        with_storage = {name.rpartition("_")[0] for name, kind, *_ in listed if kind == "shadow"}
-        owners = {
-            other: name
-            for name, kind, _, sql in listed
-            if kind == "virtual" and (module := _VECTOR_MODULE.search(sql))
-            for other in names
-            if re.fullmatch(re.escape(name) + _VECTOR_STORAGE[module[1].lower()], other)
-        }
+        with_storage = {_virtual_table_of(name) for name, kind, *_ in listed if kind == "shadow"}
+        virtual_tables = {name: sql for name, kind, _, sql in listed if kind == "virtual"}
+        owners = _vector_storage_owners(virtual_tables, names)
         # SQLite recognizes shadow tables by name. With a `content` option, this one has the only copy of its rows.
-        content = {
-            f"{name}_content".lower()
-            for name, kind, _, sql in listed
-            if kind == "virtual" and _EXTERNAL_CONTENT.search(sql)
+        content_tables = {
+            f"{name}_content".lower() for name, sql in virtual_tables.items() if _EXTERNAL_CONTENT.search(sql)
         }
         tables = []
         for name, kind, without_rowid, sql in listed:
-            if kind == "table" or (kind == "shadow" and name.lower() in content):
+            if kind == "table" or (kind == "shadow" and name.lower() in content_tables):
                 table = replace(self._describe(name), without_rowid=bool(without_rowid), storage_of=owners.get(name))
                 if "_prisma_migrations" in names:
                     table = replace(table, framework="prisma")
@@ -167,18 +163,19 @@ class Source:
         if not has_storage:
             return SourceTable(name, "derived")
         # The rowid of a full-text table often refers to another table, so it moves if the target has a column for it.
-        extra = {"rowid": "INTEGER"} if re.search(r"(?i)\bUSING\s+\W?fts", sql) else {}
-        if language := re.search(r"(?i)[(,]\s*languageid\s*=\W*(\w+)", sql):  # a hidden column of FTS4
+        extra = {"rowid": "INTEGER"} if _FULL_TEXT_MODULE.search(sql) else {}
+        if language := _LANGUAGE_ID_OPTION.search(sql):  # a hidden column of FTS4
             extra[language[1]] = "INTEGER"
         return SourceTable(name, "virtual", tuple(types | extra), frozenset(extra), declared_types=types | extra)
 
     def _describe(self, table: str) -> SourceTable:
         columns = self.query("SELECT name, pk, hidden FROM pragma_table_xinfo(?) ORDER BY cid", table)
-        key = tuple(name for name, position, _ in sorted(columns, key=lambda column: column[1]) if position)
-        unique = [
-            frozenset(name for (name,) in self.query("SELECT name FROM pragma_index_info(?)", index))
-            for (index,) in self.query('SELECT name FROM pragma_index_list(?) WHERE "unique" AND NOT partial', table)
-        ]
+        in_key_order = sorted(columns, key=lambda column: column[1])
+        key = tuple(name for name, key_position, _ in in_key_order if key_position)
+        unique: list[frozenset[str]] = []
+        for (index,) in self.query('SELECT name FROM pragma_index_list(?) WHERE "unique" AND NOT partial', table):
+            index_columns = self.query("SELECT name FROM pragma_index_info(?)", index)
+            unique.append(frozenset(name for (name,) in index_columns))
         return SourceTable(
             table,
             columns=tuple(name for name, _, _ in columns),
@@ -205,16 +202,16 @@ class Source:
         sizes = [f"coalesce(octet_length({quote(name)}), 0)" for name in large]
         size = " + ".join([str(_VALUE_OVERHEAD * len(columns)), *sizes])
         clauses = f"FROM {quote(table.name)} NOT INDEXED"
-        done = 0
+        rows_read = 0
         try:
             # SQLite's length limit finds the first long value before it is loaded, at no cost for other tables.
             rows = self._select([*map(quote, columns), size], clauses, max_bytes=_LARGE_BYTES)
             for batch in _batches(rows, batch_bytes):
                 yield batch
-                done += len(batch)
+                rows_read += len(batch)
         except apsw.TooBigError:
             deferred = [name for name in streamable if name not in table.key]
-            yield from _batches(self._defer_large_values(table, columns, deferred, size, done), batch_bytes)
+            yield from _batches(self._defer_large_values(table, columns, deferred, size, rows_read), batch_bytes)
 
     def _defer_large_values(
         self, table: SourceTable, columns: Sequence[str], deferred: Sequence[str], size: str, offset: int
@@ -261,7 +258,9 @@ class Source:
     ) -> Iterator[Key]:
         """Yield the keys of rows whose `columns` match no row of `parent`. As in PostgreSQL, case matters."""
         pairs = zip(map(quote, columns), map(quote, parent_columns), strict=True)
-        matches = " AND ".join(f"parent.{theirs} = child.{ours} COLLATE BINARY" for ours, theirs in pairs)
+        matches = " AND ".join(
+            f"parent.{parent_column} = child.{column} COLLATE BINARY" for column, parent_column in pairs
+        )
         return self._keys(
             table,
             f"FROM {quote(table.name)} AS child LEFT JOIN {quote(parent)} AS parent ON {matches} "
@@ -300,18 +299,21 @@ class Source:
     ) -> Iterator[Row]:
         """Yield the rows of a query. Text that cannot be decoded becomes `InvalidText`."""
         self._connection.limit(apsw.SQLITE_LIMIT_LENGTH, max_bytes)
-        done = offset
+        position = offset
         try:
-            for row in self._connection.execute(f"SELECT {', '.join(expressions)} {clauses} LIMIT -1 OFFSET {done}"):
+            for row in self._connection.execute(
+                f"SELECT {', '.join(expressions)} {clauses} LIMIT -1 OFFSET {position}"
+            ):
                 yield row
-                done += 1
+                position += 1
         except UnicodeDecodeError:
             # Continue on a slower path that reads text as bytes. The same snapshot gives the same order of rows.
             raw = ", ".join(
-                f"typeof({each}) = 'text', iif(typeof({each}) = 'text', CAST({each} AS BLOB), {each})"
-                for each in expressions
+                f"typeof({expression}) = 'text', "
+                f"iif(typeof({expression}) = 'text', CAST({expression} AS BLOB), {expression})"
+                for expression in expressions
             )
-            for row in self._connection.execute(f"SELECT {raw} {clauses} LIMIT -1 OFFSET {done}"):
+            for row in self._connection.execute(f"SELECT {raw} {clauses} LIMIT -1 OFFSET {position}"):
                 pairs: Iterator[tuple[Any, Any]] = zip(row[::2], row[1::2], strict=True)
                 yield tuple(self._decode(value) if is_text else value for is_text, value in pairs)
 
@@ -328,6 +330,22 @@ class Source:
     def _value(self, sql: str, *parameters: str) -> Any:
         rows = self.query(sql, *parameters)
         return rows[0][0] if rows else None
+
+
+def _virtual_table_of(shadow_table: str) -> str:
+    return shadow_table.rpartition("_")[0]
+
+
+def _vector_storage_owners(virtual_tables: Mapping[str, str], table_names: set[str]) -> dict[str, str]:
+    """Map the tables that store vectors to their virtual table. `virtual_tables` maps names to CREATE statements."""
+    owners: dict[str, str] = {}
+    for virtual_table, sql in virtual_tables.items():
+        module = _VECTOR_MODULE.search(sql)
+        if module is None:
+            continue
+        storage_name = re.compile(re.escape(virtual_table) + _VECTOR_STORAGE[module[1].lower()])
+        owners |= {name: virtual_table for name in table_names if storage_name.fullmatch(name)}
+    return owners
 
 
 def _batches(rows: Iterator[Row], batch_bytes: int) -> Iterator[list[Row]]:
@@ -349,8 +367,8 @@ def _batches(rows: Iterator[Row], batch_bytes: int) -> Iterator[list[Row]]:
 
 def _locator(table: SourceTable) -> list[str]:
     """Return the expressions that find a row again. A column can hide a name of the rowid."""
-    taken = {name.lower() for name in table.columns}
-    aliases = [name for name in ("_rowid_", "rowid", "oid") if name not in taken]
+    column_names = {name.lower() for name in table.columns}
+    aliases = [name for name in ("_rowid_", "rowid", "oid") if name not in column_names]
     return list(map(quote, table.key)) if table.without_rowid else aliases[:1]
 
 

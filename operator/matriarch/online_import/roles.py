@@ -33,6 +33,7 @@ _OPERATOR_ROLE = re.compile(
 )
 _DATA_GROUPS = {"pg_read_all_data", "pg_write_all_data"}
 _SAFE_GROUPS = {*_DATA_GROUPS, "pg_monitor", "pg_read_all_stats", "pg_read_all_settings"}
+_SALT_BYTES = 16
 # pg_shdepend omits the bootstrap superuser (OID 10), so owners and its grants come from the catalogs.
 _ROLES_IN_USE = f"""
     WITH owners AS (
@@ -66,7 +67,7 @@ class ServerRole(Role):
 
     @property
     def usable_groups(self) -> dict[str, Membership]:
-        return {name: each for name, each in self.groups.items() if each.inherit or each.set}
+        return {name: membership for name, membership in self.groups.items() if membership.inherit or membership.set}
 
     @property
     def is_service(self) -> bool:
@@ -78,7 +79,10 @@ class ServerRole(Role):
 
     @property
     def is_plain_group(self) -> bool:
-        """Whether it looks as an import creates a provider's role, and not like that of the target's own provider."""
+        """Whether the role has no special attributes or groups.
+
+        An import creates the roles of the source's provider in this form. The target's own provider gives them more.
+        """
         return self.attributes <= {"INHERIT"} and self.groups.keys() <= _SAFE_GROUPS
 
 
@@ -103,64 +107,114 @@ async def renamed_roles(source: Side, target: Side, owner: str | None) -> dict[s
 
 async def used_roles(run: ImportRun, on_source: dict[str, ServerRole]) -> dict[str, ServerRole]:
     """Return the roles that the database uses, with their members and the groups of all these."""
+    direct_users = await _direct_users(run, on_source)
+    member_to_group = [(name, group) for name, role in on_source.items() for group in role.usable_groups]
+    group_to_member = [(group, member) for member, group in member_to_group]
+
+    with_members = _reachable(direct_users, group_to_member)
+    application_roles = {name for name, role in on_source.items() if name in with_members and not role.of_provider}
+    with_groups = _reachable(application_roles, member_to_group)
+    return {name: role for name, role in on_source.items() if role.referenced or name in with_groups}
+
+
+async def _direct_users(run: ImportRun, on_source: dict[str, ServerRole]) -> set[str]:
+    """Return the roles that the import or the database names, and those that need no grant of their own."""
     session = run.source.session
-    used = {run.source.login, *run.options.passwords, *_DATA_GROUPS}
-    used |= {grant.grantee or "" for grant in await read_grants(session, ON_DATABASES, "datname = current_database()")}
-    used |= {setting.role for setting in await read_stored_settings(session, [run.source.database])}
-    is_public = bool(await read_grants(session, ON_RELATIONS, f"grantee = 0 AND {IMPORTED_RELATION}"))
+    database_grants = await read_grants(session, ON_DATABASES, "datname = current_database()")
+    settings = await read_stored_settings(session, [run.source.database])
+    public_grants = await read_grants(session, ON_RELATIONS, f"grantee = 0 AND {IMPORTED_RELATION}")
+
+    users = {run.source.login, *run.options.passwords, *_DATA_GROUPS}
+    users.update(grant.grantee or "" for grant in database_grants)
+    users.update(setting.role for setting in settings)
     for name, role in on_source.items():
-        if role.referenced or (not role.of_provider and (is_public or role.groups.keys() & _SAFE_GROUPS)):
-            used.add(name)
-    members = _reachable(used, [(group, name) for name, role in on_source.items() for group in role.usable_groups])
-    used = {name for name, role in on_source.items() if name in members and not role.of_provider}
-    used = _reachable(used, [(name, group) for name, role in on_source.items() for group in role.usable_groups])
-    return {name: role for name, role in on_source.items() if role.referenced or name in used}
+        has_implicit_access = bool(public_grants) or not _SAFE_GROUPS.isdisjoint(role.groups)
+        if role.referenced or (has_implicit_access and not role.of_provider):
+            users.add(name)
+    return users
 
 
 def _reachable(start: set[str], edges: list[tuple[str, str]]) -> set[str]:
-    while more := {end for begin, end in edges if begin in start} - start:
-        start = start | more
-    return start
+    reached = set(start)
+    while True:
+        successors = {end for begin, end in edges if begin in reached}
+        if successors <= reached:
+            return reached
+        reached |= successors
 
 
 async def copy_roles(run: ImportRun) -> None:
     """Create missing roles and update those created earlier. What the target refuses becomes a warning."""
-    source = run.source
-    target = run.target
     state = run.state
-    on_source = await read_roles(source)
-    roles = await used_roles(run, on_source) | {
-        name: on_source[name] for name in on_source.keys() & state.created_roles
-    }
-    existing = await read_roles(target)
+    on_source = await read_roles(run.source)
+    roles = await used_roles(run, on_source)
+    for name in on_source.keys() & state.created_roles:
+        roles[name] = on_source[name]
+    preexisting = await read_roles(run.target)
     passwords = await _verifiers(run)
+
     state.warnings = []
+    await _create_or_update_roles(run, roles, preexisting, passwords)
+    await _disable_dropped_roles(run, on_source, preexisting)
+
+    on_target = await read_roles(run.target)
+    missing = sorted(name for name in roles if name not in on_target and name not in state.renamed_roles)
+    if missing:
+        state.warnings.append(f"The target's login cannot create these roles: {format_names(missing)}.")
+    application_roles = {name: role for name, role in roles.items() if not role.of_provider}
+    await _find_missing_passwords(run, application_roles, on_target, passwords)
+    await _compare_row_security(run, application_roles, on_target)
+
+    grantees = application_roles | _harmless_roles(state, roles, on_target)
+    non_superusers = {name: role for name, role in on_target.items() if not role.superuser}
+    await _copy_memberships(run, grantees, non_superusers)
+    counterparts = {name: _old_and_new_name(state, name) & non_superusers.keys() for name in grantees}
+    await _copy_database_grants(run, counterparts)
+    await _copy_settings(run, {name: counterparts[name] for name in application_roles})
+
+
+async def _create_or_update_roles(
+    run: ImportRun, roles: dict[str, ServerRole], existing: dict[str, ServerRole], passwords: dict[str, str]
+) -> None:
+    state = run.state
+    target = run.target
     if await target.session.fetchval("SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user"):
-        state.created_roles = sorted({*state.created_roles, *(roles.keys() - existing.keys())})
+        new_names = roles.keys() - existing.keys()
+        state.created_roles = sorted(new_names.union(state.created_roles))
         await run.save()
+
     created = [roles[name] for name in state.created_roles if name in roles]
     for role in created:
-        statement = f"{'ALTER' if role.name in existing else 'CREATE'} ROLE {quote(role.name)} "
-        statement += _attributes(role, passwords.get(role.name), superuser=target.superuser)
-        await execute_secret(target.session, statement)
+        verb = "ALTER" if role.name in existing else "CREATE"
+        attributes = _attributes(role, passwords.get(role.name), superuser=target.superuser)
+        await execute_secret(target.session, f"{verb} ROLE {quote(role.name)} {attributes}")
         if role.owns and not target.superuser and role.name not in state.renamed_roles:
-            await _try(run, f"GRANT {quote(role.name)} TO CURRENT_USER")
-    for name in sorted((existing.keys() - on_source.keys()).intersection(state.created_roles)):
-        await _try(run, f"ALTER ROLE {quote(name)} NOLOGIN")
-    existing = await read_roles(target)
-    if missing := sorted(roles.keys() - existing.keys() - state.renamed_roles.keys()):
-        state.warnings.append(f"The target's login cannot create these roles: {format_names(missing)}.")
-    own = {name: role for name, role in roles.items() if not role.of_provider}
-    await _find_missing_passwords(run, own, existing, passwords)
-    await _compare_row_security(run, own, existing)
-    # Logins may have their ordinary privileges through a provider's role, which arrives without its powers.
-    harmless = {*state.created_roles, *state.renamed_roles, *(n for n, role in existing.items() if role.is_plain_group)}
-    roles = own | {name: role for name, role in roles.items() if name in harmless and not _OPERATOR_ROLE.match(name)}
-    ordinary = {name: role for name, role in existing.items() if not role.superuser}
-    await _copy_memberships(run, roles, ordinary)
-    counterparts = {name: {name, state.renamed_roles.get(name, name)} & ordinary.keys() for name in roles}
-    await _copy_database_grants(run, counterparts)
-    await _copy_settings(run, {name: counterparts[name] for name in own})
+            await _execute_or_warn(run, f"GRANT {quote(role.name)} TO CURRENT_USER")
+
+
+async def _disable_dropped_roles(
+    run: ImportRun, on_source: dict[str, ServerRole], on_target: dict[str, ServerRole]
+) -> None:
+    """Take LOGIN from the roles that an earlier copy created and the source no longer has."""
+    for name in sorted(on_target):
+        if name in run.state.created_roles and name not in on_source:
+            await _execute_or_warn(run, f"ALTER ROLE {quote(name)} NOLOGIN")
+
+
+def _harmless_roles(
+    state: State, roles: dict[str, ServerRole], on_target: dict[str, ServerRole]
+) -> dict[str, ServerRole]:
+    """Return the roles that have none of a provider's powers on the target.
+
+    Logins may have their ordinary privileges through a provider's role, so its grants must be copied too.
+    """
+    plain_groups = [name for name, role in on_target.items() if role.is_plain_group]
+    harmless = {*state.created_roles, *state.renamed_roles, *plain_groups}
+    return {name: role for name, role in roles.items() if name in harmless and not _OPERATOR_ROLE.match(name)}
+
+
+def _old_and_new_name(state: State, name: str) -> set[str]:
+    return {name, state.renamed_roles.get(name, name)}
 
 
 async def _find_missing_passwords(
@@ -168,10 +222,13 @@ async def _find_missing_passwords(
 ) -> None:
     state = run.state
     target = run.target
-    logins = {
-        each for name, role in roles.items() if role.login for each in (name, state.renamed_roles.get(name, name))
-    }
-    logins &= existing.keys() - {target.login}
+    logins: set[str] = set()
+    for name, role in roles.items():
+        if role.login:
+            logins |= _old_and_new_name(state, name)
+    logins.intersection_update(existing)
+    logins.discard(target.login)
+
     if target.superuser:
         stored = await server_roles.read_roles(target.session, passwords=True)
         state.roles_without_password = sorted(name for name in logins if not stored[name].verifier)
@@ -182,19 +239,28 @@ async def _find_missing_passwords(
 
 
 async def _compare_row_security(run: ImportRun, roles: dict[str, ServerRole], existing: dict[str, ServerRole]) -> None:
-    changed = [
-        other.name
-        for name, role in roles.items()
-        if (other := existing.get(run.state.renamed_roles.get(name, name)))
-        and role.bypasses_row_security != other.bypasses_row_security
-    ]
+    changed: list[str] = []
+    for name, role in roles.items():
+        counterpart = existing.get(run.state.renamed_roles.get(name, name))
+        if counterpart and role.bypasses_row_security != counterpart.bypasses_row_security:
+            changed.append(counterpart.name)
     if changed and await relations(run.source.session, "relrowsecurity"):
         run.state.warnings.append(f"These roles bypass row security on only one side: {format_names(changed)}.")
 
 
-def _withdrawn(state: State, kind: str, current: set[tuple[str, str]]) -> list[tuple[str, str]]:
+def _read_copied(state: State, kind: str) -> set[tuple[str, str]]:
+    """Return the pairs of role and item, such as a group or a salt, that the import has given the target."""
+    return {(role, item) for role, item in state.copied.get(kind, ())}
+
+
+def _add_copied(state: State, kind: str, pairs: list[tuple[str, str]]) -> None:
+    recorded = _read_copied(state, kind)
+    state.copied.setdefault(kind, []).extend(list(pair) for pair in pairs if pair not in recorded)
+
+
+def _replace_copied(state: State, kind: str, current: set[tuple[str, str]]) -> list[tuple[str, str]]:
     """Record what is copied now, and return what only the last copy had."""
-    earlier = {(role, item) for role, item in state.copied.get(kind, ())}
+    earlier = _read_copied(state, kind)
     state.copied[kind] = sorted(map(list, current))
     return sorted(earlier - current)
 
@@ -202,7 +268,9 @@ def _withdrawn(state: State, kind: str, current: set[tuple[str, str]]) -> list[t
 def _attributes(role: ServerRole, password: str | None, *, superuser: bool) -> str:
     if role.of_provider:
         return "NOLOGIN"
-    keywords = ["LOGIN", "INHERIT", *(["BYPASSRLS"] if superuser else [])]
+    keywords = ["LOGIN", "INHERIT"]
+    if superuser:
+        keywords.append("BYPASSRLS")
     return replace(role, verifier=password).options_sql(keywords, exists=True)
 
 
@@ -214,37 +282,57 @@ async def _stored_verifiers(side: Side) -> dict[str, str]:
 
 async def _verifiers(run: ImportRun) -> dict[str, str]:
     """Return the passwords to set. One that the user has set on the target stays: it has another salt."""
-    given = {run.source.login: run.source.server.password, **run.options.passwords}
+    plain_passwords = {run.source.login: run.source.server.password, **run.options.passwords}
     verifiers = await _stored_verifiers(run.source)
-    for name, password in given.items():
-        if password:  # A pooler's clients need the same password to keep its verifier.
-            verifiers[name] = verifier(password, hashlib.sha256(f"{run.state.id} {name}".encode()).digest()[:16])
-    salts = run.state.copied.setdefault("salts", [])
-    salts += [entry for name, value in verifiers.items() if (entry := [name, value.split("$")[1]]) not in salts]
+    for name, password in plain_passwords.items():
+        if password:
+            # The salt is not random, so that a repeated copy keeps the verifier that a pooler's clients depend on.
+            salt = hashlib.sha256(f"{run.state.id} {name}".encode()).digest()[:_SALT_BYTES]
+            verifiers[name] = verifier(password, salt)
+    _add_copied(run.state, "salts", [(name, _salt_of(value)) for name, value in verifiers.items()])
+
+    imported_salts = _read_copied(run.state, "salts")
     on_target = await _stored_verifiers(run.target)
-    return verifiers | {name: value for name, value in on_target.items() if [name, value.split("$")[1]] not in salts}
+    for name, target_verifier in on_target.items():
+        if (name, _salt_of(target_verifier)) not in imported_salts:
+            verifiers[name] = target_verifier
+    return verifiers
 
 
-async def _copy_memberships(run: ImportRun, roles: dict[str, ServerRole], ordinary: dict[str, ServerRole]) -> None:
+def _salt_of(scram_verifier: str) -> str:
+    """Return the middle part of `SCRAM-SHA-256$iterations:salt$keys`."""
+    return scram_verifier.split("$")[1]
+
+
+async def _copy_memberships(
+    run: ImportRun, roles: dict[str, ServerRole], non_superusers: dict[str, ServerRole]
+) -> None:
     renamed = run.state.renamed_roles
-    allowed = _SAFE_GROUPS | ({renamed.get(name, name) for name in roles} & ordinary.keys())
+    target_names = {renamed.get(name, name) for name in roles}
+    allowed_groups = _SAFE_GROUPS | target_names.intersection(non_superusers)
     granted = set[tuple[str, str]]()
-    earlier = run.state.copied.get("memberships", [])
+    granted_earlier = _read_copied(run.state, "memberships")
     for name, role in roles.items():
         member = renamed.get(name, name)
-        if member not in ordinary:
+        if member not in non_superusers:
             continue
-        if member != name and name in run.state.created_roles:  # Its URL keeps working.
-            await _try(run, f"GRANT {quote(member)} TO {quote(name)}")
-        present = set(ordinary[member].usable_groups)
-        groups = {renamed.get(group, group): each for group, each in role.usable_groups.items()}
-        granted |= {(member, group) for group in groups if [member, group] in earlier}
-        for group in sorted(groups.keys() & allowed - present - {member}):
+        if member != name and name in run.state.created_roles:
+            # A client that still logs in under the old name gets the privileges of the renamed role.
+            await _execute_or_warn(run, f"GRANT {quote(member)} TO {quote(name)}")
+
+        groups = {renamed.get(group, group): membership for group, membership in role.usable_groups.items()}
+        granted |= {(member, group) for group in groups if (member, group) in granted_earlier}
+        current_groups = {member, *non_superusers[member].usable_groups}
+        missing_groups = [group for group in groups if group in allowed_groups and group not in current_groups]
+        for group in sorted(missing_groups):
             granted.add((member, group))
-            options = f" WITH INHERIT {groups[group].inherit}, SET {groups[group].set}"
-            await _try(run, f"GRANT {quote(group)} TO {quote(member)}{options if run.source.major >= 16 else ''}")
-    for member, group in _withdrawn(run.state, "memberships", granted):
-        await _try(run, f"REVOKE {quote(group)} FROM {quote(member)}")
+            statement = f"GRANT {quote(group)} TO {quote(member)}"
+            if run.source.major >= 16:
+                statement += f" WITH INHERIT {groups[group].inherit}, SET {groups[group].set}"
+            await _execute_or_warn(run, statement)
+
+    for member, group in _replace_copied(run.state, "memberships", granted):
+        await _execute_or_warn(run, f"REVOKE {quote(group)} FROM {quote(member)}")
 
 
 async def _copy_database_grants(run: ImportRun, counterparts: dict[str, set[str]]) -> None:
@@ -254,16 +342,23 @@ async def _copy_database_grants(run: ImportRun, counterparts: dict[str, set[str]
     owner = run.state.renamed_roles.get(source.owner, source.owner)
     if owner != run.target.owner:
         change = "ALTER DATABASE {} OWNER TO {}" if run.target.superuser else "GRANT ALL ON DATABASE {} TO {}"
-        await _try(run, change.format(database, quote(owner)))
-    if properties.grants is not None:
-        statements = [f"REVOKE ALL ON DATABASE {database} FROM PUBLIC"]
-        for grant in properties.grants:
-            grantees = [*map(quote, counterparts.get(grant.grantee, ()))] if grant.grantee else ["PUBLIC"]
-            statements += [f"GRANT {grant.privilege} ON DATABASE {database} TO {grantee}" for grantee in grantees]
-        await run.target.session.execute("; ".join(statements))
-        granted = {(role, g.privilege) for g in properties.grants for role in counterparts.get(g.grantee or "", ())}
-        for role, privilege in _withdrawn(run.state, "grants", granted):
-            await _try(run, f"REVOKE {quote(privilege.lower())} ON DATABASE {database} FROM {quote(role)}")
+        await _execute_or_warn(run, change.format(database, quote(owner)))
+    if properties.grants is None:
+        return
+
+    statements = [f"REVOKE ALL ON DATABASE {database} FROM PUBLIC"]
+    granted: set[tuple[str, str]] = set()
+    for grant in properties.grants:
+        if not grant.grantee:
+            statements.append(f"GRANT {grant.privilege} ON DATABASE {database} TO PUBLIC")
+            continue
+        for role in counterparts.get(grant.grantee, ()):
+            statements.append(f"GRANT {grant.privilege} ON DATABASE {database} TO {quote(role)}")
+            granted.add((role, grant.privilege))
+    await run.target.session.execute("; ".join(statements))
+
+    for role, privilege in _replace_copied(run.state, "grants", granted):
+        await _execute_or_warn(run, f"REVOKE {quote(privilege.lower())} ON DATABASE {database} FROM {quote(role)}")
 
 
 async def _copy_settings(run: ImportRun, counterparts: dict[str, set[str]]) -> None:
@@ -271,19 +366,23 @@ async def _copy_settings(run: ImportRun, counterparts: dict[str, set[str]]) -> N
     restricted = await names(run.target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
     copied = set()
     for stored in await read_stored_settings(run.source.session, ["", run.source.database]):
-        on_source, _, name, value = stored
+        source_role, _, name, value = stored
         if is_closing_setting(stored) or name in restricted:
             continue
-        on_target = run.state.renamed_roles.get(value, value) if name == "role" else value
-        for role in counterparts.get(on_source, ()) if on_source else [""]:
-            setting = StoredSetting(role, database, name, on_target)
-            await _try(run, setting.set_sql(), f"{name} of {setting.subject}")  # The value may be a secret.
+        target_value = run.state.renamed_roles.get(value, value) if name == "role" else value
+        # A setting without a role applies to the whole database.
+        target_roles = counterparts.get(source_role, set()) if source_role else {""}
+        for role in target_roles:
+            setting = StoredSetting(role, database, name, target_value)
+            label = f"{name} of {setting.subject}"  # The value may be a secret.
+            await _execute_or_warn(run, setting.set_sql(), label)
             copied.add((role, name))
-    for role, name in _withdrawn(run.state, "settings", copied):
-        await _try(run, f"ALTER {StoredSetting(role, database, name, '').subject} RESET {parameter_name(name)}")
+    for role, name in _replace_copied(run.state, "settings", copied):
+        subject = StoredSetting(role, database, name, "").subject
+        await _execute_or_warn(run, f"ALTER {subject} RESET {parameter_name(name)}")
 
 
-async def _try(run: ImportRun, statement: str, label: str = "") -> None:
+async def _execute_or_warn(run: ImportRun, statement: str, label: str = "") -> None:
     try:
         async with run.target.session.transaction():
             await run.target.session.execute(statement)

@@ -41,12 +41,11 @@ def database_health(overview: models.Overview) -> models.DatabaseHealth:
     summary = overview["summary"]
     checks: list[models.Check] = []
     for name, types in CHECKS.items():
-        known = [condition for condition in overview["conditions"] if condition["type"] in types]
-        if known:
-            messages = problems(known, types)
-            checks.append(
-                {"name": name, "healthy": not messages, "message": " ".join(messages) or known[0]["message"] or ""}
-            )
+        conditions = [condition for condition in overview["conditions"] if condition["type"] in types]
+        if conditions:
+            messages = problems(conditions, types)
+            message = " ".join(messages) or conditions[0]["message"] or ""
+            checks.append({"name": name, "healthy": not messages, "message": message})
     return {
         "healthy": summary["health"] != "unavailable",
         "status": summary["health"],
@@ -71,9 +70,10 @@ def replication_health(overview: models.Overview) -> models.ReplicationHealth:
     messages = [summary["message"]] if summary["health"] == "unavailable" else []
     messages += problems(overview["conditions"], CHECKS["replication"])
     messages += [f"{node['name']} is not ready ({node['state']})." for node in replicas if not node["ready"]]
+    healthy_message = f"Ready replicas: {ready}." if replicas else "The cluster has no replicas."
     return {
         "healthy": not messages,
-        "message": " ".join(messages) or (f"Ready replicas: {ready}." if replicas else "The cluster has no replicas."),
+        "message": " ".join(messages) or healthy_message,
         "cluster": summary["name"],
         "namespace": summary["namespace"],
         "primary": replication["primary"],

@@ -36,7 +36,7 @@ from matriarch.resources.names import RESTART
 
 T = TypeVar("T")
 API = "matriarch.dev/v1alpha1"
-POLL_SECONDS = 2.0  # seconds
+POLL_SECONDS = 2.0
 _CURRENT_LAG = timedelta(minutes=1)
 
 
@@ -48,7 +48,7 @@ def call(
 ) -> T:
     """Connect to Kubernetes, run `work`, and report API errors in one sentence. Print `interrupted` on Ctrl-C."""
 
-    async def whole() -> T:
+    async def connect_and_work() -> T:
         try:
             async with connect() as kube:
                 return await work(kube, namespace or kube.namespace)
@@ -63,7 +63,7 @@ def call(
                 f"Another client changed the resource at the same time: {error}", reason="Conflict"
             ) from error
 
-    return terminal.run(whole(), interrupted=interrupted)
+    return terminal.run(connect_and_work(), interrupted=interrupted)
 
 
 def condition(obj: Object, kind: str) -> Mapping[str, Any]:
@@ -92,8 +92,8 @@ async def get_replicated_cluster(kube: Kube, namespace: str, name: str) -> Objec
     cluster = await get_cluster(kube, namespace, name)
     if cluster.get("spec", {}).get("engine") == "sqlite":
         raise Refused(f"{name} has engine sqlite, which has no replicas to promote.", reason="UnsupportedByEngine")
-    if known := ", ".join(member["cluster"] for member in members(cluster)):
-        raise Refused(f"Each member of {name} has its own primary. Name one of them: {known}.", reason="HasMembers")
+    if names := ", ".join(member["cluster"] for member in members(cluster)):
+        raise Refused(f"Each member of {name} has its own primary. Name one of them: {names}.", reason="HasMembers")
     return cluster
 
 
@@ -142,8 +142,8 @@ def _ready_count(obj: Object) -> str:
 
 
 def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool) -> None:
-    async def work(kube: Kube, here: str) -> list[Object]:
-        scope = None if all_namespaces else here
+    async def work(kube: Kube, current_namespace: str) -> list[Object]:
+        scope = None if all_namespaces else current_namespace
         clusters = await kube.list("DatabaseCluster", scope)
         leases = await list_leases(kube, scope)
         return [stale_status.corrected(cluster, leases) for cluster in clusters]
@@ -169,7 +169,7 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
 
 
 def status(name: str, namespace: str | None, *, as_json: bool) -> None:
-    obj = call(lambda kube, here: get_current_cluster(kube, here, name), namespace)
+    obj = call(lambda kube, current_namespace: get_current_cluster(kube, current_namespace, name), namespace)
     if as_json:
         show_json(obj)
     else:
@@ -180,48 +180,21 @@ def status(name: str, namespace: str | None, *, as_json: bool) -> None:
 
 def render_status(obj: Object, now: datetime) -> str:
     """Format the output of `matriarch status`: health, instances, the last backup and warnings."""
-    meta = obj["metadata"]
-    spec = obj["spec"]
     state = obj.get("status", {})
-    seen = state.get("observedGeneration", -1)
-    generation = meta.get("generation")
-    file = state.get("sqlite") or {}
-    engine = f"PostgreSQL {state.get('postgresVersion') or spec.get('version')}"
-    if spec.get("engine") == "sqlite":
-        engine = f"SQLite {file.get('version', '')}".rstrip()
-    lines = [
-        f"{meta['name']} ({meta['namespace']})   {engine}   "
-        f"{_readiness_label(obj)}   {_ready_count(obj)}   "
-        + (f"gen {generation} seen" if seen == generation else f"gen {generation}, seen {seen}")
-    ]
-    leader = state.get("primary") or (state.get("replica") or {}).get("designatedPrimary")
+    lines = [_headline(obj)]
     stale = stale_status.is_stale(obj)
     lines += [
         f"home        {home.cluster}   connect to {home.host}   Secret {home.secret}, key {home.uri_key}"
         for home in homes(obj)
     ]
     lines += _member_lines(state.get("topology") or {}, stale=stale)
-    for each in () if members(obj) else state.get("instanceStatuses") or ():
-        role = each.get("role") or "none"
-        ready = _ready_label(each, stale=stale)
-        parts = [f"{role:<9}", each["name"], each.get("node") or "-", ready, "" if stale else each.get("state") or ""]
-        if "sizeBytes" in file:
-            parts.append(f"{size(file['sizeBytes'])}, {size(file['freeBytes'])} free")
-        elif role == "primary" and not file and not stale:
-            parts.append(f"timeline {each.get('timeline')}")
-        elif each.get("lagBytes") is not None:
-            lag = f"lag {size(each['lagBytes'])}"
-            if each.get("lagSeconds") is not None:
-                lag += f" / {each['lagSeconds']:.1f} s"
-            parts.append(lag + lag_age(state, now))
-        if (each.get("upstream") or leader) != leader:
-            parts.append(f"from {each['upstream']}")
-        if each.get("message"):
-            parts.append(each["message"])
-        lines.append("   ".join(parts))
+    if not members(obj):
+        instances = state.get("instanceStatuses") or ()
+        lines += [_instance_line(instance, state, now, stale=stale) for instance in instances]
     lines.append("backup      " + _backup_line(obj, now))
     lines += [f"recovery    {since} to {until}" for since, until in recovery_windows(state)]
-    lines += _recovery_lines(obj, now) if members(obj) else []
+    if members(obj):
+        lines += _recovery_lines(obj, now)
     if is_true(obj, "ImportHealthy"):
         lines.append(f"import      {condition(obj, 'ImportHealthy')['message']}")
     switchover = state.get("switchover") or {}
@@ -229,11 +202,62 @@ def render_status(obj: Object, now: datetime) -> str:
         lines.append(f"switchover  to {switchover.get('to')} is running")
     if not is_true(obj, "Ready"):
         lines.append(f"why         {condition(obj, 'Ready').get('message', 'nothing is known yet')}")
-    shown = ("Ready", "Reconciling", "Stalled", stale_status.CONDITION)
-    others = [c for c in state.get("conditions") or () if c["type"] not in shown]
-    wrong = [c for c in others if c.get("status") == ("True" if c["type"] in PROBLEM_WHEN_TRUE else "False")]
-    lines += [f"warning     {c['type']}: {c.get('message', '')}" for c in wrong]
+    lines += _warning_lines(state)
     return "\n".join(terminal.printable(line).rstrip() for line in lines)
+
+
+def _headline(obj: Object) -> str:
+    meta = obj["metadata"]
+    spec = obj["spec"]
+    state = obj.get("status", {})
+    if spec.get("engine") == "sqlite":
+        file = state.get("sqlite") or {}
+        engine = f"SQLite {file.get('version', '')}".rstrip()
+    else:
+        version = state.get("postgresVersion") or spec.get("version")
+        engine = f"PostgreSQL {version}"
+
+    generation = meta.get("generation")
+    observed = state.get("observedGeneration", -1)
+    generations = f"gen {generation} seen" if observed == generation else f"gen {generation}, seen {observed}"
+    title = f"{meta['name']} ({meta['namespace']})"
+    return "   ".join([title, engine, _readiness_label(obj), _ready_count(obj), generations])
+
+
+def _instance_line(instance: Object, state: Object, now: datetime, *, stale: bool) -> str:
+    role = instance.get("role") or "none"
+    activity = "" if stale else instance.get("state") or ""
+    parts = [f"{role:<9}", instance["name"], instance.get("node") or "-", _ready_label(instance, stale=stale), activity]
+
+    file = state.get("sqlite") or {}
+    if "sizeBytes" in file:
+        parts.append(f"{size(file['sizeBytes'])}, {size(file['freeBytes'])} free")
+    elif role == "primary" and not file and not stale:
+        parts.append(f"timeline {instance.get('timeline')}")
+    elif instance.get("lagBytes") is not None:
+        lag = f"lag {size(instance['lagBytes'])}"
+        if instance.get("lagSeconds") is not None:
+            lag += f" / {instance['lagSeconds']:.1f} s"
+        parts.append(lag + lag_age(state, now))
+
+    leader = state.get("primary") or (state.get("replica") or {}).get("designatedPrimary")
+    upstream = instance.get("upstream")
+    if upstream and upstream != leader:
+        parts.append(f"from {upstream}")
+    if instance.get("message"):
+        parts.append(instance["message"])
+    return "   ".join(parts)
+
+
+def _warning_lines(state: Object) -> list[str]:
+    in_headline = ("Ready", "Reconciling", "Stalled", stale_status.CONDITION)
+    lines: list[str] = []
+    for entry in state.get("conditions") or ():
+        kind = entry["type"]
+        problem_status = "True" if kind in PROBLEM_WHEN_TRUE else "False"
+        if kind not in in_headline and entry.get("status") == problem_status:
+            lines.append(f"warning     {kind}: {entry.get('message', '')}")
+    return lines
 
 
 def lag_age(status: Object, now: datetime) -> str:
@@ -242,9 +266,9 @@ def lag_age(status: Object, now: datetime) -> str:
     The status of an idle cluster, or one of a large fleet, is not updated for minutes.
     """
     reported = status.get("reportedAt")
-    return (
-        f" (as of {ago(reported, now)})" if reported and now - datetime.fromisoformat(reported) > _CURRENT_LAG else ""
-    )
+    if reported and now - datetime.fromisoformat(reported) > _CURRENT_LAG:
+        return f" (as of {ago(reported, now)})"
+    return ""
 
 
 def _ready_label(entry: Object, *, stale: bool) -> str:
@@ -255,44 +279,46 @@ def _ready_label(entry: Object, *, stale: bool) -> str:
 
 def _member_lines(topology: Object, *, stale: bool) -> list[str]:
     lines = []
-    for each in topology.get("members") or ():
-        parts = [f"{each['role']:<11}", each["cluster"], _ready_label(each, stale=stale), each["state"]]
-        parts += [f"{key} {each[key]}" for key in ("primary", "buckets", "conflicts") if key in each]
+    for member in topology.get("members") or ():
+        parts = [f"{member['role']:<11}", member["cluster"], _ready_label(member, stale=stale), member["state"]]
+        parts += [f"{key} {member[key]}" for key in ("primary", "buckets", "conflicts") if key in member]
         lines.append(f"{parts[0]} " + "   ".join(parts[1:]))
     for link in topology.get("links") or ():
         lag = f"   lag {link['lagMilliseconds']} ms" if "lagMilliseconds" in link else ""
-        lines.append(f"link        {link['source']} to {link['target']}   {'up' if link['up'] else 'DOWN'}{lag}")
+        link_state = "up" if link["up"] else "DOWN"
+        lines.append(f"link        {link['source']} to {link['target']}   {link_state}{lag}")
     if operation := topology.get("operation"):
         lines.append(f"operation   {operation['type']} {operation.get('subject', '')}   {operation.get('message', '')}")
     return lines
 
 
 def _recovery_lines(obj: Object, now: datetime) -> list[str]:
-    points, objectives = (obj["status"].get(key) or {} for key in ("restorePoints", "objectives"))
-    parts = (
-        [f"restore point has the writes until {ago(points['coveredUntil'], now)}"] if "coveredUntil" in points else []
-    )
-    parts += [
-        f"drilled {k.upper()} {objectives[key]} s"
-        for k in ("Rpo", "Rto")
-        if (key := f"measured{k}Seconds") in objectives
-    ]
-    parts += filter(None, [points.get("message")])
+    points = obj["status"].get("restorePoints") or {}
+    objectives = obj["status"].get("objectives") or {}
+    parts: list[str] = []
+    if "coveredUntil" in points:
+        parts.append(f"restore point has the writes until {ago(points['coveredUntil'], now)}")
+    if "measuredRpoSeconds" in objectives:
+        parts.append(f"drilled RPO {objectives['measuredRpoSeconds']} s")
+    if "measuredRtoSeconds" in objectives:
+        parts.append(f"drilled RTO {objectives['measuredRtoSeconds']} s")
+    if points.get("message"):
+        parts.append(points["message"])
     return ["recovery    " + "   ".join(parts)] if parts else []
 
 
 def _backup_line(obj: Object, now: datetime) -> str:
     last = obj.get("status", {}).get("backup") or {}
     healthy = condition(obj, "BackupHealthy")
-    word = {"True": "ok", "False": "NOT OK"}.get(healthy.get("status", ""), "unknown")
-    when = f"last {ago(last['lastSuccessAt'], now)}" if last.get("lastSuccessAt") else "none yet"
-    return f"{word}   {when}" + (f"   {healthy['message']}" if healthy.get("status") == "False" else "")
+    health = {"True": "ok", "False": "NOT OK"}.get(healthy.get("status", ""), "unknown")
+    last_success = f"last {ago(last['lastSuccessAt'], now)}" if last.get("lastSuccessAt") else "none yet"
+    return f"{health}   {last_success}" + (f"   {healthy['message']}" if healthy.get("status") == "False" else "")
 
 
 def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
-    async def work(kube: Kube, here: str) -> list[Object]:
-        await get_cluster(kube, here, name)
-        return [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == name]
+    async def work(kube: Kube, current_namespace: str) -> list[Object]:
+        await get_cluster(kube, current_namespace, name)
+        return [b for b in await kube.list("Backup", current_namespace) if b["spec"].get("cluster") == name]
 
     backups = call(work, namespace)
     backups.sort(key=lambda b: b["metadata"].get("creationTimestamp") or "", reverse=True)
@@ -302,21 +328,24 @@ def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
         show(render_backups(backups))
 
 
-def render_backups(found: list[Object]) -> str:
+def render_backups(backups: list[Object]) -> str:
     """Format the backup table. Only the newest complete backup's warnings are shown, as a schedule repeats them."""
-    rows = [
-        (
-            b["metadata"]["name"],
-            str(defect.reason) if (defect := backup_defect(b)) else b.get("status", {}).get("phase") or "Pending",
-            ago(b.get("status", {}).get("finishedAt") or "-"),
-            size(b["status"]["storedBytes"]) if b.get("status", {}).get("storedBytes") else "-",
-            b.get("status", {}).get("backupName") or "-",
-        )
-        for b in found
-    ]
+    rows = [_backup_row(backup) for backup in backups]
     lines = [table(("NAME", "STATE", "FINISHED", "STORED", "FILE"), rows)]
-    newest = next((b for b in found if is_true(b, "Complete")), None)
+    newest = next((backup for backup in backups if is_true(backup, "Complete")), None)
     return "\n".join(lines + (_warnings(newest) if newest is not None else []))
+
+
+def _backup_row(backup: Object) -> tuple[str, ...]:
+    state = backup.get("status", {})
+    defect = backup_defect(backup)
+    return (
+        backup["metadata"]["name"],
+        str(defect.reason) if defect else state.get("phase") or "Pending",
+        ago(state.get("finishedAt") or "-"),
+        size(state["storedBytes"]) if state.get("storedBytes") else "-",
+        state.get("backupName") or "-",
+    )
 
 
 def _warnings(backup: Object) -> list[str]:
@@ -340,10 +369,14 @@ def make_backup(name: str, options: BackupOptions, *, is_method_given: bool) -> 
         "spec": {"cluster": name, "method": options.method, **method_fields},
     }
 
-    async def work(kube: Kube, here: str) -> Object:
-        if members(await get_cluster(kube, here, name)) and not is_method_given and options.form != "directory":
+    async def work(kube: Kube, current_namespace: str) -> Object:
+        if (
+            members(await get_cluster(kube, current_namespace, name))
+            and not is_method_given
+            and options.form != "directory"
+        ):
             obj["spec"]["method"] = "physical"  # a cluster with members has no other
-        obj["metadata"]["namespace"] = here
+        obj["metadata"]["namespace"] = current_namespace
         created = await kube.create(obj)
         note(f"requested backup {created['metadata']['name']}")
         return await wait_for(kube, created, options.timeout) if options.wait else created
@@ -372,56 +405,63 @@ def make_restore(
 
     `application` holds the labels of workloads to stop during the restore, if any.
     """
-    to = options.new or cluster
+    destination = options.new or cluster
     database = options.only_database
     tables = {"names": options.table, "intoSchema": options.into_schema} if options.table else None
-    confirmed: Object = {
-        "confirm": f"{to}/{database}" if database else to,
-        **({"skipSafetyBackup": True} if options.skip_safety_backup else {}),
-        **({"acceptDataLoss": True} if options.accept_data_loss else {}),
-        **({"applicationSelector": {"matchLabels": dict(application)}} if application else {}),
-    }
+    in_place: Object = {"confirm": f"{destination}/{database}" if database else destination}
+    if options.skip_safety_backup:
+        in_place["skipSafetyBackup"] = True
+    if options.accept_data_loss:
+        in_place["acceptDataLoss"] = True
+    if application:
+        in_place["applicationSelector"] = {"matchLabels": dict(application)}
+
+    spec: Object = {"source": {"backup": {"name": wanted}}, "target": {"cluster": destination}}
+    if database:
+        spec["database"] = database
+    if tables:
+        spec["tables"] = tables
+    if options.in_place:
+        spec["inPlace"] = in_place
+    if target is not None:
+        spec["recoveryTarget"] = recovery_target(target)
+    if options.max_rate is not None:
+        spec["maxRate"] = options.max_rate
     obj: Object = {
         "apiVersion": API,
         "kind": "Restore",
-        "metadata": {"name": f"{to}-{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"},
-        "spec": {
-            "source": {"backup": {"name": wanted}},
-            "target": {"cluster": to},
-            **({"database": database} if database else {}),
-            **({"tables": tables} if tables else {}),
-            **({"inPlace": confirmed} if options.in_place else {}),
-            **({"recoveryTarget": recovery_target(target)} if target is not None else {}),
-            **({"maxRate": options.max_rate} if options.max_rate is not None else {}),
-        },
+        "metadata": {"name": f"{destination}-{datetime.now(UTC):%Y%m%d-%H%M%S}-{secrets.token_hex(2)}"},
+        "spec": spec,
     }
 
-    async def work(kube: Kube, here: str) -> Object:
-        if await kube.get("Backup", here, wanted) is None:
-            source = await parent_or_self(kube, here, cluster) if options.in_place else cluster
-            backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == source]
+    async def work(kube: Kube, current_namespace: str) -> Object:
+        if await kube.get("Backup", current_namespace, wanted) is None:
+            source = await parent_or_self(kube, current_namespace, cluster) if options.in_place else cluster
+            backups = [b for b in await kube.list("Backup", current_namespace) if b["spec"].get("cluster") == source]
             chosen = records.find_backup(wanted, backups)["metadata"]["name"]
             obj["spec"]["source"]["backup"]["name"] = chosen
             note(f"{wanted} is Backup {chosen}")
         if tables:
-            await get_cluster(kube, here, to)
-        elif not options.in_place and await kube.get("DatabaseCluster", here, to) is not None:
+            await get_cluster(kube, current_namespace, destination)
+        elif not options.in_place and await kube.get("DatabaseCluster", current_namespace, destination) is not None:
             raise Refused(
-                f"DatabaseCluster {to} already exists. Choose another name with --as, or use --in-place to "
+                f"DatabaseCluster {destination} already exists. Choose another name with --as, or use --in-place to "
                 "replace its data.",
                 reason="TargetNotEmpty",
             )
-        obj["metadata"]["namespace"] = here
+        obj["metadata"]["namespace"] = current_namespace
         if options.dry_run:
             return obj
         created = await create_restore(kube, obj)
         return await wait_for(kube, created, options.timeout) if options.wait else created
 
-    done = call(work, options.namespace, interrupted=cancel_hint(obj))
+    restore = call(work, options.namespace, interrupted=cancel_hint(obj))
     if options.dry_run:
-        show_preview(done["spec"]["source"]["backup"]["name"], confirmed["confirm"], options, replaces=options.in_place)
+        show_preview(
+            restore["spec"]["source"]["backup"]["name"], in_place["confirm"], options, replaces=options.in_place
+        )
     else:
-        _report_result(done, options)
+        _report_result(restore, options)
 
 
 async def create_restore(kube: Kube, restore: Object) -> Object:
@@ -438,9 +478,9 @@ async def create_restore(kube: Kube, restore: Object) -> Object:
 
 async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
     """Return the parent of a member, even if the member's own resource is gone, and otherwise the cluster itself."""
-    name, _, member = cluster.rpartition("-")
-    parent = await kube.get("DatabaseCluster", namespace, name) if name and member[1:].isdecimal() else None
-    return name if any(each["cluster"] == cluster for each in members(parent or {})) else cluster
+    name, _, suffix = cluster.rpartition("-")
+    parent = await kube.get("DatabaseCluster", namespace, name) if name and suffix[1:].isdecimal() else None
+    return name if any(member["cluster"] == cluster for member in members(parent or {})) else cluster
 
 
 async def wait_for(kube: Kube, obj: Object, timeout: float | None) -> Object:
@@ -490,10 +530,10 @@ def _report_result(obj: Object, options: BackupOptions | RestoreOptions) -> None
 
 
 def restart(name: str, namespace: str | None, *, as_json: bool) -> None:
-    async def work(kube: Kube, here: str) -> Object:
-        await get_cluster(kube, here, name)
+    async def work(kube: Kube, current_namespace: str) -> Object:
+        await get_cluster(kube, current_namespace, name)
         request = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"  # any value that the Pods do not have yet
-        return await annotate(kube, here, name, RESTART, request)
+        return await annotate(kube, current_namespace, name, RESTART, request)
 
     patched = call(work, namespace)
     show_result(

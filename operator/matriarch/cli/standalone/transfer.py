@@ -28,14 +28,14 @@ def selected_databases(server: Server) -> tuple[str, ...]:
     return () if server.database is None or server.database == "postgres" else (server.database,)
 
 
-def require_application_restored(task: RestoreTask, done: RestoreResult) -> None:
+def require_application_restored(task: RestoreTask, result: RestoreResult) -> None:
     """Raise Refused if a project's restore has not put the data where the application reads it."""
-    if not done.databases:
-        problem = f"{done.backup_name} has only roles. Choose another backup with --backup."
-    elif task.databases == ("postgres",) and done.databases != task.databases:
+    if not result.databases:
+        problem = f"{result.backup_name} has only roles. Choose another backup with --backup."
+    elif task.databases == ("postgres",) and result.databases != task.databases:
         problem = (
-            f"the operator works in the database postgres, so the backup was restored as {done.databases[0]}. End the "
-            "application's URL with that name."
+            f"the operator works in the database postgres, so the backup was restored as {result.databases[0]}. "
+            "End the application's URL with that name."
         )
     else:
         return
@@ -99,7 +99,8 @@ class Transfer:
         from matriarch.backup.postgresql.load import created_roles, restore
         from matriarch.backup.postgresql.load.request import RestoreRequest
 
-        # Try `postgres` first, because the application's database may be the one that was lost. Providers may close it.
+        # Try `postgres` first, because the application's database may be the one that was lost.
+        # Some providers deny access to `postgres`.
         servers = [replace(server, settings={**server.settings, "dbname": "postgres"}), server]
         request = RestoreRequest(
             store=self.store,
@@ -110,6 +111,6 @@ class Transfer:
             tracker=self.tracker,
             stop=self.stop,
         )
-        done = await restore.restore(request)
-        self.tracker.warnings += created_roles.warnings(done)
-        return done
+        result = await restore.restore(request)
+        self.tracker.warnings += created_roles.warnings(result)
+        return result

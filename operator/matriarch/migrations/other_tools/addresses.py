@@ -16,6 +16,9 @@ from matriarch.sql.url import parse_url
 
 _LOCAL_HOSTS = ("", "localhost", "127.0.0.1", "::1")
 _SQLITE_PREFIX = re.compile(r"(?:jdbc:)?sqlite3?(?:\+\w+)?:(?:///?)?|file:", re.IGNORECASE)
+_POSTGRESQL_SCHEME_PREFIXES = ("postg", "jdbc:postg", "pgsql", "psql", "ecto")
+_SCHEMA_PARAMETER = re.compile(r"[?&]schema=([^&]*)")
+_HOST_WITH_PORT = re.compile(r"[\w.-]+:\d+")
 _USUAL_SUFFIXES: Mapping[Piece, tuple[str, ...]] = {
     "host": ("HOST",),
     "port": ("PORT",),
@@ -35,9 +38,11 @@ def read_addresses(url: str | None, folders: Sequence[Path]) -> set[Address]:
     if not url:
         return set()
     if is_sqlite_url(url):
-        path = unwrap_url(url).partition(":")[2].partition("?")[0].removeprefix("//")
+        _, _, path_and_query = unwrap_url(url).partition(":")
+        path = _without_query(path_and_query).removeprefix("//")
         readings = (path, unquote(path), path.removeprefix("/"))  # sqlite:///PATH is relative for SQLAlchemy.
-        return {Address(os.path.realpath(folder / each)) for folder in folders for each in readings if "\0" not in each}
+        valid_paths = [reading for reading in readings if "\0" not in reading]
+        return {Address(os.path.realpath(folder / valid_path)) for folder in folders for valid_path in valid_paths}
     try:
         settings = parse_url(url).settings
     except Refused:
@@ -50,26 +55,55 @@ def read_addresses(url: str | None, folders: Sequence[Path]) -> set[Address]:
 
 
 def format_url(url: str, like: str, *, is_copy: bool) -> str:
-    """Write the URL with the scheme of `like`, which may select a driver. A SQLite path stays a path."""
-    if is_sqlite_url(url):
-        if prefix := _SQLITE_PREFIX.match(like):
-            return f"{prefix[0]}{sqlite_path(url)}"
-        is_path = like and "://" not in like
-        return str(sqlite_path(url)) if is_path else f"file:{sqlite_path(url)}"
-    scheme = like.partition("://")[0]
-    if not is_copy:
-        names_driver = scheme.startswith("postgresql+")
-        return f"{scheme}://{unwrap_url(url).partition('://')[2]}" if names_driver else unwrap_url(url)
+    """Write the URL with the scheme of `like`, which may select a driver. A SQLite path stays a path.
 
-    if not scheme.startswith(("postg", "jdbc:postg", "pgsql", "psql", "ecto")):
+    `is_copy` means that the URL names a temporary copy of the database, instead of the user's own.
+    """
+    if is_sqlite_url(url):
+        return _format_sqlite_url(url, like)
+    if is_copy:
+        return _format_copy_url(url, like)
+    return _format_server_url(url, like)
+
+
+def _scheme(url: str) -> str:
+    return url.partition("://")[0]
+
+
+def _without_scheme(url: str) -> str:
+    return url.partition("://")[2]
+
+
+def _without_query(url: str) -> str:
+    return url.partition("?")[0]
+
+
+def _format_sqlite_url(url: str, like: str) -> str:
+    if prefix := _SQLITE_PREFIX.match(like):
+        return f"{prefix[0]}{sqlite_path(url)}"
+    is_path = like and "://" not in like
+    return str(sqlite_path(url)) if is_path else f"file:{sqlite_path(url)}"
+
+
+def _format_server_url(url: str, like: str) -> str:
+    """Keep the user's URL with its parameters, and take only SQLAlchemy's driver from `like`."""
+    scheme = _scheme(like)
+    if scheme.startswith("postgresql+"):
+        return f"{scheme}://{_without_scheme(unwrap_url(url))}"
+    return unwrap_url(url)
+
+
+def _format_copy_url(url: str, like: str) -> str:
+    scheme = _scheme(like)
+    if not scheme.startswith(_POSTGRESQL_SCHEME_PREFIXES):
         scheme = "postgresql"
     parsed = parse_url(url)
-    location = url.partition("://")[2].partition("?")[0]  # Drivers disagree on parameters.
+    location = _without_query(_without_scheme(url))  # Drivers disagree on parameters.
     parameters = {}
     if scheme.startswith("jdbc:"):
         location = location.rpartition("@")[2]
         parameters = {"user": parsed.settings["user"], "password": parsed.password}
-    if schema := re.search(r"[?&]schema=([^&]*)", like):  # Only Prisma accepts it. PGOPTIONS has it for the others.
+    if schema := _SCHEMA_PARAMETER.search(like):  # Only Prisma accepts it. PGOPTIONS has it for the others.
         parameters["schema"] = parsed.schema or unquote(schema[1])
     return f"{scheme}://{location}?{urlencode(parameters)}".removesuffix("?")
 
@@ -90,7 +124,7 @@ def format_setting(url: str, setting: DatabaseSetting, values: Mapping[str, str]
         "user": parsed.settings.get("user", ""),
         "password": parsed.password or "",
     }
-    if "host" in setting.names and re.fullmatch(r"[\w.-]+:\d+", values[setting.names["host"]]):
+    if "host" in setting.names and _HOST_WITH_PORT.fullmatch(values[setting.names["host"]]):
         pieces["host"] += f":{pieces['port']}"
     # Applications read DB_PORT with a default, so a project may not set it. The copy never has the default port.
     stem = setting.names.get("host", variable).rpartition("_")[0]
