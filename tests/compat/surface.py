@@ -20,6 +20,10 @@ from tests.compat.release import Checkout
 
 Schema = dict[str, Any]
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_MODULE_ENTRY_POINT = re.compile(r"python\W+-m\W+(matriarch[\w.]+)")
+_COMMENT = re.compile(r"(?m)(^| )# .*")
+_ONE_WORD_LITERAL = re.compile(r'"([\w./-]+)"')
+_METADATA_KEY = re.compile(r"matriarch\.dev/(?!v\d)[\w-]+")  # excludes API versions
 
 
 def walk(schema: Schema, path: str) -> Iterator[tuple[str, Schema]]:
@@ -36,7 +40,9 @@ def fields(schema: Schema, root: str) -> Iterator[str]:
     """Yield `path: type` for each field and `path = value` for each value of an enum."""
     for path, node in walk(schema, root):
         kinds = node.get("type") or node.get("$ref") or "any"
-        yield from (f"{path}: {kind}" for kind in (kinds if isinstance(kinds, list) else [kinds]))
+        if not isinstance(kinds, list):
+            kinds = [kinds]
+        yield from (f"{path}: {kind}" for kind in kinds)
         yield from (f"{path} = {value}" for value in node.get("enum", ()))
 
 
@@ -56,7 +62,12 @@ def crd_names(checkout: Checkout) -> set[str]:
     found = set()
     for crd in _definitions(checkout):
         names = crd["names"]
-        items = [f"group {crd['group']}", f"scope {crd['scope']}", *(f"{n} {names[n]}" for n in ("plural", "singular"))]
+        items = [
+            f"group {crd['group']}",
+            f"scope {crd['scope']}",
+            f"plural {names['plural']}",
+            f"singular {names['singular']}",
+        ]
         items += [f"short name {name}" for name in names.get("shortNames", ())]
         items += [f"category {name}" for name in names.get("categories", ())]
         items += [f"subresource {name}" for version in crd["versions"] for name in version.get("subresources", ())]
@@ -125,9 +136,9 @@ for path, command, parent in pending:
 
 def commands(checkout: Checkout) -> set[str]:
     """Return every command, and every flag after its command."""
-    done = checkout.run([sys.executable, "-P", "-c", _COMMANDS, checkout.scripts()["matriarch"]])
-    assert done.returncode == 0, done.stderr
-    return set(done.stdout.splitlines())
+    result = checkout.run([sys.executable, "-P", "-c", _COMMANDS, checkout.scripts()["matriarch"]])
+    assert result.returncode == 0, result.stderr
+    return set(result.stdout.splitlines())
 
 
 def console_scripts(checkout: Checkout) -> set[str]:
@@ -141,14 +152,14 @@ def image_entry_points(checkout: Checkout) -> set[str]:
     """Return what the images and the chart start with `python -m`."""
     files = (*checkout.root.glob("images/*/Containerfile"), *checkout.root.glob("helm/matriarch/templates/*.yaml"))
     text = "\n".join(file.read_text() for file in files)
-    return set(re.findall(r"python\W+-m\W+(matriarch[\w.]+)", text))
+    return set(_MODULE_ENTRY_POINT.findall(text))
 
 
 @functools.cache
 def _literals(checkout: Checkout) -> frozenset[str]:
     """Return the string literals without spaces. The formatter writes them all in double quotes."""
     source = "\n".join(file.read_text() for file in checkout.package.rglob("*.py"))
-    return frozenset(re.findall(r'"([\w./-]+)"', re.sub(r"(?m)(^| )# .*", "", source)))
+    return frozenset(_ONE_WORD_LITERAL.findall(_COMMENT.sub("", source)))
 
 
 def conditions_and_reasons(checkout: Checkout) -> set[str]:
@@ -157,7 +168,7 @@ def conditions_and_reasons(checkout: Checkout) -> set[str]:
 
 
 def annotations_and_labels(checkout: Checkout) -> set[str]:
-    return {text for text in _literals(checkout) if re.fullmatch(r"matriarch\.dev/(?!v\d)[\w-]+", text)}
+    return {text for text in _literals(checkout) if _METADATA_KEY.fullmatch(text)}
 
 
 def metric_names(checkout: Checkout) -> set[str]:
@@ -182,9 +193,9 @@ def metrics(exposition: str) -> set[str]:
 
 @functools.cache
 def job_protocol(checkout: Checkout) -> dict[str, list[str]]:
-    done = checkout.run([sys.executable, "-P", str(Path(__file__).with_name("job_protocol.py"))])
-    assert done.returncode == 0, done.stderr
-    return json.loads(done.stdout)
+    result = checkout.run([sys.executable, "-P", str(Path(__file__).with_name("job_protocol.py"))])
+    assert result.returncode == 0, result.stderr
+    return json.loads(result.stdout)
 
 
 def job_kinds(checkout: Checkout) -> set[str]:

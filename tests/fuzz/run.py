@@ -32,6 +32,7 @@ FINDINGS = OUT / "findings"
 ROUND_SECONDS = 60  # time for one target before the next one runs
 INPUT_TIMEOUT = 25  # seconds per input, allowing for a busy machine
 MAX_CORPUS_INPUTS = 120  # per target; every `make test` replays them
+CHILD_COMMAND = (sys.executable, "-m", "tests.fuzz.run", "--child")
 PACKAGES = [
     "matriarch.repository",
     "matriarch.backup",
@@ -68,43 +69,50 @@ def child(target: str, arguments: list[str]) -> None:
 def run_round(target: str, seconds: float) -> dict[str, Any]:
     """Fuzz one target for `seconds`, and append the result to runs.jsonl."""
     corpus = OUT / "corpus" / target
-    found = FINDINGS / target
-    for folder in (corpus, found, CORPUS / target):
+    findings_folder = FINDINGS / target
+    for folder in (corpus, findings_folder, CORPUS / target):
         folder.mkdir(parents=True, exist_ok=True)
-    before = set(found.iterdir())
+    before = set(findings_folder.iterdir())
     current_input = OUT / f"now-{target}"
     current_input.unlink(missing_ok=True)
     began = time.monotonic()
-    errors, code = _run(
+    stderr, code = _run(
         [
-            sys.executable, "-m", "tests.fuzz.run", "--child", target, str(corpus), str(CORPUS / target),
-            f"-max_total_time={seconds:.0f}", f"-timeout={INPUT_TIMEOUT}", "-rss_limit_mb=1200",
+            *CHILD_COMMAND,
+            target,
+            str(corpus),
+            str(CORPUS / target),
+            f"-max_total_time={seconds:.0f}",
+            f"-timeout={INPUT_TIMEOUT}",
+            "-rss_limit_mb=1200",
             f"-max_len={_longest(target)}",
-            f"-artifact_prefix={found}/", "-print_final_stats=1", "-verbosity=1",
+            f"-artifact_prefix={findings_folder}/",
+            "-print_final_stats=1",
+            "-verbosity=1",
         ],
         seconds + 180,
-    )  # fmt: skip
+    )
     if code is None:
         if current_input.exists() and _hangs(target, current_input):
-            (found / f"hang-{time.time():.0f}").write_bytes(current_input.read_bytes())
+            (findings_folder / f"hang-{time.time():.0f}").write_bytes(current_input.read_bytes())
         else:
             code = 0  # the machine was overloaded, which is not a finding
     # libFuzzer reads the corpus first, so this includes the coverage of earlier rounds.
-    covered = [int(n) for n in re.findall(r"\bcov: (\d+)", errors)]
-    executed = re.findall(r"number_of_executed_units:\s*(\d+)", errors) or re.findall(r"^#(\d+)", errors, re.M)
+    covered = [int(n) for n in re.findall(r"\bcov: (\d+)", stderr)]
+    executed = re.findall(r"number_of_executed_units:\s*(\d+)", stderr) or re.findall(r"^#(\d+)", stderr, re.M)
     record = {
         "target": target,
         "seconds": round(time.monotonic() - began, 1),
         "executions": int(executed[-1]) if executed else 0,
         "coverage": covered[-1] if covered else 0,
         "corpus": len(list(corpus.iterdir())),
-        "findings": sorted(p.name for p in set(found.iterdir()) - before),
+        "findings": sorted(p.name for p in set(findings_folder.iterdir()) - before),
         "exit": -1 if code is None else code,
     }
     if code != 0 and not record["findings"]:
-        record["tail"] = errors[-2000:]
+        record["tail"] = stderr[-2000:]
     elif record["findings"]:
-        record["tail"] = errors[-6000:]
+        record["tail"] = stderr[-6000:]
     RUNS.parent.mkdir(parents=True, exist_ok=True)
     with RUNS.open("a") as file:
         file.write(json.dumps(record) + "\n")
@@ -113,23 +121,25 @@ def run_round(target: str, seconds: float) -> dict[str, Any]:
 
 def _hangs(target: str, file: Path) -> bool:
     """Return whether the input exceeds a CPU time limit. Wall-clock time is unreliable on a busy machine."""
-    once = (
+    script = (
         f"import resource, sys; resource.setrlimit(resource.RLIMIT_CPU, ({2 * INPUT_TIMEOUT}, {2 * INPUT_TIMEOUT}))\n"
         "from tests.fuzz.targets import TARGETS; TARGETS[sys.argv[1]].run(open(sys.argv[2], 'rb').read())"
     )
-    done = subprocess.run([sys.executable, "-c", once, target, str(file)], cwd=ROOT, capture_output=True, check=False)
-    return done.returncode in (-signal.SIGXCPU, -signal.SIGKILL)
+    result = subprocess.run(
+        [sys.executable, "-c", script, target, str(file)], cwd=ROOT, capture_output=True, check=False
+    )
+    return result.returncode in (-signal.SIGXCPU, -signal.SIGKILL)
 
 
 def _run(command: list[str], limit: float) -> tuple[str, int | None]:
     """Run a command. Return its stderr and its exit code, which is None after a timeout."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command, cwd=ROOT, capture_output=True, text=True, errors="replace", check=False, timeout=limit
         )
     except subprocess.TimeoutExpired as error:
         return (error.stderr or b"").decode(errors="replace"), None
-    return done.stderr, done.returncode
+    return result.stderr, result.returncode
 
 
 def _longest(target: str) -> int:
@@ -141,9 +151,9 @@ def _longest(target: str) -> int:
 def fuzz(targets: list[str], minutes: float) -> int:
     end = time.monotonic() + minutes * 60
     failures = 0
-    while (left := end - time.monotonic()) > 5:
+    while (remaining := end - time.monotonic()) > 5:
         for target in targets:
-            seconds = min(ROUND_SECONDS, max(5.0, left / len(targets)), end - time.monotonic())
+            seconds = min(ROUND_SECONDS, max(5.0, remaining / len(targets)), end - time.monotonic())
             if seconds < 1:
                 break
             record = run_round(target, seconds)
@@ -156,40 +166,46 @@ def fuzz(targets: list[str], minutes: float) -> int:
 
 
 def report() -> None:
-    total: dict[str, list[dict[str, Any]]] = defaultdict(list)
+    records_by_target: dict[str, list[dict[str, Any]]] = defaultdict(list)
     for line in RUNS.read_text().splitlines():
         record = json.loads(line)
-        total[record["target"]].append(record)
+        records_by_target[record["target"]].append(record)
     print(f"{'target':14} {'minutes':>8} {'executions':>11} {'coverage':>9} {'corpus':>7} {'findings':>9}")
-    for target, records in sorted(total.items()):
-        minutes = sum(r["seconds"] for r in records) / 60
-        executions = sum(r["executions"] for r in records)
-        findings = sum(len(r["findings"]) for r in records)
-        print(
-            f"{target:14} {minutes:8.1f} {executions:11} {max(r['coverage'] for r in records):9} "
-            f"{records[-1]['corpus']:7} {findings:9}"
-        )
-    every = [r for records in total.values() for r in records]
-    print(
-        f"{'all':14} {sum(r['seconds'] for r in every) / 60:8.1f} {sum(r['executions'] for r in every):11} "
-        f"{'':9} {'':7} {sum(len(r['findings']) for r in every):9}"
-    )
+    for target, records in sorted(records_by_target.items()):
+        coverage = max(record["coverage"] for record in records)
+        print(_report_row(target, records, coverage=coverage, corpus=records[-1]["corpus"]))
+    all_records = [record for records in records_by_target.values() for record in records]
+    print(_report_row("all", all_records))
+
+
+def _report_row(label: str, records: list[dict[str, Any]], coverage: int | str = "", corpus: int | str = "") -> str:
+    minutes = sum(record["seconds"] for record in records) / 60
+    executions = sum(record["executions"] for record in records)
+    findings = sum(len(record["findings"]) for record in records)
+    return f"{label:14} {minutes:8.1f} {executions:11} {coverage:9} {corpus:7} {findings:9}"
 
 
 def minimise(targets: list[str]) -> None:
     """Replace the committed corpus with a minimal set of inputs, using libFuzzer's merge."""
     for target in targets:
         grown = OUT / "corpus" / target
-        kept = OUT / "merged" / target
-        kept.mkdir(parents=True, exist_ok=True)
+        merged = OUT / "merged" / target
+        merged.mkdir(parents=True, exist_ok=True)
         subprocess.run(
             [
-                sys.executable, "-m", "tests.fuzz.run", "--child", target, "-merge=1", str(kept), str(CORPUS / target),
+                *CHILD_COMMAND,
+                target,
+                "-merge=1",
+                str(merged),
+                str(CORPUS / target),
                 str(grown),
             ],
-            cwd=ROOT, capture_output=True, check=False, timeout=1200,
-        )  # fmt: skip
-        smallest = sorted(kept.iterdir(), key=lambda p: p.stat().st_size)[:MAX_CORPUS_INPUTS]
+            cwd=ROOT,
+            capture_output=True,
+            check=False,
+            timeout=1200,
+        )
+        smallest = sorted(merged.iterdir(), key=lambda p: p.stat().st_size)[:MAX_CORPUS_INPUTS]
         (CORPUS / target).mkdir(parents=True, exist_ok=True)
         for old in (CORPUS / target).iterdir():
             if not old.name.startswith("found-"):  # keep regression inputs

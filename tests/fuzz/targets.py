@@ -19,6 +19,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import cache
+from itertools import product
 from pathlib import Path
 
 from matriarch.backup.postgresql.basebackup.file_map import FileMap
@@ -46,8 +47,8 @@ from tests.fuzz import world
 from tests.fuzz.edits import edited
 from tests.fuzz.world import KEK, PAIR, SYSTEM, Memory
 
-DECLARED = (Refused, Corrupt)
-MEMORY = 500 << 20  # bytes that readers may use above the baseline
+DECLARED_ERRORS = (Refused, Corrupt)
+MEMORY_LIMIT = 500 << 20  # bytes that readers may use above the baseline
 _IDENTITY = ClusterIdentity(namespace="", name="", uid="")
 
 
@@ -65,18 +66,18 @@ class Target:
 
 
 @cache
-def made() -> world.World:
+def sample_stores() -> world.World:
     built = world.build()
-    held_before()
+    _baseline_memory()
     return built
 
 
 @cache
-def small() -> dict[bytes, bytes]:
+def small_objects() -> dict[bytes, bytes]:
     return world.small_objects()
 
 
-def must(condition: object, message: str) -> None:
+def require(condition: object, message: str) -> None:
     if not condition:
         raise Violation(message)
 
@@ -87,20 +88,20 @@ def _peak_memory() -> int:
 
 
 @cache
-def held_before() -> int:
+def _baseline_memory() -> int:
     """Return the peak memory before the first input, which earlier tests in this process may have raised."""
     return _peak_memory()
 
 
-def bounded() -> None:
-    must(_peak_memory() < held_before() + MEMORY, "memory grew over its bound")
+def check_memory() -> None:
+    require(_peak_memory() < _baseline_memory() + MEMORY_LIMIT, "memory grew over its bound")
 
 
 # One sealed object: header, slots and stream, fed in pieces of any size.
 
 
 def sealed_object(data: bytes) -> None:
-    step = 1 + (data[0] if data else 0) * 37
+    step = 1 + (data[0] if data else 0) * 37  # the first byte selects the size of the pieces
     raw = data[1:]
     opener = Opener(keys=[KEK, PAIR])
     out = []
@@ -108,33 +109,33 @@ def sealed_object(data: bytes) -> None:
         for at in range(0, len(raw), step):
             out += opener.update(raw[at : at + step])
         out.append(opener.finish())
-    except DECLARED:
+    except DECLARED_ERRORS:
         return
-    must(opener.header is not None, "opened without a header")
-    must(b"".join(out) in small().values(), "a forged stream was opened")
+    require(opener.header is not None, "opened without a header")
+    require(b"".join(out) in small_objects().values(), "a forged stream was opened")
 
 
 def header(data: bytes) -> None:
-    with contextlib.suppress(*DECLARED):
+    with contextlib.suppress(*DECLARED_ERRORS):
         found = Header.parse(data)
-        must(found.raw == data, "the parsed header differs from its input")
+        require(found.raw == data, "the parsed header differs from its input")
 
 
 def slots(data: bytes) -> None:
-    dek, found = _sample_data_key()
+    dek, secret = _sample_data_key()
     try:
-        wanted = json.loads(data)
+        key_slots = json.loads(data)
     except (ValueError, RecursionError):
         return
-    if not isinstance(wanted, list):
+    if not isinstance(key_slots, list):
         return
-    with contextlib.suppress(*DECLARED):
-        must(open_slots(dek, wanted, [KEK, PAIR], what="it").secret == found, "a wrong data key was returned")
+    with contextlib.suppress(*DECLARED_ERRORS):
+        require(open_slots(dek, key_slots, [KEK, PAIR], what="it").secret == secret, "a wrong data key was returned")
 
 
 @cache
 def _sample_data_key() -> tuple[str, bytes]:
-    raw = next(r for k, r in made().sealed.items() if k.startswith("manifests/"))
+    raw = next(r for k, r in sample_stores().sealed.items() if k.startswith("manifests/"))
     encryption = FullManifest.parse(raw, where=_manifest_key(raw)).body.encryption
     assert encryption is not None
     return encryption.dek, open_slots(encryption.dek, encryption.slots, [KEK], what="it").secret
@@ -149,11 +150,11 @@ def _manifest_key(raw: bytes) -> str:
 
 
 def manifest_bytes(data: bytes) -> None:
-    for key, raw in made().sealed.items():
+    for key, raw in sample_stores().sealed.items():
         if key.startswith("manifests/"):
-            with contextlib.suppress(*DECLARED):
+            with contextlib.suppress(*DECLARED_ERRORS):
                 FullManifest.parse(data, where=key).open([KEK])
-                must(data == raw, "a forged manifest was trusted")
+                require(data == raw, "a forged manifest was trusted")
 
 
 def body(data: bytes) -> None:
@@ -163,21 +164,22 @@ def body(data: bytes) -> None:
         text = canonical(value)
     except (ValueError, RecursionError):
         return
-    dek = Dek(_sample_data_key()[1], _sample_data_key()[0])
+    dek_id, secret = _sample_data_key()
+    dek = Dek(secret, dek_id)
     mac = hmac.digest(dek.manifest_key(), text, "sha256").hex()
     raw = canonical({"body": value, "sha256": hashlib.sha256(text).hexdigest(), "hmac": mac})
-    store = Memory(dict(made().sealed))
+    store = Memory(dict(sample_stores().sealed))
     key = next(k for k in store.content if k.startswith("manifests/"))
     store.content[key] = raw
-    with contextlib.suppress(*DECLARED):
+    with contextlib.suppress(*DECLARED_ERRORS):
         opened = FullManifest.parse(raw, where=key).open([KEK])
         if opened.body.kind == "physical":
             unpacking.verify(store, opened, ProgressTracker(), StopFlag(), workers=1)
         else:
             loader.check_object(store, opened, ProgressTracker(), StopFlag())
-    with contextlib.suppress(*DECLARED):
+    with contextlib.suppress(*DECLARED_ERRORS):
         catalog.find(store, "latest")
-    bounded()
+    check_memory()
 
 
 def details(data: bytes) -> None:
@@ -189,26 +191,26 @@ def details(data: bytes) -> None:
         decode(Details, value)
 
 
-def contents(data: bytes) -> None:
+def file_map(data: bytes) -> None:
     """Check that an accepted file map has no path outside its directory."""
     try:
         found = FileMap.from_json(data, backup="sphysicala")
-    except DECLARED:
+    except DECLARED_ERRORS:
         return
     for path in (*(d.path for d in found.directories), *(f.path for f in found.files)):
-        must(not path.startswith("/") and ".." not in path.split("/"), f"{path!r} escapes the directory")
-    must(sum(p.size for f in found.files for p in f.pieces) == found.size, "pieces and packs differ")
+        require(not path.startswith("/") and ".." not in path.split("/"), f"{path!r} escapes the directory")
+    require(sum(p.size for f in found.files for p in f.pieces) == found.size, "pieces and packs differ")
 
 
 # Whole restores from altered stores.
 
 
 def restore_physical(data: bytes) -> None:
-    _restore_physical(made().sealed, data[1:], (KEK,), "sphysicala" if data[:1] < b"\x80" else "sphysicalb")
+    _restore_physical(sample_stores().sealed, data[1:], (KEK,), "sphysicala" if data[:1] < b"\x80" else "sphysicalb")
 
 
 def restore_clear(data: bytes) -> None:
-    _restore_physical(made().clear, data, (), "cphysicala")
+    _restore_physical(sample_stores().clear, data, (), "cphysicala")
 
 
 def _restore_physical(content: dict[str, bytes], data: bytes, keys: tuple[Kek, ...], backup: str) -> None:
@@ -220,55 +222,58 @@ def _restore_physical(content: dict[str, bytes], data: bytes, keys: tuple[Kek, .
         request = physical.PhysicalRestoreRequest(store=store, keys=keys, backup=backup, directory=directory, workers=1)
         try:
             physical.restore(request)
-        except DECLARED:
-            must(not directory.exists() or not list(directory.iterdir()), "a refused restore left something")
+        except DECLARED_ERRORS:
+            require(not directory.exists() or not list(directory.iterdir()), "a refused restore left something")
         else:
-            _compare(directory, made().trees[backup])
+            _compare(directory, sample_stores().trees[backup])
         outside = sorted(p.name for p in scratch.iterdir() if p.name != "a")
-        must(outside == ["beside"] and (scratch / "beside").read_text() == "mine", "written outside the target")
-        must(
-            sorted(p.name for p in (scratch / "a").iterdir()) in ([], ["data"]) if (scratch / "a").exists() else True,
-            "out",
-        )
+        require(outside == ["beside"] and (scratch / "beside").read_text() == "mine", "written outside the target")
+        if directory.parent.exists():
+            entries = sorted(p.name for p in directory.parent.iterdir())
+            require(entries in ([], ["data"]), "written beside the target")
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
-    bounded()
+    check_memory()
 
 
-def _compare(directory: Path, wanted: dict[str, bytes]) -> None:
-    ours = {"postgresql.auto.conf", "recovery.signal"}
+def _compare(directory: Path, expected: dict[str, bytes]) -> None:
+    recovery_files = {"postgresql.auto.conf", "recovery.signal"}
     found = {p.relative_to(directory).as_posix(): p.read_bytes() for p in directory.rglob("*") if p.is_file()}
-    must({k: v for k, v in found.items() if k not in ours} == wanted, "the restore differs from the backup")
+    require(
+        {k: v for k, v in found.items() if k not in recovery_files} == expected, "the restore differs from the backup"
+    )
 
 
 def read_logical(data: bytes) -> None:
     for content, keys, backup in (
-        (made().sealed, (KEK,), "slogicalaa"),
-        (made().clear, (), "clogicalaa"),
+        (sample_stores().sealed, (KEK,), "slogicalaa"),
+        (sample_stores().clear, (), "clogicalaa"),
     ):
         store = Memory(edited(content, data), piece=8192)
-        with contextlib.suppress(*DECLARED):
+        with contextlib.suppress(*DECLARED_ERRORS):
             opened = manifest_reader.find_trusted(store, backup, keys, False)
-            must(b"".join(loader.read_text(store, opened)) == made().texts[backup], "the restored SQL differs")
-    bounded()
+            require(
+                b"".join(loader.read_text(store, opened)) == sample_stores().texts[backup], "the restored SQL differs"
+            )
+    check_memory()
 
 
 def read_directory(data: bytes) -> None:
-    store = Memory(edited(made().spread, data), piece=8192)
-    with contextlib.suppress(*DECLARED):
+    store = Memory(edited(sample_stores().spread, data), piece=8192)
+    with contextlib.suppress(*DECLARED_ERRORS):
         opened = manifest_reader.find_trusted(store, "dlogicalaa", (KEK,), False)
         loader.check_object(store, opened, ProgressTracker(), StopFlag())
         stored_objects = [opened.body.object, *(part.object for part in opened.details.parts)]
-        text = b"".join(piece for one in stored_objects for piece in members.read(store, opened, one))
-        must(text == made().texts["dlogicalaa"], "the restored SQL differs")
-        must(catalog.is_complete(store, opened.manifest), "an intact backup is reported as incomplete")
-    bounded()
+        text = b"".join(piece for stored in stored_objects for piece in members.read(store, opened, stored))
+        require(text == sample_stores().texts["dlogicalaa"], "the restored SQL differs")
+        require(catalog.is_complete(store, opened.manifest), "an intact backup is reported as incomplete")
+    check_memory()
 
 
 def read_metadata(data: bytes) -> None:
     """Run the operations that read only metadata, such as listings and key rotation."""
-    store = Memory(edited(made().sealed, data))
-    extra = data[7 * 8 : 7 * 8 + 200]
+    store = Memory(edited(sample_stores().sealed, data))
+    extra = data[7 * 8 : 7 * 8 + 200]  # the input after eight edits of seven bytes also becomes stray objects
     if extra:
         dek = _sample_data_key()[0]
         store.content[f"keys/{dek}/{KEK.id}.json"] = extra
@@ -281,11 +286,11 @@ def read_metadata(data: bytes) -> None:
         lambda: wal_listing.histories(store, wal_listing.read_listing(store), (KEK,)),
         lambda: catalog.sweep(store),
     ):
-        with contextlib.suppress(*DECLARED):
+        with contextlib.suppress(*DECLARED_ERRORS):
             operation()
     for found in catalog.read_catalog(store).manifests:
-        must(
-            any(found.sha256 == hashlib.sha256(r).hexdigest() for r in made().sealed.values()),
+        require(
+            any(found.sha256 == hashlib.sha256(r).hexdigest() for r in sample_stores().sealed.values()),
             "a forged manifest is listed",
         )
 
@@ -294,21 +299,25 @@ def read_metadata(data: bytes) -> None:
 
 
 def wal(data: bytes) -> None:
-    wanted = [n for n in made().wal if n.kind == "history"] if data[:1] < b"\xa0" else list(made().wal)[:1]
-    keys = {n.key(encrypted=True): made().sealed[n.key(encrypted=True)] for n in made().wal}
-    store = Memory(edited(keys, data[1:]))
+    # The first byte selects either the history files or the first archived file.
+    if data[:1] < b"\xa0":
+        requested = [name for name in sample_stores().wal if name.kind == "history"]
+    else:
+        requested = list(sample_stores().wal)[:1]
+    archived = {n.key(encrypted=True): sample_stores().sealed[n.key(encrypted=True)] for n in sample_stores().wal}
+    store = Memory(edited(archived, data[1:]))
     repository = WalRepository(store, Keyring((KEK,), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY)
-    for name in wanted:
-        with contextlib.suppress(*DECLARED):
+    for name in requested:
+        with contextlib.suppress(*DECLARED_ERRORS):
             found = repository.get(name)
-            must(found is None or found == made().wal[name], "the archive returned wrong content")
-            must(
+            require(found is None or found == sample_stores().wal[name], "the archive returned wrong content")
+            require(
                 found is not None or name.key(encrypted=True) not in store.content,
                 "a stored file is reported as missing",
             )
-        with contextlib.suppress(*DECLARED):
-            repository.confirm(name, made().wal[name])
-    bounded()
+        with contextlib.suppress(*DECLARED_ERRORS):
+            repository.confirm(name, sample_stores().wal[name])
+    check_memory()
 
 
 def wal_frame(data: bytes) -> None:
@@ -319,11 +328,11 @@ def wal_frame(data: bytes) -> None:
         repository = WalRepository(
             Memory({name.key(encrypted=False): data}), Keyring((), lambda: 0.0), system=SYSTEM, cluster=_IDENTITY
         )
-        with contextlib.suppress(*DECLARED):
+        with contextlib.suppress(*DECLARED_ERRORS):
             repository.get(name)
-        with contextlib.suppress(*DECLARED):
+        with contextlib.suppress(*DECLARED_ERRORS):
             objects.unseal(name, data, system=SYSTEM, dek=Dek(bytes(32), "00" * 16))
-    bounded()
+    check_memory()
 
 
 def texts(data: bytes) -> None:
@@ -333,27 +342,26 @@ def texts(data: bytes) -> None:
     wal_name(text)
     with contextlib.suppress(ValueError):
         parse_history(5, text)
-    with contextlib.suppress(*DECLARED):
-        must(len(Kek.parse(data, origin="it").id) == 16, "the key has no valid ID")
+    with contextlib.suppress(*DECLARED_ERRORS):
+        require(len(Kek.parse(data, origin="it").id) == 16, "the key has no valid ID")
 
 
-def _edits(*some: tuple[int, int, int, int, int, int]) -> bytes:
-    return b"".join(struct.pack(">BBHBBB", *e) for e in some)
+def _single_edit_seeds() -> list[bytes]:
+    """Return no edit, and each kind of edit at two positions of each object. edits.py describes the format."""
+    amount = 1
+    value = 3
+    seeds = [b""]
+    for kind, object_index, position in product(range(12), range(14), (0, 40000)):
+        seeds.append(struct.pack(">BBHBBB", kind, object_index, position, 0, amount, value))
+    return seeds
 
 
-def _one_of_each() -> list[bytes]:
-    return [
-        b"",
-        *(_edits((kind, which, at, 0, 1, 3)) for kind in range(12) for which in range(14) for at in (0, 40000)),
-    ]
-
-
-def _plain(prefix: str) -> Callable[[], list[bytes]]:
-    return lambda: [v for k, v in made().plain.items() if k.startswith(prefix)]
+def _plaintext_seeds(prefix: str) -> Callable[[], list[bytes]]:
+    return lambda: [v for k, v in sample_stores().plain.items() if k.startswith(prefix)]
 
 
 def _headers() -> list[bytes]:
-    return [raw[: int.from_bytes(raw[16:20], "big")] for raw in small()]
+    return [raw[: int.from_bytes(raw[16:20], "big")] for raw in small_objects()]
 
 
 def _slots_seeds() -> list[bytes]:
@@ -363,11 +371,11 @@ def _slots_seeds() -> list[bytes]:
 
 
 def _frames() -> list[bytes]:
-    history = next(d for n, d in made().wal.items() if n.kind == "history")
+    history = next(d for n, d in sample_stores().wal.items() if n.kind == "history")
     return [
         objects.compress(history),
         objects.compress(bytes(16 << 20)),
-        *(v[:3000] for k, v in made().sealed.items() if k.startswith("wal/")),
+        *(v[:3000] for k, v in sample_stores().sealed.items() if k.startswith("wal/")),
     ]
 
 
@@ -380,20 +388,25 @@ _TEXTS = (
 TARGETS: dict[str, Target] = {
     t.name: t
     for t in (
-        Target("object", sealed_object, lambda: [b"\x07" + raw for raw in small()], 6000),
-        Target("header", header, _headers, 1000),
-        Target("slots", slots, _slots_seeds, 2000),
-        Target("manifest", manifest_bytes, lambda: [v for k, v in made().sealed.items() if "manifests/" in k], 5000),
-        Target("body", body, _plain("body-"), 5000),
-        Target("details", details, _plain("details-"), 3000),
-        Target("map", contents, _plain("map-"), 5000),
-        Target("restore", restore_physical, lambda: [b"\0" + e for e in _one_of_each()], 170),
-        Target("restore-clear", restore_clear, _one_of_each, 170),
-        Target("logical", read_logical, _one_of_each, 170),
-        Target("directory", read_directory, _one_of_each, 170),
-        Target("looks", read_metadata, _one_of_each, 260),
-        Target("wal", wal, lambda: [b"\0" + e for e in _one_of_each()], 170),
-        Target("wal-frame", wal_frame, _frames, 4000),
-        Target("texts", texts, lambda: [*_TEXTS, KEK.secret.hex().encode(), PAIR.text.encode()], 300),
+        Target("object", sealed_object, seeds=lambda: [b"\x07" + raw for raw in small_objects()], longest=6000),
+        Target("header", header, seeds=_headers, longest=1000),
+        Target("slots", slots, seeds=_slots_seeds, longest=2000),
+        Target(
+            "manifest",
+            manifest_bytes,
+            seeds=lambda: [v for k, v in sample_stores().sealed.items() if "manifests/" in k],
+            longest=5000,
+        ),
+        Target("body", body, seeds=_plaintext_seeds("body-"), longest=5000),
+        Target("details", details, seeds=_plaintext_seeds("details-"), longest=3000),
+        Target("map", file_map, seeds=_plaintext_seeds("map-"), longest=5000),
+        Target("restore", restore_physical, seeds=lambda: [b"\0" + e for e in _single_edit_seeds()], longest=170),
+        Target("restore-clear", restore_clear, seeds=_single_edit_seeds, longest=170),
+        Target("logical", read_logical, seeds=_single_edit_seeds, longest=170),
+        Target("directory", read_directory, seeds=_single_edit_seeds, longest=170),
+        Target("looks", read_metadata, seeds=_single_edit_seeds, longest=260),
+        Target("wal", wal, seeds=lambda: [b"\0" + e for e in _single_edit_seeds()], longest=170),
+        Target("wal-frame", wal_frame, seeds=_frames, longest=4000),
+        Target("texts", texts, seeds=lambda: [*_TEXTS, KEK.secret.hex().encode(), PAIR.text.encode()], longest=300),
     )
-}  # fmt: skip
+}

@@ -17,6 +17,7 @@ Object = dict[str, Any]
 
 FOLDER = PROJECT / "manifests" / "monitoring"
 _UNITS = {"": 0, "s": 0, "m": 1, "h": 60, "d": 1440}
+_EXPORTER_METRIC = re.compile(r"(?<![\w:])(?:matriarch|pg|pgbouncer)_\w+")
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +34,8 @@ def groups() -> list[Object]:
     found: list[Object] = []
     for path in sorted(FOLDER.glob("*.yaml")):
         for document in yaml.safe_load_all(path.read_text()):
-            found += document["spec"]["groups"] if document["kind"] == "PrometheusRule" else []
+            if document["kind"] == "PrometheusRule":
+                found += document["spec"]["groups"]
     return found
 
 
@@ -45,7 +47,7 @@ def rules() -> list[Rule]:
 
 def metric_names(expression: str) -> set[str]:
     """Return the metrics of Matriarch's exporters that a PromQL expression reads."""
-    return set(re.findall(r"(?<![\w:])(?:matriarch|pg|pgbouncer)_\w+", expression))
+    return set(_EXPORTER_METRIC.findall(expression))
 
 
 def minutes(duration: str) -> int:
@@ -71,14 +73,16 @@ class Engine:
         """Run rule tests, and fail with promtool's output if an expectation is not met."""
         file = self.rules.with_name(f"{name}.test.yaml")
         file.write_text(yaml.safe_dump({"rule_files": [str(self.rules)], "tests": list(tests)}, sort_keys=False))
-        done = self.run("test", "rules", file)
-        assert done.returncode == 0, f"{done.stdout}{done.stderr}\n{file.read_text()}"
+        result = self.run("test", "rules", file)
+        assert result.returncode == 0, f"{result.stdout}{result.stderr}\n{file.read_text()}"
 
 
 def series(name: str, labels: Mapping[str, str], values: str) -> Object:
     """Build an input series. `name` may include labels, as in a selector."""
-    family, _, own = name.removesuffix("}").partition("{")
-    inner = ",".join([*([own] if own else []), *(f'{key}="{value}"' for key, value in labels.items())])
+    family, _, inline_labels = name.removesuffix("}").partition("{")
+    pairs = [inline_labels] if inline_labels else []
+    pairs += [f'{key}="{value}"' for key, value in labels.items()]
+    inner = ",".join(pairs)
     return {"series": f"{family}{{{inner}}}", "values": values}
 
 
@@ -105,7 +109,9 @@ def line(phases: Iterable[tuple[int, Value | None]]) -> str:
     now = 0
     for count, value in phases:
         if count and value is None:
-            samples += ["stale", *([f"_x{count - 1}"] if count > 1 else [])]
+            samples.append("stale")
+            if count > 1:
+                samples.append(f"_x{count - 1}")
         elif count and value is not None:
             samples.append(f"{value.start + value.step * now}+{value.step}x{count - 1}")
         now += count

@@ -34,8 +34,11 @@ def copy(sample: Sample, source: SqlServer, target: SqlServer, folder: Path, *, 
     sample.configure(target)
     target.create_database()
     target.sql(sample.superuser, "postgres")
-    (script := folder / "scrub.sql").write_text("SELECT 1")
-    command = ("copy", "--url", source.url(), "--to", target.url(), *(("--scrub", script) if scrub else ()))
+    script = folder / "scrub.sql"
+    script.write_text("SELECT 1")
+    command = ["copy", "--url", source.url(), "--to", target.url()]
+    if scrub:
+        command += ["--scrub", script]
     matriarch(*command)
     source.sql(sample.writes)
     matriarch(*command)
@@ -45,23 +48,19 @@ def copy(sample: Sample, source: SqlServer, target: SqlServer, folder: Path, *, 
 
 def table_restore(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -> None:
     names = source.names("relkind IN ('r', 'p')")
-    before = source.sql(";".join(ROWS % name for name in names), "postgres")
+    before = _read_rows(source, names)
     matriarch("backup", "--url", source.url("postgres"), "--store", folder)
     erase(source)
     tables = [f"--table={name}" for name in names]
     result = matriarch("restore", "--store", folder, "--to", source.url(), "--into-schema", "old", *tables)
     copies = {table["source"].replace('"', ""): table["copy"] for table in result["tables"]}
-    assert source.sql(";".join(ROWS % copies[name.replace('"', "")] for name in names), "postgres") == before
+    copy_names = [copies[name.replace('"', "")] for name in names]
+    assert _read_rows(source, copy_names) == before
 
 
 def rehearsal(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -> None:
     """The migration fails unless it sees what the application sees, both on the copy and in production."""
-    rows = source.rows()
-    checks = [
-        f"IF ({ROWS % name}) <> $rows${json.dumps(rows[name])}$rows$ THEN RAISE division_by_zero; END IF;"
-        for name in source.names("relkind IN ('r', 'p', 'm') AND relispopulated AND NOT relforcerowsecurity")
-    ]
-    migration = "".join(f"DO $check$ BEGIN {check} END $check$;\n" for check in checks) + sample.writes
+    migration = _row_checks_sql(source) + sample.writes
     project = ("--url", source.url(), "--migrations", write_migrations(folder, "SELECT 1;", migration))
     matriarch("migrate", "resolve", *project, "--applied", "0_step")
     matriarch("migrate", "deploy", *project, "--store", folder / "store", "--rehearse")
@@ -94,7 +93,7 @@ def export(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -
 def undo(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -> None:
     before = source.contents()
     archive = back_up_files(source)
-    mistake = sample.mistake or "".join(f"DELETE FROM {name};" for name in reversed(source.names("relkind = 'r'")))
+    mistake = sample.mistake or _delete_all_rows_sql(source)
     matriarch("undo", *archive, "--transaction", commit(source, mistake), "--apply")
     assert_same(source.contents(), before)
     source.sql(sample.writes)
@@ -145,6 +144,28 @@ def back_up_files(source: SqlServer) -> tuple[object, ...]:
 
 def write_migrations(folder: Path, *scripts: str) -> Path:
     for number, script in enumerate(scripts):
-        (step := folder / "migrations" / f"{number}_step").mkdir(parents=True, exist_ok=True)
+        step = folder / "migrations" / f"{number}_step"
+        step.mkdir(parents=True, exist_ok=True)
         (step / "migration.sql").write_text(script)
     return folder / "migrations"
+
+
+def _read_rows(server: SqlServer, tables: list[str]) -> list[str]:
+    return server.sql(";".join(ROWS % name for name in tables), "postgres")
+
+
+def _row_checks_sql(server: SqlServer) -> str:
+    """Return a script that fails unless every table has the rows that it has on `server` now."""
+    rows = server.rows()
+    blocks = []
+    for name in server.names("relkind IN ('r', 'p', 'm') AND relispopulated AND NOT relforcerowsecurity"):
+        query = ROWS % name
+        expected = json.dumps(rows[name])
+        check = f"IF ({query}) <> $rows${expected}$rows$ THEN RAISE division_by_zero; END IF;"
+        blocks.append(f"DO $check$ BEGIN {check} END $check$;\n")
+    return "".join(blocks)
+
+
+def _delete_all_rows_sql(server: SqlServer) -> str:
+    tables = reversed(server.names("relkind = 'r'"))
+    return "".join(f"DELETE FROM {name};" for name in tables)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.fuzz.edits import edited
 from tests.fuzz.run import CORPUS
-from tests.fuzz.targets import TARGETS, made
+from tests.fuzz.targets import TARGETS, sample_stores
 
 REPLAYED = 60  # inputs per target, sampled in each run; past failures are always replayed too
 
@@ -16,7 +16,7 @@ REPLAYED = 60  # inputs per target, sampled in each run; past failures are alway
 @pytest.mark.parametrize("name", sorted(TARGETS))
 def test_every_input_keeps_the_property(name: str) -> None:
     target = TARGETS[name]
-    made()  # take the memory baseline
+    sample_stores()  # take the memory baseline
     folder = CORPUS / name
     kept = sorted(folder.iterdir()) if folder.exists() else []
     found = [p for p in kept if p.name.startswith("found-")]
@@ -31,9 +31,9 @@ def test_every_input_keeps_the_property(name: str) -> None:
 def test_unedited_seeds_are_valid_data() -> None:
     """A property would hold trivially if every input were rejected unread."""
     TARGETS["restore"].run(b"\0")  # no edit: restores, and compares
-    assert edited(made().sealed, b"") == made().sealed
-    changed = edited(made().sealed, b"\0\0\0\0\0\0\1")
-    assert sum(changed[k] != made().sealed[k] for k in changed) == 1
+    assert edited(sample_stores().sealed, b"") == sample_stores().sealed
+    changed = edited(sample_stores().sealed, b"\0\0\0\0\0\0\1")
+    assert sum(changed[k] != sample_stores().sealed[k] for k in changed) == 1
 
 
 def test_every_target_has_a_corpus() -> None:

@@ -42,8 +42,10 @@ def test_last_support(
         pytest.param(None, 3, None, None, id="nothing known"),
         pytest.param(None, 3, 10 + T_FENCE, Deadline(3, 10 + T_FENCE), id="first"),
         pytest.param(Deadline(3, 10 + T_FENCE), 3, 5, Deadline(3, 10 + T_FENCE), id="never back within an epoch"),
-        pytest.param(Deadline(3, 10 + T_FENCE), 3, None, Deadline(3, 10 + T_FENCE), id="kept without news"),
-        pytest.param(Deadline(3, 10 + T_FENCE), 4, 5, Deadline(4, 10 + T_FENCE), id="an old renewal ends no new epoch"),
+        pytest.param(Deadline(3, 10 + T_FENCE), 3, None, Deadline(3, 10 + T_FENCE), id="unchanged without new support"),
+        pytest.param(
+            Deadline(3, 10 + T_FENCE), 4, 5, Deadline(4, 10 + T_FENCE), id="a new epoch keeps the later deadline"
+        ),
         pytest.param(Deadline(3, 10 + T_FENCE), 4, None, None, id="an older epoch's grants support nothing"),
         pytest.param(Deadline(4, 10 + T_FENCE), 3, 99, Deadline(4, 10 + T_FENCE), id="an older epoch changes nothing"),
     ],
@@ -81,8 +83,8 @@ def test_support_comes_from_k_voters_or_the_lease(
     voters: set[Member], k: int, answered: dict[Member, int], renewed: int | None
 ) -> None:
     support = last_support(voters, k, answered, renewed)
-    behind = sum(1 for voter in voters if support is not None and answered.get(voter, -1) >= support)
-    assert support is None or support == renewed or 0 < k <= behind
+    supporters = sum(1 for voter in voters if support is not None and answered.get(voter, -1) >= support)
+    assert support is None or support == renewed or 0 < k <= supporters
 
 
 @settings(deadline=None)

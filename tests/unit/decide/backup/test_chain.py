@@ -30,17 +30,17 @@ PARENT = ParentCandidate(
     id="p", system="7", timeline=1, start=1000, stop=1500, increments=0, encrypted=True, checksums=True
 )
 SOURCE = SourceServer(system="7", timeline=1, line=(), start=3000, reached=3000, encrypted=True, checksums=True)
-SECOND = replace(SOURCE, timeline=2, line=(Switch(2, 1, 2000),))
+ON_TIMELINE_2 = replace(SOURCE, timeline=2, line=(Switch(2, 1, 2000),))
 
 
 @pytest.mark.parametrize(
     ("parent", "source", "fragment"),
     [
         pytest.param({}, SOURCE, None, id="the same timeline"),
-        pytest.param({}, SECOND, None, id="descendant timeline"),
-        pytest.param({"stop": 2000}, SECOND, None, id="up to the switch"),
-        pytest.param({"stop": 2001}, SECOND, "did not come out of", id="past the switch"),
-        pytest.param({"timeline": 3}, SECOND, "did not come out of", id="unknown timeline"),
+        pytest.param({}, ON_TIMELINE_2, None, id="descendant timeline"),
+        pytest.param({"stop": 2000}, ON_TIMELINE_2, None, id="up to the switch"),
+        pytest.param({"stop": 2001}, ON_TIMELINE_2, "did not come out of", id="past the switch"),
+        pytest.param({"timeline": 3}, ON_TIMELINE_2, "did not come out of", id="unknown timeline"),
         pytest.param({"timeline": 2}, SOURCE, "did not come out of", id="a later timeline, after a restore"),
         pytest.param({"system": "8"}, SOURCE, "of system 8", id="another system"),
         pytest.param({"encrypted": False}, SOURCE, "not encrypted", id="unencrypted parent"),
@@ -76,7 +76,7 @@ def test_choice_falls_back_to_an_older_parent_then_to_a_full_backup() -> None:
 
 def test_required_wal_follows_the_timeline_history() -> None:
     assert required_wal_ranges(PARENT, SOURCE) == (WalRange(1, 1000, 3000),)
-    assert required_wal_ranges(PARENT, SECOND) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
+    assert required_wal_ranges(PARENT, ON_TIMELINE_2) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
     third = replace(SOURCE, timeline=5, line=(Switch(2, 1, 2000), Switch(5, 2, 2500)))
     assert required_wal_ranges(PARENT, third) == (
         WalRange(1, 1000, 2000),
@@ -140,20 +140,22 @@ def test_covering_summaries_returns_full_coverage_or_a_gap(
         assert inside <= {n for s in found for n in range(s.start, s.end)}
 
 
-# Each backup's parent is one before it, or none, or one that is not there.
-forests = st.lists(st.integers(-2, 12), max_size=12).map(
-    lambda choices: {str(n): None if c < 0 else str(c) if c < n else None for n, c in enumerate(choices)}
-)
+def parents_from(choices: list[int]) -> dict[str, str | None]:
+    """Give each backup the chosen parent if that is an earlier backup. Otherwise it is a full backup."""
+    return {str(backup): str(parent) if 0 <= parent < backup else None for backup, parent in enumerate(choices)}
+
+
+forests = st.lists(st.integers(-2, 12), max_size=12).map(parents_from)
 
 
 @given(forests, st.data())
 def test_backup_is_restorable_only_if_its_whole_chain_is(parents: dict[str, str | None], data: st.DataObject) -> None:
-    own = {b: data.draw(st.booleans()) for b in parents}
-    good = restorable_backups(own, parents)
+    is_intact = {b: data.draw(st.booleans()) for b in parents}
+    good = restorable_backups(is_intact, parents)
     for backup in parents:
         chain = chain_of(backup, parents)
         assert not isinstance(chain, str)
-        assert (backup in good) == all(own[link] for link in chain)
+        assert (backup in good) == all(is_intact[link] for link in chain)
 
 
 def test_missing_parent_is_named_and_cycles_terminate() -> None:
@@ -169,8 +171,8 @@ def test_no_prefix_of_a_deletion_leaves_an_orphan(parents: dict[str, str | None]
     ordered = children_first(chosen, parents)
     assert sorted(ordered) == sorted(parents)
     for number in range(len(ordered) + 1):
-        left = set(parents) - set(ordered[:number])
-        assert all(parents[b] is None or parents[b] in left for b in left)
+        remaining = set(parents) - set(ordered[:number])
+        assert all(parents[b] is None or parents[b] in remaining for b in remaining)
 
 
 NOW = datetime(2026, 3, 1, tzinfo=UTC)
@@ -185,7 +187,7 @@ NOW = datetime(2026, 3, 1, tzinfo=UTC)
     st.sampled_from([None, "s"]),
 )
 def test_retention_never_deletes_the_parent_of_a_remaining_backup(
-    made: list[tuple[float, int, bool, str | None]], days: int, count: int, schedule: str | None
+    backups: list[tuple[float, int, bool, str | None]], days: int, count: int, schedule: str | None
 ) -> None:
     facts = [
         BackupFact(
@@ -195,10 +197,10 @@ def test_retention_never_deletes_the_parent_of_a_remaining_backup(
             schedule=made_by,
             parent=str(parent) if 0 <= parent < n else None,
         )
-        for n, (age, parent, good, made_by) in enumerate(made)
+        for n, (age, parent, good, made_by) in enumerate(backups)
     ]
     plan = plan_retention(facts, RetentionPolicy(days=days, count=count, schedule=schedule), NOW)
     parents = {f.id: f.parent for f in facts}
     for number in range(len(plan.delete) + 1):  # a kill between any two deletions
-        left = set(parents) - set(plan.delete[:number])
-        assert all(parents[b] is None or parents[b] in left for b in left)
+        remaining = set(parents) - set(plan.delete[:number])
+        assert all(parents[b] is None or parents[b] in remaining for b in remaining)

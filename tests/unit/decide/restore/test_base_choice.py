@@ -27,7 +27,7 @@ def base(name: str, segment: int, next_xid: int | None = None, timeline: int = 1
 
 
 def archive(*segments: tuple[int, range], histories: dict[int, tuple[Switch, ...]] | None = None) -> Archive:
-    stored = {(t, n): NOON + timedelta(minutes=n) for t, some in segments for n in some}
+    stored = {(t, n): NOON + timedelta(minutes=n) for t, numbers in segments for n in numbers}
     return Archive(histories=histories or {}, segments=stored)
 
 
@@ -36,7 +36,7 @@ B = base("b", 5, 900)
 C = base("c", 8, 1000)
 OLD_A = replace(A, next_xid=None)
 OLD_B = replace(B, next_xid=None)
-WHOLE = archive((1, range(2, 10)))
+COMPLETE = archive((1, range(2, 10)))
 NOT_YET = archive((1, range(2, 8)))  # lacks the segment in which the newest backup ended
 GAP = archive((1, range(2, 4)), (1, range(5, 10)))  # between a and b
 LATE_GAP = archive((1, range(2, 9)), (1, range(10, 12)))
@@ -51,92 +51,94 @@ def xid(number: int) -> Target:
 
 
 @pytest.mark.parametrize(
-    ("target", "bases", "found", "chosen"),
+    ("target", "bases", "wal_archive", "chosen"),
     [
-        pytest.param(xid(1000), (A, B, C), WHOLE, BaseChoice(C), id="the first after the newest backup"),
-        pytest.param(xid(999), (A, B, C), WHOLE, BaseChoice(B), id="the last before its end"),
-        pytest.param(xid(800), (A, B, C), WHOLE, BaseChoice(A), id="the first after the oldest"),
-        pytest.param(xid(799), (A, B, C), WHOLE, BaseChoice(A, guessed=True), id="it may have been committed later"),
+        pytest.param(xid(1000), (A, B, C), COMPLETE, BaseChoice(C), id="first xid after the newest backup"),
+        pytest.param(xid(999), (A, B, C), COMPLETE, BaseChoice(B), id="last xid before the newest backup ended"),
+        pytest.param(xid(800), (A, B, C), COMPLETE, BaseChoice(A), id="first xid after the oldest backup"),
+        pytest.param(
+            xid(799), (A, B, C), COMPLETE, BaseChoice(A, guessed=True), id="xid assigned before the oldest backup"
+        ),
         pytest.param(xid(850), (A, B, C), GAP, BaseChoice(A), id="later WAL gap is irrelevant"),
         pytest.param(
-            xid(999), (OLD_A, OLD_B, C), WHOLE, BaseChoice(OLD_A, guessed=True), id="older backups lack next_xid"
+            xid(999), (OLD_A, OLD_B, C), COMPLETE, BaseChoice(OLD_A, guessed=True), id="older backups lack next_xid"
         ),
-        pytest.param(xid(1001), (OLD_A, OLD_B, C), WHOLE, BaseChoice(C), id="only the newest has next_xid"),
+        pytest.param(xid(1001), (OLD_A, OLD_B, C), COMPLETE, BaseChoice(C), id="only the newest has next_xid"),
         pytest.param(xid(960), (A, B, C, ON_2), SWITCHED, BaseChoice(ON_2), id="the number was used on both timelines"),
         pytest.param(xid(1001), (A, B, C), SWITCHED, BaseChoice(B), id="newest is on an abandoned timeline"),
         pytest.param(
             xid(20),
             (replace(A, next_xid=WRAP - 9), replace(B, next_xid=WRAP + 9), replace(C, next_xid=WRAP + 30)),
-            WHOLE,
+            COMPLETE,
             BaseChoice(replace(B, next_xid=WRAP + 9)),
             id="32-bit xid",
         ),
         pytest.param(
             xid(WRAP + 20),
             (replace(A, next_xid=WRAP - 9), replace(C, next_xid=WRAP + 30)),
-            WHOLE,
+            COMPLETE,
             BaseChoice(replace(A, next_xid=WRAP - 9)),
             id="64-bit xid",
         ),
         pytest.param(
             xid(20),
             (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP - 9)),
-            WHOLE,
+            COMPLETE,
             BaseChoice(replace(C, next_xid=WRAP - 9)),
             id="wraparound after the newest backup",
         ),
         pytest.param(
             xid(WRAP - 50),
             (replace(A, next_xid=WRAP - 99), replace(C, next_xid=WRAP + 9)),
-            WHOLE,
+            COMPLETE,
             BaseChoice(replace(A, next_xid=WRAP - 99)),
             id="wraparound after the target",
         ),
         pytest.param(
-            xid(WRAP - 50), (A, C), WHOLE, BaseChoice(C), id="xid far ahead is not read as before the first epoch"
+            xid(WRAP - 50), (A, C), COMPLETE, BaseChoice(C), id="xid far ahead is not read as before the first epoch"
         ),
-        pytest.param(NAME, (A, B, C), WHOLE, BaseChoice(A, guessed=True), id="a name can be anywhere"),
+        pytest.param(NAME, (A, B, C), COMPLETE, BaseChoice(A, guessed=True), id="a name can be anywhere"),
         pytest.param(NAME, (A, B, C), NOT_YET, BaseChoice(A, guessed=True), id="newest WAL not archived yet"),
         pytest.param(NAME, (A, B, C), GAP, BaseChoice(B, guessed=True), id="gap after the oldest backup"),
         pytest.param(NAME, (A, B, C), LATE_GAP, BaseChoice(A, guessed=True), id="gap after all backups"),
         pytest.param(NAME, (A, B, C, ON_2), SWITCHED, BaseChoice(A, guessed=True), id="across a failover"),
         pytest.param(NAME, (C, ON_2), SWITCHED, BaseChoice(ON_2), id="abandoned backup is skipped"),
         pytest.param(NAME, (A, B), NO_HISTORY, BaseChoice(B), id="missing history is left for routing to report"),
-        pytest.param(NAME, (C,), WHOLE, BaseChoice(C), id="single backup"),
-        pytest.param(NAME, (), WHOLE, None, id="no backup"),
-        pytest.param(Target("latest"), (A, B, C), WHOLE, BaseChoice(C), id="other targets: the newest before them"),
-        pytest.param(Target("lsn", "0/6000000"), (A, B, C), WHOLE, BaseChoice(B), id="an LSN"),
+        pytest.param(NAME, (C,), COMPLETE, BaseChoice(C), id="single backup"),
+        pytest.param(NAME, (), COMPLETE, None, id="no backup"),
+        pytest.param(Target("latest"), (A, B, C), COMPLETE, BaseChoice(C), id="other targets: the newest before them"),
+        pytest.param(Target("lsn", "0/6000000"), (A, B, C), COMPLETE, BaseChoice(B), id="an LSN"),
     ],
 )
 def test_base_backup_choice_for_each_target(
-    target: Target, bases: tuple[BaseBackup, ...], found: Archive, chosen: BaseChoice | None
+    target: Target, bases: tuple[BaseBackup, ...], wal_archive: Archive, chosen: BaseChoice | None
 ) -> None:
-    assert choose(bases, target, found) == chosen
-    assert choose(bases[::-1], target, found) == chosen
+    assert choose(bases, target, wal_archive) == chosen
+    assert choose(bases[::-1], target, wal_archive) == chosen
 
 
 @pytest.mark.parametrize(
     ("target", "good", "suspect", "chosen"),
     [
-        pytest.param(xid(950), (C,), (A, B), BaseChoice(B), id="the good one ended later"),
-        pytest.param(xid(950), (A, C), (B,), BaseChoice(A), id="a good one reaches the target"),
+        pytest.param(xid(950), (C,), (A, B), BaseChoice(B), id="the good backup ended later"),
+        pytest.param(xid(950), (A, C), (B,), BaseChoice(A), id="a good backup reaches the target"),
         pytest.param(xid(1000), (), (A, B), BaseChoice(B), id="none is good"),
-        pytest.param(NAME, (B,), (A, C), BaseChoice(A, guessed=True), id="a name may be before the good one"),
-        pytest.param(NAME, (A,), (B, C), BaseChoice(A, guessed=True), id="the good one is the oldest"),
-        pytest.param(Target("latest"), (A,), (B, C), BaseChoice(A), id="to the end from a good one"),
-        pytest.param(Target("lsn", "0/4000000"), (B,), (A,), BaseChoice(A), id="no good one ended before"),
-        pytest.param(Target("latest"), (), (), None, id="there is none"),
+        pytest.param(NAME, (B,), (A, C), BaseChoice(A, guessed=True), id="a name may be before the good backup"),
+        pytest.param(NAME, (A,), (B, C), BaseChoice(A, guessed=True), id="the good backup is the oldest"),
+        pytest.param(Target("latest"), (A,), (B, C), BaseChoice(A), id="to the end from a good backup"),
+        pytest.param(Target("lsn", "0/4000000"), (B,), (A,), BaseChoice(A), id="no good backup ended before"),
+        pytest.param(Target("latest"), (), (), None, id="no backup"),
     ],
 )
 def test_accepted_suspect_is_used_only_if_no_good_backup_is_known_to_reach_the_target(
     target: Target, good: tuple[BaseBackup, ...], suspect: tuple[BaseBackup, ...], chosen: BaseChoice | None
 ) -> None:
-    assert choose_accepting(good, suspect, target, WHOLE) == chosen
+    assert choose_accepting(good, suspect, target, COMPLETE) == chosen
 
 
 def test_damaged_older_history_is_reported_because_it_may_hide_the_transaction() -> None:
     """Otherwise a later backup would be chosen silently, and replay would never reach the transaction."""
     damaged = Verdict(Readiness.STALLED, "ObjectCorrupt", "It is damaged.")
-    found = replace(SWITCHED, histories={}, unread={2: damaged})
-    assert choose((A, replace(ON_2, timeline=3)), xid(850), found) == BaseChoice(A)
-    assert route(A, found, xid(850)) == damaged
+    wal_archive = replace(SWITCHED, histories={}, unread={2: damaged})
+    assert choose((A, replace(ON_2, timeline=3)), xid(850), wal_archive) == BaseChoice(A)
+    assert route(A, wal_archive, xid(850)) == damaged

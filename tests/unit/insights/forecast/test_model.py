@@ -29,7 +29,9 @@ def test_the_last_day_is_predicted(series):
 
 
 def test_gaps_are_bridged():
-    past = np.where((STEPS % 17 < 3) | (STEPS // DAY == 9), np.nan, GROWTH)[:-DAY]
+    short_gaps = STEPS % 17 < 3
+    missing_day = STEPS // DAY == 9
+    past = np.where(short_gaps | missing_day, np.nan, GROWTH)[:-DAY]
     assert predict(past, DAY, accumulates=True) == pytest.approx(GROWTH[-DAY:], abs=3)
 
 

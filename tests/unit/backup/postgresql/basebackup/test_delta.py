@@ -5,6 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable
 from dataclasses import replace
+from typing import NamedTuple
 
 import google_crc32c
 import numpy as np
@@ -47,12 +48,20 @@ def test_crc32c() -> None:
         assert google_crc32c.value(data[:size]) == crc32c(data[:size])
 
 
-Entry = tuple[int, int, int, int, int, set[int]]  # tablespace, database, relation, fork, limit, pages
+class Entry(NamedTuple):
+    """The changes to one relation fork in a WAL summary."""
+
+    tablespace: int = 1663  # pg_default
+    database: int = 5
+    relation: int = 16384
+    fork: int = 0
+    limit: int = NO_LIMIT  # the number of pages to which the fork was truncated
+    pages: Iterable[int] = ()
 
 
 def summary(entries: Iterable[Entry]) -> bytes:
     """Encode a summary as blkreftable.c does: dense chunks as bitmaps, and sparse ones as arrays."""
-    text = struct.pack("<I", 0x652B137B)
+    encoded = struct.pack("<I", 0x652B137B)  # BLOCKREFTABLE_MAGIC
     for space, database, node, fork, limit, pages in sorted(entries):
         chunks: dict[int, list[int]] = {}
         for page in pages:
@@ -67,17 +76,21 @@ def summary(entries: Iterable[Entry]) -> bytes:
                 flags = np.zeros(1 << 16, np.uint8)
                 flags[chunk] = 1
                 parts.append(np.packbits(flags, bitorder="little").view("<u2"))
-        text += struct.pack("<IIIiII", space, database, node, fork, limit, count)
-        text += np.array([len(p) for p in parts], "<u2").tobytes() + b"".join(p.tobytes() for p in parts)
-    text += bytes(24)
-    return text + struct.pack("<I", crc32c(text))
+        encoded += struct.pack("<IIIiII", space, database, node, fork, limit, count)
+        encoded += np.array([len(p) for p in parts], "<u2").tobytes() + b"".join(p.tobytes() for p in parts)
+    encoded += bytes(24)  # an all-zero entry ends the list
+    return encoded + struct.pack("<I", crc32c(encoded))
 
 
 page_sets = st.one_of(
     st.sets(st.integers(0, 200_000), max_size=20),
-    st.builds(lambda a, n, step: set(range(a, a + n * step, step)), st.integers(0, 100_000), st.integers(0, 9000),
-              st.integers(1, 3)),
-)  # fmt: skip
+    st.builds(
+        lambda first, count, step: set(range(first, first + count * step, step)),
+        st.integers(0, 100_000),
+        st.integers(0, 9000),
+        st.integers(1, 3),
+    ),
+)
 
 
 @settings(max_examples=40, deadline=None)
@@ -85,7 +98,7 @@ page_sets = st.one_of(
 def test_changes_are_the_union_of_all_summaries(touched: list[set[int]], first: int, length: int) -> None:
     changes = Changes()
     for pages in touched:
-        changes.add(summary([(1663, 5, 16384, 0, NO_LIMIT, pages), (1663, 5, 16384, 2, NO_LIMIT, {7})]))
+        changes.add(summary([Entry(pages=pages), Entry(fork=2, pages={7})]))
     fork = changes.of(5, 16384)
     assert fork is not None
     expected = {p for pages in touched for p in pages if first <= p < first + length}
@@ -101,7 +114,7 @@ def test_sparse_summaries_merge_into_a_bitmap(first: int, extra: int) -> None:
     changes = Changes()
     all_pages: set[int] = set()
     for pages in (set(range(first)), set(range(2048, 6143 + extra)), {9, 65_535}):
-        changes.add(summary([(1663, 5, 16384, 0, NO_LIMIT, pages)]))
+        changes.add(summary([Entry(pages=pages)]))
         all_pages |= pages
     fork = changes.of(5, 16384)
     assert fork is not None
@@ -110,20 +123,28 @@ def test_sparse_summaries_merge_into_a_bitmap(first: int, extra: int) -> None:
 
 def test_truncation_limits_and_new_databases_are_recorded() -> None:
     changes = Changes()
-    changes.add(summary([(1663, 5, 9, 0, 40, set()), (1664, 0, 1262, 0, NO_LIMIT, {3}), (1663, 6, 0, 0, 0, set())]))
-    changes.add(summary([(1663, 5, 9, 0, 50, {60}), (1700, 5, 10, 0, NO_LIMIT, {1})]))
-    nine = changes.of(5, 9)
+    changes.add(
+        summary(
+            [
+                Entry(relation=9, limit=40),
+                Entry(tablespace=1664, database=0, relation=1262, pages={3}),
+                Entry(database=6, relation=0, limit=0),
+            ]
+        )
+    )
+    changes.add(summary([Entry(relation=9, limit=50, pages={60}), Entry(tablespace=1700, relation=10, pages={1})]))
+    truncated = changes.of(5, 9)
     shared = changes.of(0, 1262)
-    assert nine is not None
+    assert truncated is not None
     assert shared is not None
-    assert (nine.limit, shared.limit) == (40, NO_LIMIT)
+    assert (truncated.limit, shared.limit) == (40, NO_LIMIT)
     assert changes.is_new(6)
     assert changes.of(5, 10) is None  # another tablespace
 
 
 @given(st.data())
 def test_a_summary_that_was_altered_anywhere_is_refused(data: st.DataObject) -> None:
-    good = summary([(1663, 5, 16384, 0, NO_LIMIT, set(range(40))), (1663, 5, 16386, 0, 3, {1, 2})])
+    good = summary([Entry(pages=set(range(40))), Entry(relation=16386, limit=3, pages={1, 2})])
     Changes().add(good)
     at = data.draw(st.integers(0, len(good) - 1))
     bad = bytearray(good)
@@ -134,12 +155,12 @@ def test_a_summary_that_was_altered_anywhere_is_refused(data: st.DataObject) -> 
 
 
 def data_file(path: str, pages: int) -> DataFile:
-    return DataFile(path, pages * PAGE, 1, 0o600)
+    return DataFile(path, size=pages * PAGE, mtime=1, mode=0o600)
 
 
 def changed(limit: int, pages: set[int], node: int = 16384) -> Changes:
     changes = Changes()
-    changes.add(summary([(1663, 5, node, 0, limit, pages)]))
+    changes.add(summary([Entry(relation=node, limit=limit, pages=pages)]))
     return changes
 
 
@@ -147,7 +168,7 @@ PATH = "base/5/16384"
 
 
 @pytest.mark.parametrize(
-    ("path", "before", "now", "limit", "touched", "pages", "inherits"),
+    ("path", "parent_pages", "current_pages", "limit", "touched", "pages", "inherits"),
     [
         pytest.param(PATH, 100, 100, NO_LIMIT, {3, 7}, [3, 7], 100, id="touched"),
         pytest.param(PATH, 100, 100, NO_LIMIT, set(), [], 100, id="untouched"),
@@ -165,18 +186,18 @@ PATH = "base/5/16384"
         pytest.param("base/5/16384.1", 100, 100, SEGMENT, set(), None, None, id="cut before the second"),
         pytest.param("base/5/PG_VERSION", 1, 1, NO_LIMIT, set(), None, None, id="no relation"),
     ],
-)  # fmt: skip
+)
 def test_pages_to_read(
     path: str,
-    before: int | None,
-    now: int,
+    parent_pages: int | None,
+    current_pages: int,
     limit: int,
     touched: set[int],
     pages: list[int] | None,
     inherits: int | None,
 ) -> None:
-    known = {} if before is None else {path: ParentFile(before * PAGE, None)}
-    delta = plan_relation_delta(data_file(path, now), known, changed(limit, touched), SEGMENT)
+    parent_files = {} if parent_pages is None else {path: ParentFile(parent_pages * PAGE, None)}
+    delta = plan_relation_delta(data_file(path, current_pages), parent_files, changed(limit, touched), SEGMENT)
     if pages is None:
         assert delta is None
     else:
@@ -185,15 +206,18 @@ def test_pages_to_read(
 
 
 def test_a_new_database_and_odd_sizes_are_read_whole() -> None:
-    known = {PATH: ParentFile(100 * PAGE, None), "global/1262": ParentFile(2 * PAGE, None)}
+    parent_files = {PATH: ParentFile(100 * PAGE, None), "global/1262": ParentFile(2 * PAGE, None)}
     changes = Changes()
-    changes.add(summary([(1663, 5, 0, 0, 0, set())]))
-    assert plan_relation_delta(data_file(PATH, 100), known, changes, SEGMENT) is None
-    shared = plan_relation_delta(data_file("global/1262", 2), known, changes, SEGMENT)
+    changes.add(summary([Entry(relation=0, limit=0)]))
+    assert plan_relation_delta(data_file(PATH, 100), parent_files, changes, SEGMENT) is None
+    shared = plan_relation_delta(data_file("global/1262", 2), parent_files, changes, SEGMENT)
     assert shared is not None
     assert not len(shared.pages)
     assert (
-        plan_relation_delta(DataFile(PATH, 100 * PAGE - 1, 1, 0o600), known, changed(NO_LIMIT, set()), SEGMENT) is None
+        plan_relation_delta(
+            DataFile(PATH, size=100 * PAGE - 1, mtime=1, mode=0o600), parent_files, changed(NO_LIMIT, set()), SEGMENT
+        )
+        is None
     )
     assert (
         plan_relation_delta(data_file(PATH, 100), {PATH: ParentFile(77, None)}, changed(NO_LIMIT, set()), SEGMENT)
@@ -226,15 +250,15 @@ def test_invalid_page_runs_are_refused(runs: str) -> None:
 @given(st.lists(ascending, max_size=6), st.integers(1, 9))
 def test_every_page_is_in_exactly_one_pack(sets: list[np.ndarray[tuple[int], np.dtype[np.uint32]]], limit: int) -> None:
     deltas = [Delta(data_file(f"base/5/{n}", 400), pages, 400 * PAGE) for n, pages in enumerate(sets)]
-    seen: dict[str, list[int]] = {}
+    packed_pages: dict[str, list[int]] = {}
     for pack in split_into_packs(deltas, limit * PAGE):
         assert sum(s.length or 0 for s in pack) <= limit * PAGE
         for part in pack:
             assert part.pages is not None
             assert part.offset == part.pages[0] * PAGE
             assert part.length == len(part.pages) * PAGE
-            seen.setdefault(part.file.path, []).extend(part.pages.tolist())
-    assert seen == {d.file.path: d.pages.tolist() for d in deltas}
+            packed_pages.setdefault(part.file.path, []).extend(part.pages.tolist())
+    assert packed_pages == {d.file.path: d.pages.tolist() for d in deltas}
 
 
 # A chain lists the pages of one file that each backup holds. Merging must equal applying the backups in order.
@@ -270,11 +294,11 @@ def test_merged_chain_has_newest_version_of_each_page(
     content = list[tuple[int, int] | None]()
     for number, (size, requested, pages, per_piece) in enumerate(drawn):
         inherits = 0 if number == 0 else min(requested, size)
-        held = [p for p in sorted(pages) if p < size]
-        chain.append(link(number, size, inherits, held, per_piece))
+        stored_pages = [p for p in sorted(pages) if p < size]
+        chain.append(link(number, size, inherits, stored_pages, per_piece))
         before = content[:inherits] + [None] * (inherits - len(content[:inherits]))
         content = before + [None] * (size - inherits)
-        for page in held:
+        for page in stored_pages:
             content[page] = (number, page)
     merge = Merge(chain[-1])
     restored: list[tuple[int, int] | None] = [None] * drawn[-1][0]
@@ -299,24 +323,25 @@ def test_file_with_partial_last_page_is_fully_inherited() -> None:
     size = 2 * PAGE + 100
     old = Piece(pack=0, at=0, offset=0, size=size, sha256="")
     full = FileMap(
-        version=1, backup="f", directories=(), bad_pages=(),
+        version=1,
+        backup="f",
+        directories=(),
+        bad_pages=(),
         files=(File(path="x", size=size, mtime=1, mode=0o600, pieces=(old,)),),
         packs=(Pack(path="p", object_id=None, stored_size=1, stored_sha256="", size=size),),
-    )  # fmt: skip
-    newest = File(path="x", size=size, mtime=2, mode=0o600, pieces=(), inherits=size, sha256="d")
-    merge = Merge(FileMap(version=2, backup="i", directories=(), bad_pages=(), files=(newest,), packs=()))
-    assert (
-        merge.add(SEALING, FileMap(version=2, backup="i", directories=(), bad_pages=(), files=(newest,), packs=()))
-        == []
     )
+    newest = File(path="x", size=size, mtime=2, mode=0o600, pieces=(), inherits=size, sha256="d")
+    incremental = FileMap(version=2, backup="i", directories=(), bad_pages=(), files=(newest,), packs=())
+    merge = Merge(incremental)
+    assert merge.add(SEALING, incremental) == []
     (source,) = merge.add(SEALING, full)
     assert [(s.at, s.size, s.offset) for s in spans(old, source.places[0])] == [(0, size, 0)]
     assert source.places[0].file.mtime == 2
 
 
 def test_a_parent_without_the_file_is_refused() -> None:
-    merge = Merge(link(1, 10, 10, [], 1))
-    merge.add(SEALING, link(1, 10, 10, [], 1))
+    merge = Merge(link(1, size=10, inherits=10, pages=[], per_piece=1))
+    merge.add(SEALING, link(1, size=10, inherits=10, pages=[], per_piece=1))
     with pytest.raises(ValueError, match=PATH):
         merge.add(SEALING, FileMap(version=1, backup="0", directories=(), files=(), packs=(), bad_pages=()))
 
@@ -347,6 +372,12 @@ def test_piece_without_selected_pages_writes_nothing() -> None:
 
 @pytest.mark.parametrize(("mebibytes", "expected"), [(0, []), (3, [3]), (80, [40, 40]), (132, [33, 33, 33, 33])])
 def test_two_workers_get_equal_shares_of_the_changed_pages(mebibytes: int, expected: list[int]) -> None:
-    deltas = [Delta(DataFile("base/1/2", 1 << 30, 0, 0o600), np.arange(mebibytes * 128, dtype=np.uint32), 1 << 30)]
+    deltas = [
+        Delta(
+            DataFile("base/1/2", size=1 << 30, mtime=0, mode=0o600),
+            np.arange(mebibytes * 128, dtype=np.uint32),
+            1 << 30,
+        )
+    ]
     packs = split_into_packs(deltas, balanced_pack_size(deltas, workers=2))
     assert [part.length for (part,) in packs] == [size << 20 for size in expected]

@@ -29,9 +29,11 @@ def reference_checksum(page: bytes, block: int) -> int:
     from matriarch.backup.postgresql.basebackup.page_checksums import _OFFSETS
 
     words = list(struct.unpack("<2048I", page))
-    words[2] &= 0xFFFF0000
+    words[2] &= 0xFFFF0000  # pd_checksum counts as zero
     sums = [int(o) for o in _OFFSETS]
-    for value, lane in [(w, n % 32) for n, w in enumerate(words)] + [(0, n % 32) for n in range(64)]:
+    two_rounds_of_zeros = [0] * 64
+    for index, value in enumerate(words + two_rounds_of_zeros):
+        lane = index % 32
         mixed = sums[lane] ^ value
         sums[lane] = (mixed * 16777619 & U32) ^ mixed >> 17
     folded = block
@@ -43,11 +45,11 @@ def reference_checksum(page: bytes, block: int) -> int:
 @given(st.binary(min_size=64, max_size=64), st.integers(0, U32))
 def test_page_checksum_matches_postgresql(seed: bytes, block: int) -> None:
     page = (seed * 128)[:PAGE]
-    other = bytes(reversed(page))
+    reversed_page = bytes(reversed(page))
     blocks = np.array([block, block ^ 1], dtype=np.uint32)
     for library in {NATIVE, None}:  # the native code, if built, and NumPy
-        found = checksums(page + other, blocks, library)
-        assert list(found) == [reference_checksum(page, block), reference_checksum(other, block ^ 1)]
+        found = checksums(page + reversed_page, blocks, library)
+        assert list(found) == [reference_checksum(page, block), reference_checksum(reversed_page, block ^ 1)]
 
 
 @pytest.mark.parametrize("size", [PAGE - 1, PAGE + 1, 2 * PAGE])
@@ -56,26 +58,27 @@ def test_data_size_must_match_block_count(size: int) -> None:
         checksums(bytes(size), np.array([1], dtype=np.uint32))
 
 
-def sealed_page(lsn: int, block: int) -> bytes:
+def page_with_checksum(lsn: int, block: int) -> bytes:
+    # PageHeaderData: LSN, checksum, flags, lower, upper, special, and page size with layout version.
     head = struct.pack("<IIHHHHHH", lsn >> 32, lsn & U32, 0, 0, 24, 8000, 8192, 8196)
     page = head + bytes(range(256)) * 31 + bytes(PAGE - len(head) - 256 * 31)
     return page[:8] + struct.pack("<H", reference_checksum(page, block)) + page[10:]
 
 
 @given(st.integers(24, PAGE - 1), st.integers(1, 255))
-@example(8191, 74)  # one of those few that a checksum of 16 bits can't see
+@example(8191, 74)  # a rare change that leaves the 16-bit checksum the same
 def test_changed_byte_in_old_page_is_detected(position: int, mask: int) -> None:
-    good = sealed_page(0x1000, 7)
+    good = page_with_checksum(0x1000, 7)
     assert check(good, [7], 0x2000).bad == ()
     bad = bytearray(good)
     bad[position] ^= mask
-    seen = reference_checksum(bytes(bad), 7) != reference_checksum(good, 7)
-    assert check(bytes(good) + bytes(bad), [7, 7], 0x2000).bad == ((1,) if seen else ())
+    is_detectable = reference_checksum(bytes(bad), 7) != reference_checksum(good, 7)
+    assert check(bytes(good) + bytes(bad), [7, 7], 0x2000).bad == ((1,) if is_detectable else ())
     assert check(bytes(bad), [-1], 0x2000).pages == 0
 
 
 def test_unused_pages_and_pages_written_during_backup_are_exempt() -> None:
-    new = bytearray(sealed_page(0x3000, 1))
+    new = bytearray(page_with_checksum(0x3000, 1))
     new[5000] ^= 1
     found = check(bytes(new) + bytes(PAGE), [1, 2], 0x2000)
     assert (found.bad, found.newest) == ((), 0x3000)
@@ -90,16 +93,33 @@ def test_page_marked_unused_must_be_all_zeros(at: int) -> None:
 @pytest.mark.parametrize(
     ("path", "excluded"),
     [
-        ("postmaster.pid", True), ("postmaster.opts", True), ("backup_label", True), ("standby.signal", True),
-        ("recovery.signal", True), ("postgresql.auto.conf.tmp", True), ("global/pg_control", True),
-        ("base/5/pg_internal.init", True), ("base/5/pg_internal.init.123", True), ("base/5/t3_16384", True),
-        ("base/5/t3_16384_fsm.1", True), ("base/5/16385", True), ("base/5/16385.1", True), ("base/5/16385_vm", True),
-        ("base/5/16385_init", False), ("base/5/16386", False), ("base/5/16386_fsm", False), ("PG_VERSION", False),
-        ("postgresql.conf", False), ("global/1262", False), ("pg_xact/0000", False), ("base/pgsql_tmp5.0", True),
+        ("postmaster.pid", True),
+        ("postmaster.opts", True),
+        ("backup_label", True),
+        ("standby.signal", True),
+        ("recovery.signal", True),
+        ("postgresql.auto.conf.tmp", True),
+        ("global/pg_control", True),
+        ("base/5/pg_internal.init", True),
+        ("base/5/pg_internal.init.123", True),
+        ("base/5/t3_16384", True),
+        ("base/5/t3_16384_fsm.1", True),
+        ("base/5/16385", True),
+        ("base/5/16385.1", True),
+        ("base/5/16385_vm", True),
+        ("base/5/16385_init", False),
+        ("base/5/16386", False),
+        ("base/5/16386_fsm", False),
+        ("PG_VERSION", False),
+        ("postgresql.conf", False),
+        ("global/1262", False),
+        ("pg_xact/0000", False),
+        ("base/pgsql_tmp5.0", True),
         ("folder/postmaster.pid", False),
-        (".s.PGSQL.5432", True), (".s.PGSQL.5432.lock", True),
+        (".s.PGSQL.5432", True),
+        (".s.PGSQL.5432.lock", True),
     ],
-)  # fmt: skip
+)
 def test_transient_files_are_excluded(path: str, excluded: bool) -> None:
     assert is_excluded(path, lambda other: other == "base/5/16385_init") is excluded
 
@@ -119,18 +139,26 @@ def test_folders_and_relations() -> None:
 @given(st.lists(st.integers(0, 40), max_size=30), st.integers(1, 12))
 def test_every_byte_is_packed_once_and_no_pack_is_too_big(sizes: list[int], limit: int) -> None:
     files = [DataFile(f"f{n}", size, 0, 0o600) for n, size in enumerate(sizes)]
-    seen: dict[str, int] = {}
+    packed_bytes: dict[str, int] = {}
     for pack in packs(files, limit):
         assert pack
         total = 0
         for part in pack:
             length = part.file.size if part.length is None else part.length
-            assert part.offset == seen.get(part.file.path, 0)
+            assert part.offset == packed_bytes.get(part.file.path, 0)
             assert part.offset % limit == 0
-            seen[part.file.path] = part.offset + length
+            packed_bytes[part.file.path] = part.offset + length
             total += length
         assert total <= limit
-    assert seen == {f.path: f.size for f in files}
+    assert packed_bytes == {f.path: f.size for f in files}
+
+
+def segment_header(timeline: int, segment_size: int) -> bytes:
+    """Return the XLogLongPageHeaderData of segment 1 of system 77."""
+    magic = 0xD116
+    flags = 6  # XLP_LONG_HEADER | XLP_BKP_REMOVABLE
+    page_address = 0x1000000
+    return struct.pack("<HHIQIxxxxQII", magic, flags, timeline, page_address, 0, 77, segment_size, 8192)
 
 
 def test_wal_names() -> None:
@@ -138,12 +166,12 @@ def test_wal_names() -> None:
     assert wal.segments(1, 0x1000028, 0x1000100, size) == ("000000010000000000000001",)
     assert wal.segments(2, 0xFF000028, 0x1_00000001, size) == ("0000000200000000000000FF", "000000020000000100000000")
     assert wal.segments(1, 0x1000028, 0x2000000, size) == ("000000010000000000000001",)  # ends on the border
-    head = struct.pack("<HHIQIxxxxQII", 0xD116, 6, 1, 0x1000000, 0, 77, size, 8192)
+    head = segment_header(timeline=1, segment_size=size)
     name = "000000010000000000000001"
     assert wal.find_segment_fault(head, name, size, "77", size) is None
     # The first segment of a timeline begins as a copy of its parent's, never as a later one's.
     assert wal.find_segment_fault(head, "00000002" + name[8:], size, "77", size) is None
-    later = struct.pack("<HHIQIxxxxQII", 0xD116, 6, 2, 0x1000000, 0, 77, size, 8192)
+    later = segment_header(timeline=2, segment_size=size)
     assert "timeline" in str(wal.find_segment_fault(later, name, size, "77", size))
     assert "different WAL range" in str(wal.find_segment_fault(head, name[:-1] + "2", size, "77", size))
     assert "system" in str(wal.find_segment_fault(head, name, size, "78", size))
@@ -153,21 +181,21 @@ def test_wal_names() -> None:
 
 def test_torn_pg_control_is_detected() -> None:
     content = bytes(n * 7 % 251 for n in range(292))
-    whole = (content + struct.pack("<I", 0xB5380F03)).ljust(control_file.SIZE, b"\0")  # the CRC-32C of content
-    assert control_file.is_whole(whole)
-    assert not control_file.is_whole(whole[:100] + b"\xff" + whole[101:])
-    assert not control_file.is_whole(whole[:-1])
-    other = control_file.with_identifier(whole, 7412345678901234567)
-    assert control_file.is_whole(other)
-    assert control_file.system_identifier(other) == "7412345678901234567"
-    assert control_file.with_identifier(other, int(control_file.system_identifier(whole))) == whole, (
+    intact = (content + struct.pack("<I", 0xB5380F03)).ljust(control_file.SIZE, b"\0")  # the CRC-32C of content
+    assert control_file.is_whole(intact)
+    assert not control_file.is_whole(intact[:100] + b"\xff" + intact[101:])
+    assert not control_file.is_whole(intact[:-1])
+    renumbered = control_file.with_identifier(intact, 7412345678901234567)
+    assert control_file.is_whole(renumbered)
+    assert control_file.system_identifier(renumbered) == "7412345678901234567"
+    assert control_file.with_identifier(renumbered, int(control_file.system_identifier(intact))) == intact, (
         "nothing else was changed"
     )
     with pytest.raises(ValueError, match="damaged"):
-        control_file.with_identifier(whole[:100] + b"\xff" + whole[101:], 7)
+        control_file.with_identifier(intact[:100] + b"\xff" + intact[101:], 7)
 
 
-def contents() -> FileMap:
+def sample_file_map() -> FileMap:
     def file(path: str, *pieces: Piece) -> File:
         return File(path=path, size=sum(p.size for p in pieces), mtime=1, mode=0o600, pieces=pieces)
 
@@ -185,23 +213,23 @@ def contents() -> FileMap:
         ),
         packs=(Pack(path="physical/abc/000000.pack.zst", object_id=None, stored_size=1, stored_sha256="0", size=17),),
         bad_pages=(),
-    )  # fmt: skip
+    )
 
 
 def test_file_map_round_trips() -> None:
-    assert FileMap.from_json(contents().to_json(), backup="abc") == contents()
+    assert FileMap.from_json(sample_file_map().to_json(), backup="abc") == sample_file_map()
 
 
 @pytest.mark.parametrize("path", ["../out", "/etc/passwd", "a/../../b", "a//b", "", "nowhere/x", "PG_VERSION", "a\0b"])
 def test_file_map_with_unsafe_path_is_refused(path: str) -> None:
-    good = contents()
+    good = sample_file_map()
     extra = File(path=path, size=0, mtime=1, mode=0o600, pieces=())
     with pytest.raises(Corrupt):
         FileMap.from_json(dataclasses.replace(good, files=(*good.files, extra)).to_json(), backup="abc")
 
 
 def test_maps_whose_pieces_do_not_fit_are_refused() -> None:
-    good = contents()
+    good = sample_file_map()
     for broken in (
         dataclasses.replace(good, backup="other"),
         dataclasses.replace(good, version=3),
