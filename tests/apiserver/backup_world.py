@@ -31,11 +31,16 @@ from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.events import Recorder
 
-RECONCILED_KINDS = {
-    k
-    for k, fn in RECONCILERS.items()
-    if fn.__module__
-    in {m.__name__ for m in (backup_reconcile, restore_reconcile, schedule_reconcile, migration_reconcile)}
+_RECONCILER_MODULES = {
+    module.__name__ for module in (backup_reconcile, restore_reconcile, schedule_reconcile, migration_reconcile)
+}
+RECONCILED_KINDS = {kind for kind, reconciler in RECONCILERS.items() if reconciler.__module__ in _RECONCILER_MODULES}
+_BUILT_IN_VERSIONS = {
+    "Secret": "v1",
+    "PersistentVolumeClaim": "v1",
+    "Pod": "v1",
+    "Deployment": "apps/v1",
+    "StatefulSet": "apps/v1",
 }
 SYSTEM = "7412345678901234567"
 IMAGE = "localhost/matriarch/postgres:test"
@@ -106,9 +111,7 @@ class World:
         raise AssertionError(f"{kind} {name} did not stop changing")
 
     async def create(self, kind: str, name: str, spec: Object | None = None, **more: Any) -> Object:
-        core = ("Secret", "PersistentVolumeClaim", "Pod")
-        apps = ("Deployment", "StatefulSet")
-        version = "v1" if kind in core else "apps/v1" if kind in apps else API
+        version = _BUILT_IN_VERSIONS.get(kind, API)
         metadata = {"name": name, "namespace": self.namespace, **more.pop("metadata", {})}
         obj = {"apiVersion": version, "kind": kind, "metadata": metadata, **more}
         if spec is not None:
@@ -183,10 +186,16 @@ class World:
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
         kinds = ("FailureTarget", "Failed") if failed else ("SuccessCriteriaMet", "Complete")
         conditions = [
-            {"type": kind, "status": "True", "reason": failed or "CompletionsReached", "message": "",
-             "lastProbeTime": now, "lastTransitionTime": now}
+            {
+                "type": kind,
+                "status": "True",
+                "reason": failed or "CompletionsReached",
+                "message": "",
+                "lastProbeTime": now,
+                "lastTransitionTime": now,
+            }
             for kind in kinds
-        ]  # fmt: skip
+        ]
         status: Object = {"startTime": now, "ready": 0, "terminating": 0, "conditions": conditions}
         status |= {"failed": 1} if failed else {"succeeded": 1, "completionTime": now}
         name = job["metadata"]["name"]
@@ -258,9 +267,8 @@ def backup_result(name: str, **more: Any) -> job_result.Result:
         tables=8,
         rows=214_000,
     )
-    return job_result.Result(**{
-        "ok": True, "task": "backup", "reason": reasons.Reason.COMPLETED, "message": "Done.", "backup": done, **more
-    })  # fmt: skip
+    fields = {"ok": True, "task": "backup", "reason": reasons.Reason.COMPLETED, "message": "Done.", "backup": done}
+    return job_result.Result(**(fields | more))
 
 
 def failed_result(task: job_spec.Task, reason: reasons.Reason, message: str) -> job_result.Result:

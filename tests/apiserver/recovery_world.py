@@ -78,8 +78,11 @@ async def create_restore_hold(world: World, name: str, uid: str, *, policy: str 
 
 async def mark_recovered_cluster_available(world: World, name: str, system: str = NEW_SYSTEM) -> None:
     available = {
-        "type": "Available", "status": "True", "reason": "PrimaryServes", "lastTransitionTime": "2026-03-01T02:00:00Z",
-    }  # fmt: skip
+        "type": "Available",
+        "status": "True",
+        "reason": "PrimaryServes",
+        "lastTransitionTime": "2026-03-01T02:00:00Z",
+    }
     status = {"readyInstances": 1, "systemIdentifier": system, "conditions": [available]}
     obj = {"kind": "DatabaseCluster", "metadata": {"name": name, "namespace": world.namespace}, "status": status}
     await world.kube.apply_status(obj, manager="matriarch-controller")

@@ -29,11 +29,15 @@ RUNNING: Object = {
     "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": "2026-03-01T02:00:00Z"}],
     "containerStatuses": [
         {
-            "name": "postgres", "image": "i", "imageID": "", "ready": True, "restartCount": 0,
+            "name": "postgres",
+            "image": "i",
+            "imageID": "",
+            "ready": True,
+            "restartCount": 0,
             "state": {"running": {"startedAt": "2026-03-01T02:00:00Z"}},
         }
     ],
-}  # fmt: skip
+}
 
 
 class FakeAgents(AgentClient):

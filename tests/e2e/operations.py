@@ -22,9 +22,12 @@ def pick_replica(orders: Cluster) -> str:
 def idle_deployment(replicas: int) -> Object:
     """Return a Deployment of idle Pods, with the label that a Restore selects."""
     secure = {
-        "runAsNonRoot": True, "runAsUser": 1000, "allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]},
+        "runAsNonRoot": True,
+        "runAsUser": 1000,
+        "allowPrivilegeEscalation": False,
+        "capabilities": {"drop": ["ALL"]},
         "seccompProfile": {"type": "RuntimeDefault"},
-    }  # fmt: skip
+    }
     container = {"name": "works", "image": PAUSE, "imagePullPolicy": "Never", "securityContext": secure}
     labels = {"app": "works"}
     return {
@@ -40,7 +43,8 @@ def idle_deployment(replicas: int) -> Object:
 
 
 def maintenance_window(*, is_open):
-    return {"start": f"{datetime.now(UTC) + timedelta(hours=-1 if is_open else 6):%H:%M}", "hours": 3}
+    start = datetime.now(UTC) + timedelta(hours=-1 if is_open else 6)
+    return {"start": f"{start:%H:%M}", "hours": 3}
 
 
 def run_maintain(cluster, *arguments):

@@ -40,9 +40,18 @@ PROGRAMS = {"pgbouncer": "/usr/sbin/pgbouncer"}
 POSTGRES_VERSION = os.environ.get("TEST_POSTGRES", "17")
 """The major version that the tests run. `TEST_POSTGRES=18` repeats them on PostgreSQL 18."""
 TOOLS = (
-    "initdb", "postgres", "pg_controldata", "pg_basebackup", "pg_verifybackup", "pg_rewind", "pg_waldump",
-    "pg_receivewal", "pg_recvlogical", "psql", "pg_dump",
-)  # fmt: skip
+    "initdb",
+    "postgres",
+    "pg_controldata",
+    "pg_basebackup",
+    "pg_verifybackup",
+    "pg_rewind",
+    "pg_waldump",
+    "pg_receivewal",
+    "pg_recvlogical",
+    "psql",
+    "pg_dump",
+)
 
 # A shebang cannot contain a path with spaces. The shell starts Python instead, from a line that Python reads as a
 # string.

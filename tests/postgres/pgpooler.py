@@ -112,9 +112,18 @@ def write_settings(
     **options: dict[str, str],
 ) -> Path:
     pool = Pool(
-        host="127.0.0.1", mode=mode, minimum=min(2, size), maximum=size, clients=100,
-        acquire=30_000, connect=30_000, idle=30_000, lifetime=3_600_000, reset=reset, **options,
-    )  # fmt: skip
+        host="127.0.0.1",
+        mode=mode,
+        minimum=min(2, size),
+        maximum=size,
+        clients=100,
+        acquire=30_000,
+        connect=30_000,
+        idle=30_000,
+        lifetime=3_600_000,
+        reset=reset,
+        **options,
+    )
     text = render(pool, socket_dir=str(folder), tls_folder=str(folder))
     text = text.replace("port=5432", f"port={service.port}").replace("listen_port = 5432", f"listen_port = {port}")
     settings = folder / "pgbouncer.ini"

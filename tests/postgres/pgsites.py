@@ -167,25 +167,38 @@ class Site:
     async def start(self) -> None:
         """Start a new agent, as when a Pod starts."""
         member = self.member
-        others = StandIn(self.member, self.cluster)
+        stand_in: Any = StandIn(self.member, self.cluster)
         member.server = member.new_agent()
         await member.server.datadir.recover_interrupted()
         env = Environment("c", "n", member.instance, member.address, "pod", "node", "claim")
         leases = Leases(self.api, "c", "n", {}, keep=self._adopt_sentinel)  # type: ignore[arg-type]  # partial fake
-        stand_in: Any = others
         names = tuple(sorted(self.cluster))
         self.instance = Instance(
-            env, self.files, stand_in, leases, stand_in, stand_in, member.server, stand_in, stand_in,
+            env,
+            self.files,
+            stand_in,
+            leases,
+            stand_in,
+            stand_in,
+            member.server,
+            stand_in,
+            stand_in,
             config=ClusterConfig(
-                1, names, len(names) - 1, required=False, replica=self.replica, archive=self.archive,
+                1,
+                names,
+                len(names) - 1,
+                required=False,
+                replica=self.replica,
+                archive=self.archive,
                 replica_cluster_wal_hours=self.wal_hours,
             ),
             config_read=ConfigRead(fresh=True),
-        )  # fmt: skip
+        )
         self.instance.addresses.update({n: s.member.address for n, s in self.cluster.items()})
-        known = self.files.incarnation()
-        self.instance.me = Named(member.instance, known.id) if known else None
-        self.instance.fencing.fenced_epoch, self.instance.election.promised = self.files.fenced(), self.files.promise()
+        incarnation = self.files.incarnation()
+        self.instance.me = Named(member.instance, incarnation.id) if incarnation else None
+        self.instance.fencing.fenced_epoch = self.files.fenced()
+        self.instance.election.promised = self.files.promise()
         if (cached := self.files.lease()) is not None:
             leases.state = lease_codec.decode(cached["state"])
         if member.server.postmaster() is not None:
@@ -249,28 +262,32 @@ class Site:
         return await self.member.value("SELECT count(*) FROM t")
 
     async def wait_row_count(self, number: int, *, within: float = 30) -> None:
-        async def seen() -> bool:
+        async def has_rows() -> bool:
             try:
                 return await self.count() == number
             except (asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError):
                 return False  # the server is still starting
 
-        await eventually(seen, f"{number} rows at {self.member.instance}", within=within)
+        await eventually(has_rows, f"{number} rows at {self.member.instance}", within=within)
 
 
 @asynccontextmanager
 async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Site, Site]]:
     """Yield two stopped sites, each configured as the other's source. `home` has a table `t`; `away` has no data."""
     monkeypatch.setattr(leadership, "_secret", lambda name, *_: "secret" if name == "app" else None)
-    real = settings.server_settings
+    real_settings = settings.server_settings
 
     def local_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
-        own = next(m for m in box.members if m.instance == instance.env.instance).settings
-        made = real(instance, names, gate=gate)
+        local = next(m for m in box.members if m.instance == instance.env.instance).settings
+        generated = real_settings(instance, names, gate=gate)
         return replace(
-            made, parameters=own.parameters, preload=(), listen_addresses=own.listen_addresses, port=own.port,
-            system_user=own.system_user,
-        )  # fmt: skip
+            generated,
+            parameters=local.parameters,
+            preload=(),
+            listen_addresses=local.listen_addresses,
+            port=local.port,
+            system_user=local.system_user,
+        )
 
     monkeypatch.setattr(settings, "server_settings", local_settings)
     upstream = follow.Follower.upstream
@@ -283,28 +300,30 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     monkeypatch.setattr(follow.Follower, "upstream", local_upstream)
     monkeypatch.setattr(follow, "_reachable", reachable)
     monkeypatch.setattr(designation, "REPLACE_AFTER", 4 * designation.SECOND)
-    one = await box.primary()
-    two = box.member(2)
-    await one.sql("CREATE TABLE t (i int)")
-    status = await one.server.queries.status()
+    home_member = await box.primary()
+    away_member = box.member(2)
+    await home_member.sql("CREATE TABLE t (i int)")
+    status = await home_member.server.queries.status()
     assert status is not None
-    assert await one.server.lifecycle.stop("fast")
-    for member in (one, two):
+    assert await home_member.server.lifecycle.stop("fast")
+    for member in (home_member, away_member):
         mount_source_secret(member, box.ca)
 
     def source(of: Member, *, enabled: bool) -> ReplicaConfig:
         return ReplicaConfig(enabled, of.address, box.port, ssl_mode="verify-ca")
 
-    files = MemberFiles(one.paths.volume / "member")
-    me = Named(one.instance, files.ensure_incarnation("claim").id)
-    leads = LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True)
-    home = Site(one, FakeLeaseApi(leads), source(two, enabled=False))
-    away = Site(two, FakeLeaseApi(following.initial(two.instance)), source(one, enabled=True))
+    files = MemberFiles(home_member.paths.volume / "member")
+    me = Named(home_member.instance, files.ensure_incarnation("claim").id)
+    home_lease = LeaseState(
+        1, me, home_member.instance, mode="alone", system_identifier=status.system_identifier, opened=True
+    )
+    home = Site(home_member, FakeLeaseApi(home_lease), source(away_member, enabled=False))
+    away = Site(away_member, FakeLeaseApi(following.initial(away_member.instance)), source(home_member, enabled=True))
     try:
         yield home, away
     finally:
-        for each in (home, away):
-            await each.crash()
+        for site in (home, away):
+            await site.crash()
         # Let the source polls finish; each has a timeout. A closing event loop would hang if it cancelled a task that
         # is starting a subprocess.
         polls = [t for t in asyncio.all_tasks() if "_poll_source" in repr(t.get_coro())]

@@ -2,7 +2,52 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import product
+
 from tests.specs.api_manifests import GCS, S3, InvalidManifest
+
+
+def _options_of_another_method() -> Iterator[InvalidManifest]:
+    """Yield specs that set an option which their method or format does not have."""
+    kinds = ("Backup", "BackupSchedule")
+    for kind, method in product(kinds, ({}, {"method": "logical"})):
+        yield InvalidManifest(
+            f"increments of a logical {kind}",
+            kind,
+            {"incremental": {}, **method},
+            "spec.incremental",
+            "incremental applies only to physical backups: set method to physical, or remove incremental",
+        )
+
+    format_message = "format applies only to logical backups: remove it, or set method to logical"
+    jobs_message = "jobs applies only to the directory format: set format to directory, or remove jobs"
+    for kind in kinds:
+        for field, change, message in (
+            ("format", {"method": "physical", "format": "directory"}, format_message),
+            ("jobs", {"jobs": 4}, jobs_message),
+            ("jobs", {"format": "plain", "jobs": 4}, jobs_message),
+        ):
+            yield InvalidManifest(f"{field} of a {kind} with {change}", kind, change, f"spec.{field}", message)
+
+
+def _rates_below_the_minimum() -> Iterator[InvalidManifest]:
+    message = (
+        "maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB takes"
+        " over 15 minutes"
+    )
+    for kind, field in (
+        ("Backup", "maxRate"),
+        ("BackupSchedule", "maxRate"),
+        ("BackupSchedule", "drill.maxRate"),
+        ("Restore", "maxRate"),
+    ):
+        for rate in ("1023Ki", "20", "0"):
+            change = {"maxRate": rate}
+            if field == "drill.maxRate":
+                change = {"drill": {"cron": "0 5 * * 0", **change}}
+            yield InvalidManifest(f"{kind} with {field} {rate}", kind, change, f"spec.{field}", message)
+
 
 BACKUPS: tuple[InvalidManifest, ...] = (
     InvalidManifest(
@@ -14,53 +59,8 @@ BACKUPS: tuple[InvalidManifest, ...] = (
         old={},
         twin=False,
     ),
-    *(
-        InvalidManifest(
-            f"increments of a {how.get('method', 'logical')} {kind}",
-            kind,
-            {"incremental": {}, **how},
-            "spec.incremental",
-            "incremental applies only to physical backups: set method to physical, or remove incremental",
-        )
-        for kind in ("Backup", "BackupSchedule")
-        for how in ({}, {"method": "logical"})
-    ),
-    *(
-        InvalidManifest(f"{what} of a {kind} with {how}", kind, how, f"spec.{what}", message)
-        for kind in ("Backup", "BackupSchedule")
-        for what, how, message in (
-            (
-                "format",
-                {"method": "physical", "format": "directory"},
-                "format applies only to logical backups: remove it, or set method to logical",
-            ),
-            *(
-                (
-                    "jobs",
-                    how,
-                    "jobs applies only to the directory format: set format to directory, or remove jobs",
-                )
-                for how in ({"jobs": 4}, {"format": "plain", "jobs": 4})
-            ),
-        )
-    ),
-    *(
-        InvalidManifest(
-            f"{kind} with {field} {rate}",
-            kind,
-            {"drill": {"cron": "0 5 * * 0", "maxRate": rate}} if "drill" in field else {"maxRate": rate},
-            f"spec.{field}",
-            "maxRate is in bytes per second and must be at least 1Mi, such as 20Mi: at a lower rate, one GiB takes"
-            " over 15 minutes",
-        )
-        for kind, field in (
-            ("Backup", "maxRate"),
-            ("BackupSchedule", "maxRate"),
-            ("BackupSchedule", "drill.maxRate"),
-            ("Restore", "maxRate"),
-        )
-        for rate in ("1023Ki", "20", "0")
-    ),
+    *_options_of_another_method(),
+    *_rates_below_the_minimum(),
     *(
         InvalidManifest(
             f"cron {line!r}",

@@ -84,7 +84,7 @@ class Orders:
 
     async def restoring(self, method: str) -> Object:
         name, job = await self.begin_restore(method)
-        await self.world.complete_job(job, backup_result(backup_file(2), task="verify"))
+        await self.world.complete_job(job, backup_result(backup_file(hour=2), task="verify"))
         await self.world.reconcile("Restore", name)
         await self.reconcile()
         return await self.world.reconcile("Restore", name)
@@ -171,7 +171,7 @@ async def test_no_instance_starts_before_a_physical_restore(orders: Orders, worl
 @pytest.mark.parametrize("missing", ["", "Later writes were not restored."])
 async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, world: World, missing: str) -> None:
     name = (await orders.restoring("physical"))["metadata"]["name"]
-    result = recover_result(backup_file(2))
+    result = recover_result(backup_file(hour=2))
     (job,) = await world.jobs("restore")
     await world.complete_job(job, replace(result, recover=replace(result.recover, not_restored=missing)))
     await world.reconcile("Restore", name)

@@ -305,11 +305,11 @@ async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world:
     await recovery_world.create_source_cluster(world, hibernate=True, services=[{"name": "rw", "type": "NodePort"}])
     status = {"status": {"architecture": "arm64"}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", status, subresource="status")
-    await recovery_world.create_physical_backup(world, "good", 2)
+    await recovery_world.create_physical_backup(world, "good", hour=2)
     restore = await world.create("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
     await world.complete_job(
-        (await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2))
+        (await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(hour=2))
     )
     await world.reconcile("Restore", "back")
     await recovery_world.create_restore_hold(world, "again", restore["metadata"]["uid"])
@@ -324,16 +324,16 @@ async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world:
 
 async def test_restored_instances_start_on_the_architecture_that_recovered_the_data(world: World) -> None:
     await recovery_world.create_source_cluster(world)
-    await recovery_world.create_physical_backup(world, "good", 2)
+    await recovery_world.create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", recovery_world.restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
     await world.complete_job(
-        (await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(2))
+        (await world.jobs("verify"))[0], recovery_world.verify_result(recovery_world.backup_file(hour=2))
     )
     await world.reconcile("Restore", "back")
     await sqlite_world.reconcile(world, "again")
     await world.reconcile("Restore", "back")
-    result = recovery_world.recover_result(recovery_world.backup_file(2))
+    result = recovery_world.recover_result(recovery_world.backup_file(hour=2))
     (job,) = await world.jobs("restore")
     await world.complete_job(job, replace(result, recover=replace(result.recover, architecture="arm64")))
     for pod in await world.kube.list("Pod", world.namespace, {"batch.kubernetes.io/job-name": job["metadata"]["name"]}):

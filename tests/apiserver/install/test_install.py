@@ -12,6 +12,7 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,11 @@ from tests.specs.api_manifests import manifest
 CHART = PROJECT / "helm/matriarch"
 NAMESPACE = "matriarch-system"
 Object = dict[str, Any]
+Permission = tuple[str, str, str]  # API group, resource and verb
+# Template functions and values whose result depends on when or where the chart is rendered.
+NONDETERMINISTIC_TEMPLATE = re.compile(
+    r"\blookup\b|\brand(Alpha|Numeric|Ascii|Bytes|Int)|uuidv4|genCA|IsUpgrade|IsInstall|\{\{-? *now\b"
+)
 
 
 def _helm(*arguments: object) -> subprocess.CompletedProcess[str]:
@@ -112,26 +118,26 @@ def test_the_podmonitor_finds_the_operators_pods_and_port(release: str) -> None:
 
 
 def test_the_podmonitors_select_the_instances_and_poolers() -> None:
-    plain = yaml.safe_load((PROJECT / "manifests/monitoring/podmonitor-databases.yaml").read_text())["spec"]
+    static_spec = yaml.safe_load((PROJECT / "manifests/monitoring/podmonitor-databases.yaml").read_text())["spec"]
     objects = _template("--set", "podMonitor.enabled=true", "--set", "podMonitor.labels.release=mine")
     controller, databases = (o for o in objects if o["kind"] == "PodMonitor")
-    assert (controller["metadata"]["labels"]["release"], databases["spec"]) == ("mine", plain)
+    assert (controller["metadata"]["labels"]["release"], databases["spec"]) == ("mine", static_spec)
 
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "pooler": {"mode": "rw"}}
     cluster = DatabaseCluster.model_validate({"metadata": {"name": "a", "namespace": "b", "uid": "c"}, "spec": spec})
-    b = Blueprint(cluster, fill("a", cluster.spec), "image:1", pooler_image="image:1")
-    (deployment,) = (o for o in pooler(b) if o["kind"] == "Deployment")
-    (component,) = plain["selector"]["matchExpressions"]
+    blueprint = Blueprint(cluster, fill("a", cluster.spec), "image:1", pooler_image="image:1")
+    (deployment,) = (o for o in pooler(blueprint) if o["kind"] == "Deployment")
+    (component,) = static_spec["selector"]["matchExpressions"]
     for generated in (
-        instance_pod(b, "a-1", "uid"),
+        instance_pod(blueprint, "a-1", "uid"),
         deployment["spec"]["template"],
-        sqlite_objects.pod(b, create_database=True),
+        sqlite_objects.pod(blueprint, create_database=True),
     ):
         found = generated["metadata"]["labels"]
-        assert plain["selector"]["matchLabels"].items() <= found.items()
+        assert static_spec["selector"]["matchLabels"].items() <= found.items()
         assert (found[component["key"]] in component["values"], found["app.kubernetes.io/instance"]) == (True, "a")
         ports = {port["name"]: port["containerPort"] for port in generated["spec"]["containers"][0]["ports"]}
-        assert ports[plain["podMetricsEndpoints"][0]["port"]] == 9187
+        assert ports[static_spec["podMetricsEndpoints"][0]["port"]] == 9187
 
 
 def test_strict_helm_lint_passes() -> None:
@@ -181,9 +187,7 @@ def test_values_reach_the_objects() -> None:
 def test_the_chart_renders_the_same_everywhere() -> None:
     """Argo CD only renders templates, so lookups, random values and upgrade checks would cause drift."""
     text = "".join(p.read_text(encoding="utf-8") for p in (CHART / "templates").rglob("*") if p.is_file())
-    assert not re.search(
-        r"\blookup\b|\brand(Alpha|Numeric|Ascii|Bytes|Int)|uuidv4|genCA|IsUpgrade|IsInstall|\{\{-? *now\b", text
-    )
+    assert not NONDETERMINISTIC_TEMPLATE.search(text)
     assert _template() == _template("--is-upgrade")
 
 
@@ -274,18 +278,21 @@ VERBS = {
 }
 
 
-def _granted(rules: list[Object]) -> set[tuple[str, str, str]]:
-    return {(g, r, v) for rule in rules for g in rule["apiGroups"] for r in rule["resources"] for v in rule["verbs"]}
+def _permissions_of(rules: list[Object]) -> set[Permission]:
+    granted = set()
+    for rule in rules:
+        granted.update(product(rule["apiGroups"], rule["resources"], rule["verbs"]))
+    return granted
 
 
 @pytest.fixture(scope="module")
-def permissions() -> set[tuple[str, str, str]]:
+def permissions() -> set[Permission]:
     """The operator's permissions, as (group, resource, verb)."""
     role = next(o for o in _template() if o["kind"] == "ClusterRole" and o["metadata"]["name"] == "matriarch")
-    return _granted(role["rules"])
+    return _permissions_of(role["rules"])
 
 
-def _calls() -> set[tuple[str, str]]:
+def _literal_api_calls() -> set[tuple[str, str]]:
     """Return (method, kind) for every API call in the controller's source whose kind is a string literal."""
     found = set()
     source = PROJECT / "operator/matriarch"
@@ -304,13 +311,13 @@ def _calls() -> set[tuple[str, str]]:
     return found
 
 
-def _permission(kind: str, verb: str, subresource: str = "") -> tuple[str, str, str]:
+def _permission(kind: str, verb: str, subresource: str = "") -> Permission:
     return KINDS[kind].group, KINDS[kind].plural + subresource, verb
 
 
 @pytest.mark.core
-def test_operator_has_permission_for_every_api_call_in_its_source(permissions: set[tuple[str, str, str]]) -> None:
-    calls = _calls()
+def test_operator_has_permission_for_every_api_call_in_its_source(permissions: set[Permission]) -> None:
+    calls = _literal_api_calls()
     assert len(calls) > 30
     for method, kind in calls:
         subresource = "/status" if method == "apply_status" else ""
@@ -319,34 +326,36 @@ def test_operator_has_permission_for_every_api_call_in_its_source(permissions: s
 
 
 def test_operator_can_watch_and_write_all_owned_kinds(
-    permissions: set[tuple[str, str, str]],
+    permissions: set[Permission],
 ) -> None:
     for kind in OWNED:
         for verb in ("list", "watch", "create", "patch", "delete"):
             assert _permission(kind, verb) in permissions, f"{verb} of {kind}"
 
 
-def _grants() -> list[list[Object]]:
+def _rules_of_generated_roles() -> list[list[Object]]:
     cluster = DatabaseCluster.model_validate(manifest("DatabaseCluster"))
     blueprint = Blueprint(cluster, fill("orders", cluster.spec), "image")
     objects = [*access(blueprint, blueprint.instances), *pooler_readiness_access(blueprint, ("pooler",))]
     return [o["rules"] for o in objects if o["kind"] == "Role"]
 
 
-def test_the_operator_holds_what_it_grants(permissions: set[tuple[str, str, str]]) -> None:
+def test_the_operator_holds_what_it_grants(permissions: set[Permission]) -> None:
     """The API server does not let an account grant permissions that it lacks."""
-    assert len(_grants()) >= 2
-    for rules in _grants():
-        assert _granted(rules) <= permissions
+    assert len(_rules_of_generated_roles()) >= 2
+    for rules in _rules_of_generated_roles():
+        assert _permissions_of(rules) <= permissions
 
 
-def test_permissions_have_no_wildcards_and_only_two_are_cluster_scoped(permissions: set[tuple[str, str, str]]) -> None:
+def test_permissions_have_no_wildcards_and_only_two_are_cluster_scoped(permissions: set[Permission]) -> None:
     assert not [permission for permission in permissions if "*" in permission]
     namespaced = {(k.group, k.plural) for k in KINDS.values() if k.namespaced}
-    beyond = {
-        permission for permission in permissions if (permission[0], permission[1].split("/")[0]) not in namespaced
+    cluster_scoped = {
+        (group, resource, verb)
+        for group, resource, verb in permissions
+        if (group, resource.split("/")[0]) not in namespaced
     }
-    assert beyond == {("storage.k8s.io", "storageclasses", "get"), ("", "nodes", "list")}
+    assert cluster_scoped == {("storage.k8s.io", "storageclasses", "get"), ("", "nodes", "list")}
 
 
 # Calls whose kind is not a string literal.
@@ -377,19 +386,21 @@ DYNAMIC_CALLS = {
 }
 
 
-def test_operator_has_no_unneeded_permission(permissions: set[tuple[str, str, str]]) -> None:
-    roots = [name for name, kind in KINDS.items() if kind.group == "matriarch.dev"]
+def test_operator_has_no_unneeded_permission(permissions: set[Permission]) -> None:
+    custom_kinds = [name for name, kind in KINDS.items() if kind.group == "matriarch.dev"]
     needed = {
         _permission(kind, verb) for kind in OWNED for verb in ("get", "list", "watch", "create", "patch", "delete")
     }
-    needed |= {_permission(kind, verb) for kind in roots for verb in ("get", "list", "watch")}
-    needed |= {_permission(kind, "update", "/finalizers") for kind in roots}  # owner references that block deletion
-    needed |= {_permission(kind, "get", "/status") for kind in roots}
+    needed |= {_permission(kind, verb) for kind in custom_kinds for verb in ("get", "list", "watch")}
+    needed |= {
+        _permission(kind, "update", "/finalizers") for kind in custom_kinds
+    }  # owner references that block deletion
+    needed |= {_permission(kind, "get", "/status") for kind in custom_kinds}
     needed |= {_permission("Pod", "get", "/log")}  # the log reviews
-    for method, kind in _calls() | DYNAMIC_CALLS:
+    for method, kind in _literal_api_calls() | DYNAMIC_CALLS:
         needed |= {_permission(kind, verb, "/status" if method == "apply_status" else "") for verb in VERBS[method]}
-    for rules in _grants():
-        needed |= _granted(rules)
+    for rules in _rules_of_generated_roles():
+        needed |= _permissions_of(rules)
     assert permissions - needed == set()
 
 
@@ -401,13 +412,13 @@ def test_api_server_enforces_the_operator_permissions(kubectl: Kubectl, installe
     kubectl.run(
         "auth", "can-i", "patch", "databaseclusters.matriarch.dev/x", "--subresource=status", "-n", "any", impersonation
     )
-    beyond = (
+    forbidden_requests = (
         ["patch", "nodes"],
         ["create", "clusterroles"],
         ["create", "pods", "--subresource=exec", "-n", "any"],
         ["list", "namespaces"],
     )
-    for refused in beyond:
+    for refused in forbidden_requests:
         with pytest.raises(KubectlError):
             kubectl.run("auth", "can-i", *refused, impersonation)
 
@@ -460,10 +471,8 @@ def test_job_can_update_only_the_progress_in_backup_status(kubectl: Kubectl, acc
     job = f"--as=system:serviceaccount:{accounts}:orders-backup"
 
     def patch(status: Object, *impersonation: str) -> None:
-        kubectl.run(
-            "patch", "backup", "files", "-n", accounts, "--subresource=status", "--type=merge", "-p",
-            json.dumps({"status": status}), *impersonation,
-        )  # fmt: skip
+        arguments = ("--subresource=status", "--type=merge", "-p", json.dumps({"status": status}))
+        kubectl.run("patch", "backup", "files", "-n", accounts, *arguments, *impersonation)
 
     patch({"phase": "Running", "backupName": "b"})
     patch({"progress": {"step": "Dumping", "updatedAt": "2026-03-01T02:00:00Z"}}, job)
@@ -477,32 +486,29 @@ def test_create_only_account_cannot_trigger_retention_with_a_schedule_label(kube
     nightly = {"matriarch.dev/schedule": "nightly"}
     kubectl.run("create", "-n", accounts, "-f", "-", caller, stdin=_backup("mine"))
     with pytest.raises(KubectlError, match="retention"):
-        kubectl.run(
-            "create",
-            "-n",
-            accounts,
-            "-f",
-            "-",
-            caller,
-            stdin=_backup("forged", **nightly),
-        )
+        kubectl.run("create", "-n", accounts, "-f", "-", caller, stdin=_backup("forged", **nightly))
     kubectl.run("create", "-n", accounts, "-f", "-", stdin=_backup("real", **nightly))
 
 
 def test_agent_cannot_redirect_the_traffic_of_another_service(kubectl: Kubectl, accounts: str) -> None:
     labels = {"matriarch.dev/cluster": "orders", "kubernetes.io/service-name": "orders-rw"}
-    slice_ = {
-        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4", "endpoints": [],
+    endpoint_slice = {
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "addressType": "IPv4",
+        "endpoints": [],
         "metadata": {"name": "orders-rw", "labels": labels},
-    }  # fmt: skip
+    }
     container = {"name": "postgres", "image": "i"}
     pod = {
-        "apiVersion": "v1", "kind": "Pod", "spec": {"containers": [container]},
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "spec": {"containers": [container]},
         "metadata": {"name": "orders-1", "labels": {"matriarch.dev/cluster": "orders"}},
-    }  # fmt: skip
+    }
     with suppress(KubectlError):  # it already exists if the ServiceAccount controller runs
         kubectl.run("create", "serviceaccount", "default", "-n", accounts)
-    kubectl.apply(slice_, pod, namespace=accounts)
+    kubectl.apply(endpoint_slice, pod, namespace=accounts)
     agent = f"--as=system:serviceaccount:{accounts}:orders"
 
     def label(kind: str, name: str, value: str, *impersonation: str) -> None:
@@ -615,8 +621,8 @@ async def test_naming_a_secret_needs_permission_to_read_it(
     async with asyncio.timeout(60):  # a binding takes effect after a short delay
         while submit(role("theirs")) != action:  # noqa: ASYNC110
             await asyncio.sleep(0.5)
-    assert {submit(each) for each in (manifest("DatabaseRole"), role("mine"), index("mine"))} == {"Allow"}
-    assert {submit(each) for each in (index("theirs"), index("mine", ca={"secretName": "theirs"}))} == {action}
+    assert {submit(resource) for resource in (manifest("DatabaseRole"), role("mine"), index("mine"))} == {"Allow"}
+    assert {submit(resource) for resource in (index("theirs"), index("mine", ca={"secretName": "theirs"}))} == {action}
     for user in ("owner", "superuser"):
         for secret, expected in (("mine", "Allow"), ("theirs", action)):
             cluster = manifest("DatabaseCluster", {"passwords": {user: {"secretKeyRef": {"name": secret}}}})
@@ -627,13 +633,13 @@ async def test_naming_a_secret_needs_permission_to_read_it(
         existing["metadata"]["namespace"] = accounts
         kubectl.run("apply", "-f", "-", stdin=json.dumps(existing))
     harmless = (role("theirs", connectionLimit=3), role("mine"), index("theirs", index="other"))
-    assert {submit(each) for each in harmless} == {"Allow"}
+    assert {submit(resource) for resource in harmless} == {"Allow"}
     changed = (
         role("theirs", "token"),
         index("theirs", url="https://b.invalid"),
         index("theirs", ca={"secretName": "mine"}),
     )
-    assert {submit(each) for each in changed} == {action}
+    assert {submit(resource) for resource in changed} == {action}
 
     findings = [finding.id for finding in (await audit_secret_policy(world.kube)).findings]
     assert findings == ([] if action == "Deny" else ["unchecked-secret-references"])

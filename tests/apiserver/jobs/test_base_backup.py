@@ -106,7 +106,7 @@ async def test_a_logical_restore_needs_no_backup_if_the_wal_archive_has_a_base(w
 
 async def test_a_physical_restore_is_backed_up_even_if_the_restore_is_deleted(world: World) -> None:
     await create_cluster(world)
-    await create_physical_backup(world, "safety", 2, finishedAt=timestamp(5))
+    await create_physical_backup(world, "safety", hour=2, finishedAt=timestamp(5))
     await restored(world, IN_PLACE)
     await world.kube.delete("Restore", world.namespace, "back")
     (backup,), health = await reconcile(world)
@@ -148,7 +148,7 @@ async def report_archiving(world: World) -> Object:
 @pytest.mark.parametrize("cause", [pytest.param("bucket", marks=pytest.mark.core), "gap"])
 async def test_an_archive_without_a_base_gets_one_unless_the_schedule_is_suspended(world: World, cause: str) -> None:
     await create_cluster(world, backup=ARCHIVE)
-    await create_physical_backup(world, "old", 2)
+    await create_physical_backup(world, "old", hour=2)
     await reconcile(world)
     bases = await report_archiving(world)
     assert await reconcile(world) == ([], ("True", "BackedUpByHand"))

@@ -56,8 +56,11 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
     schedule = await world.reconcile("BackupSchedule", "hourly")
     last = schedule["status"]["lastDrill"]
     assert (last["result"], last["backup"], last["rtoSeconds"], last["rpoSeconds"]) == (
-        "Passed", backup["metadata"]["name"], 12.5, 41.0,
-    )  # fmt: skip
+        "Passed",
+        backup["metadata"]["name"],
+        12.5,
+        41.0,
+    )
     assert "active" not in schedule["status"]["drill"]
     assert status_and_reason(schedule, "Restorable") == ("True", "DrillPassed")
     assert schedule["status"]["drills"] == [last]
@@ -78,10 +81,10 @@ async def test_failed_drill_sets_restorable_to_false_until_a_drill_passes(world:
     annotation = {"metadata": {"annotations": {"matriarch.dev/drill": "again"}}}
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", annotation)
     schedule = await world.reconcile("BackupSchedule", "hourly")
-    (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
+    (second_job,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     assert schedule["status"]["drill"]["handled"] == "again"
     assert status_and_reason(schedule, "Restorable") == ("False", "ObjectCorrupt"), "the new drill has no result yet"
-    await world.complete_job(again, passed_drill_result(backup))
+    await world.complete_job(second_job, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert status_and_reason(schedule, "Restorable") == ("True", "DrillPassed")
     assert [d["result"] for d in schedule["status"]["drills"]] == ["Passed", "Failed"]
@@ -97,7 +100,7 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
     backup = await complete_backup(world, created["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
-    ahead = world.env.ahead[0]
+    clock_offset = world.env.ahead[0]
     world.kube.crash_before = crash_before
     world.kube.changes = 0
     try:
@@ -109,7 +112,7 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
         pass
     world.kube.crash_before = None
     world.restart_controller()
-    world.env.ahead[0] = ahead
+    world.env.ahead[0] = clock_offset
     schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")
     if not job["status"].get("succeeded"):
@@ -143,8 +146,8 @@ async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_over
     world.env.ahead[0] += 9 * HOUR + 600
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "only one of the nine missed drills should run"
-    (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
-    await world.complete_job(again, passed_drill_result(backup))
+    (second_job,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
+    await world.complete_job(second_job, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
     world.env.ahead[0] += 2400
@@ -156,34 +159,48 @@ async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_over
 
 async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(world: World) -> None:
     await world.create_store_secret()
-    await world.create_cluster(backup={"stores": [S3], "walArchive": {"store": "offsite"}},
-                        objectives={"rpo": "user-data", "rto": "10s"})  # fmt: skip
+    await world.create_cluster(
+        backup={"stores": [S3], "walArchive": {"store": "offsite"}}, objectives={"rpo": "user-data", "rto": "10s"}
+    )
     status = {
         "readyInstances": 3,
         "systemIdentifier": SYSTEM,
         "walArchive": {"lastLsn": "0/5000000", "pending": 0, "oldestPendingSeconds": 0},
         "conditions": [
-            {"type": "Available", "status": "True", "reason": "PrimaryServes",
-             "lastTransitionTime": "2026-03-01T02:00:00Z"},
-            {"type": "ArchivingWal", "status": "True", "reason": "Archiving",
-             "lastTransitionTime": "2026-03-01T02:00:00Z"},
+            {
+                "type": "Available",
+                "status": "True",
+                "reason": "PrimaryServes",
+                "lastTransitionTime": "2026-03-01T02:00:00Z",
+            },
+            {
+                "type": "ArchivingWal",
+                "status": "True",
+                "reason": "Archiving",
+                "lastTransitionTime": "2026-03-01T02:00:00Z",
+            },
         ],
-    }  # fmt: skip
+    }
     obj = {"kind": "DatabaseCluster", "metadata": {"name": "orders", "namespace": world.namespace}, "status": status}
     await world.kube.apply_status(obj, manager="matriarch-controller")
     labels = {"matriarch.dev/schedule": "files"}
     await world.create("BackupSchedule", "files", {"cluster": "orders", "cron": "0 1 * * *", "method": "physical"})
     await world.create("Backup", "files-1", {"cluster": "orders", "method": "physical"}, metadata={"labels": labels})
     name = "backup-2026-03-01T02:00:00.000Z-abcdefghij"
-    done = backup_result(name).backup
-    assert done is not None
+    stored_backup = backup_result(name).backup
+    assert stored_backup is not None
     backup_status = {
-        "phase": "Complete", "id": done.id, "backupName": name, "store": S3,
+        "phase": "Complete",
+        "id": stored_backup.id,
+        "backupName": name,
+        "store": S3,
         "folder": f"{world.namespace}/orders-{SYSTEM}",
         "startedAt": f"{world.env.now() - timedelta(hours=2):%Y-%m-%dT%H:%M:%SZ}",
-        "finishedAt": f"{world.env.now():%Y-%m-%dT%H:%M:%SZ}", "manifestSha256": done.manifest_sha256,
-        "sizeBytes": 1 << 30, "observedGeneration": 1,
-    }  # fmt: skip
+        "finishedAt": f"{world.env.now():%Y-%m-%dT%H:%M:%SZ}",
+        "manifestSha256": stored_backup.manifest_sha256,
+        "sizeBytes": 1 << 30,
+        "observedGeneration": 1,
+    }
     obj = {"kind": "Backup", "metadata": {"name": "files-1", "namespace": world.namespace}, "status": backup_status}
     await world.kube.apply_status(obj, manager="matriarch-controller")
     await world.reconcile_backups("orders")

@@ -38,11 +38,18 @@ async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) ->
     second = await world.reconcile("Backup", "second")
     assert status_and_reason(second, "Ready") == ("False", "KeyLost")
     assert await world.kube.get("Secret", world.namespace, "orders-backup-key") is None
-    await world.kube.create({
-        "apiVersion": "v1", "kind": "Secret", "data": secret["data"],
-        "metadata": {"name": "orders-backup-key", "namespace": world.namespace,
-                     "annotations": {"matriarch.dev/saved": "true"}},
-    })  # fmt: skip
+    await world.kube.create(
+        {
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "data": secret["data"],
+            "metadata": {
+                "name": "orders-backup-key",
+                "namespace": world.namespace,
+                "annotations": {"matriarch.dev/saved": "true"},
+            },
+        }
+    )
     assert (await world.reconcile("Backup", "second"))["status"]["phase"] == "Running"
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
@@ -69,10 +76,13 @@ async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, exp
     with suppress(Conflict):
         await world.kube.create(
             {
-                "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name},
-                "provisioner": "matriarch.dev/none", "allowVolumeExpansion": expandable,
+                "apiVersion": "storage.k8s.io/v1",
+                "kind": "StorageClass",
+                "metadata": {"name": name},
+                "provisioner": "matriarch.dev/none",
+                "allowVolumeExpansion": expandable,
             }
-        )  # fmt: skip
+        )
 
     def stores(size: str) -> list[Object]:
         return [{"name": "disk", "local": {"size": size, "storageClassName": name}}]
@@ -87,7 +97,8 @@ async def test_the_volume_of_a_local_store_grows_with_the_spec(world: World, exp
     bound = {"phase": "Bound", "capacity": {"storage": "1Gi"}}
     claim = ("PersistentVolumeClaim", world.namespace, "orders-store-disk")
     await world.kube.patch(*claim, {"status": bound}, subresource="status")
-    for size, expected in (("3Gi", "3Gi" if expandable else "1Gi"), ("2Gi", "3Gi" if expandable else "1Gi")):
+    expected = "3Gi" if expandable else "1Gi"
+    for size in ("3Gi", "2Gi"):  # a volume never shrinks
         spec = {"backup": {"stores": stores(size)}}
         await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": spec})
         await world.reconcile("Backup", "by-hand")
@@ -128,8 +139,11 @@ async def test_google_bucket_with_a_key_and_with_workload_identity(world: World)
     store = task_of(job).store.gcs
     assert store is not None
     assert (store.bucket, store.prefix, store.project, store.endpoint) == (
-        "acme-backups", f"here/{world.namespace}/orders-{SYSTEM}", "acme", None,
-    )  # fmt: skip
+        "acme-backups",
+        f"here/{world.namespace}/orders-{SYSTEM}",
+        "acme",
+        None,
+    )
     volumes = {v["name"]: v for v in job["spec"]["template"]["spec"]["volumes"]}
     (source,) = volumes["store"]["projected"]["sources"]
     assert source["secret"] == {"name": "gcs", "items": [{"key": "account.json", "path": "key.json"}]}
@@ -181,12 +195,9 @@ async def test_custom_secret_keys_are_mounted(world: World) -> None:
     await world.create_cluster(stores=[], backup={"stores": [store], "encryption": encryption})
     _, job = await start_backup(world, target="primary")
     volumes = {v["name"]: v for v in job["spec"]["template"]["spec"]["volumes"]}
-    items = {
-        (source["secret"]["name"], item["key"], item["path"])
-        for name in ("store", "key")
-        for source in volumes[name]["projected"]["sources"]
-        for item in source["secret"]["items"]
-    }
+    sources = volumes["store"]["projected"]["sources"] + volumes["key"]["projected"]["sources"]
+    secrets = [source["secret"] for source in sources]
+    items = {(secret["name"], item["key"], item["path"]) for secret in secrets for item in secret["items"]}
     assert items == {
         ("creds", "user", "access-key"),
         ("creds", "pass", "secret-key"),
@@ -203,6 +214,7 @@ async def test_keys_with_the_aws_prefix_are_mounted_under_the_usual_file_names(w
     store = {"name": "offsite", "s3": {"bucket": "backups", "credentials": {"secretName": "aws"}}}
     await world.create_cluster(stores=[], backup={"stores": [store]})
     _, job = await start_backup(world)
-    (volume,) = (each for each in job["spec"]["template"]["spec"]["volumes"] if each["name"] == "store")
+    volumes = job["spec"]["template"]["spec"]["volumes"]
+    (volume,) = (volume for volume in volumes if volume["name"] == "store")
     items = [{"key": "AWS_ACCESS_KEY_ID", "path": "access-key"}, {"key": "AWS_SECRET_ACCESS_KEY", "path": "secret-key"}]
     assert volume["projected"]["sources"] == [{"secret": {"name": "aws", "items": items}}]

@@ -39,8 +39,12 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
     restore = await world.reconcile("Restore", "back")
     assert step_states(restore) == {
-        "check": "done", "verify": "running", "create-cluster": "pending", "wait-ready": "pending", "restore": "pending"
-    }  # fmt: skip
+        "check": "done",
+        "verify": "running",
+        "create-cluster": "pending",
+        "wait-ready": "pending",
+        "restore": "pending",
+    }
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
     await complete_verify_job(world, "back")
     created = await world.kube.get("DatabaseCluster", world.namespace, "again")

@@ -90,7 +90,7 @@ async def test_a_drill_that_fits_no_node_names_the_field(world):
 
 async def test_the_memory_of_a_restore_follows_the_number_of_files(world):
     await create_source_cluster(world)
-    await create_physical_backup(world, "good", 2, physical={"files": 1_000_000})
+    await create_physical_backup(world, "good", hour=2, physical={"files": 1_000_000})
     await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")

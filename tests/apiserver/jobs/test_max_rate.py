@@ -6,12 +6,15 @@ import pytest
 
 from matriarch.kube.client import Object
 from matriarch.resources.jobs.job import DEADLINE
-from tests.apiserver import recovery_world as recoveries
+from tests.apiserver import recovery_world
 from tests.apiserver.backup_world import World, start_backup, task_of
 from tests.apiserver.jobs.restores import complete_verify_job, create_cluster_with_backup
 from tests.apiserver.jobs.schedules import DRILL, start_drill, start_hourly_schedule
 
 MIB = 1 << 20
+BACKUP = "good"  # the name that create_cluster_with_backup uses
+RESTORE = "back"
+NEW_CLUSTER = "again"
 
 
 def job_limits(job: Object) -> tuple[int | None, bool]:
@@ -51,28 +54,27 @@ async def test_drill_has_its_own_rate_limit(world: World) -> None:
 
 async def test_logical_restore_passes_the_rate_limit_to_both_jobs(world: World) -> None:
     await create_cluster_with_backup(world)
-    spec = {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}, "maxRate": "5Mi"}
-    await world.create("Restore", "back", spec)
-    await complete_verify_job(world, "back")
-    await world.mark_available("again", ready=1)
-    await world.create_ca_secret("again")
-    await world.reconcile("Restore", "back")
+    spec = {"source": {"backup": {"name": BACKUP}}, "target": {"cluster": NEW_CLUSTER}, "maxRate": "5Mi"}
+    await world.create("Restore", RESTORE, spec)
+    await complete_verify_job(world, RESTORE)
+    await world.mark_available(NEW_CLUSTER, ready=1)
+    await world.create_ca_secret(NEW_CLUSTER)
+    await world.reconcile("Restore", RESTORE)
     for purpose in ("verify", "restore"):
         (job,) = await world.jobs(purpose)
         assert job_limits(job) == (5 * MIB, True), purpose
 
 
 async def test_physical_restore_job_gets_the_rate_limit(world: World) -> None:
-    await recoveries.create_source_cluster(world)
-    await recoveries.create_physical_backup(world, "good", 2)
-    created = await world.create(
-        "Restore", "back", recoveries.restore_spec({"backup": {"name": "good"}}, maxRate="5Mi")
-    )
-    await world.reconcile("Restore", "back")
+    await recovery_world.create_source_cluster(world)
+    await recovery_world.create_physical_backup(world, BACKUP, hour=2)
+    spec = recovery_world.restore_spec({"backup": {"name": BACKUP}}, NEW_CLUSTER, maxRate="5Mi")
+    created = await world.create("Restore", RESTORE, spec)
+    await world.reconcile("Restore", RESTORE)
     (job,) = await world.jobs("verify")
-    await world.complete_job(job, recoveries.verify_result(recoveries.backup_file(2)))
-    await world.reconcile("Restore", "back")
-    await recoveries.create_restore_hold(world, "again", created["metadata"]["uid"])
-    await world.reconcile("Restore", "back")
+    await world.complete_job(job, recovery_world.verify_result(recovery_world.backup_file(hour=2)))
+    await world.reconcile("Restore", RESTORE)
+    await recovery_world.create_restore_hold(world, NEW_CLUSTER, created["metadata"]["uid"])
+    await world.reconcile("Restore", RESTORE)
     (job,) = await world.jobs("restore")
     assert job_limits(job) == (5 * MIB, True)

@@ -32,9 +32,13 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     assert status_and_reason(done, "Suspect") == ("True", "PageChecksums")
     assert done["status"]["backupName"] == f"{chosen}abcdef"
     assert done["status"]["physical"] == {
-        "startLsn": "0/2000028", "files": 1000, "pages": "suspect", "pagesChecked": 5000, "badPages": 2,
+        "startLsn": "0/2000028",
+        "files": 1000,
+        "pages": "suspect",
+        "pagesChecked": 5000,
+        "badPages": 2,
         "type": "full",
-    }  # fmt: skip
+    }
     assert "tables" not in done["status"]
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
@@ -58,9 +62,16 @@ async def test_incremental_backup_is_requested_and_reports_its_parent(world: Wor
     result = backup_result(f"{backup['status']['backupName']}abcdef")
     assert result.backup is not None
     pages = PhysicalResult(
-        start_lsn="0/2000028", files=1000, pages="passed", pages_checked=50, bad_pages=0, type="incremental",
-        parent="k3vq7m2xw4abcdef", increments=2, whole_size=8 << 30,
-    )  # fmt: skip
+        start_lsn="0/2000028",
+        files=1000,
+        pages="passed",
+        pages_checked=50,
+        bad_pages=0,
+        type="incremental",
+        parent="k3vq7m2xw4abcdef",
+        increments=2,
+        whole_size=8 << 30,
+    )
     await world.complete_job(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
     shown = (await world.reconcile("Backup", "files"))["status"]["physical"]
     assert shown["type"] == "incremental"

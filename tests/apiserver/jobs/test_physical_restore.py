@@ -39,7 +39,7 @@ from tests.apiserver.recovery_world import (
 @pytest.mark.core
 async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     await create_source_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": "2026-03-01T03:30:00.5Z"})
     spec["target"]["overrides"] = {"instances": 1}
     created = await world.create("Restore", "back", spec)
@@ -50,12 +50,12 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
-    assert (task.backup, task.method, task.manifest_sha256) == (backup_file(2), "physical", SHA)
+    assert (task.backup, task.method, task.manifest_sha256) == (backup_file(hour=2), "physical", SHA)
     assert task.moment == RecoveryTarget(kind="time", value="2026-03-01T03:30:00.5Z")
     assert job["spec"]["template"]["spec"]["containers"][0]["command"][-1] == "matriarch.recovery.job"
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
 
-    await world.complete_job(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(hour=2)))
     restore = await world.reconcile("Restore", "back")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert cluster is not None
@@ -74,10 +74,10 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert job["spec"]["suspend"] is False
     recover = task_of(job).recover
     assert recover is not None
-    assert (recover.backup, recover.restore_id, recover.moment.kind) == (backup_file(2), uid, "time")
+    assert (recover.backup, recover.restore_id, recover.moment.kind) == (backup_file(hour=2), uid, "time")
     assert (await lease_of(world, "again")).held, "an instance could start on an empty volume"
 
-    await world.complete_job(job, recover_result(backup_file(2), "Subscriptions were disabled: shop.s."))
+    await world.complete_job(job, recover_result(backup_file(hour=2), "Subscriptions were disabled: shop.s."))
     restore = await world.reconcile("Restore", "back")
     state = await lease_of(world, "again")
     assert state.filling == RestoreHold(uid, done=True)
@@ -115,16 +115,20 @@ OTHER_STORE: Object = {"name": "other", "s3": {**S3["s3"], "bucket": "others"}}
     [
         pytest.param({}, {"recoveryTarget": {"time": "2026-06-31T00:00:00Z"}}, "InvalidTarget", id="no such day"),
         pytest.param({"physical": {"pages": "suspect"}}, {}, "Suspect", id="bad pages"),
-        pytest.param({"store": OTHER_STORE}, {"recoveryTarget": {"to": "latest"}}, "ArchiveElsewhere",
-                     id="backup and archive in two stores"),
+        pytest.param(
+            {"store": OTHER_STORE},
+            {"recoveryTarget": {"to": "latest"}},
+            "ArchiveElsewhere",
+            id="backup and archive in two stores",
+        ),
         pytest.param({}, {"target": {"cluster": "orders"}}, "TargetExists", id="target exists"),
     ],
-)  # fmt: skip
+)
 async def test_invalid_restore_is_rejected_before_anything_is_created(
     world: World, backup: Object, spec: Object, reason: str
 ) -> None:
     await create_source_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await create_physical_backup(world, "good", 2, **backup)
+    await create_physical_backup(world, "good", hour=2, **backup)
     await world.create("Restore", "back", {**restore_spec({"backup": {"name": "good"}}), **spec})
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", reason)
@@ -134,7 +138,7 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
 
 async def test_restore_from_a_schedule_rejects_a_nonexistent_date(world: World) -> None:
     await create_source_cluster(world)
-    await create_physical_backup(world, "nightly-2", 2, schedule="nightly")
+    await create_physical_backup(world, "nightly-2", hour=2, schedule="nightly")
     invalid = restore_spec({"schedule": {"name": "nightly"}}, recoveryTarget={"time": "2026-06-31T00:00:00Z"})
     await world.create("Restore", "back", invalid)
     restore = await world.reconcile("Restore", "back")
@@ -143,10 +147,10 @@ async def test_restore_from_a_schedule_rejects_a_nonexistent_date(world: World) 
 
 async def test_logical_backup_rejects_a_recovery_target(world: World) -> None:
     await create_source_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Backup", "dump", {"cluster": "orders"})
     obj = {"kind": "Backup", "metadata": {"name": "dump", "namespace": world.namespace}}
-    status = {"phase": "Complete", "backupName": backup_file(3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
+    status = {"phase": "Complete", "backupName": backup_file(hour=3), "store": S3, "finishedAt": "2026-03-01T03:10:00Z"}
     await world.kube.apply_status({**obj, "status": status}, manager="matriarch-controller")
     await world.create("Restore", "back", restore_spec({"backup": {"name": "dump"}}, recoveryTarget={"to": "latest"}))
     assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "LogicalBackup")
@@ -154,7 +158,7 @@ async def test_logical_backup_rejects_a_recovery_target(world: World) -> None:
 
 async def test_failed_verification_creates_no_cluster(world: World) -> None:
     await create_source_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"lsn": "FF/0"}))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
@@ -181,8 +185,8 @@ async def test_restore_from_a_schedule_selects_the_newest_good_backup_before_the
     await create_source_cluster(world)
     for hour in (2, 3, 4):
         await create_physical_backup(world, f"nightly-{hour}", hour, schedule="nightly")
-    await create_physical_backup(world, "nightly-5", 5, schedule="nightly", physical={"pages": "suspect"})
-    await create_physical_backup(world, "by-hand", 6)
+    await create_physical_backup(world, "nightly-5", hour=5, schedule="nightly", physical={"pages": "suspect"})
+    await create_physical_backup(world, "by-hand", hour=6)
     more = {"recoveryTarget": target} if target else {}
     await world.create("Restore", "back", restore_spec({"schedule": {"name": "nightly"}}, **more))
     await world.reconcile("Restore", "back")
@@ -191,7 +195,7 @@ async def test_restore_from_a_schedule_selects_the_newest_good_backup_before_the
     assert task is not None
     assert task.backup == backup_file(chosen)
     await world.complete_job(job, verify_result(backup_file(chosen)))
-    await create_physical_backup(world, "nightly-7", 7, schedule="nightly")  # meanwhile
+    await create_physical_backup(world, "nightly-7", hour=7, schedule="nightly")  # meanwhile
     restore = await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
@@ -224,7 +228,7 @@ async def test_job_selects_the_backup_if_only_the_store_can_locate_the_target(
     assert task is not None
     assert (task.backup, task.manifest_sha256) == ("latest", None)
     await world.complete_job(job, replace(verify_result(backup_file(chosen)), warnings=("It was taken.",)))
-    await create_physical_backup(world, "nightly-7", 7, schedule="nightly")  # meanwhile
+    await create_physical_backup(world, "nightly-7", hour=7, schedule="nightly")  # meanwhile
     restore = await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
     restore = await world.reconcile("Restore", "back")
@@ -252,22 +256,22 @@ async def test_restore_from_a_logical_schedule_uses_the_newest_backup_and_reject
     (job,) = await world.jobs("verify")
     task = task_of(job).verify
     assert task is not None
-    assert (task.method, task.backup) == ("logical", backup_file(3))
-    await create_physical_backup(world, "nightly-4", 4, schedule="nightly")  # the schedule was changed meanwhile
+    assert (task.method, task.backup) == ("logical", backup_file(hour=3))
+    await create_physical_backup(world, "nightly-4", hour=4, schedule="nightly")  # the schedule was changed meanwhile
     await world.reconcile("Restore", "back")
-    await world.complete_job(job, verify_result(backup_file(3)))
+    await world.complete_job(job, verify_result(backup_file(hour=3)))
     restore = await world.reconcile("Restore", "back")
     assert [step["name"] for step in restore["status"]["steps"]][2:4] == ["create-cluster", "wait-ready"]
-    assert restore["status"]["backupName"] == backup_file(3)
+    assert restore["status"]["backupName"] == backup_file(hour=3)
 
 
 async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World) -> None:
     await create_source_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.complete_job(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(hour=2)))
     restore = await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
@@ -281,7 +285,7 @@ async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World)
 @pytest.mark.parametrize("crash_before", range(24))
 async def test_restore_completes_after_a_controller_crash_before_any_write(world: World, crash_before: int) -> None:
     await create_source_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     created = await world.create(
         "Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"})
     )
@@ -299,7 +303,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
         for purpose, result in (("verify", verify_result), ("restore", recover_result)):
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
-                    await world.complete_job(job, result(backup_file(2)))
+                    await world.complete_job(job, result(backup_file(hour=2)))
                     finished.add(purpose)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
             if await world.kube.get("Lease", world.namespace, "again") is None:

@@ -85,11 +85,11 @@ def base_of(restore: Object) -> str:
 
 
 async def verified_restore(world: World, **more: Any) -> Object:
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", in_place(**more))
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    await world.complete_job(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(hour=2)))
     return await world.reconcile("Restore", "back")
 
 
@@ -218,7 +218,7 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     await orders.reconcile(2)
     assert await orders.pods() == []
 
-    await world.complete_job(job, recover_result(backup_file(2)))
+    await world.complete_job(job, recover_result(backup_file(hour=2)))
     restore = await world.reconcile("Restore", "back")
     assert (await orders.lease()).filling == RestoreHold(uid, done=True, epoch=1)
     assert status_and_reason(restore, "Ready") == ("False", "WaitingForCluster")
@@ -331,7 +331,7 @@ async def test_invalid_spec_does_not_prevent_the_cluster_from_resuming(world: Wo
 async def test_deleting_the_restore_after_its_job_succeeded_keeps_the_new_data(world: World) -> None:
     orders = await suspended_cluster(world)
     (job,) = await world.jobs("restore")
-    await world.complete_job(job, recover_result(backup_file(2)))
+    await world.complete_job(job, recover_result(backup_file(hour=2)))
     await world.reconcile("Restore", "back")
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile(3)
@@ -365,7 +365,7 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
 ) -> None:
     orders = await create_orders_cluster(world, **cluster)
     before = await orders.lease_object()
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", in_place(**restore))
     resource = await world.reconcile("Restore", "back")
     assert status_and_reason(resource, "Failed") == ("True", reason)
@@ -378,7 +378,7 @@ async def test_invalid_restore_is_rejected_before_anything_is_created(
 async def test_another_major_version_is_refused(world: World, *, recorded: bool) -> None:
     orders = await create_orders_cluster(world)
     before = await orders.lease_object()
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     backup = {"kind": "Backup", "metadata": {"name": "good", "namespace": world.namespace}}
     status = (await world.kube.get("Backup", world.namespace, "good"))["status"]
     status = {**status, "postgresVersion": "18.6" if recorded else "unknown"}
@@ -387,7 +387,7 @@ async def test_another_major_version_is_refused(world: World, *, recorded: bool)
     restore = await world.reconcile("Restore", "back")
     if not recorded:
         (job,) = await world.jobs("verify")
-        report = verify_result(backup_file(2))
+        report = verify_result(backup_file(hour=2))
         await world.complete_job(job, replace(report, backup=replace(report.backup, server_version="18.6")))
         restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "VersionUnsupported")
@@ -401,7 +401,7 @@ async def test_in_place_restore_of_a_replica_cluster_is_rejected(world: World) -
     await world.create(
         "Secret", "orders-backup-key", stringData={"key": "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="}
     )
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", in_place())
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "ReplicaCluster")
@@ -441,7 +441,7 @@ async def test_restore_waits_for_an_incomplete_backup(world: World) -> None:
 
 async def test_logical_backups_replace_nothing_without_a_safety_backup(world: World) -> None:
     await create_orders_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Backup", "dump", {"cluster": "orders"})
     await complete(world, "dump", 3)
     spec = in_place({"backup": {"name": "dump"}}, inPlace={"skipSafetyBackup": True})
@@ -494,7 +494,7 @@ async def test_deleting_a_suspended_cluster_fails_the_restore_and_follows_the_de
 async def test_restore_completes_after_a_controller_crash_before_any_write(world: World, crash_before: int) -> None:
     """The crash affects both reconcilers. The data is replaced once, and only by a successful Job."""
     orders = await create_orders_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", in_place(recoveryTarget={"to": "latest"}))
     world.kube.changes = 0
     world.kube.crash_before = crash_before
@@ -516,7 +516,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
             for job in await world.jobs(purpose):
                 if not job.get("status", {}).get("conditions"):
                     assert purpose == "verify" or await orders.pods() == [], "the Job and an instance share a volume"
-                    await world.complete_job(job, result(backup_file(2)))
+                    await world.complete_job(job, result(backup_file(hour=2)))
                     restored = restored or purpose == "restore"
         for name in (base_of(restore), (restore.get("status") or {}).get("safetyBackup")):
             if name and await world.kube.get("Backup", world.namespace, name) is not None:
@@ -538,14 +538,18 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
 
 async def test_command_line_creates_an_in_place_restore(world: World, api_server: ApiServer) -> None:
     await create_orders_cluster(world)
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     command = "restore orders --from good --in-place --wal-archive --target-time 2026-03-01T04:00:00Z"
     command += f" --skip-safety-backup --yes --no-wait --namespace {world.namespace}"
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "matriarch.cli.main", *command.split(),
+        sys.executable,
+        "-m",
+        "matriarch.cli.main",
+        *command.split(),
         env={**os.environ, "PYTHONPATH": "operator", "KUBECONFIG": str(api_server.kubeconfig)},
-        stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE,
-    )  # fmt: skip
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+    )
     stdout, stderr = await process.communicate()
     assert process.returncode == 0, stderr
     restore = await world.reconcile("Restore", stdout.decode().strip())

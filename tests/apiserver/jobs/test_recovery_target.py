@@ -24,7 +24,7 @@ from tests.apiserver.replacing_world import create_orders_cluster
 
 async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(world: World) -> None:
     orders = await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     target_time = world.env.now()
     spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.create("Restore", "back", spec)
@@ -49,7 +49,7 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
     assert task.written == WalPoint(timeline=2, lsn="0/5000000")
 
     orders.agents.segment = None  # the position is reported once, and reused by the restore Job
-    await world.complete_job(job, verify_result(backup_file(2)))
+    await world.complete_job(job, verify_result(backup_file(hour=2)))
     await world.reconcile("Restore", "back")
     await create_restore_hold(world, "again", restore["metadata"]["uid"])
     await world.reconcile("Restore", "back")
@@ -61,7 +61,7 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
 
 async def test_restore_to_an_older_time_does_not_wait_for_an_unreachable_source(world: World) -> None:
     await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     target_time = world.env.now() - timedelta(minutes=3)
     spec = restore_spec({"backup": {"name": "good"}}, recoveryTarget={"time": target_time.isoformat()})
     await world.create("Restore", "back", spec)
@@ -78,7 +78,7 @@ async def test_restore_to_an_older_time_does_not_wait_for_an_unreachable_source(
 async def test_current_wal_is_archived_before_the_restore(world: World, target: Object) -> None:
     """A Restore may directly follow a restore point or a mistake, and the segment could stay open for 45 s."""
     orders = await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget=target))
     assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
         "no agent reply"
@@ -94,7 +94,7 @@ async def test_current_wal_is_archived_before_the_restore(world: World, target: 
 
 async def test_unreachable_source_does_not_block_a_restore_to_latest(world: World) -> None:
     await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
-    await create_physical_backup(world, "good", 2)
+    await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
     world.env.ahead[0] += 20
     await world.reconcile("Restore", "back")

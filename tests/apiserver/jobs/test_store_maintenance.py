@@ -48,11 +48,23 @@ async def reconcile_store(world: World) -> tuple[Object, Object]:
 
 
 def wal(**more: Any) -> WalResult:
-    return WalResult(**{
-        "step": "Mark", "going": 7, "going_bytes": 700, "deleted": 0, "deleted_bytes": 0, "kept": 40,
-        "kept_bytes": 4000, "before": "0/5000000", "because": "backup abc", "again": None, "frozen": None,
-        "newest": SEGMENT, **more,
-    })  # fmt: skip
+    return WalResult(
+        **{
+            "step": "Mark",
+            "going": 7,
+            "going_bytes": 700,
+            "deleted": 0,
+            "deleted_bytes": 0,
+            "kept": 40,
+            "kept_bytes": 4000,
+            "before": "0/5000000",
+            "because": "backup abc",
+            "again": None,
+            "frozen": None,
+            "newest": SEGMENT,
+            **more,
+        }
+    )
 
 
 def maintenance_result(**more: Any) -> Result:

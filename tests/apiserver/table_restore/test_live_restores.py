@@ -14,14 +14,14 @@ from tests.apiserver.recovery_world import backup_file, create_physical_backup, 
 TABLES = {"tables": {"names": ["User"], "intoSchema": "old", "storage": {"size": "5Gi"}}}
 UNDO = {"undo": {"transaction": "771", "confirm": "orders", "skipConflicts": True, "skipTables": ["log"]}}
 ARCHIVE = {"backup": {"stores": [S3], "walArchive": {"enabled": True}}}
-LOGICAL = backup_file(2).replace("physical", "sql.gz")
+LOGICAL = backup_file(hour=2).replace("physical", "sql.gz")
 
 
 async def prepare(world: World, **spec: object) -> None:
     await create_source_cluster(world, **spec)
     await world.create_ca_secret("orders")
-    await create_physical_backup(world, "base", 1)
-    await create_physical_backup(world, "dump", 2, method="logical", backupName=LOGICAL)
+    await create_physical_backup(world, "base", hour=1)
+    await create_physical_backup(world, "dump", hour=2, method="logical", backupName=LOGICAL)
 
 
 async def start(world: World, name: str, spec: Object, backup: str = "base") -> Object:
@@ -37,7 +37,7 @@ async def finish(world: World, name: str, purpose: str, result: Result) -> Objec
 
 
 @pytest.mark.parametrize(
-    ("backup", "file"), [pytest.param("base", backup_file(1), marks=pytest.mark.core), ("dump", LOGICAL)]
+    ("backup", "file"), [pytest.param("base", backup_file(hour=1), marks=pytest.mark.core), ("dump", LOGICAL)]
 )
 async def test_tables_are_restored_while_the_cluster_works(world: World, backup: str, file: str) -> None:
     await prepare(world)

@@ -108,7 +108,7 @@ async def pass_checks(world, *restores):
     for name in restores:
         await reconcile(world, "Restore", name, 3)
         (job,) = (job for job in await world.jobs("verify") if "conditions" not in job["status"])
-        await world.complete_job(job, backup_result(backup_file(2), task="verify"))
+        await world.complete_job(job, backup_result(backup_file(hour=2), task="verify"))
         await reconcile(world, "Restore", name, 2)
 
 

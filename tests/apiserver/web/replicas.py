@@ -47,16 +47,16 @@ class Replicas:
     authority: str
 
     async def request(
-        self, method: str, path: str, token: str | None, body: object = None, *, port: int = 0, **headers: str
+        self, method: str, path: str, token: str | None, body: object = None, *, replica: int = 0, **headers: str
     ) -> Answer:
-        """Send a request to the replica with index `port`. Header names use underscores in place of hyphens."""
+        """Send a request to the replica with this index. Header names use underscores in place of hyphens."""
         sent = {name.replace("_", "-"): value for name, value in headers.items()}
         if token is not None:
             sent["Authorization"] = f"Bearer {token}"
         data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
         context = ssl.create_default_context(cadata=self.authority)
         async with (
-            aiohttp.ClientSession(f"https://localhost:{self.ports[port]}") as session,
+            aiohttp.ClientSession(f"https://localhost:{self.ports[replica]}") as session,
             session.request(method, path, data=data, headers=sent, ssl=context) as answer,
         ):
             return Answer(answer.status, await answer.json(), answer.headers)

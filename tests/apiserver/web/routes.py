@@ -122,14 +122,14 @@ async def bind_role(world: World, account: Object, kind: str, role: str) -> None
 
 
 async def make_callers(world: World) -> dict[str, str]:
-    other = f"{world.namespace}-other"
-    await world.kube.create({"kind": "Namespace", "metadata": {"name": other}})
+    other_namespace = f"{world.namespace}-other"
+    await world.kube.create({"kind": "Namespace", "metadata": {"name": other_namespace}})
     for role in yaml.safe_load_all(SAMPLE_ROLES):
-        for namespace in (world.namespace, other):
+        for namespace in (world.namespace, other_namespace):
             await world.kube.create({**role, "metadata": {**role["metadata"], "namespace": namespace}})
     tokens = {}
     for name, roles in ROLES.items():
-        account = {"name": name, "namespace": other if name == "outsider" else world.namespace}
+        account = {"name": name, "namespace": other_namespace if name == "outsider" else world.namespace}
         await world.kube.create({"kind": "ServiceAccount", "metadata": account})
         for role in roles:
             await bind_role(world, account, "Role", f"database-{role}")
@@ -166,11 +166,17 @@ async def api(world: World, api_server: ApiServer, tmp_path: Path) -> AsyncItera
     secure = TestServer(mock)
     await plain.start_server()
     await secure.start_server(ssl=await monitor_tls(world, tmp_path))
-    own = connection(write_kubeconfig(api_server, world.kubectl, world.namespace, "default", tmp_path / "kubeconfig"))
+    api_connection = connection(
+        write_kubeconfig(api_server, world.kubectl, world.namespace, "default", tmp_path / "kubeconfig")
+    )
     monitors = Monitors(allow_loopback=True, metrics_port=plain.port or 0, queries_port=secure.port or 0)
-    async with plain, secure, TestClient(TestServer(application(Kubernetes(own, monitors).backend_for))) as client:
+    async with (
+        plain,
+        secure,
+        TestClient(TestServer(application(Kubernetes(api_connection, monitors).backend_for))) as client,
+    ):
         api = Api(client, world, tokens, monitor)
-        true = {"status": "True", "reason": "Fine", "lastTransitionTime": "2026-03-01T02:00:00Z"}
-        conditions = [{"type": kind, **true} for kind in ("Ready", "Available", "BackupHealthy")]
+        true_condition = {"status": "True", "reason": "Fine", "lastTransitionTime": "2026-03-01T02:00:00Z"}
+        conditions = [{"type": kind, **true_condition} for kind in ("Ready", "Available", "BackupHealthy")]
         await api.set_status(primary="orders-1", instanceStatuses=instance_statuses(), conditions=conditions)
         yield api

@@ -43,12 +43,14 @@ async def callers(world: World) -> Callers:
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "Role",
         "metadata": {"name": "editor"},
-        "rules": [{
-            "apiGroups": ["matriarch.dev"],
-            "resources": ["databaseclusters", "backups", "backupschedules", "restores", "migrations"],
-            "verbs": ["get", "list", "create"],
-        }],
-    }  # fmt: skip
+        "rules": [
+            {
+                "apiGroups": ["matriarch.dev"],
+                "resources": ["databaseclusters", "backups", "backupschedules", "restores", "migrations"],
+                "verbs": ["get", "list", "create"],
+            }
+        ],
+    }
     kubectl.apply(role, namespace=namespace)
     found = []
     for name in ("editor", "nobody"):
@@ -73,7 +75,7 @@ async def test_backup_is_created_and_can_be_watched(world: World, web: Replicas,
     backup = await world.kube.get("Backup", world.namespace, created.body["name"])
     assert backup is not None
     assert backup["spec"] == {"cluster": "orders", "method": "physical"}
-    fetched = await web.request("GET", created.headers["Location"], callers.editor, port=1)
+    fetched = await web.request("GET", created.headers["Location"], callers.editor, replica=1)
     assert (fetched.status, fetched.body["name"]) == (200, created.body["name"])
     assert created.body["watch"] == created.headers["Location"]
 
@@ -142,15 +144,18 @@ async def test_in_place_restore_resolves_the_backup_id_and_sets_the_application_
     await create_completed_backup(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     await create_completed_backup(world, "nightly-2", "backup-2024-01-15T12:40:00.000Z-k3aaaaaaaa.sql.gz.enc")
     created = await web.request(
-        "POST", BACKUPS, callers.editor,
+        "POST",
+        BACKUPS,
+        callers.editor,
         {"action": "restore", "backupId": "backup-2024-01-15-123456", "application": {"app": "shop"}},
-    )  # fmt: skip
+    )
     assert (created.status, created.body["backup"], created.body["inPlace"]) == (202, "nightly-1", True)
     restore = await world.kube.get("Restore", world.namespace, created.body["name"])
     assert restore is not None
     assert restore["spec"]["inPlace"] == {
-        "confirm": "orders", "applicationSelector": {"matchLabels": {"app": "shop"}},
-    }  # fmt: skip
+        "confirm": "orders",
+        "applicationSelector": {"matchLabels": {"app": "shop"}},
+    }
     fetched = await web.request("GET", created.headers["Location"], callers.editor)
     assert (fetched.status, fetched.body["state"]) == (200, "Pending")
 
@@ -186,7 +191,10 @@ async def test_a_repeated_request_makes_no_second_restore(world: World, web: Rep
     await create_completed_backup(world, "nightly-1", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")
     request = {"action": "restore", "backupId": "latest"}
     both = await asyncio.gather(
-        *(web.request("POST", BACKUPS, callers.editor, request, port=port, Idempotency_Key="monday") for port in (0, 1))
+        *(
+            web.request("POST", BACKUPS, callers.editor, request, replica=index, Idempotency_Key="monday")
+            for index in (0, 1)
+        )
     )
     await create_completed_backup(world, "nightly-2", "backup-2024-01-16T12:34:56.789Z-zzzzzzzzzz.sql.gz.enc")
     await world.create_cluster("copy")  # as after a restore into a new cluster: the cluster is now ambiguous

@@ -124,12 +124,14 @@ async def test_cluster_list_and_events_are_scoped_to_the_caller(api: Api) -> Non
     subjects = ("DatabaseCluster/orders", "Pod/orders-2", "Backup/nightly", "Backup/orders-copy-1", "Pod/shop-1")
     for number, subject in enumerate(subjects):
         kind, name = subject.split("/")
-        await world.kube.create({
-            "kind": "Event",
-            "metadata": {"name": f"event-{number}", "namespace": world.namespace},
-            "involvedObject": {"kind": kind, "name": name, "namespace": world.namespace},
-            "lastTimestamp": f"2026-03-01T02:00:0{9 - number}Z",
-        })  # fmt: skip
+        await world.kube.create(
+            {
+                "kind": "Event",
+                "metadata": {"name": f"event-{number}", "namespace": world.namespace},
+                "involvedObject": {"kind": kind, "name": name, "namespace": world.namespace},
+                "lastTimestamp": f"2026-03-01T02:00:0{9 - number}Z",
+            }
+        )
     _, found = await api.call("viewer", "/api/database/events")
     assert [event["object"] for event in found["events"]] == list(subjects[:3])
 

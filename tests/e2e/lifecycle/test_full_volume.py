@@ -15,10 +15,11 @@ from tests.e2e.bootstrap.lost_namespace import core_object
 from tests.e2e.inside import VOLUME, PodShell, condition_of, event_messages, wait_condition
 
 MB = 1 << 20
+DATABASE_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
 
-def _fill(cluster: Cluster, rows: int = 4, limit: int = 400) -> list[int]:
+def _insert_until_full(cluster: Cluster, rows: int = 4, limit: int = 400) -> list[int]:
     """Insert uncompressed 1 MiB rows, `rows` per statement, until an insert fails. Return the acknowledged IDs."""
     database = cluster.database()
     database.execute("CREATE TABLE IF NOT EXISTS filler (id bigserial PRIMARY KEY, data bytea)")
@@ -31,7 +32,7 @@ def _fill(cluster: Cluster, rows: int = 4, limit: int = 400) -> list[int]:
                 f"FROM generate_series(1, {rows}) RETURNING id",
                 timeout=30,
             )
-        except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+        except DATABASE_ERRORS:
             return acknowledged
         acknowledged += [int(r[0]) for r in found]
     raise AssertionError("the volume never filled up")
@@ -48,7 +49,7 @@ def _wait_for_rows(cluster: Cluster, acknowledged: list[int]) -> None:
     def read() -> bool | None:
         try:
             _assert_has_rows(cluster, acknowledged)
-        except (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError):
+        except DATABASE_ERRORS:
             return None
         return True
 
@@ -59,11 +60,13 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     cluster = Cluster(kubectl, namespace, "full")
     cluster.apply(size="300Mi")
     cluster.wait_ready(timeout=240)
-    ballast = PodShell(cluster, cluster.primary).run("stat", "-c", "%s %b", f"{VOLUME}/ballast").split()
-    assert int(ballast[0]) == 32 * MB
-    assert int(ballast[1]) * 512 >= 32 * MB, "the ballast must not be sparse"
+    ballast_bytes, ballast_blocks = (
+        PodShell(cluster, cluster.primary).run("stat", "-c", "%s %b", f"{VOLUME}/ballast").split()
+    )
+    assert int(ballast_bytes) == 32 * MB
+    assert int(ballast_blocks) * 512 >= 32 * MB, "the ballast must not be sparse"
     cluster.database().execute("CREATE TABLE unneeded (i int)")
-    acknowledged = _fill(cluster)
+    acknowledged = _insert_until_full(cluster)
     assert acknowledged
     found = wait_condition(cluster, "Ready", "VolumeFull", timeout=60)
     assert "spec.storage.size" in found["message"]
@@ -71,11 +74,11 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     assert condition_of(cluster, "Available")["status"] == "False"
     _wait_for_rows(cluster, acknowledged)  # reads still work
     libpq = ("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-d", cluster.credentials()["uri-libpq"])
-    inside = PodShell(cluster, cluster.primary)
-    assert int(inside.run(*libpq, "-c", "SELECT count(*) FROM filler")) >= len(acknowledged), (
+    shell = PodShell(cluster, cluster.primary)
+    assert int(shell.run(*libpq, "-c", "SELECT count(*) FROM filler")) >= len(acknowledged), (
         "libpq clients must connect"
     )
-    inside.run(*libpq, "-c", "SET default_transaction_read_only = off", "-c", "DROP TABLE unneeded")
+    shell.run(*libpq, "-c", "SET default_transaction_read_only = off", "-c", "DROP TABLE unneeded")
     with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
         cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
     wait("its Event", lambda: any("volume" in m for m in event_messages(cluster, "VolumeFull")) or None, timeout=60)
@@ -84,10 +87,10 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     cluster.wait_ready(timeout=120)
     cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
     _assert_has_rows(cluster, acknowledged)
-    inside = PodShell(cluster, cluster.primary)
-    wait("the ballast again", lambda: inside.run("stat", "-c", "%s", f"{VOLUME}/ballast") or None, timeout=30)
-    settings = inside.sql("SELECT pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 1048576")
-    assert int(settings) > 100, "the slots' WAL limit must grow with the volume"
+    shell = PodShell(cluster, cluster.primary)
+    wait("the ballast again", lambda: shell.run("stat", "-c", "%s", f"{VOLUME}/ballast") or None, timeout=30)
+    slot_limit_mb = shell.sql("SELECT pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 1048576")
+    assert int(slot_limit_mb) > 100, "the slots' WAL limit must grow with the volume"
 
 
 def test_primary_switches_over_to_a_replica_with_free_space(kubectl: Kubectl, namespace: str) -> None:
@@ -96,15 +99,15 @@ def test_primary_switches_over_to_a_replica_with_free_space(kubectl: Kubectl, na
     cluster.wait_ready(timeout=240)
     cluster.database().execute("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     before = cluster.primary
-    inside = PodShell(cluster, before)
-    inside.fill_volume(leave=24 * MB)
+    shell = PodShell(cluster, before)
+    shell.fill_volume(leave=24 * MB)
     try:
         wait("another primary", lambda: (cluster.status().get("primary") or before) != before or None, timeout=60)
         cluster.database().execute("INSERT INTO t VALUES (1001)")
         assert any("switching over to" in m for m in event_messages(cluster, "VolumeFull"))
         assert condition_of(cluster, "VolumePressure")["status"] == "True"
     finally:
-        inside.remove_filler()
+        shell.remove_filler()
     cluster.wait_ready(timeout=120)
     assert cluster.database().value("SELECT count(*) FROM t") == 1001
 
@@ -117,26 +120,22 @@ def test_single_instance_restarts_on_a_full_volume_by_releasing_its_ballast(kube
     acknowledged = []
     database = cluster.database()
     database.execute("CREATE TABLE filler (id bigserial PRIMARY KEY, data bytea)")
-    inside = PodShell(cluster, "lone-1")
-    inside.fill_volume(leave=0)
-    with contextlib.suppress(
-        OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError
-    ):
+    shell = PodShell(cluster, "lone-1")
+    shell.fill_volume(leave=0)
+    with contextlib.suppress(*DATABASE_ERRORS):
         for _ in range(100):
-            acknowledged += [
-                int(r[0])
-                for r in database.rows(
-                    "INSERT INTO filler (data) SELECT convert_to(repeat(md5(random()::text), 32768), 'UTF8') "
-                    "FROM generate_series(1, 8) RETURNING id"
-                )
-            ]
+            rows = database.rows(
+                "INSERT INTO filler (data) SELECT convert_to(repeat(md5(random()::text), 32768), 'UTF8') "
+                "FROM generate_series(1, 8) RETURNING id"
+            )
+            acknowledged += [int(row[0]) for row in rows]
     wait_condition(cluster, "Ready", "VolumeFull", timeout=90)
     _assert_has_rows(cluster, acknowledged)
     cluster.patch({"storage": {"size": "600Mi"}})
     cluster.wait_ready(timeout=120)
     _assert_has_rows(cluster, acknowledged)
     cluster.database().execute("INSERT INTO filler (data) VALUES ('x')")
-    inside.remove_filler()
+    shell.remove_filler()
 
 
 @pytest.mark.parametrize("instances", [1, 3])
@@ -168,8 +167,8 @@ def test_bulk_insert_leaves_space_for_reads_and_drop(kubectl: Kubectl, namespace
     assert database.value("SELECT count(*) FROM kept") == 1
     database.execute("BEGIN READ WRITE; DROP TABLE big; COMMIT")
 
-    for inside in (primary, *replicas):
-        inside.remove_filler()
+    for shell in (primary, *replicas):
+        shell.remove_filler()
     cluster.wait_ready(timeout=120)
     database.execute("INSERT INTO kept VALUES (2)")
 
@@ -187,17 +186,17 @@ def test_autovacuum_after_a_refused_insert_leaves_space_for_reads_and_drop(kubec
     database.execute("CREATE TABLE kept AS SELECT g, md5(g::text) FROM generate_series(1, 27000) g")
     database.execute("CREATE TABLE big (id int PRIMARY KEY, data text)")
     instances = [PodShell(cluster, name) for name in cluster.instances()]
-    started = [inside.sql("SELECT pg_postmaster_start_time()") for inside in instances]
+    started = [shell.sql("SELECT pg_postmaster_start_time()") for shell in instances]
 
     load = "INSERT INTO big SELECT g, repeat(md5(g::text), 55) FROM generate_series(1, 900000) g"
     with pytest.raises(asyncpg.DiskFullError):
         database.execute(load, timeout=300)
     for _ in range(9):
         time.sleep(10)
-        print(condition_of(cluster, "Ready")["reason"], [inside.free() // MB for inside in instances], "MiB free")
+        print(condition_of(cluster, "Ready")["reason"], [shell.free() // MB for shell in instances], "MiB free")
         assert database.value("SELECT length(string_agg(md5, '' ORDER BY md5)) FROM kept") == 27000 * 32
     database.execute("BEGIN READ WRITE; DROP TABLE big; COMMIT", timeout=30)
 
     cluster.wait_ready(timeout=120)
     database.execute("INSERT INTO kept VALUES (0)")
-    assert [inside.sql("SELECT pg_postmaster_start_time()") for inside in instances] == started
+    assert [shell.sql("SELECT pg_postmaster_start_time()") for shell in instances] == started

@@ -248,9 +248,15 @@ def test_in_place_restore_takes_a_safety_backup_with_all_acknowledged_writes(sho
     assert has_condition(safety, "Complete")
     names = [step["name"] for step in restore["status"]["steps"]]
     assert names == [
-        "check", "verify", "stop-application", "close-door", "safety-backup", "restore", "open-door",
+        "check",
+        "verify",
+        "stop-application",
+        "close-door",
+        "safety-backup",
+        "restore",
+        "open-door",
         "start-application",
-    ]  # fmt: skip
+    ]
     databases = {row[0] for row in shop.cluster.database().rows("SELECT datname FROM pg_database")}
     assert databases == {"postgres", "template0", "template1", "app"}, "a temporary database remains"
     deployment = shop.kubectl.require("Deployment", "works", shop.namespace)

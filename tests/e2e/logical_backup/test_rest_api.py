@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 REPLICATION = "/api/database/replication"
 
 
-def editor(kubectl: Kubectl, namespace: str, operator: Operator) -> Caller:
+def create_editor(kubectl: Kubectl, namespace: str, operator: Operator) -> Caller:
     kubectl.run("create", "serviceaccount", "app", "-n", namespace)
     kubectl.run(
         "create", "rolebinding", "app", "--clusterrole=edit", f"--serviceaccount={namespace}:app", "-n", namespace
@@ -46,7 +46,7 @@ def test_lost_table_is_recovered_with_a_backup_and_a_restore_request(
     cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
 
-    caller = editor(kubectl, namespace, operator)
+    caller = create_editor(kubectl, namespace, operator)
     backup = caller.post_and_wait({"action": "create"})
     cluster.database().execute("DROP TABLE t")
     day, moment = backup["backupId"].removeprefix("backup-").split("T")
@@ -66,7 +66,7 @@ def test_lost_table_is_recovered_with_a_backup_and_a_restore_request(
 def test_promote_and_sync(kubectl: Kubectl, namespace: str, operator: Operator) -> None:
     cluster = Cluster(kubectl, namespace, "shop")
     cluster.apply(instances=3)
-    caller = editor(kubectl, namespace, operator)
+    caller = create_editor(kubectl, namespace, operator)
     cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("CREATE TABLE t (n int); INSERT INTO t VALUES (1)")
 

@@ -31,7 +31,11 @@ class Shop:
         return self.kubectl.require("migration", "shop", self.namespace)
 
     def wait_until(self, what, test):
-        return wait(what, lambda: m if test(m := self.get()) else None, timeout=TIMEOUT, show=lambda: str(self.get()))
+        def matching_migration():
+            migration = self.get()
+            return migration if test(migration) else None
+
+        return wait(what, matching_migration, timeout=TIMEOUT, show=lambda: str(self.get()))
 
     def wait_finished(self, reason, *, run=None):
         """Wait for the end of the current spec's run, check its reason, and return the status."""
@@ -59,4 +63,5 @@ class Shop:
 
 
 def step_names(status):
-    return [step["name"] + "!" * (step["state"] == "failed") for step in status["steps"]]
+    """Return the names of the steps, with "!" after each one that failed."""
+    return [step["name"] + "!" if step["state"] == "failed" else step["name"] for step in status["steps"]]

@@ -89,8 +89,10 @@ def test_physical_backup_of_a_replica_is_verified_and_restored(
     assert changes["storedBytes"] < status["storedBytes"]
     cluster.database().execute("INSERT INTO t SELECT g, 'later' FROM generate_series(1, 7) g")
     restore_spec = {
-        "source": {"backup": {"name": "changes"}}, "target": {"cluster": "copy"}, "recoveryTarget": {"to": "latest"}
-    }  # fmt: skip
+        "source": {"backup": {"name": "changes"}},
+        "target": {"cluster": "copy"},
+        "recoveryTarget": {"to": "latest"},
+    }
     one_shot(kubectl, resource("Restore", "back", restore_spec), namespace, timeout=300)
     copy = Cluster(kubectl, namespace, "copy")
     copy.wait_ready(timeout=120)

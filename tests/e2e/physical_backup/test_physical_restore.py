@@ -216,9 +216,9 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     cluster.wait_ready(timeout=TIMEOUT)
     cluster.database().execute("DROP TABLE bulk")
     volumes = {c["metadata"]["name"]: c["metadata"]["uid"] for c in kubectl.list("pvc", namespace)}
-    system, primary, epoch = (
-        cluster.status()["systemIdentifier"], cluster.primary, cluster.status()["leadership"]["epoch"]
-    )  # fmt: skip
+    system = cluster.status()["systemIdentifier"]
+    primary = cluster.primary
+    epoch = cluster.status()["leadership"]["epoch"]
     cluster.database().execute("CREATE TABLE late (n int)")
     with ThreadPoolExecutor() as pool:
         last_write = pool.submit(_write_until_refused, cluster.database())
@@ -226,9 +226,18 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     status = restore["status"]
     uid = restore["metadata"]["uid"]
     assert [s["name"] for s in status["steps"]] == [
-        "check", "verify", "base-backup", "stop-application", "close-door", "safety-backup", "stop-instances",
-        "restore", "start", "open-door", "start-application",
-    ]  # fmt: skip
+        "check",
+        "verify",
+        "base-backup",
+        "stop-application",
+        "close-door",
+        "safety-backup",
+        "stop-instances",
+        "restore",
+        "start",
+        "open-door",
+        "start-application",
+    ]
     safety = kubectl.require("Backup", status["safetyBackup"], namespace)["status"]
     bulk = kubectl.require("Backup", f"{status['safetyBackup']}-base", namespace)["status"]
     assert (safety["phase"], safety["physical"]["parent"]) == ("Complete", bulk["id"])

@@ -21,6 +21,9 @@ from dev.servers import registry
 from dev.toolchain import programs
 from tests.install.local_registry import local_registry
 
+# A successful layer download in the registry's access log. The groups are the client's address and the digest.
+BLOB_DOWNLOAD = re.compile(r'(?m)^(\S+) .*"GET \S+/blobs/(sha256:\w+).*?" 200 ')
+
 
 @pytest.fixture
 def release(nodes: Nodes, tmp_path: Path) -> Iterator[str]:
@@ -53,6 +56,7 @@ def shell(kubectl: Kubectl, tmp_path: Path) -> Callable[[str], str]:
 
 
 def manual_command(section: str, release: str) -> str:
+    """Return the shell block that opens this section of the installation guide, with our registry in it."""
     page = (PROJECT / "docs/cluster/install.md").read_text()
     (script,) = re.findall(rf"(?s)## {section}\n\n```sh\n(.*?)\n```", page)
     return script.replace("registry.example.com/matriarch", release)
@@ -62,23 +66,27 @@ def manual_command(section: str, release: str) -> str:
 def test_the_quickstart_passes_after_helm_install_and_after_kubectl_apply(
     release: str, shell: Callable[[str], str], kubectl: Kubectl, nodes: Nodes
 ) -> None:
-    pins = set(shell("tar -xzf dist/samples.tar.gz; grep -v /cli: dist/images.txt").split())
+    pinned_images = set(shell("tar -xzf dist/samples.tar.gz; grep -v /cli: dist/images.txt").split())
 
     def quickstart(namespace: str) -> None:
         shell(f"kubectl create namespace {namespace}; kubectl config set-context --current --namespace {namespace}")
         shell(".ci/quickstart")
-        assert {container["image"] for pod in kubectl.list("pod") for container in pod["spec"]["containers"]} == pins
+        assert {
+            container["image"] for pod in kubectl.list("pod") for container in pod["spec"]["containers"]
+        } == pinned_images
 
     shell(manual_command("Helm", release) + " --plain-http")
     quickstart("helm")
 
-    (postgres,) = (pin.partition("@")[0] for pin in pins if "/postgres:" in pin)
+    (postgres,) = (pin.partition("@")[0] for pin in pinned_images if "/postgres:" in pin)
     manifest = json.loads(run("skopeo", "inspect", "--raw", "--tls-verify=false", f"docker://{postgres}"))
     log = Processes(nodes.cluster.folder).log(registry.NAME).read_text()
-    downloads = set(re.findall(r'(?m)^(\S+) .*"GET \S+/blobs/(sha256:\w+).*?" 200 ', log))
-    used = {pod["status"]["hostIP"] for pod in kubectl.list("pod", "helm") if pod["status"]["phase"] == "Running"}
-    assert len(used) > 1
-    assert {(address, layer["digest"]) for address in used for layer in manifest["layers"]} <= downloads
+    downloads = set(BLOB_DOWNLOAD.findall(log))
+    node_addresses = {
+        pod["status"]["hostIP"] for pod in kubectl.list("pod", "helm") if pod["status"]["phase"] == "Running"
+    }
+    assert len(node_addresses) > 1
+    assert {(address, layer["digest"]) for address in node_addresses for layer in manifest["layers"]} <= downloads
 
     shell(f"kubectl delete namespace helm; helm uninstall matriarch -n {NAMESPACE}")
     shell("kubectl config set-context --current --namespace default")

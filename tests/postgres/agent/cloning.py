@@ -25,6 +25,10 @@ async def cloning_agent(member: Member, call: str, upstream: Upstream | None) ->
         "upstream": asdict(upstream) if upstream else None,
     }
     return await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "tests.postgres.pgagent", json.dumps(task),
-        cwd=PROJECT, env={**os.environ, "PYTHONPATH": "operator:."},
-    )  # fmt: skip
+        sys.executable,
+        "-m",
+        "tests.postgres.pgagent",
+        json.dumps(task),
+        cwd=PROJECT,
+        env={**os.environ, "PYTHONPATH": "operator:."},
+    )

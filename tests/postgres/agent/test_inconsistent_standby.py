@@ -67,10 +67,20 @@ async def _diverged_pair(box: Box) -> tuple[Member, Member, LeaseState]:
     await two.server.slots.ensure_slots({one.slot: None})
     await two.server.quorum.set_standby_names(render_names(1, [one.name]))
     fork = (await two.server.promotion.promote(TIMELINE)).switch_lsn
-    return one, two, LeaseState(
-        epoch=2, holder=_name(two), bootstrap="orders-1", mode="quorum", voters=(_name(one),), k=1,
-        lineage=(Switch(TIMELINE, 1, fork),), claimed=TIMELINE,
-    )  # fmt: skip
+    return (
+        one,
+        two,
+        LeaseState(
+            epoch=2,
+            holder=_name(two),
+            bootstrap="orders-1",
+            mode="quorum",
+            voters=(_name(one),),
+            k=1,
+            lineage=(Switch(TIMELINE, 1, fork),),
+            claimed=TIMELINE,
+        ),
+    )
 
 
 async def _write(member: Member) -> None:

@@ -88,9 +88,11 @@ async def test_operator_roles_regain_connect_after_revoke_from_public(
         for database in ("app", "postgres"):
             await home.member.sql(f"REVOKE CONNECT ON DATABASE {database} FROM PUBLIC")
         for role, database in (
-            ("matriarch_backup", "app"), ("matriarch_backup", "postgres"), ("matriarch_rewind", "postgres"),
+            ("matriarch_backup", "app"),
+            ("matriarch_backup", "postgres"),
+            ("matriarch_rewind", "postgres"),
             ("matriarch_stream", "postgres"),
-        ):  # fmt: skip
+        ):
             query = can_connect.format(role, database)
             await eventually(lambda q=query: home.member.value(q), f"{role} can connect to {database}")
         assert not await home.member.value(can_connect.format("matriarch_rewind", "app"))

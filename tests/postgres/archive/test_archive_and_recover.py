@@ -17,7 +17,7 @@ from tests.postgres.archive.archivebed import (
     pending_wal_files,
     start_recovery,
     wait_until,
-)  # fmt: skip
+)
 from tests.postgres.backup.bed import Postgres
 
 

@@ -82,8 +82,7 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
         data = ["--store", where, "--to-directory", str(folder / "data"), "--wal-archive"]
         # The client is in the image's file system, where it is not on the PATH of this machine.
         fetch = f"{CLIENT} --socket {wal_socket(folder / 'data')} --timeout 30 fetch %f %p"
-        return matriarch("restore", *data, "--restore-command", fetch, *args,
-                         code=code)  # fmt: skip
+        return matriarch("restore", *data, "--restore-command", fetch, *args, code=code)
 
     folder = place / "r"
     for target_time, expected_error in (
@@ -104,10 +103,9 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
     ):
         restore(folder, *args)
         fetcher = subprocess.Popen(
-            [sys.executable, "-m", "matriarch.cli.main", "wal", "--store", where,
-             "--directory", str(folder / "data")],
+            [sys.executable, "-m", "matriarch.cli.main", "wal", "--store", where, "--directory", str(folder / "data")],
             env={**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()},
-        )  # fmt: skip
+        )
         restored = start_restored_server(folder)
         try:
             assert rows(restored) == expected, args

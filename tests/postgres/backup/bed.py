@@ -41,9 +41,19 @@ from tests.postgres.pgbox import _ENTER, POSTGRES_VERSION
 T = TypeVar("T")
 
 TOOLS = (
-    "initdb", "postgres", "pg_dump", "psql", "pg_amcheck", "pg_basebackup", "pg_checksums", "pg_ctl", "pg_controldata",
-    "pg_resetwal", "pg_restore", "pg_waldump",
-)  # fmt: skip
+    "initdb",
+    "postgres",
+    "pg_dump",
+    "psql",
+    "pg_amcheck",
+    "pg_basebackup",
+    "pg_checksums",
+    "pg_ctl",
+    "pg_controldata",
+    "pg_resetwal",
+    "pg_restore",
+    "pg_waldump",
+)
 KEY = Kek.of(bytes(range(32)))
 CLUSTER = ClusterIdentity(namespace="prod", name="orders", uid="0000-1111")
 

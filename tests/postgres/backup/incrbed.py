@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import re
 import subprocess
+from collections import Counter
 from pathlib import Path
 
 from matriarch.repository.manifest import OpenedManifest
@@ -14,6 +15,7 @@ from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 
 MAX = 6
+RESTRICT_LINE = re.compile(r"^\\(un)?restrict .*$", re.MULTILINE)  # has a random key in every dump
 
 
 def set_summarize_wal(server: Postgres, on: bool = True) -> None:
@@ -39,15 +41,18 @@ def logged_content(server: Postgres) -> dict[str, object]:
     for (name,) in server.sql("SELECT datname FROM pg_database WHERE datallowconn"):
         done = subprocess.run(
             ["pg_dump", "--no-unlogged-table-data", "-d", f"host={server.folder} user=postgres dbname={name}"],
-            check=True, capture_output=True, text=True,
-        )  # fmt: skip
-        found[name] = re.sub(r"^\\(un)?restrict .*$", "", done.stdout, flags=re.MULTILINE)
+            check=True,
+            capture_output=True,
+            text=True,
+        )
+        found[name] = RESTRICT_LINE.sub("", done.stdout)
     logged = "SELECT relname FROM pg_class WHERE relpersistence = 'p' AND relname ~ '^t[0-9]+$'"
     for (table,) in server.sql(logged):
         found[f"{table} by index"] = server.sql(
-            "SET enable_seqscan = off", "SET enable_bitmapscan = off",
+            "SET enable_seqscan = off",
+            "SET enable_bitmapscan = off",
             f"SELECT count(id), sum(id) FROM {table} WHERE id > 0",
-        )  # fmt: skip
+        )
     return found
 
 
@@ -68,12 +73,27 @@ class Workload:
         self._next = 1000 * seed  # one server may see several histories
 
     def steps(self, count: int) -> None:
+        weights = {
+            self.create: 1,
+            self.insert: 2,
+            self.update: 2,
+            self.delete: 1,
+            self.vacuum: 2,
+            self.truncate: 1,
+            self.shrink: 1,
+            self.index: 1,
+            self.rewrite: 1,
+            self.drop: 1,
+            self.database: 1,
+            self.freeze: 1,
+            self.logged: 1,
+            self.roll_back: 1,
+            self.restart_sequence: 1,
+        }
+        operations = list(Counter(weights).elements())
         for _ in range(count):
-            self.rng.choice(
-                [self.create, self.insert, self.insert, self.update, self.update, self.delete, self.vacuum, self.vacuum,
-                 self.truncate, self.shrink, self.index, self.rewrite, self.drop, self.database, self.freeze,
-                 self.logged, self.roll_back, self.restart_sequence]
-            )()  # fmt: skip
+            operation = self.rng.choice(operations)
+            operation()
 
     def create(self) -> None:
         self._next += 1

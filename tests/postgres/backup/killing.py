@@ -54,6 +54,7 @@ from tests.postgres.pgbox import POSTGRES_VERSION
 
 KEPT = 6  # complete backups to keep; older ones are deleted, as by retention
 KILLS_PER_ROUND = 20  # kills between two restores of all backups
+VICTIM_WEIGHTS = {"logical": 3, "directory": 3, "physical": 4, "archiver": 2}
 
 
 @dataclass
@@ -76,7 +77,8 @@ class BackupEnvironment:
         return open_store(self.store_spec)
 
     def spec(self, method: str, name: BackupName) -> JobSpec:
-        task = BackupTask(name=f"{name}{'.sql.gz.enc' if method == 'logical' else ''}")
+        suffix = ".sql.gz.enc" if method == "logical" else ""
+        task = BackupTask(name=f"{name}{suffix}")
         if method == "logical":
             task = replace(task, databases=("small",))
         elif method == "directory":
@@ -107,11 +109,11 @@ class BackupEnvironment:
     def run_to_completion(self, spec: JobSpec) -> None:
         began = time.monotonic()
         code = self.job(spec).wait(240)
-        found = self.result()
-        assert code == 0, (code, found, (self.place / "job" / "stderr").read_text()[-3000:])
-        assert found is not None
-        assert found.backup is not None
-        self.reported.add(found.backup.id)
+        result = self.result()
+        assert code == 0, (code, result, (self.place / "job" / "stderr").read_text()[-3000:])
+        assert result is not None
+        assert result.backup is not None
+        self.reported.add(result.backup.id)
         assert spec.backup is not None
         method = "directory" if spec.backup.form == "directory" else spec.backup.method
         self.durations[method] = time.monotonic() - began
@@ -120,9 +122,9 @@ class BackupEnvironment:
 def assert_store_intact(bed: BackupEnvironment) -> None:
     """Assert that all complete backups and all archived WAL files are intact in the store."""
     store = bed.store
-    known = catalog.read_catalog(store)
-    assert known.broken == (), [str(b.error) for b in known.broken]
-    for manifest in known.manifests:
+    store_catalog = catalog.read_catalog(store)
+    assert store_catalog.broken == (), [str(b.error) for b in store_catalog.broken]
+    for manifest in store_catalog.manifests:
         assert catalog.is_complete(store, manifest), f"{manifest.body.name} has a manifest but is incomplete"
         if manifest.sha256 not in bed.verified:
             opened = manifest_reader.find_trusted(store, manifest.body.id, (KEY,), False, manifest.body.kind)
@@ -132,7 +134,7 @@ def assert_store_intact(bed: BackupEnvironment) -> None:
                 unpacking.verify(store, opened, ProgressTracker(), StopFlag())
             bed.verified.add(manifest.sha256)
             bed.counts[f"{manifest.body.kind} verified"] += 1
-    missing = bed.reported - {m.body.id for m in known.manifests}
+    missing = bed.reported - {m.body.id for m in store_catalog.manifests}
     assert not missing, f"{missing} was reported as complete and is not there"
     repository = bed.archiver.repository()
     for text in sorted(archived_wal_files(bed.server) - bed.compared):
@@ -175,21 +177,24 @@ def kill_a_job(bed: BackupEnvironment, method: str) -> None:
     finished = process.poll() is not None
     process.send_signal(signal.SIGKILL)
     process.wait(30)
-    found = bed.result()
-    bed.counts[f"{method} {'was done before' if finished else 'killed'}"] += 1
+    result = bed.result()
+    outcome = "was done before" if finished else "killed"
+    bed.counts[f"{method} {outcome}"] += 1
     assert_store_intact(bed)
     stored_ids = {m.body.id for m in catalog.read_catalog(bed.store).manifests}
     own_ids = {i for i in stored_ids if i.startswith(name.id)}
-    if found is not None and found.ok:
-        assert found.backup is not None
-        assert found.backup.id in stored_ids, "a Job reported Completed without a manifest"
+    if result is not None and result.ok:
+        assert result.backup is not None
+        assert result.backup.id in stored_ids, "a Job reported Completed without a manifest"
     if own_ids and not finished:
         bed.counts[f"{method} killed after its manifest"] += 1
     if bed.rng.random() < 0.5:
         bed.run_to_completion(spec)
-        again = {m.body.id for m in catalog.read_catalog(bed.store).manifests if m.body.id.startswith(name.id)}
-        assert len(again) == 1, f"the second attempt of one Job left {again}"
-        assert not own_ids or again == own_ids, "a second attempt made another backup beside the finished one"
+        ids_after_retry = {
+            m.body.id for m in catalog.read_catalog(bed.store).manifests if m.body.id.startswith(name.id)
+        }
+        assert len(ids_after_retry) == 1, f"the second attempt of one Job left {ids_after_retry}"
+        assert not own_ids or ids_after_retry == own_ids, "a second attempt made another backup beside the finished one"
         assert_store_intact(bed)
     prune(bed)
 
@@ -211,11 +216,11 @@ def prune(bed: BackupEnvironment) -> None:
 @contextlib.contextmanager
 def background_writes(server: Postgres) -> Iterator[None]:
     """Keep writing rows and switching segments, slowly enough not to overload the machine."""
-    ended = threading.Event()
+    stopped = threading.Event()
 
     def write() -> None:
         number = 0
-        while not ended.wait(0.3):
+        while not stopped.wait(0.3):
             number += 1
             server.sql(f"INSERT INTO ledger SELECT coalesce(max(id), 0) + 1, repeat('x', 500) FROM ledger -- {number}")
             if number % 5 == 0:
@@ -226,7 +231,7 @@ def background_writes(server: Postgres) -> Iterator[None]:
     try:
         yield
     finally:
-        ended.set()
+        stopped.set()
         thread.join()
 
 
@@ -263,21 +268,21 @@ def backup_environment(place: Path, s3server: S3Server, seed: int) -> Iterator[B
 
 def kill_random_process(bed: BackupEnvironment) -> None:
     """Kill the archiver or one kind of backup Job."""
-    what = bed.rng.choices(("logical", "directory", "physical", "archiver"), (3, 3, 4, 2))[0]
-    if what == "archiver":
+    victim = bed.rng.choices(list(VICTIM_WEIGHTS), weights=VICTIM_WEIGHTS.values())[0]
+    if victim == "archiver":
         kill_the_archiver(bed)
     else:
-        kill_a_job(bed, what)
+        kill_a_job(bed, victim)
 
 
 def _run(kills: int, folder: Path, seed: int, minutes: float) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     state = folder / "kills.jsonl"
-    before = [json.loads(line) for line in state.read_text().splitlines()] if state.exists() else []
-    left = kills - sum(r["kills"] for r in before)
-    if left <= 0:
+    earlier_rounds = [json.loads(line) for line in state.read_text().splitlines()] if state.exists() else []
+    remaining = kills - sum(r["kills"] for r in earlier_rounds)
+    if remaining <= 0:
         print(f"{kills} kills are already recorded in {state}: delete it to start again", file=sys.stderr, flush=True)
-    end = time.monotonic() + minutes * 60
+    deadline = time.monotonic() + minutes * 60
     with tempfile.TemporaryDirectory(prefix="k", dir="/tmp", ignore_cleanup_errors=True) as short:
         place = Path(short)
         (place / "bin").mkdir()
@@ -286,20 +291,26 @@ def _run(kills: int, folder: Path, seed: int, minutes: float) -> None:
         with s3_server.temporary(folder / "s3") as s3server:
             with contextlib.suppress(Exception):  # an earlier run may have created it
                 s3server.make_bucket("backups")
-            while left > 0 and time.monotonic() < end:  # each round gets a new server, so that nothing piles up
-                home = place / f"{left}"
-                home.mkdir()
-                with backup_environment(home, s3server, seed + left) as bed:
+            while (
+                remaining > 0 and time.monotonic() < deadline
+            ):  # each round gets a new server, so that nothing piles up
+                round_folder = place / f"{remaining}"
+                round_folder.mkdir()
+                with backup_environment(round_folder, s3server, seed + remaining) as bed:
                     number = 0
-                    while number < min(left, KILLS_PER_ROUND) and time.monotonic() < end:
+                    while number < min(remaining, KILLS_PER_ROUND) and time.monotonic() < deadline:
                         kill_random_process(bed)
                         number += 1
-                        print(f"{kills - left + number}/{kills} {dict(bed.counts)}", flush=True)
+                        print(f"{kills - remaining + number}/{kills} {dict(bed.counts)}", flush=True)
                     restore_all(bed)
                 with state.open("a") as file:
-                    file.write(json.dumps({"kills": number, "seed": seed + left, **bed.counts}) + "\n")
-                left -= number
-                shutil.rmtree(home, ignore_errors=True)
+                    file.write(json.dumps({"kills": number, "seed": seed + remaining, **bed.counts}) + "\n")
+                remaining -= number
+                shutil.rmtree(round_folder, ignore_errors=True)
+    _print_totals(state)
+
+
+def _print_totals(state: Path) -> None:
     total: Counter[str] = Counter()
     for line in state.read_text().splitlines():
         total.update({k: v for k, v in json.loads(line).items() if k != "seed"})

@@ -243,10 +243,12 @@ def instance(tools: Path, short_folder: Path) -> Iterator[TemporaryServer]:
     try:
         server = Postgres(place.sockets)
         server.sql(
-            "CREATE DATABASE app", "REVOKE CONNECT ON DATABASE app FROM PUBLIC",
-            "ALTER DATABASE app SET search_path = shop", "ALTER DATABASE app SET statement_timeout = 0",
+            "CREATE DATABASE app",
+            "REVOKE CONNECT ON DATABASE app FROM PUBLIC",
+            "ALTER DATABASE app SET search_path = shop",
+            "ALTER DATABASE app SET statement_timeout = 0",
             "ALTER DATABASE app CONNECTION LIMIT 0",
-        )  # fmt: skip
+        )
         server.sql(
             "CREATE SCHEMA shop",
             "CREATE TABLE shop.t AS SELECT generate_series(1, 3) AS i",

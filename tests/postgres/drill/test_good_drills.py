@@ -110,9 +110,15 @@ def test_drill_preloads_the_libraries_that_extensions_need(store: StoreSpec, pla
 def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[ArchivingServer]:
     """A source whose settings, catalog and clients would keep a naive copy from starting, or cause side effects."""
     archived = ArchivingServer(
-        place, s3server, tmp_path / "credentials", tmp_path.name,
-        "wal_level = logical", "max_connections = 150", "max_prepared_transactions = 90", "max_replication_slots = 20",
-    )  # fmt: skip
+        place,
+        s3server,
+        tmp_path / "credentials",
+        tmp_path.name,
+        "wal_level = logical",
+        "max_connections = 150",
+        "max_prepared_transactions = 90",
+        "max_replication_slots = 20",
+    )
     try:
         yield archived
     finally:
@@ -142,12 +148,19 @@ def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archiving
     end = archived.switch()
     queries = (
         q("all", "SELECT count(*) FROM marks", "postgres", "5001"),
-        q("alone", "SELECT current_setting('listen_addresses') = '' AND current_setting('archive_mode') = 'off'"
-          " AND current_setting('shared_preload_libraries') = ''", "postgres"),
-        q("nothing-goes-out", "SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type LIKE 'logical repl%'",
-          "postgres"),
+        q(
+            "alone",
+            "SELECT current_setting('listen_addresses') = '' AND current_setting('archive_mode') = 'off'"
+            " AND current_setting('shared_preload_libraries') = ''",
+            "postgres",
+        ),
+        q(
+            "nothing-goes-out",
+            "SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type LIKE 'logical repl%'",
+            "postgres",
+        ),
         q("subscribed", "SELECT subenabled FROM pg_subscription", "postgres"),
-    )  # fmt: skip
+    )
     result = run_checked_drill(
         archived.spec,
         tmp_path / "drill",

@@ -13,9 +13,23 @@ from matriarch.move.values import ConversionError
 from matriarch.sql.server import Server
 
 TYPES = (
-    "text", "varchar(3)", "char(3)", "boolean", "smallint", "bigint", "bytea", "numeric", "numeric(65,30)",
-    "numeric(5,2)", "numeric(3,-1)", "timestamp(3)", "timestamp(0)", "timestamptz", "date", "time",
-)  # fmt: skip
+    "text",
+    "varchar(3)",
+    "char(3)",
+    "boolean",
+    "smallint",
+    "bigint",
+    "bytea",
+    "numeric",
+    "numeric(65,30)",
+    "numeric(5,2)",
+    "numeric(3,-1)",
+    "timestamp(3)",
+    "timestamp(0)",
+    "timestamptz",
+    "date",
+    "time",
+)
 VALUES = st.one_of(
     st.integers(-(2**63), 2**63 - 1),
     st.integers(-700_000, 2_000_000).map(lambda days: days * 86_400_000),

@@ -153,8 +153,9 @@ class Database:
     def drop(self) -> None:
         if self.server.process is None:
             return
-        for (name,) in self.server.sql("SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid "
-                                       f"WHERE datname = '{self.name}'"):  # fmt: skip
+        for (name,) in self.server.sql(
+            f"SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = '{self.name}'"
+        ):
             steps = "ALTER {} DISABLE", "ALTER {} SET (slot_name = NONE)", "DROP {}"
             statements = [step.format(f"SUBSCRIPTION {name}") for step in steps]
             self.server.sql("SET default_transaction_read_only = off", *statements, database=self.name)

@@ -23,9 +23,15 @@ pytestmark = pytest.mark.timeout(300)
 def external_upstream(member: Member, source: Member, **overrides: object) -> Upstream:
     """Return `source` as an external upstream, reached by its certificate name with the mounted Secret's keys."""
     upstream = Upstream(
-        "the source", source.address, source.instance, "", f"replica dr/{member.instance}", SOURCE_ROLE,
-        member.box.port, outside=True,
-    )  # fmt: skip
+        "the source",
+        source.address,
+        source.instance,
+        "",
+        f"replica dr/{member.instance}",
+        SOURCE_ROLE,
+        member.box.port,
+        outside=True,
+    )
     return replace(upstream, **overrides)  # type: ignore[arg-type]
 
 

@@ -55,7 +55,7 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     monkeypatch.setattr(relay, "FAULT_GRACE", 2 * relay.SECOND)
     monkeypatch.setattr(takeover, "SILENCE_TIMEOUT", takeover.SECOND)
     monkeypatch.setattr(Environment, "hostname", lambda _, instance: instance)  # as in the certificates here
-    real = settings.server_settings
+    real_settings = settings.server_settings
     upstream = follow.Follower.upstream
     real_addresses = ReplicaAddresses
 
@@ -63,12 +63,16 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
         return real_addresses(dict.fromkeys(addresses, "127.0.0.1"))  # all local connections come from this address
 
     def local_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
-        own = next(m for m in box.members if m.instance == instance.env.instance).settings
-        made = real(instance, names, gate=gate)
+        local = next(m for m in box.members if m.instance == instance.env.instance).settings
+        generated = real_settings(instance, names, gate=gate)
         return replace(
-            made, parameters=own.parameters, preload=(), listen_addresses=own.listen_addresses, port=own.port,
-            system_user=own.system_user,
-        )  # fmt: skip
+            generated,
+            parameters=local.parameters,
+            preload=(),
+            listen_addresses=local.listen_addresses,
+            port=local.port,
+            system_user=local.system_user,
+        )
 
     def local_upstream(self: follow.Follower, source: Named, address: str) -> Upstream:
         return replace(upstream(self, source, address), port=box.port)
@@ -80,28 +84,30 @@ async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     monkeypatch.setattr(follow.Follower, "upstream", local_upstream)
     monkeypatch.setattr(follow, "_reachable", reachable)
 
-    one = await box.primary()
-    await one.sql("CREATE TABLE t (i int)")
-    status = await one.server.queries.status()
+    primary = await box.primary()
+    await primary.sql("CREATE TABLE t (i int)")
+    status = await primary.server.queries.status()
     assert status is not None
-    assert await one.server.lifecycle.stop("fast")
-    me = Named(one.instance, MemberFiles(one.paths.volume / "member").ensure_incarnation("claim").id)
+    assert await primary.server.lifecycle.stop("fast")
+    holder = Named(primary.instance, MemberFiles(primary.paths.volume / "member").ensure_incarnation("claim").id)
     api = FakeLeaseApi(
-        LeaseState(1, me, one.instance, mode="alone", system_identifier=status.system_identifier, opened=True)
+        LeaseState(1, holder, primary.instance, mode="alone", system_identifier=status.system_identifier, opened=True)
     )
     cluster: dict[str, Site] = {}
     no_source = ReplicaConfig(enabled=False, host="")
-    made = [
-        Site(member, api, no_source, cluster)
-        for member in (one, *map(box.member, range(2, 1 + getattr(request, "param", 3))))
-    ]
+    count = getattr(request, "param", 3)
+    replicas = [box.member(number) for number in range(2, count + 1)]
+    all_sites = [Site(member, api, no_source, cluster) for member in (primary, *replicas)]
     try:
-        for site in made:
+        for site in all_sites:
             await start_cascading(site)
-            await (site.wait_primary() if site is made[0] else site.wait_row_count(0, within=60))
-        yield made
+            if site is all_sites[0]:
+                await site.wait_primary()
+            else:
+                await site.wait_row_count(0, within=60)
+        yield all_sites
     finally:
-        for site in made:
+        for site in all_sites:
             await site.crash()
 
 

@@ -32,11 +32,27 @@ class Consumer:
         self.stop()
         self.child = subprocess.Popen(
             [
-                member.paths.bin / "pg_recvlogical", "-h", member.paths.socket_dir, "-p", str(self._box.port),
-                "-U", "postgres", "-d", "app", "-S", "cdc", "--start", "-f", self.file, "-s", "1", "-F", "1",
+                member.paths.bin / "pg_recvlogical",
+                "-h",
+                member.paths.socket_dir,
+                "-p",
+                str(self._box.port),
+                "-U",
+                "postgres",
+                "-d",
+                "app",
+                "-S",
+                "cdc",
+                "--start",
+                "-f",
+                self.file,
+                "-s",
+                "1",
+                "-F",
+                "1",
             ],
             stderr=self._log,
-        )  # fmt: skip
+        )
 
     def stop(self) -> None:
         if self.child is not None:

@@ -276,9 +276,16 @@ async def pod(
     for folder in folders.values():
         folder.mkdir(exist_ok=True)
     pool = Pool(
-        host="orders-rw.test.svc", mode="transaction", minimum=2, maximum=10, clients=100,
-        acquire=30_000, connect=30_000, idle=30_000, lifetime=3_600_000,
-    )  # fmt: skip
+        host="orders-rw.test.svc",
+        mode="transaction",
+        minimum=2,
+        maximum=10,
+        clients=100,
+        acquire=30_000,
+        connect=30_000,
+        idle=30_000,
+        lifetime=3_600_000,
+    )
     text = render(pool, socket_dir="/run/matriarch", tls_folder="/etc/matriarch/tls")
     (folders["settings"] / "pgbouncer-rw.ini").write_text(text.replace("listen_addr = *", "listen_addr = 127.0.0.60"))
     hosts = box.root / "hosts"

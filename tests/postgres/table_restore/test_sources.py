@@ -39,9 +39,19 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
     target.sql("CREATE DATABASE other")
     names = [name for (name,) in source.sql(TABLES, database="app")]
     done = json_output(
-        "restore", "--store", store, "--to", target.url("other"), "--database", "app", "--into-schema", "old",
-        "--folder", tmp_path / "scratch", *(f"--table={name}" for name in names),
-    )  # fmt: skip
+        "restore",
+        "--store",
+        store,
+        "--to",
+        target.url("other"),
+        "--database",
+        "app",
+        "--into-schema",
+        "old",
+        "--folder",
+        tmp_path / "scratch",
+        *(f"--table={name}" for name in names),
+    )
 
     def rows(server: Postgres, database: str, table: str) -> list[object]:
         async def read() -> list[object]:

@@ -121,9 +121,18 @@ def test_old_values_fit_although_their_types_have_changed(databases: Databases) 
         "SELECT format_type(atttypid, atttypmod) FROM pg_attribute WHERE attrelid = 'old.t'::regclass AND attnum > 0"
     )
     assert [name for (name,) in databases.server.sql(f"{types} ORDER BY attnum", database="live")] == [
-        '"Kept"[]', "text", "text", "character varying(3)[]", "pair", "text", "text", "tstzrange", "character(2)",
-        "integer", "integer",
-    ]  # fmt: skip
+        '"Kept"[]',
+        "text",
+        "text",
+        "character varying(3)[]",
+        "pair",
+        "text",
+        "text",
+        "tstzrange",
+        "character(2)",
+        "integer",
+        "integer",
+    ]
 
 
 def test_partitions_children_and_equal_names_leave_the_live_tables_alone(databases: Databases) -> None:

@@ -35,13 +35,15 @@ def random_transaction(random, ids, length):
         table = random.choice(("users", "posts"))
         row, code, parent = random.choices(range(1, 80), k=3)
         value = f"{random.choice('ab')} = {random.choice(('NULL', 0, 1, 2))}"
-        statement = random.choice((
-            f"UPDATE {table} SET {value} WHERE id BETWEEN {row} AND {row + 4}",
-            f"UPDATE {table} SET code = {code} WHERE id = {row}",
-            f"UPDATE {table} SET parent = {parent}, {value} WHERE id = {row}",
-            f"DELETE FROM {table} WHERE id = {row}",
-            f"INSERT INTO {table} VALUES (NEW_ID, {random.choice((code, 'NULL'))}, 0, 0, {parent})",
-        ))  # fmt: skip
+        statement = random.choice(
+            (
+                f"UPDATE {table} SET {value} WHERE id BETWEEN {row} AND {row + 4}",
+                f"UPDATE {table} SET code = {code} WHERE id = {row}",
+                f"UPDATE {table} SET parent = {parent}, {value} WHERE id = {row}",
+                f"DELETE FROM {table} WHERE id = {row}",
+                f"INSERT INTO {table} VALUES (NEW_ID, {random.choice((code, 'NULL'))}, 0, 0, {parent})",
+            )
+        )
         if "NEW_ID" in statement:
             statement = statement.replace("NEW_ID", str(next(ids)))
         statements.append(f"BEGIN {statement}; EXCEPTION WHEN integrity_constraint_violation THEN END;")

@@ -217,7 +217,10 @@ open_store(StoreSpec(local=LocalStore(path="/x")))
 print([m for m in sys.modules if m.startswith(("google", "requests", "matriarch.repository.stores.gcs"))])
 """
     done = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, check=True,
+        [sys.executable, "-c", program],
+        capture_output=True,
+        text=True,
+        check=True,
         env={"PYTHONPATH": "operator", "PATH": "/usr/bin", "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"},
-    )  # fmt: skip
+    )
     assert done.stdout.strip() == "[]"

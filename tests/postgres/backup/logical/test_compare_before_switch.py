@@ -214,8 +214,15 @@ def test_sequence_may_have_any_value_between_its_two_readings() -> None:
     from matriarch.backup.postgresql.logical.fingerprint import _compare_sequences
 
     def sequence(increment: int, first: tuple[int, bool], last: tuple[int, bool]) -> Sequence:
-        return Sequence(schema="a", name="s", increment=increment, first=first[0], first_called=first[1],
-                        last=last[0], last_called=last[1])  # fmt: skip
+        return Sequence(
+            schema="a",
+            name="s",
+            increment=increment,
+            first=first[0],
+            first_called=first[1],
+            last=last[0],
+            last_called=last[1],
+        )
 
     def differs(expected: Sequence, value: int, called: bool) -> bool:
         return bool(_compare_sequences((expected,), {("a", "s"): Position(value, called)}))

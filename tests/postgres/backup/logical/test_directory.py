@@ -314,9 +314,13 @@ def test_killed_job_leaves_only_intact_backups(source: Postgres, target: Postgre
         name = BackupName(datetime.now(UTC).replace(microsecond=0), names.new_id())
         task = BackupTask(name=str(name), databases=(big,), form="directory", jobs=3)
         spec = JobSpec(
-            task="backup", cluster=CLUSTER, store=StoreSpec(local=LocalStore(path=where.address)), keys=("k",),
-            server=server, backup=task,
-        )  # fmt: skip
+            task="backup",
+            cluster=CLUSTER,
+            store=StoreSpec(local=LocalStore(path=where.address)),
+            keys=("k",),
+            server=server,
+            backup=task,
+        )
         for limit in (kill * duration or None, None):
             began = time.monotonic()
             process = subprocess.Popen(

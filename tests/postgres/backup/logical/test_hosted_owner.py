@@ -90,9 +90,13 @@ def hosted(target: Postgres, store: LocalDirectory) -> Iterator[Hosted]:
 @pytest.mark.usefixtures("all_tables_large")
 @pytest.mark.parametrize(
     ("form", "user"),
-    [pytest.param("plain", "app", marks=pytest.mark.core), ("directory", "app"), ("plain", "postgres"),
-     ("directory", "postgres")],
-)  # fmt: skip
+    [
+        pytest.param("plain", "app", marks=pytest.mark.core),
+        ("directory", "app"),
+        ("plain", "postgres"),
+        ("directory", "postgres"),
+    ],
+)
 def test_a_restore_in_place_is_exact(hosted: Hosted, form: str, user: str) -> None:
     hosted.owner(*UNUSUAL)
     before = hosted.dump()

@@ -176,9 +176,13 @@ def test_partitions_loaded_through_their_root_are_left_to_pg_dump(
 
 
 def test_a_check_that_reads_another_table_gets_pg_dumps_order(
-    source: Postgres, target: Postgres, tmp_path: Path, big: str, written_dumps: list[sql_dump.SqlDump],
+    source: Postgres,
+    target: Postgres,
+    tmp_path: Path,
+    big: str,
+    written_dumps: list[sql_dump.SqlDump],
     monkeypatch: pytest.MonkeyPatch,
-) -> None:  # fmt: skip
+) -> None:
     source.sql(
         "CREATE FUNCTION there(x int) RETURNS bool LANGUAGE sql AS 'SELECT EXISTS (SELECT FROM public.a WHERE i = x)'",
         "CREATE TABLE z (i int CHECK (public.there(i)))",

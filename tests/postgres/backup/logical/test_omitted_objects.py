@@ -51,7 +51,7 @@ def test_materialized_views_of_foreign_tables_come_back_without_rows(
         "CREATE RULE kept AS ON DELETE TO near DO ALSO INSERT INTO far VALUES (old.i)",  # writes there, reads nothing
         "CREATE UNIQUE INDEX ON of_view (i)",
         database="app",
-    )  # fmt: skip
+    )
     store = local_store(tmp_path / "store")
     opened = make_backup(store, target, servers=[target.server()], task={"form": form})
     target.sql("DROP DATABASE app")
@@ -114,8 +114,10 @@ def test_columns_with_dangling_oids_are_not_compared(target: Postgres, tmp_path:
     names = "SELECT count(*) > 0 FROM logged WHERE what::text !~ '^[0-9]+$'"
     assert target.sql(names, database="app") == [(True,)], "no OID was reused, so the test proves nothing"
     assert {t.name: t.columns for t in opened.details.databases[0].tables} == {
-        "alone": (), "fine": ("what",), "logged": ("i", "t", "well")
-    }  # fmt: skip
+        "alone": (),
+        "fine": ("what",),
+        "logged": ("i", "t", "well"),
+    }
     (warning,) = [w for w in opened.body.warnings if "regclass" in w]
     assert "public.alone.what, public.logged.them, public.logged.what" in warning
 

@@ -154,10 +154,12 @@ def test_changes_recorded_only_as_limit_blocks_are_restored(server: Postgres, fo
         server.sql("DROP DATABASE three", "CREATE DATABASE three OID 77777 TEMPLATE two STRATEGY file_copy")
         assert server.sql("SELECT pg_relation_filepath('held')", database="three") == path  # the same file, other rows
         server.sql(
-            "DELETE FROM waves WHERE id > 100", "VACUUM waves", "INSERT INTO waves SELECT -id, t FROM waves",
+            "DELETE FROM waves WHERE id > 100",
+            "VACUUM waves",
+            "INSERT INTO waves SELECT -id, t FROM waves",
             "INSERT INTO waves SELECT g, 'again' FROM generate_series(5000, 9000) g",
             "DELETE FROM waves WHERE id > 8000",
-        )  # fmt: skip
+        )
         _, info = incremental_backup(store, server)
         assert info.type == "incremental"
         expected = logged_content(server)

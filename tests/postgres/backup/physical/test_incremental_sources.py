@@ -251,7 +251,10 @@ def test_cli_creates_verifies_and_restores_incremental_backups(
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     shown = subprocess.run(
         [sys.executable, "-m", "matriarch.cli.main", "backups", "--store", store],
-        env=environment, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert shown.returncode == 1
     assert "which is gone" in shown.stdout

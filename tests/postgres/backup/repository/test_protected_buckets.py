@@ -27,8 +27,15 @@ from matriarch.repository.stores.s3 import S3
 from tests.postgres.backup.bed import KEY, Postgres, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_backup
 
-WRITES = ("s3:ListBucket", "s3:GetBucketObjectLockConfiguration", "s3:GetObject", "s3:PutObject",
-          "s3:PutObjectRetention", "s3:AbortMultipartUpload", "s3:ListBucketMultipartUploads")  # fmt: skip
+WRITES = (
+    "s3:ListBucket",
+    "s3:GetBucketObjectLockConfiguration",
+    "s3:GetObject",
+    "s3:PutObject",
+    "s3:PutObjectRetention",
+    "s3:AbortMultipartUpload",
+    "s3:ListBucketMultipartUploads",
+)
 
 
 @pytest.fixture

@@ -32,9 +32,10 @@ def test_a_changed_byte_in_any_backup_is_found(target: Postgres, tmp_path: Path,
     assert "No other backup and no WAL was read" in quick_output
 
     (second,) = [
-        b for b in json.loads(matriarch("backups", *store_args, "-o", "json"))["backups"]
+        b
+        for b in json.loads(matriarch("backups", *store_args, "-o", "json"))["backups"]
         if b["id"] not in (first.body.id, last.body.id)
-    ]  # fmt: skip
+    ]
     objects = [f for f in (tmp_path / "store" / method).rglob("*") if second["id"] in str(f) and f.is_file()]
     damaged = max(objects, key=lambda f: f.stat().st_size)
     content = bytearray(damaged.read_bytes())
