@@ -42,7 +42,7 @@ def groups() -> list[Object]:
 def rules() -> list[Rule]:
     """Return the alerting rules. An alert with two severities has two."""
     specs = [spec for group in groups() for spec in group["rules"] if "alert" in spec]
-    return [Rule(spec["alert"], minutes(spec.get("for", "")), spec) for spec in specs]
+    return [Rule(spec["alert"], parse_minutes(spec.get("for", "")), spec) for spec in specs]
 
 
 def metric_names(expression: str) -> set[str]:
@@ -50,7 +50,7 @@ def metric_names(expression: str) -> set[str]:
     return set(_EXPORTER_METRIC.findall(expression))
 
 
-def minutes(duration: str) -> int:
+def parse_minutes(duration: str) -> int:
     """Convert a Prometheus duration such as `30m` or `1h` to minutes. The rules use no finer unit."""
     match = re.fullmatch(r"(?:(\d+)([mhd]))?", duration)
     assert match, f"{duration} is not whole minutes"

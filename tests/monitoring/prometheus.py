@@ -15,7 +15,7 @@ import yaml
 from dev.clients.kubectl import Kubectl, wait
 from dev.machine.ports import free_port
 from dev.toolchain import programs
-from tests.monitoring.engine import FOLDER, Object, groups, minutes
+from tests.monitoring.engine import FOLDER, Object, groups, parse_minutes
 
 INTERVAL = "3s"
 _HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -29,7 +29,7 @@ def scaled_rules(thresholds: Mapping[str, Mapping[int, int]]) -> list[Object]:
     """
 
     def scale(duration: str, shortest: int) -> str:
-        return f"{max(minutes(duration) // 6, shortest)}s"
+        return f"{max(parse_minutes(duration) // 6, shortest)}s"
 
     scaled = groups()
     for rule in (rule for group in scaled for rule in group["rules"]):
