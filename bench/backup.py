@@ -54,9 +54,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 PARTS = ("physical", "delta", "logical", "barman", "incremental", "wal", "walpeers")
-OURS = "ours"
-THEIRS = "gz"
-THEIRS_ZSTD = "zst"
+MATRIARCH = "ours"
+PGBACKREST_GZIP = "gz"
+PGBACKREST_ZSTD = "zst"
 
 
 RESULT_KEYS = {
@@ -97,29 +97,39 @@ def physical(bed: BackupEnvironment, rounds: int, *, gzip: bool) -> Iterator[dic
     """Back up and restore with each tool. Yield the running medians after each round."""
     runs: dict[str, list[tuple[Run, Run]]] = defaultdict(list)
     for _ in range(rounds):
-        runs[OURS].append(bed.our_physical())
+        runs[MATRIARCH].append(bed.our_physical())
         if gzip:
-            runs[THEIRS].append(bed.pgbackrest("gz", None))
-        runs[THEIRS_ZSTD].append(bed.pgbackrest("zst", bed.level))
-        yield {
-            name: (median_run([b for b, _ in pairs]), median_run([r for _, r in pairs])) for name, pairs in runs.items()
-        }
+            runs[PGBACKREST_GZIP].append(bed.pgbackrest("gz", None))
+        runs[PGBACKREST_ZSTD].append(bed.pgbackrest("zst", bed.level))
+        yield {name: _median_backup_and_restore(pairs) for name, pairs in runs.items()}
+
+
+def _median_backup_and_restore(pairs: list[tuple[Run, Run]]) -> tuple[Run, Run]:
+    backups = [backup for backup, _ in pairs]
+    restores = [restore for _, restore in pairs]
+    return median_run(backups), median_run(restores)
 
 
 def logical(bed: BackupEnvironment, rounds: int) -> Iterator[tuple[Run, Run, Run]]:
     """Run Matriarch, pg_dump alone and the pipeline. Yield the running medians after each round."""
-    runs = []
+    matriarch_runs = []
+    pg_dump_runs = []
+    pipeline_runs = []
     for _ in range(rounds):
-        runs.append((bed.our_logical(), bed.pg_dump(), bed.pipeline()))
-        ours, alone, pipeline = ([r[n] for r in runs] for n in range(3))
-        yield median_run(ours), median_run(alone), median_run(pipeline)
+        matriarch_runs.append(bed.our_logical())
+        pg_dump_runs.append(bed.pg_dump())
+        pipeline_runs.append(bed.pipeline())
+        yield median_run(matriarch_runs), median_run(pg_dump_runs), median_run(pipeline_runs)
 
 
 def physical_figures(found: dict[str, tuple[Run, Run]]) -> dict[str, float]:
-    backup, restore = found[OURS]
-    zstd, zstd_restore = found[THEIRS_ZSTD]
-    return {
-        **({"physical_vs_pgbackrest": round(found[THEIRS][0].seconds / backup.seconds, 2)} if THEIRS in found else {}),
+    backup, restore = found[MATRIARCH]
+    zstd, zstd_restore = found[PGBACKREST_ZSTD]
+    ratios: dict[str, float] = {}
+    if PGBACKREST_GZIP in found:
+        gzip, _ = found[PGBACKREST_GZIP]
+        ratios["physical_vs_pgbackrest"] = round(gzip.seconds / backup.seconds, 2)
+    return ratios | {
         "physical_vs_pgbackrest_zstd": round(zstd.seconds / backup.seconds, 2),
         "restore_vs_pgbackrest": round(zstd_restore.seconds / restore.seconds, 2),
         "physical_size_ratio": round(backup.stored / zstd.stored, 3),
@@ -195,16 +205,16 @@ def measure_on_postgresql_15(args: argparse.Namespace, bed: BackupEnvironment, r
                 figures.update(ratios)
     if "logical" in args.parts:
         with results.part("logical"):
-            for three in logical(bed, args.rounds):
-                runs["logical"] = list(three)
-                figures.update(logical_figures(*three))
+            for medians in logical(bed, args.rounds):
+                runs["logical"] = list(medians)
+                figures.update(logical_figures(*medians))
     if "barman" in args.parts:
         with results.part("barman"):
             runs["barman"] = list(barman.physical(bed))
             if "physical" in runs:
                 names = ("physical_vs_barman", "restore_vs_barman")
-                for name, theirs, ours in zip(names, runs["barman"], runs["physical"], strict=False):
-                    figures[name] = round(theirs.seconds / ours.seconds, 2)
+                for name, barman_run, matriarch_run in zip(names, runs["barman"], runs["physical"], strict=False):
+                    figures[name] = round(barman_run.seconds / matriarch_run.seconds, 2)
     if "walpeers" in args.parts:
         with results.part("walpeers"):
             for name, rate in wal_peers.measure(bed, args.segments):
@@ -246,12 +256,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
         )
         print(f"{os.cpu_count()} CPUs, {platform.machine()}, load {load:.1f} to {os.getloadavg()[0]:.1f}\n")
         if runs:
-            sizes = {part: results.changed if part == "incremental" else size for part in results.runs}
-            print(
-                "\n".join(
-                    [HEAD, *(run.row(sizes[part]) for part, part_runs in results.runs.items() for run in part_runs)]
-                )
-            )
+            print(HEAD)
+            for part, part_runs in results.runs.items():
+                part_size = results.changed if part == "incremental" else size
+                for run in part_runs:
+                    print(run.row(part_size))
     print(
         json.dumps(
             {

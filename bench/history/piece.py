@@ -9,7 +9,8 @@ import shutil
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from bench.history.archiving import Archive
@@ -83,7 +84,7 @@ class _Span:
     began: int
     injected: list[str] = field(default_factory=list)
     undone: int = 0
-    whole: int = 0
+    recovered: int = 0
     epochs: int = 0
 
 
@@ -128,8 +129,8 @@ class Piece:
             verdict = self._verdict(ops)
             replay = logs.replayed()
             problems = [f"{v.workload}/{v.rule}: {v.text} {list(v.ops)}" for v in verdict.violations]
-            if not self.stuck and (hole := self._hole()):
-                problems.append(f"archive: {hole}")
+            if not self.stuck and (gap := self._archive_gap()):
+                problems.append(f"archive: {gap}")
             result = PieceResult(
                 seed=seed,
                 index=index,
@@ -143,7 +144,7 @@ class Piece:
             )
             if not result.good:
                 save_evidence(self.cluster, self.folder)
-        return self._keep(result)
+        return self._keep_evidence_of_failure(result)
 
     def _round(self, plan: Round, load: Load) -> None:
         """Run one round. A failure is recorded in `stuck` instead of raised."""
@@ -155,21 +156,25 @@ class Piece:
             span.began = boottime()
             snapshot = ClusterSnapshot.take(self.cluster, self.nodes)
             epoch = self._epoch()
-            self._strike(snapshot, span)
+            self._inject_faults(snapshot, span)
             span.undone = boottime()
             time.sleep(SETTLE_SECONDS)
-            settled = [f for b in plan.injections if (f := FAULTS[b.fault].settled) is not None]
-            wait_until_healthy(self.cluster, settled=lambda: all(done(snapshot) for done in settled))
+            faults = [FAULTS[injection.fault] for injection in plan.injections]
+            settled = [fault.settled for fault in faults if fault.settled is not None]
+            wait_until_healthy(self.cluster, settled=lambda: all(has_settled(snapshot) for has_settled in settled))
             load.flowing(more=100, timeout=60)
-            span.whole, span.epochs = boottime(), self._epoch() - epoch
-            say(f"{plan.name}: {', '.join(span.injected)}; whole {(span.whole - span.undone) / SECOND:.1f} s after")
+            span.recovered = boottime()
+            span.epochs = self._epoch() - epoch
+            recovery_seconds = (span.recovered - span.undone) / SECOND
+            say(f"{plan.name}: {', '.join(span.injected)}; whole {recovery_seconds:.1f} s after")
         except DevError as e:
             self.stuck = f"{plan.name} ({', '.join(span.injected)}): {e}"
             say(f"STUCK: {self.stuck}")
 
     def _prepare(self, plan: Round, load: Load) -> None:
         """Prepare each instance for the round's faults, the primary last, and wait for recovery after each."""
-        for prepare in {p for b in plan.injections if (p := FAULTS[b.fault].prepare) is not None}:
+        faults = [FAULTS[injection.fault] for injection in plan.injections]
+        for prepare in {fault.prepare for fault in faults if fault.prepare is not None}:
             snapshot = ClusterSnapshot.take(self.cluster, self.nodes)
             for place in (*snapshot.named("replica"), *snapshot.named("primary")):
                 if prepare(snapshot, place):
@@ -177,13 +182,13 @@ class Piece:
                     wait_until_healthy(self.cluster)
                     load.flowing(more=100, timeout=60)
 
-    def _strike(self, snapshot: ClusterSnapshot, span: _Span) -> None:
+    def _inject_faults(self, snapshot: ClusterSnapshot, span: _Span) -> None:
         """Inject and undo the faults on schedule. All of them are undone even after an error."""
         agenda: list[tuple[float, Callable[[], None]]] = []
         pending_undos: list[Undo] = []
         begun = time.monotonic()
 
-        def strike(number: int) -> None:
+        def inject(number: int) -> None:
             injection = span.plan.injections[number]
             fault = FAULTS[injection.fault]
             place = self.rng.choice(snapshot.named(injection.role))
@@ -206,7 +211,8 @@ class Piece:
             undo()
             pending_undos.remove(undo)
 
-        agenda += [(b.at, lambda n=n: strike(n)) for n, b in enumerate(span.plan.injections)]  # type: ignore[misc]
+        for number, planned in enumerate(span.plan.injections):
+            agenda.append((planned.at, partial(inject, number)))
         try:
             while agenda:
                 agenda.sort(key=lambda entry: entry[0])
@@ -227,7 +233,7 @@ class Piece:
         (self.folder / "final.json").write_text(json.dumps(asdict(final_state)))
         return check(ops, final_state, stale_allowed=self.stale, behind=self.behind)
 
-    def _hole(self) -> str:
+    def _archive_gap(self) -> str:
         if self.archive is None:
             return ""
         try:
@@ -243,8 +249,10 @@ class Piece:
                 RoundResult(
                     faults=span.plan.name,
                     struck=tuple(span.injected),
-                    outage=round(outage(ops, after=span.began, until=span.whole or until), 2),
-                    whole_after=round((span.whole - span.undone) / SECOND, 1) if span.whole else RECOVERY_TIMEOUT,
+                    outage=round(outage(ops, after=span.began, until=span.recovered or until), 2),
+                    whole_after=round((span.recovered - span.undone) / SECOND, 1)
+                    if span.recovered
+                    else RECOVERY_TIMEOUT,
                     operations=len(round_ops),
                     acknowledged=sum(op.ok for op in round_ops),
                     unknown=sum(op.outcome == "info" for op in round_ops),
@@ -260,13 +268,13 @@ class Piece:
             return 0
         return int(lease.get("epoch", 0))
 
-    def _keep(self, result: PieceResult) -> PieceResult:
+    def _keep_evidence_of_failure(self, result: PieceResult) -> PieceResult:
         if result.good:
             shutil.rmtree(self.folder, ignore_errors=True)
             return result
-        kept = PieceResult(**{**{f: getattr(result, f) for f in result.__dataclass_fields__}, "kept": str(self.folder)})
-        (self.folder / "result.json").write_text(json.dumps(asdict(kept), indent=1))
-        return kept
+        saved = replace(result, kept=str(self.folder))
+        (self.folder / "result.json").write_text(json.dumps(asdict(saved), indent=1))
+        return saved
 
 
 def wait_until_healthy(

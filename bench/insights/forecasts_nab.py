@@ -82,22 +82,26 @@ def score_forecasts(recording: Recording, resource: Resource) -> ForecastScore:
         limit = HEADROOM * float(np.nanmax(peaks[: end + 4 * STEPS_PER_DAY]))
         if is_disk and end + 4 * STEPS_PER_DAY > len(peaks):
             break  # Whether it would have reached the limit is unknown.
-        seen = np.flatnonzero((steps >= start) & (steps < end))[::-1]
-        samples = Samples((recording.times[seen[0]] - recording.times[seen]).tolist(), values[seen].tolist())
+
+        newest_first = np.flatnonzero((steps >= start) & (steps < end))[::-1]
+        samples = Samples(
+            (recording.times[newest_first[0]] - recording.times[newest_first]).tolist(), values[newest_first].tolist()
+        )
         series = Series(resource, recording.name, past, limit, samples=samples if is_disk else None)
         forecast = project(series, end * STEP_SECONDS - 1, current_growth(samples, limit) if is_disk else None)
         if forecast is None:
             continue
+
         actual = peaks[end : end + STEPS_PER_DAY]
         yesterday = peaks[end - STEPS_PER_DAY : end]
         if is_disk:
             yesterday = yesterday + peaks[end - 1] - peaks[end - 1 - STEPS_PER_DAY]
-        known = np.isfinite(actual + yesterday)
+        has_data = np.isfinite(actual + yesterday)
         curve = forecast.curve
         predicted, lower, upper = np.array([curve.predicted, curve.lower, curve.upper])[:, :STEPS_PER_DAY]
-        score.error += np.abs(predicted - actual)[known].sum()
-        score.yesterday_error += np.abs(yesterday - actual)[known].sum()
-        score.covered += ((lower <= actual) & (actual <= upper))[known].tolist()
+        score.error += np.abs(predicted - actual)[has_data].sum()
+        score.yesterday_error += np.abs(yesterday - actual)[has_data].sum()
+        score.covered += ((lower <= actual) & (actual <= upper))[has_data].tolist()
         finding = forecast_finding(forecast)
         score.warnings += finding is not None and finding.severity != "info"
         score.methods[forecast.backtest.method] += 1
@@ -112,10 +116,14 @@ def score_anomalies(recording: Recording) -> tuple[int, int, int]:
     """
     times = recording.times
     seconds = anomalies.STEP_SECONDS
+
+    # Resample to one row per step and one column per minute.
     minutes = np.arange(times[0] // seconds + 1, times[-1] // seconds)[:, None] * seconds + np.arange(0, seconds, 60)
     latest = np.searchsorted(times, minutes, side="right") - 1
     values = np.ma.masked_where(minutes - times[latest] >= HOUR, recording.values[latest])
     steps = list(zip(minutes[:, 0].tolist(), values.mean(axis=1).tolist(), strict=True))
+
+    # Compare the moving median with the threshold that the preceding week gives.
     length = anomalies.WINDOW_SECONDS // 60
     medians = np.median(np.lib.stride_tricks.sliding_window_view(values.filled(np.nan).ravel(), length), axis=1)
     alarms = []
@@ -124,16 +132,18 @@ def score_anomalies(recording: Recording) -> tuple[int, int, int]:
         if bounds := anomalies.usual_and_threshold(week, steps[index][0], anomalies.MIN_LATENCY_INCREASE):
             checks = range(index * seconds // 60, (index + 1) * seconds // 60, 5)
             alarms += [minutes.flat[minute] for minute in checks if medians[minute - length] > bounds[1]]
+
+    # Match the alarms (rows) with the labelled windows (columns).
     windows = recording.windows[recording.windows[:, 1] > times[0] + MIN_HISTORY_SECONDS]
-    at = np.array(alarms)
-    inside = (windows[:, 0] <= at[:, None]) & (at[:, None] <= windows[:, 1])
-    episodes = np.diff(at[~inside.any(axis=1)], prepend=-np.inf) > HOUR
+    alarm_times = np.array(alarms)
+    inside = (windows[:, 0] <= alarm_times[:, None]) & (alarm_times[:, None] <= windows[:, 1])
+    episodes = np.diff(alarm_times[~inside.any(axis=1)], prepend=-np.inf) > HOUR
     return int(inside.any(axis=0).sum()), len(windows), int(episodes.sum())
 
 
 def print_scores(recordings: list[Recording]) -> None:
-    found, windows, false = np.sum([score_anomalies(each) for each in recordings], axis=0)
-    print(f"Anomalies: {found} of {windows} windows found, with {false} false episodes.\n")
+    found, windows, false_episodes = np.sum([score_anomalies(recording) for recording in recordings], axis=0)
+    print(f"Anomalies: {found} of {windows} windows found, with {false_episodes} false episodes.\n")
     print('| Fed in as | Series | Next day, against "same as yesterday" | In the interval | False warnings | Methods |')
     print("|---|---|---|---|---|---|")
     resources: tuple[Resource, ...] = ("connections", "disk")
@@ -145,11 +155,16 @@ def print_scores(recordings: list[Recording]) -> None:
                 print(f"{recording.name}: {score.error / score.yesterday_error:.2f}", file=sys.stderr)
         if not scores:
             continue
-        methods = sum((score.methods for score in scores), Counter[str]())
-        print(
-            f"| {resource} | {len(scores)} | {geometric_mean(s.error / s.yesterday_error for s in scores):.2f} "
-            f"| {np.mean([each for score in scores for each in score.covered]):.0%} "
-            f"| {sum(score.warnings for score in scores)} of {methods.total()} "
-            f"| {', '.join(f'{name} {count}' for name, count in methods.most_common())} |",
-            flush=True,
-        )
+        print(_table_row(resource, scores), flush=True)
+
+
+def _table_row(resource: Resource, scores: list[ForecastScore]) -> str:
+    methods = sum((score.methods for score in scores), Counter[str]())
+    relative_error = geometric_mean(score.error / score.yesterday_error for score in scores)
+    coverage = np.mean([is_covered for score in scores for is_covered in score.covered])
+    warnings = sum(score.warnings for score in scores)
+    method_counts = ", ".join(f"{name} {count}" for name, count in methods.most_common())
+    return (
+        f"| {resource} | {len(scores)} | {relative_error:.2f} | {coverage:.0%} "
+        f"| {warnings} of {methods.total()} | {method_counts} |"
+    )

@@ -58,10 +58,10 @@ async def run_on_copy(server: Postgres, name: str, workload: Workload, changes: 
 
 
 def read_advice(checkout: Checkout, server: Postgres) -> list[dict[str, Any]]:
-    done = checkout.run(checkout.command("insights", "--url", url(server, COPY), "--output", "json"))
-    if not done.stdout or "ran out of time" in done.stdout:
-        raise DevError(f"matriarch insights gave no complete report: {done.stderr or 'the machine is too busy'}")
-    return [finding for finding in json.loads(done.stdout)["findings"] if finding["id"] == "missing-index"]
+    result = checkout.run(checkout.command("insights", "--url", url(server, COPY), "--output", "json"))
+    if not result.stdout or "ran out of time" in result.stdout:
+        raise DevError(f"matriarch insights gave no complete report: {result.stderr or 'the machine is too busy'}")
+    return [finding for finding in json.loads(result.stdout)["findings"] if finding["id"] == "missing-index"]
 
 
 async def fill(server: Postgres, name: str, workload: Workload) -> None:
@@ -94,14 +94,17 @@ async def measure(server: Postgres, name: str, workload: Workload, release: Chec
         "indexes": {label: len(findings) for label, findings in advice.items()} | {"schema": len(drops)},
         "advised_statements": len(advised),
         "advised_with_more_buffers": [
-            {
-                "query": " ".join(before["query"].split())[:120],
-                **{unit: [round(row[unit] / ROUNDS, 2) for row in (before, after)] for unit in ("buffers", "ms")},
-            }
-            for before, after in pairs
-            if after["buffers"] > before["buffers"]
+            _compare_statement(before, after) for before, after in pairs if after["buffers"] > before["buffers"]
         ],
     }
+
+
+def _compare_statement(before: dict[str, Any], after: dict[str, Any]) -> dict[str, Any]:
+    """Return the start of a statement, with its buffers and time per round before and after the advice."""
+    comparison: dict[str, Any] = {"query": " ".join(before["query"].split())[:120]}
+    for unit in ("buffers", "ms"):
+        comparison[unit] = [round(row[unit] / ROUNDS, 2) for row in (before, after)]
+    return comparison
 
 
 async def run(names: Sequence[str]) -> bool:
@@ -119,7 +122,10 @@ async def run(names: Sequence[str]) -> bool:
                 await fill(server, name, workload)
                 result = await measure(server, name, workload, release)
                 print(json.dumps(result), flush=True)
-                worse += [one for one in result["advised_with_more_buffers"] if one["ms"][1] > one["ms"][0]]
+                for statement in result["advised_with_more_buffers"]:
+                    ms_before, ms_after = statement["ms"]
+                    if ms_after > ms_before:
+                        worse.append(statement)
         finally:
             server.stop()
     return not worse

@@ -147,9 +147,16 @@ TEXT = b"".join(
     b"INSERT INTO t VALUES (%d, '%s');\n" % (i, hashlib.md5(b"%d" % i).hexdigest().encode()) for i in range(1500)
 )
 ORIGIN = Origin(
-    namespace="prod", cluster="orders", cluster_uid="0000-1111", instance="orders-1", system_identifier=str(SYSTEM),
-    timeline=1, source="primary", server_version="17.6", tool_version="fuzz",
-)  # fmt: skip
+    namespace="prod",
+    cluster="orders",
+    cluster_uid="0000-1111",
+    instance="orders-1",
+    system_identifier=str(SYSTEM),
+    timeline=1,
+    source="primary",
+    server_version="17.6",
+    tool_version="fuzz",
+)
 
 
 def build() -> World:
@@ -162,13 +169,15 @@ def build() -> World:
         for store, encrypted in ((sealed, True), (clear, False)):
             ownership.claim(store, None, str(SYSTEM), "2026-01-15T02:00:00.000Z")
             letter = "s" if encrypted else "c"
-            _logical(store, f"{letter}logicalaa", 1, texts, plain, encrypted=encrypted)
-            _physical(store, f"{letter}physicala", 2, trees, plain, FILES, encrypted=encrypted)
+            _write_logical_backup(store, f"{letter}logicalaa", 1, texts, plain, encrypted=encrypted)
+            _write_physical_backup(store, f"{letter}physicala", 2, trees, plain, FILES, encrypted=encrypted)
             if encrypted:
-                _physical(store, "sphysicalb", 3, trees, plain, {**FILES, "base/1/2601": b"x"}, encrypted=True)
-        wal = _wal(sealed)
+                _write_physical_backup(
+                    store, "sphysicalb", 3, trees, plain, {**FILES, "base/1/2601": b"x"}, encrypted=True
+                )
+        wal = _write_wal(sealed)
         spread = Memory()
-        _directory(spread, "dlogicalaa", texts)
+        _write_directory_backup(spread, "dlogicalaa", texts)
         return World(sealed.content, clear.content, texts, trees, wal, plain, spread.content)
 
 
@@ -179,11 +188,12 @@ def _keys(encrypted: bool) -> tuple[Dek | None, Encryption | None]:
     return dek, Encryption(suite=SUITE, dek=dek.id, slots=(KEK.wrap(dek),))
 
 
-def _logical(
+def _write_logical_backup(
     store: Memory, name: str, sequence: int, texts: dict[str, bytes], plain: dict[str, bytes], *, encrypted: bool
 ) -> None:
     dek, encryption = _keys(encrypted)
-    path = f"logical/backup-2026-01-15T02:00:00.000Z-{name}.sql.gz{'.enc' if encrypted else ''}"
+    suffix = ".enc" if encrypted else ""
+    path = f"logical/backup-2026-01-15T02:00:00.000Z-{name}.sql.gz{suffix}"
     context = manifest.object_context(origin=ORIGIN, backup_id=name, path=path, codec="gzip")
     with Packer(store, path, codec="gzip", context=context, dek=dek, encryption=encryption, estimate=0) as packer:
         packer.write(TEXT)
@@ -191,11 +201,11 @@ def _logical(
         data = packer.finish()
     details = Details(sections=packer.sections, databases=(), role_passwords=True)
     body = _body("logical", name, sequence, encryption, data, path.rpartition("/")[2])
-    _finish(store, body, details, dek, plain)
+    _write_manifest(store, body, details, dek, plain)
     texts[name] = TEXT
 
 
-def _directory(store: Memory, name: str, texts: dict[str, bytes]) -> None:
+def _write_directory_backup(store: Memory, name: str, texts: dict[str, bytes]) -> None:
     dek, encryption = _keys(True)
     endings = {"compressed": True, "encrypted": True}
     full = BackupName(names.parse_timestamp("2026-01-15T02:00:00.000Z"), name)
@@ -216,24 +226,30 @@ def _directory(store: Memory, name: str, texts: dict[str, bytes]) -> None:
             parts.add(Part(kind=kind, database="app", object=part.finish()))  # type: ignore[arg-type]
     details = Details(sections=packer.sections, databases=(), role_passwords=True, parts=parts.done)
     body = replace(_body("logical", name, 1, encryption, first, str(full)), directory=parts.summary)
-    _finish(store, body, details, dek, {})
+    _write_manifest(store, body, details, dek, {})
     texts[name] = TEXT + b"1\n" * 5000 + b"2\n" * 5000 + b"PGDMP" * 100
 
 
-def _physical(
-    store: Memory, name: str, sequence: int, trees: dict[str, dict[str, bytes]], plain: dict[str, bytes],
-    files: dict[str, bytes], *, encrypted: bool,
-) -> None:  # fmt: skip
+def _write_physical_backup(
+    store: Memory,
+    name: str,
+    sequence: int,
+    trees: dict[str, dict[str, bytes]],
+    plain: dict[str, bytes],
+    files: dict[str, bytes],
+    *,
+    encrypted: bool,
+) -> None:
     dek, encryption = _keys(encrypted)
     sealing = Sealing(backup_id=name, origin=ORIGIN, dek=dek, encryption=encryption)
     compressor = zstandard.ZstdCompressor(level=1)
     packs = []
     listed = []
-    for number, some in enumerate((list(files)[:3], list(files)[3:])):
+    for number, pack_files in enumerate((list(files)[:3], list(files)[3:])):
         path = sealing.pack(number)
         at = 0
         with ObjectWriter(store, path, sealing.context(path, "pack"), sealing, compressor, estimate=0) as writer:
-            for file in some:
+            for file in pack_files:
                 content = files[file]
                 pieces: tuple[Piece, ...] = ()
                 if content:
@@ -259,40 +275,71 @@ def _physical(
         writer.write(text)
         stored = writer.finish()
     body = _body("physical", name, sequence, encryption, _map_object(stored, text, dek), "")
-    _finish(store, replace(body, physical=_physical_part(packs, contents)), _NOTHING, dek, plain)
+    _write_manifest(store, replace(body, physical=_physical_part(packs, contents)), _EMPTY_DETAILS, dek, plain)
     trees[name] = dict(files)
 
 
-_NOTHING = Details(sections=(), databases=(), role_passwords=False)
+_EMPTY_DETAILS = Details(sections=(), databases=(), role_passwords=False)
 
 
 def _map_object(stored: Pack, text: bytes, dek: Dek | None) -> DataObject:
     return DataObject(
-        path=stored.path, object_id=stored.object_id, stored_size=stored.stored_size,
-        stored_sha256=stored.stored_sha256, text_size=len(text), text_sha256=hashlib.sha256(text).hexdigest(),
-        codec="zstd", chunk_log2=CHUNK_LOG2 if dek is not None else None,
-    )  # fmt: skip
+        path=stored.path,
+        object_id=stored.object_id,
+        stored_size=stored.stored_size,
+        stored_sha256=stored.stored_sha256,
+        text_size=len(text),
+        text_sha256=hashlib.sha256(text).hexdigest(),
+        codec="zstd",
+        chunk_log2=CHUNK_LOG2 if dek is not None else None,
+    )
 
 
 def _physical_part(packs: list[Pack], contents: FileMap) -> Physical:
     return Physical(
-        start_lsn="0/2000028", stop_lsn="0/2000100", timeline=1, wal=("000000010000000000000002",),
-        wal_segment_size=SEGMENT_SIZE, files=len(contents.files), size=contents.size, packs=len(packs),
-        stored_size=sum(p.stored_size for p in packs), pages="passed", pages_checked=5, bad_pages=0, zstd_level=1,
-    )  # fmt: skip
+        start_lsn="0/2000028",
+        stop_lsn="0/2000100",
+        timeline=1,
+        wal=("000000010000000000000002",),
+        wal_segment_size=SEGMENT_SIZE,
+        files=len(contents.files),
+        size=contents.size,
+        packs=len(packs),
+        stored_size=sum(p.stored_size for p in packs),
+        pages="passed",
+        pages_checked=5,
+        bad_pages=0,
+        zstd_level=1,
+    )
 
 
 def _body(kind: Any, name: str, sequence: int, encryption: Encryption | None, data: DataObject, file: str) -> Body:
     full = f"backup-2026-01-15T02:00:00.000Z-{name}"
     return Body(
-        format=manifest.FORMAT, kind=kind, sequence=sequence, previous=None, id=name, name=full, file=file or full,
-        started="2026-01-15T02:00:00.000Z", finished=f"2026-01-15T02:0{sequence}:00.000Z", resource=None,
-        schedule=None, scheduled_for=None, origin=ORIGIN, snapshot_lsn="0/2000100", encryption=encryption, object=data,
-        tables=0, rows=0, warnings=(), details="",
-    )  # fmt: skip
+        format=manifest.FORMAT,
+        kind=kind,
+        sequence=sequence,
+        previous=None,
+        id=name,
+        name=full,
+        file=file or full,
+        started="2026-01-15T02:00:00.000Z",
+        finished=f"2026-01-15T02:0{sequence}:00.000Z",
+        resource=None,
+        schedule=None,
+        scheduled_for=None,
+        origin=ORIGIN,
+        snapshot_lsn="0/2000100",
+        encryption=encryption,
+        object=data,
+        tables=0,
+        rows=0,
+        warnings=(),
+        details="",
+    )
 
 
-def _finish(store: Memory, body: Body, details: Details, dek: Dek | None, plain: dict[str, bytes]) -> None:
+def _write_manifest(store: Memory, body: Body, details: Details, dek: Dek | None, plain: dict[str, bytes]) -> None:
     written = manifest.write(body, details, dek)
     store.put(written.key, written.raw)
     plain[f"body-{body.id}"] = canonical(json.loads(written.raw)["body"])
@@ -303,12 +350,13 @@ def _finish(store: Memory, body: Body, details: Details, dek: Dek | None, plain:
 
 def segment(name: WalName) -> bytes:
     """Build a mostly empty segment with a valid header."""
+    # XLogLongPageHeaderData, which begins with PostgreSQL 17's magic number and the flag XLP_LONG_HEADER.
     head = struct.pack("=HHIQI4xQII", 0xD116, 2, name.timeline, name.start, 0, SYSTEM, SEGMENT_SIZE, PAGE_SIZE)
     noise = hashlib.shake_128(name.text.encode()).digest(70_000)
     return head + noise + bytes(SEGMENT_SIZE - len(head) - len(noise))
 
 
-def _wal(store: Memory) -> dict[WalName, bytes]:
+def _write_wal(store: Memory) -> dict[WalName, bytes]:
     dek = Dek.generate()
     found: dict[WalName, bytes] = {}
     for text in ("000000010000000000000002", "000000010000000000000003", "00000002.history"):

@@ -19,6 +19,7 @@ OLD = {"job": "matriarch", "pod": "matriarch-a"}
 NEW = {"job": "matriarch", "pod": "matriarch-b"}
 """The target labels that a scrape adds."""
 _ROW = re.compile(r"\| \[(\w+)\]\(\.\./runbooks/(\w+)\.md\) \| (\w+) \| (at once|\d+[mh]) \|")
+_CONDITION_MATCHER = re.compile(r'\b(type|reason)!?="(\w+)"')
 
 Metrics = Mapping[str, Value | None]
 
@@ -32,9 +33,10 @@ by_case = pytest.mark.parametrize("case", CASES, ids=lambda c: c.name)
 
 
 def test_prometheus_accepts_the_rules(engine: Engine) -> None:
-    done = engine.run("check", "rules", "--lint=all", "--lint-fatal", engine.rules)
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert f"{sum(len(group['rules']) for group in groups())} rules found" in done.stdout
+    result = engine.run("check", "rules", "--lint=all", "--lint-fatal", engine.rules)
+    assert result.returncode == 0, result.stdout + result.stderr
+    rule_count = sum(len(group["rules"]) for group in groups())
+    assert f"{rule_count} rules found" in result.stdout
 
 
 def test_each_alert_has_a_case_and_is_defined_once() -> None:
@@ -61,11 +63,12 @@ def test_alert_fires_only_after_its_pending_period(engine: Engine, case: Case) -
     inputs = _series(case, [(pending + 6, case.firing)])
     early = [expect(case.alert, pending - 1)] if pending else []
     # A second, healthy cluster must not appear in the alert.
-    neighbour = {**case.labels, "name" if "name" in case.labels else "cluster": "billing"} if case.labels else {}
-    if neighbour:
+    if case.labels:
+        name_label = "name" if "name" in case.labels else "cluster"
+        neighbour = {**case.labels, name_label: "billing"}
         inputs += _series(case, [(pending + 6, case.healthy)], about=neighbour)
     firing = [expect(case.alert, pending, _alert(case)), expect(case.alert, pending + 5, _alert(case))]
-    engine.judge(case.name, [_test([*inputs, *_active(case, pending + 6)], *early, *firing)])
+    engine.judge(case.name, [_rule_test([*inputs, *_active(case, pending + 6)], *early, *firing)])
 
 
 @by_case
@@ -73,18 +76,18 @@ def test_value_just_within_the_limit_does_not_fire(engine: Engine, case: Case) -
     length = _pending_minutes(case) + 60
     healthy = _series(case, [(length, case.healthy)])
     expectations = [expect(case.alert, at) for at in range(0, length, 5)]
-    engine.judge(case.name, [_test([*healthy, *_active(case, length)], *expectations)])
+    engine.judge(case.name, [_rule_test([*healthy, *_active(case, length)], *expectations)])
 
 
 @by_case
 def test_alert_resolves_when_the_fault_ends(engine: Engine, case: Case) -> None:
     pending = _pending_minutes(case)
-    over = _series(case, [(pending + 5, case.firing), (20, case.healthy)])
+    resolved = _series(case, [(pending + 5, case.firing), (20, case.healthy)])
     engine.judge(
         case.name,
         [
-            _test(
-                [*over, *_active(case, pending + 25)],
+            _rule_test(
+                [*resolved, *_active(case, pending + 25)],
                 expect(case.alert, pending + 4, _alert(case)),
                 expect(case.alert, pending + 5),
                 expect(case.alert, pending + 20),
@@ -98,7 +101,7 @@ def test_fault_shorter_than_pending_period_does_not_fire(engine: Engine, case: C
     pending = _pending_minutes(case)
     short = _series(case, [(pending, case.firing), (5, case.healthy), (pending, case.firing), (5, case.healthy)])
     expectations = [expect(case.alert, at) for at in range(2 * pending + 10)]
-    engine.judge(case.name, [_test([*short, *_active(case, 2 * pending + 10)], *expectations)])
+    engine.judge(case.name, [_rule_test([*short, *_active(case, 2 * pending + 10)], *expectations)])
 
 
 @by_case
@@ -111,7 +114,7 @@ def test_controller_failover_does_not_reset_the_alert(engine: Engine, case: Case
     engine.judge(
         case.name,
         [
-            _test(
+            _rule_test(
                 [*moved, *_active(case, pending + 5)],
                 *(expect(case.alert, at, _alert(case)) for at in range(pending, pending + 5)),
             )
@@ -127,17 +130,17 @@ def test_missing_controller_fires_the_metrics_absent_alert(engine: Engine, case:
     absent_delay = _pending_minutes(absent)
     phases = [(pending + 5, case.firing), (absent_delay + 5, _absent(case.firing)), (pending + 5, case.firing)]
     active = line([(pending + 5, Value(1)), (absent_delay + 5, None), (pending + 5, Value(1))])
-    gone = pending + 5
+    outage_start = pending + 5
     restored = pending + 5 + absent_delay + 5
     engine.judge(
         case.name,
         [
-            _test(
+            _rule_test(
                 [*_series(case, phases), series("matriarch_controller_active", OLD, active)],
-                expect(case.alert, gone - 1, _alert(case)),
-                expect(case.alert, gone),
-                expect(ABSENT, gone + absent_delay - 1),
-                expect(ABSENT, gone + absent_delay, _alert(absent)),
+                expect(case.alert, outage_start - 1, _alert(case)),
+                expect(case.alert, outage_start),
+                expect(ABSENT, outage_start + absent_delay - 1),
+                expect(ABSENT, outage_start + absent_delay, _alert(absent)),
                 expect(ABSENT, restored),
                 expect(case.alert, restored + pending, _alert(case)),
             )
@@ -155,29 +158,29 @@ def test_crash_looping_controller_fires_the_restart_alert(engine: Engine, crashe
     active = [(count, value and Value(1)) for count, value in since]
     rule = next(rule for rule in rules() if rule.alert == RESTARTS)
     alert = fires({"severity": "critical"}, rule.spec["annotations"])
-    given = [
+    inputs = [
         series("matriarch_controller_active_since_timestamp_seconds", OLD, line(since)),
         series("matriarch_controller_active", OLD, line(active)),
     ]
     during = expect(RESTARTS, 4 * crashes - 1, *([alert] if should_fire else []))
     absent = [expect(ABSENT, at) for at in range(4 * crashes)]
-    engine.judge(f"crashes-{crashes}", [_test(given, during, *absent, expect(RESTARTS, 4 * crashes + 60))])
+    engine.judge(f"crashes-{crashes}", [_rule_test(inputs, during, *absent, expect(RESTARTS, 4 * crashes + 60))])
 
 
 def test_changed_reason_does_not_reset_the_pending_period(engine: Engine) -> None:
     case = next(c for c in CASES if c.alert == "MatriarchClusterUnavailable")
     later = {condition("Available", "False", "QuorumLost"): Value(1), "matriarch_cluster_new": Value(0)}
     pending = _pending_minutes(case)
-    given = _series(case, [(pending, case.firing), (5, later)])
+    inputs = _series(case, [(pending, case.firing), (5, later)])
     engine.judge(
-        "reasons", [_test(given, *(expect(case.alert, at, _alert(case)) for at in range(pending, pending + 5)))]
+        "reasons", [_rule_test(inputs, *(expect(case.alert, at, _alert(case)) for at in range(pending, pending + 5)))]
     )
 
 
 def test_conditions_and_reasons_used_in_rules_exist() -> None:
     """The reference page lists them all. Another test checks that page against the code."""
     page = (PROJECT / "docs/reference/conditions.md").read_text()
-    named = {found for rule in rules() for found in re.findall(r'\b(type|reason)!?="(\w+)"', rule.spec["expr"])}
+    named = {found for rule in rules() for found in _CONDITION_MATCHER.findall(rule.spec["expr"])}
     assert ("type", "Available") in named
     for label, word in named:
         assert (f"\n| {word} |" if label == "type" else f"`{word}`") in page, word
@@ -193,7 +196,7 @@ def test_engine_rejects_a_wrong_expectation(engine: Engine, change: str) -> None
     else:
         wrong["exp_labels"]["schedule"] = "hourly"
     with pytest.raises(AssertionError, match="FAILED"):
-        engine.judge(f"wrong-{change}", [_test(_series(case, [(5, case.firing)]), expect(case.alert, 1, wrong))])
+        engine.judge(f"wrong-{change}", [_rule_test(_series(case, [(5, case.firing)]), expect(case.alert, 1, wrong))])
 
 
 def _alert(case: Case) -> Object:
@@ -224,5 +227,5 @@ def _active(case: Case, length: int) -> list[Object]:
     return [series("matriarch_controller_active", OLD, line([(length, Value(1))]))]
 
 
-def _test(given: list[Object], *expected: Object) -> Object:
-    return {"interval": "1m", "input_series": given, "alert_rule_test": list(expected)}
+def _rule_test(inputs: list[Object], *expected: Object) -> Object:
+    return {"interval": "1m", "input_series": inputs, "alert_rule_test": list(expected)}

@@ -101,7 +101,7 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
     for name, healthy in (("shop", False), ("other", True)):
         key = Key("Restore", "prod", name)
         queue.retry(key)
-        queue._failing[key] -= 901
+        queue._failing[key] -= 901  # it has been failing for just over 15 minutes
         if healthy:
             queue.forget(key)
     health = Health(queue, active=True)
@@ -119,8 +119,8 @@ async def exported(monkeypatch: pytest.MonkeyPatch) -> str:
 
 
 def test_prometheus_accepts_exported_metrics(engine: Engine, exported: str) -> None:
-    done = engine.run("check", "metrics", text=exported)
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", ""), exported
+    result = engine.run("check", "metrics", text=exported)
+    assert (result.returncode, result.stdout, result.stderr) == (0, "", ""), exported
 
 
 def test_every_metric_has_help_text(exported: str) -> None:
@@ -134,7 +134,8 @@ def test_rules_use_only_exported_metrics_and_labels(exported: str) -> None:
         used = metric_names(rule.spec["expr"])
         assert used
         assert used <= set(labels), rule.alert
-        grouped = {word for by in re.findall(r"by \(([^)]*)\)", rule.spec["expr"]) for word in re.split(r",\s*", by)}
+        by_clauses = re.findall(r"by \(([^)]*)\)", rule.spec["expr"])
+        grouped = {label for clause in by_clauses for label in re.split(r",\s*", clause)}
         referenced = set(re.findall(r"\$labels\.(\w+)", json.dumps(rule.spec["annotations"])))
         assert referenced <= grouped, rule.alert
         assert all(grouped <= labels[name] for name in used), rule.alert
@@ -143,15 +144,12 @@ def test_rules_use_only_exported_metrics_and_labels(exported: str) -> None:
 def test_every_alert_fires_only_for_the_unhealthy_cluster(engine: Engine, exported: str) -> None:
     """The rules are evaluated on the real scrape, repeated every minute."""
     length = max(rule.after for rule in STATUS_RULES) + 5
-    now = int(NOW.timestamp())  # promtool's clock begins at 0
-    given = [
-        series(
-            name,
-            {**labels, "pod": "matriarch-a"},
-            f"{float(value) - now * name.endswith('_timestamp_seconds'):.10g}+0x{length}",
-        )
-        for name, labels, value in _samples(exported)
-    ]
+    inputs = []
+    for name, labels, text in _samples(exported):
+        value = float(text)
+        if name.endswith("_timestamp_seconds"):
+            value -= int(NOW.timestamp())  # promtool's clock begins at 0
+        inputs.append(series(name, {**labels, "pod": "matriarch-a"}, f"{value:.10g}+0x{length}"))
     expected = []
     for rule in STATUS_RULES:
         alert_labels = {"namespace": "prod", "cluster": "orders"}
@@ -169,16 +167,16 @@ def test_every_alert_fires_only_for_the_unhealthy_cluster(engine: Engine, export
         of_controller = rule.alert in ("MatriarchMetricsAbsent", "MatriarchControllerRestarts")
         alerts = [] if of_controller else [fires({**alert_labels, **rule.spec["labels"]}, annotations)]
         expected.append(expect(rule.alert, rule.after + 1, *alerts))
-    engine.judge("exported", [{"interval": "1m", "input_series": given, "alert_rule_test": expected}])
+    engine.judge("exported", [{"interval": "1m", "input_series": inputs, "alert_rule_test": expected}])
 
 
 def test_cluster_without_status_raises_no_alert(engine: Engine) -> None:
-    nothing = {**metrics_backup.backup_gauges({}, {}, []), **metrics_cluster.cluster_gauges({}).gauges}
+    gauges = {**metrics_backup.backup_gauges({}, {}, []), **metrics_cluster.cluster_gauges({}).gauges}
     assert drill_status.drill_gauges({}, asked=True, overdue=False) == {}
-    given = [series(n, {"namespace": "prod", "cluster": "new"}, f"{value}+0x90") for n, value in nothing.items()]
-    given.append(series("matriarch_controller_active", {}, "1+0x90"))
+    inputs = [series(n, {"namespace": "prod", "cluster": "new"}, f"{value}+0x90") for n, value in gauges.items()]
+    inputs.append(series("matriarch_controller_active", {}, "1+0x90"))
     quiet = [expect(rule.alert, 90) for rule in rules()]
-    engine.judge("nothing", [{"interval": "1m", "input_series": given, "alert_rule_test": quiet}])
+    engine.judge("nothing", [{"interval": "1m", "input_series": inputs, "alert_rule_test": quiet}])
 
 
 def test_a_hibernated_cluster_raises_no_alert(engine: Engine) -> None:
@@ -190,9 +188,9 @@ def test_a_hibernated_cluster_raises_no_alert(engine: Engine) -> None:
     resource["status"] |= {"readyInstances": 0, "instanceStatuses": []}
     metrics = Metrics(seen={("prod", "orders"): metrics_cluster.cluster_gauges(resource)})
     scrape = metrics.text({"matriarch_controller_active": 1}, {})
-    given = [series(name, labels, f"{float(value):.0f}+0x90") for name, labels, value in _samples(scrape)]
+    inputs = [series(name, labels, f"{float(value):.0f}+0x90") for name, labels, value in _samples(scrape)]
     quiet = [expect(rule.alert, 90) for rule in rules()]
-    engine.judge("hibernated", [{"interval": "1m", "input_series": given, "alert_rule_test": quiet}])
+    engine.judge("hibernated", [{"interval": "1m", "input_series": inputs, "alert_rule_test": quiet}])
 
 
 def _cluster_resource(name: str, conditions: dict[str, tuple[str, str]]) -> Object:
@@ -246,11 +244,11 @@ def _cluster_gauges(name: str, *, healthy: bool) -> dict[str, float]:
         "lastFailureAt": rfc3339(NOW - 50 * HOUR if healthy else NOW),
         "stores": [{"name": "offsite", "lost": [] if healthy else ["x"], "failures": 0 if healthy else 4, "wal": wal}],
     }
-    where = {"store": _resource()["spec"]["backup"]["stores"][0], "folder": f"prod/{name}-1"}
+    location = {"store": _resource()["spec"]["backup"]["stores"][0], "folder": f"prod/{name}-1"}
     backup = {
         "metadata": {"name": "one"},
         "spec": {"cluster": name, "method": "physical"},
-        "status": {"phase": "Complete", "startedAt": rfc3339(ended), "finishedAt": rfc3339(ended), **where},
+        "status": {"phase": "Complete", "startedAt": rfc3339(ended), "finishedAt": rfc3339(ended), **location},
     }
     backup_condition = ("True", "BackedUp") if healthy else ("False", "Overdue")
     found = metrics_backup.backup_gauges(status, summary, [backup], backup_condition, NOW, key_gone=not healthy)
@@ -264,9 +262,14 @@ def _schedule_gauges(*, healthy: bool) -> dict[str, float]:
 
 def _drills(*, healthy: bool) -> Object:
     good: Object = {
-        "result": "Passed", "finishedAt": rfc3339(NOW - HOUR), "downloadSeconds": 3.5, "replaySeconds": 9.0,
-        "checkSeconds": 2.0, "rtoSeconds": 12.5, "rpoSeconds": 41.0,
-    }  # fmt: skip
+        "result": "Passed",
+        "finishedAt": rfc3339(NOW - HOUR),
+        "downloadSeconds": 3.5,
+        "replaySeconds": 9.0,
+        "checkSeconds": 2.0,
+        "rtoSeconds": 12.5,
+        "rpoSeconds": 41.0,
+    }
     failed = {"result": "Failed", "reason": "WalMissing", "finishedAt": rfc3339(NOW)}
     return {"lastDrill": good if healthy else failed, "drills": [good] if healthy else [failed, good]}
 

@@ -55,33 +55,33 @@ def check(
     """
     analysis = _Analysis(workload, {op.id: op for op in ops if op.workload == workload and op.kind == "txn"})
     _index_history(analysis)
-    lost = _elements(analysis, final)
-    order = _orders(analysis, final)
+    lost = _check_elements(analysis, final)
+    order = _version_orders(analysis, final)
     ww, wr, rw = _dependencies(analysis, order)
-    _cycles(analysis, ww, wr, rw, serializable=serializable, allowed=stale_allowed)
+    _report_cycles(analysis, ww, wr, rw, serializable=serializable, allowed=stale_allowed)
     return Verdict(tuple(analysis.found), lost, {"txns": len(analysis.txns)})
 
 
 def _index_history(analysis: _Analysis) -> None:
     for op in analysis.txns.values():
-        own: dict[str, list[int]] = {}
-        seen: dict[str, list[int]] = {}
-        for what, name, value in op.value:
-            if what == "a":
-                own.setdefault(name, []).append(value)
+        appends: dict[str, list[int]] = {}
+        first_reads: dict[str, list[int]] = {}
+        for action, name, value in op.value:
+            if action == "a":
+                appends.setdefault(name, []).append(value)
                 analysis.writer[name, value] = op.id
                 analysis.last[op.id, name] = value
             elif op.ok:
-                own_appends = own.get(name, [])
+                own_appends = appends.get(name, [])
                 before = list(value[: len(value) - len(own_appends)])
-                if list(value[len(before) :]) != own_appends or seen.setdefault(name, before) != before:
+                if list(value[len(before) :]) != own_appends or first_reads.setdefault(name, before) != before:
                     analysis.report(
                         "internal", f"list {name}: {value} does not fit what the transaction did before", op.id
                     )
-        analysis.reads += [(op.id, name, before) for name, before in seen.items()]
+        analysis.reads += [(op.id, name, before) for name, before in first_reads.items()]
 
 
-def _elements(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> int:
+def _check_elements(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> int:
     """Report lost, aborted, unexpected, duplicate and intermediate elements. Return the number of lost ones."""
     lost = 0
     present = {(name, value) for name, values in final.items() for value in values}
@@ -89,11 +89,11 @@ def _elements(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> int:
         if analysis.txns[writer].ok and (name, value) not in present:
             lost += 1
             analysis.report("lost", f"list {name}: {value} was acknowledged and is gone", writer)
-    everywhere: list[tuple[int | None, str, Sequence[int]]] = [
+    observations: list[tuple[int | None, str, Sequence[int]]] = [
         *analysis.reads,
         *((None, n, v) for n, v in final.items()),
     ]
-    for reader, name, values in everywhere:
+    for reader, name, values in observations:
         ops = () if reader is None else (reader,)
         if len(set(values)) != len(values):
             analysis.report("duplicate", f"list {name} has an element twice: {list(values)[-MAX_VIOLATIONS:]}", *ops)
@@ -112,16 +112,16 @@ def _elements(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> int:
     return lost
 
 
-def _orders(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> dict[str, list[int]]:
+def _version_orders(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> dict[str, list[int]]:
     """Return the longest observed version of each list. Report and drop reads that are not a prefix of it."""
     order = {name: list(values) for name, values in final.items()}
     for _, name, values in analysis.reads:
         if len(values) > len(order.get(name, [])):
             order[name] = list(values)
-    kept = []
+    prefix_reads = []
     for reader, name, values in analysis.reads:
         if order.get(name, [])[: len(values)] == values:
-            kept.append((reader, name, values))
+            prefix_reads.append((reader, name, values))
         else:
             analysis.report(
                 "order", f"list {name}: {values[-MAX_VIOLATIONS:]} is not a prefix of what was seen later", reader
@@ -132,13 +132,13 @@ def _orders(analysis: _Analysis, final: Mapping[str, Sequence[int]]) -> dict[str
                 "order", f"list {name}: the end, {list(end)[-MAX_VIOLATIONS:]}, is not a prefix of what was read"
             )
         elif len(order[name]) > len(end):
-            gone = order[name][len(end) :]
+            vanished = order[name][len(end) :]
             analysis.report(
                 "undone",
-                f"list {name}: {gone[:MAX_VIOLATIONS]} were read and are gone",
-                analysis.writer.get((name, gone[0]), 0),
+                f"list {name}: {vanished[:MAX_VIOLATIONS]} were read and are gone",
+                analysis.writer.get((name, vanished[0]), 0),
             )
-    analysis.reads = kept
+    analysis.reads = prefix_reads
     return order
 
 
@@ -159,9 +159,8 @@ def _dependencies(analysis: _Analysis, order: Mapping[str, list[int]]) -> tuple[
         versions = order.get(name, [])
         if values:
             edge(wr, analysis.writer.get((name, values[-1])), reader)
-        following = next(
-            (w for v in versions[len(values) :] if (w := analysis.writer.get((name, v))) not in (None, reader)), None
-        )
+        later_writers = (analysis.writer.get((name, value)) for value in versions[len(values) :])
+        following = next((writer for writer in later_writers if writer not in (None, reader)), None)
         edge(rw, reader, following)
     return ww, wr, rw
 
@@ -173,9 +172,10 @@ def _real_time(txns: Iterable[Op]) -> Edges:
     position = -1
     by_start = sorted(txns, key=lambda op: op.invoked)
     for index, (_, op) in enumerate(ended):
-        edges.setdefault(op, set()).add(-index - 1)
+        time_node = -index - 1
+        edges.setdefault(op, set()).add(time_node)
         if index:
-            edges.setdefault(-index, set()).add(-index - 1)
+            edges.setdefault(time_node + 1, set()).add(time_node)
     for begun in by_start:
         while position + 1 < len(ended) and ended[position + 1][0] < begun.invoked:
             position += 1
@@ -184,13 +184,13 @@ def _real_time(txns: Iterable[Op]) -> Edges:
     return edges
 
 
-def _cycles(
+def _report_cycles(
     analysis: _Analysis, ww: Edges, wr: Edges, rw: Edges, *, serializable: bool, allowed: Sequence[tuple[int, int]]
 ) -> None:
-    stale = {
-        op.id for op in analysis.txns.values() if op.ended is not None and any(a <= op.ended <= b for a, b in allowed)
-    }
-    rt = _real_time([op for op in analysis.txns.values() if op.id not in stale])
+    def may_be_stale(op: Op) -> bool:
+        return op.ended is not None and any(start <= op.ended <= end for start, end in allowed)
+
+    rt = _real_time([op for op in analysis.txns.values() if not may_be_stale(op)])
     reported: set[frozenset[int]] = set()
 
     def report(rule: str, cycle: Sequence[int]) -> None:
@@ -202,15 +202,15 @@ def _cycles(
     for rule, graph in (("G0", ww), ("G1c", union(ww, wr)), ("G1c-realtime", union(ww, wr, rt))):
         for group in components(graph):
             report(rule, path(within(graph, group), group[0], group[0]) or group)
-    base = union(ww, wr, rt)
-    whole = union(ww, wr, rw, rt)
-    for group in components(whole):
-        inside = within(base, group)
+    without_rw = union(ww, wr, rt)
+    all_edges = union(ww, wr, rw, rt)
+    for group in components(all_edges):
+        inside = within(without_rw, group)
         for reader in group:
             for writer in rw.get(reader, set()) & set(group):
                 if (return_path := path(inside, writer, reader)) is not None:
-                    real = any(n < 0 for n in return_path)
-                    report("G-single-realtime" if real else "G-single", [reader, *return_path])
+                    uses_real_time = any(n < 0 for n in return_path)
+                    report("G-single-realtime" if uses_real_time else "G-single", [reader, *return_path])
     if serializable:
         for group in components(union(ww, wr, rw)):
             cycle = path(within(union(ww, wr, rw), group), group[0], group[0]) or group

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from bench import backup
-from bench.backup import OURS, THEIRS, THEIRS_ZSTD, logical_figures, physical_figures
+from bench.backup import MATRIARCH, PGBACKREST_GZIP, PGBACKREST_ZSTD, logical_figures, physical_figures
 from bench.backups import incremental_peers
 from bench.backups.delta_restore import ratios
 from bench.common.timed import Run, median_run, timed
@@ -27,9 +27,9 @@ def run(seconds: float, stored: int = 100) -> Run:
 def test_speed_ratio_above_one_and_size_ratio_below_one_favour_matriarch() -> None:
     found = physical_figures(
         {
-            OURS: (run(2, 90), run(4)),
-            THEIRS: (run(8, 80), run(1)),
-            THEIRS_ZSTD: (run(3, 100), run(2)),
+            MATRIARCH: (run(2, 90), run(4)),
+            PGBACKREST_GZIP: (run(8, 80), run(1)),
+            PGBACKREST_ZSTD: (run(3, 100), run(2)),
         }
     )
     assert found == {

@@ -8,8 +8,16 @@ from bench.common.client import Run
 from bench.common.write_gaps import SECOND, Attempt, figures, longest_gap, parse
 
 
+def nanoseconds(seconds: float) -> int:
+    return round(seconds * SECOND)
+
+
 def at(*seconds: float) -> list[int]:
-    return [round(s * SECOND) for s in seconds]
+    return [nanoseconds(s) for s in seconds]
+
+
+def write_attempt(seconds: float, *, client: int, row_id: int, outcome: str = "ok", error: str = "") -> Attempt:
+    return Attempt(nanoseconds(seconds), 0, client, row_id, outcome, error)
 
 
 @pytest.mark.parametrize(
@@ -37,14 +45,14 @@ def test_gap_requires_a_write_before_the_fault(acknowledged: list[int]) -> None:
 
 def test_only_missing_acknowledged_ids_count_as_lost() -> None:
     attempts = [
-        Attempt(at(1.0)[0], 0, 0, 11, "ok", ""),
-        Attempt(at(1.1)[0], 0, 1, 12, "ok", ""),
-        Attempt(at(1.2)[0], 0, 0, 13, "unknown", "ConnectionDoesNotExistError: "),
-        Attempt(at(1.3)[0], 0, 1, 0, "failed", "ConnectionRefusedError: "),
-        Attempt(at(2.0)[0], 0, 0, 14, "ok", ""),
-        Attempt(at(2.4)[0], 0, 1, 15, "ok", ""),
+        write_attempt(1.0, client=0, row_id=11),
+        write_attempt(1.1, client=1, row_id=12),
+        write_attempt(1.2, client=0, row_id=13, outcome="unknown", error="ConnectionDoesNotExistError: "),
+        write_attempt(1.3, client=1, row_id=0, outcome="failed", error="ConnectionRefusedError: "),
+        write_attempt(2.0, client=0, row_id=14),
+        write_attempt(2.4, client=1, row_id=15),
     ]
-    metrics = figures(attempts, {11, 13, 14, 15}, fault=at(1.15)[0], until=at(2.5)[0])
+    metrics = figures(attempts, {11, 13, 14, 15}, fault=nanoseconds(1.15), until=nanoseconds(2.5))
     assert metrics.lost == (12,)
     assert (metrics.acknowledged, metrics.unknown, metrics.failed) == (4, 1, 1)
     assert metrics.gap.seconds == pytest.approx(0.9)
@@ -74,8 +82,11 @@ def test_slowest_client_ignores_clients_that_started_after_the_fault() -> None:
 
 def test_gap_of_paused_clients_starts_at_the_fault() -> None:
     attempts = [
-        Attempt(at(t)[0], 0, client, n, "ok", "") for n, (client, t) in enumerate([(0, 1), (1, 1), (0, 62), (1, 64)])
+        write_attempt(1, client=0, row_id=0),
+        write_attempt(1, client=1, row_id=1),
+        write_attempt(62, client=0, row_id=2),
+        write_attempt(64, client=1, row_id=3),
     ]
-    metrics = figures(attempts, {0, 1, 2, 3}, fault=at(61)[0], until=at(64.5)[0], rested=True)
+    metrics = figures(attempts, {0, 1, 2, 3}, fault=nanoseconds(61), until=nanoseconds(64.5), rested=True)
     assert metrics.gap.seconds == pytest.approx(2.0)
     assert metrics.slowest_client == pytest.approx(3.0)

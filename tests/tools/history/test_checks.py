@@ -23,12 +23,15 @@ def rules(verdict: Verdict) -> set[str]:
     return {v.rule for v in verdict.violations}
 
 
-def op(number: int, span: tuple[int, int | None], value: Any, *, workload: str, kind: str, how: Outcome = "ok") -> Op:
-    return Op(number, 0, workload, kind, span[0], span[1], how, value)
+def op(
+    number: int, span: tuple[int, int | None], value: Any, *, workload: str, kind: str, outcome: Outcome = "ok"
+) -> Op:
+    return Op(number, 0, workload, kind, span[0], span[1], outcome, value)
 
 
-def txn(number: int, span: tuple[int, int | None], *steps: Any, how: Outcome = "ok") -> Op:
-    return op(number, span, [list(s) for s in steps], workload="append-ser", kind="txn", how=how)
+def txn(number: int, span: tuple[int, int | None], *steps: Any, outcome: Outcome = "ok") -> Op:
+    """Build a transaction. A step is an append, ["a", list, element], or a read, ["r", list, elements]."""
+    return op(number, span, [list(s) for s in steps], workload="append-ser", kind="txn", outcome=outcome)
 
 
 def check_appends(ops: list[Op], final: dict[str, list[int]], *, serializable: bool = True) -> Verdict:
@@ -38,15 +41,20 @@ def check_appends(ops: list[Op], final: dict[str, list[int]], *, serializable: b
 # --- histories of a correct database ------------------------------------------------------------------------------
 
 
+def takes_effect(outcome: Outcome, rng: random.Random) -> bool:
+    """An acknowledged operation always takes effect, and an indeterminate one does so half of the time."""
+    return outcome == "ok" or (outcome == "info" and rng.random() < 0.5)
+
+
 def serial_sets(rng: random.Random) -> tuple[list[Op], list[int]]:
     ops = []
     present = []
     for number in range(1, rng.randint(2, 40)):
-        how = rng.choice(OUTCOMES)
-        if how == "ok" or (how == "info" and rng.random() < 0.5):
+        outcome = rng.choice(OUTCOMES)
+        if takes_effect(outcome, rng):
             present.append(number)
-        ended = number * 10 + rng.randint(1, 40) if how != "info" or rng.random() < 0.5 else None
-        ops.append(op(number, (number * 10, ended), number, workload="set", kind="add", how=how))
+        ended = number * 10 + rng.randint(1, 40) if outcome != "info" or rng.random() < 0.5 else None
+        ops.append(op(number, (number * 10, ended), number, workload="set", kind="add", outcome=outcome))
     return ops, present
 
 
@@ -62,14 +70,14 @@ def serial_registers(rng: random.Random) -> list[Op]:
         after = rng.randint(1, 15)
         if rng.random() < 0.4:
             written += 1
-            how = rng.choice(OUTCOMES)
-            if how == "ok" or (how == "info" and rng.random() < 0.5):
+            outcome = rng.choice(OUTCOMES)
+            if takes_effect(outcome, rng):
                 value = written
             # The single writer starts only after its previous write has ended.
             begun = max([now - before, *(o.ended or o.invoked for o in ops if o.kind == "write")])
-            ended = None if how == "info" else max(now, begun) + after
+            ended = None if outcome == "info" else max(now, begun) + after
             now = max(now, begun)
-            ops.append(op(number, (begun, ended), [1, written], workload="register", kind="write", how=how))
+            ops.append(op(number, (begun, ended), [1, written], workload="register", kind="write", outcome=outcome))
             now = max(now, ended or 0)
         else:
             ops.append(op(number, (now - before, now + after), [1, value], workload="register", kind="read"))
@@ -85,32 +93,32 @@ def snapshots(rng: random.Random, *, serial: bool) -> tuple[list[Op], dict[str, 
     waiting: list[tuple[int, int, int, list[list[Any]], Outcome]] = []
     element = 0
 
-    def commit(number: int, begun: int, taken: int, steps: list[list[Any]], how: Outcome) -> None:
-        names = {name for what, name, _ in steps if what == "a"}
-        if any(changed.get(name, 0) > taken for name in names):
-            how = "fail"
-        lands = how == "ok" or (how == "info" and rng.random() < 0.5)
-        if lands:
-            for what, name, value in steps:
-                if what == "a":
+    def commit(number: int, begun: int, snapshot_time: int, steps: list[list[Any]], outcome: Outcome) -> None:
+        names = {name for action, name, _ in steps if action == "a"}
+        if any(changed.get(name, 0) > snapshot_time for name in names):
+            outcome = "fail"
+        if takes_effect(outcome, rng):
+            for action, name, value in steps:
+                if action == "a":
                     lists.setdefault(name, []).append(value)
                     changed[name] = now
-        value = steps if how == "ok" else [[w, n, v if w == "a" else None] for w, n, v in steps]
-        ended = None if how == "info" else now + rng.randint(1, 25)
-        ops.append(txn(number, (begun, ended), *value, how=how))
+        if outcome != "ok":  # the client never received the results of its reads
+            steps = [[action, name, value if action == "a" else None] for action, name, value in steps]
+        ended = None if outcome == "info" else now + rng.randint(1, 25)
+        ops.append(txn(number, (begun, ended), *steps, outcome=outcome))
 
     for number in range(1, rng.randint(3, 60)):
         now += rng.randint(1, 10)
         steps: list[list[Any]] = []
-        own: dict[str, list[int]] = {}
+        own_appends: dict[str, list[int]] = {}
         for _ in range(rng.randint(1, 4)):
             name = rng.choice("xyz")
             if rng.random() < 0.5:
                 element += 1
-                own.setdefault(name, []).append(element)
+                own_appends.setdefault(name, []).append(element)
                 steps.append(["a", name, element])
             else:
-                steps.append(["r", name, [*lists.get(name, []), *own.get(name, [])]])
+                steps.append(["r", name, [*lists.get(name, []), *own_appends.get(name, [])]])
         waiting.append((number, now - rng.randint(1, 20), now, steps, rng.choice(OUTCOMES)))
         while waiting and (serial or rng.random() < 0.5):
             now += 1
@@ -165,7 +173,7 @@ def test_a_lost_element_of_a_set_is_found(seed: int) -> None:
 
 
 def test_set_check_detects_rejected_unexpected_and_duplicate_elements() -> None:
-    ops = [op(n, (n, n + 5), n, workload="set", kind="add", how="fail" if n == 2 else "ok") for n in (1, 2, 3)]
+    ops = [op(n, (n, n + 5), n, workload="set", kind="add", outcome="fail" if n == 2 else "ok") for n in (1, 2, 3)]
     assert rules(sets.check(ops, [1, 3], workload="set")) == set()
     assert rules(sets.check(ops, [1, 2, 3], workload="set")) == {"undead"}
     assert rules(sets.check(ops, [1, 3, 9], workload="set")) == {"unexpected"}
@@ -187,7 +195,7 @@ def test_a_stale_read_is_found(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("how", "begun", "value", "rule"),
+    ("outcome", "begun", "value", "rule"),
     [
         ("ok", 25, 2, None),  # concurrent with the write: both values are valid
         ("ok", 25, 1, None),
@@ -199,18 +207,18 @@ def test_a_stale_read_is_found(seed: int) -> None:
     ],
 )
 def test_valid_read_values_depend_on_write_timing_and_outcome(
-    how: Outcome, begun: int, value: int, rule: str | None
+    outcome: Outcome, begun: int, value: int, rule: str | None
 ) -> None:
     ops = [
         op(1, (1, 5), [1, 1], workload="register", kind="write"),
-        op(2, (20, 30), [1, 2], workload="register", kind="write", how=how),
+        op(2, (20, 30), [1, 2], workload="register", kind="write", outcome=outcome),
         op(3, (begun, begun + 2), [1, value], workload="register", kind="read"),
     ]
     assert rules(register.check(ops)) == ({rule} if rule else set())
 
 
 @pytest.mark.parametrize(
-    ("how", "seen", "rule"),
+    ("outcome", "first_read", "rule"),
     [
         ("info", None, None),  # the abandoned write took effect last
         ("info", (15, 19), "stale"),  # it was visible before the second write, which replaced it
@@ -220,21 +228,21 @@ def test_valid_read_values_depend_on_write_timing_and_outcome(
     ],
 )
 def test_abandoned_write_may_take_effect_late_but_only_once(
-    how: Outcome, seen: tuple[int, int] | None, rule: str | None
+    outcome: Outcome, first_read: tuple[int, int] | None, rule: str | None
 ) -> None:
     ops = [
-        op(1, (1, 10), [1, 1], workload="register", kind="write", how=how),
+        op(1, (1, 10), [1, 1], workload="register", kind="write", outcome=outcome),
         op(2, (20, 30), [1, 2], workload="register", kind="write"),
-        *([op(3, seen, [1, 1], workload="register", kind="read")] if seen else []),
+        *([op(3, first_read, [1, 1], workload="register", kind="read")] if first_read else []),
         op(4, (38, 40), [1, 1], workload="register", kind="read"),
     ]
     assert rules(register.check(ops)) == ({rule} if rule else set())
-    again = [
+    later_reads = [
         op(5, (50, 52), [1, 2], workload="register", kind="read"),
         op(6, (60, 62), [1, 1], workload="register", kind="read"),
     ]
     # The first was seen, then the second, and the first once more: no order gives that.
-    assert rules(register.check([*ops, *again])) & {"undone", "stale"}
+    assert rules(register.check([*ops, *later_reads])) & {"undone", "stale"}
 
 
 @pytest.mark.parametrize(("begun", "rule"), [(39, None), (41, "stale")])
@@ -250,7 +258,7 @@ def test_bounded_read_is_stale_only_beyond_the_bound(begun: int, rule: str | Non
 
 def test_value_that_disappears_after_a_read_is_detected() -> None:
     ops = [
-        op(1, (1, None), [1, 1], workload="register", kind="write", how="info"),
+        op(1, (1, None), [1, 1], workload="register", kind="write", outcome="info"),
         op(2, (10, 12), [1, 1], workload="register", kind="read"),
         op(3, (20, 22), [1, 0], workload="register", kind="read"),
     ]
@@ -263,16 +271,16 @@ def transfers(rng: random.Random) -> tuple[list[Op], bank.Final]:
     ledger = []
     for number in range(1, 40):
         source, target = rng.sample(range(bank.ACCOUNTS), 2)
-        how = rng.choice(OUTCOMES)
+        outcome = rng.choice(OUTCOMES)
         amount = rng.randint(1, 5)
         if balances[source] < amount:
-            how = "fail"
-        if how == "ok" or (how == "info" and rng.random() < 0.5):
+            outcome = "fail"
+        if takes_effect(outcome, rng):
             balances[source] -= amount
             balances[target] += amount
             ledger.append((number, source, target, amount))
         value = [number, source, target, amount]
-        ops.append(op(number, (number * 10, number * 10 + 5), value, workload="bank", kind="transfer", how=how))
+        ops.append(op(number, (number * 10, number * 10 + 5), value, workload="bank", kind="transfer", outcome=outcome))
         if rng.random() < 0.3:
             read = {str(a): b for a, b in balances.items()}
             ops.append(op(number + 1000, (number * 10, number * 10 + 9), read, workload="bank", kind="read"))
@@ -283,9 +291,9 @@ def transfers(rng: random.Random) -> tuple[list[Op], bank.Final]:
 def test_a_correct_bank_passes_and_a_wrong_one_does_not(seed: int) -> None:
     ops, final = transfers(random.Random(seed))
     assert bank.check(ops, final).violations == ()
-    half = dict(final.balances) | {0: final.balances[0] + 1}
-    assert rules(bank.check(ops, replace(final, balances=half))) == {"ledger"}
-    torn = op(5000, (1, 2), {str(a): b for a, b in half.items()}, workload="bank", kind="read")
+    unbalanced = dict(final.balances) | {0: final.balances[0] + 1}
+    assert rules(bank.check(ops, replace(final, balances=unbalanced))) == {"ledger"}
+    torn = op(5000, (1, 2), {str(a): b for a, b in unbalanced.items()}, workload="bank", kind="read")
     assert rules(bank.check([*ops, torn], final)) == {"sum"}
     if final.ledger and any(o.ok and o.kind == "transfer" and o.value[0] == final.ledger[-1][0] for o in ops):
         # If an entire transaction is lost, the sums still match and only the ledger reveals it.
@@ -397,7 +405,7 @@ def test_a_snapshot_from_before_an_acknowledged_transaction_is_found(seed: int) 
         ),
         (
             "undone",
-            [txn(1, (1, None), ["a", "x", 1], how="info"), txn(2, (1, 9), ["r", "x", [1]])],
+            [txn(1, (1, None), ["a", "x", 1], outcome="info"), txn(2, (1, 9), ["r", "x", [1]])],
             {"x": []},
         ),
     ],

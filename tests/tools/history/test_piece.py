@@ -52,7 +52,7 @@ def run(monkeypatch: pytest.MonkeyPatch, faults: list[Fault], *injections: Injec
     piece = Piece(None, None, Path(), random.Random(1))  # type: ignore[arg-type]  # both are unused
     span = _Span(Round(injections), 0)
     piece.spans.append(span)
-    piece._strike(ClusterSnapshot(), span)  # type: ignore[arg-type]
+    piece._inject_faults(ClusterSnapshot(), span)  # type: ignore[arg-type]
     return piece
 
 

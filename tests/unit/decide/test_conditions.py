@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import pytest
 from hypothesis import given
@@ -24,6 +24,15 @@ def ready(count: int = 3, **desired: object) -> World:
     cluster = new_cluster(count, **desired)
     assert cluster.settle().verdict.readiness is Readiness.READY
     return cluster
+
+
+def conditions_by_type(facts: ClusterSnapshot, verdict: Verdict, now: datetime) -> dict[str, Condition]:
+    return {condition.type: condition for condition in cluster_conditions(facts, verdict, now)}
+
+
+def current_conditions(cluster: World) -> dict[str, Condition]:
+    verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
+    return conditions_by_type(cluster.facts(), verdict, cluster.now)
 
 
 @pytest.mark.parametrize(
@@ -51,24 +60,19 @@ def test_transition_time_changes_only_with_the_status(first: Readiness, second: 
 
 
 def test_long_message_is_truncated_to_the_schema_limit() -> None:
-    (made,) = conditions((), [Condition("A", "True", "B", "x" * 5000)], 1, "t")
-    assert len(made["message"]) == 4096
+    (condition,) = conditions((), [Condition("A", "True", "B", "x" * 5000)], 1, "t")
+    assert len(condition["message"]) == 4096
 
 
 def test_available_reports_whether_writes_are_accepted() -> None:
     cluster = ready(3)
     plan = cluster.reconcile()
-    by_type = {c.type: c for c in cluster_conditions(cluster.facts(), plan.verdict, cluster.now)}
+    by_type = conditions_by_type(cluster.facts(), plan.verdict, cluster.now)
     assert by_type["Available"].status == "True"
     assert by_type["SyncDegraded"].status == "False"
     del cluster.pods["orders-1"]
-    gone = {
-        c.type: c
-        for c in cluster_conditions(
-            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
-        )
-    }
-    assert gone["Available"].status == "False"
+    without_primary = current_conditions(cluster)
+    assert without_primary["Available"].status == "False"
 
 
 def test_unready_replica_leaves_the_cluster_available_but_not_ready() -> None:
@@ -78,7 +82,7 @@ def test_unready_replica_leaves_the_cluster_available_but_not_ready() -> None:
     verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
     assert (verdict.readiness, verdict.reason) == (Readiness.WORKING, "InstancesNotReady")
     assert "orders-3" in verdict.message
-    assert {c.type: c.status for c in cluster_conditions(cluster.facts(), verdict, cluster.now)}["Available"] == "True"
+    assert conditions_by_type(cluster.facts(), verdict, cluster.now)["Available"].status == "True"
 
 
 def test_cluster_is_not_ready_until_agents_apply_the_configuration() -> None:
@@ -110,7 +114,7 @@ def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
     """After a forced takeover, the other instances' PVCs pin their new Pods to a lost node."""
     cluster = ready(3)
 
-    def seen(*, lost: set[str]) -> ClusterSnapshot:
+    def snapshot(*, lost: set[str]) -> ClusterSnapshot:
         facts = cluster.facts()
         instances = []
         for instance in facts.instances:
@@ -120,7 +124,7 @@ def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
         return replace(facts, instances=tuple(instances))
 
     def verdict(lost: set[str], age: timedelta) -> Verdict:
-        return assess(seen(lost=lost), replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
+        return assess(snapshot(lost=lost), replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
 
     soon = verdict({"orders-2", "orders-3"}, timedelta(minutes=1))
     assert (soon.readiness, soon.reason) == (Readiness.WORKING, "DoorClosed")
@@ -130,13 +134,15 @@ def test_gate_blocked_by_lost_instances_explains_how_to_replace_them() -> None:
     assert verdict({"orders-3"}, STALLED_AFTER).readiness is Readiness.WORKING, (
         "cloning the other replica may take hours"
     )
-    five = seen(lost={"orders-3"})  # mode alone after a forced takeover, until enough replicas catch up
-    assert five.lease is not None
+    one_lost = snapshot(lost={"orders-3"})  # mode alone after a forced takeover, until enough replicas catch up
+    assert one_lost.lease is not None
     alone = replace(
-        five, lease=replace(five.lease, mode="alone", k=0, voters=()), desired=replace(five.desired, number=2)
+        one_lost,
+        lease=replace(one_lost.lease, mode="alone", k=0, voters=()),
+        desired=replace(one_lost.desired, number=2),
     )
-    waits = assess(alone, replace(cluster.memory, down_since=cluster.now - LOST_AFTER), None, cluster.now)
-    assert (waits.readiness, waits.reason) == (Readiness.STALLED, "DoorClosed")
+    blocked = assess(alone, replace(cluster.memory, down_since=cluster.now - LOST_AFTER), None, cluster.now)
+    assert (blocked.readiness, blocked.reason) == (Readiness.STALLED, "DoorClosed")
 
 
 @pytest.mark.parametrize("count", [1, 3])
@@ -160,12 +166,7 @@ def test_primary_committing_alone_is_sync_degraded(instances: int, required: boo
     cluster = ready(instances, required=required)
     assert cluster.lease is not None
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
-    by_type = {
-        c.type: c
-        for c in cluster_conditions(
-            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
-        )
-    }
+    by_type = current_conditions(cluster)
     assert (by_type["SyncDegraded"].status, by_type["SyncDegraded"].reason) == ("True", "Alone")
     assert f"as soon as {enough} caught up" in by_type["SyncDegraded"].message
 
@@ -175,12 +176,7 @@ def test_primary_with_only_nonvoting_replicas_is_not_sync_degraded() -> None:
     assert cluster.lease is not None
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
     cluster.desired = replace(cluster.desired, number=0)
-    found = {
-        c.type: c
-        for c in cluster_conditions(
-            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
-        )
-    }
+    found = current_conditions(cluster)
     assert (found["SyncDegraded"].status, found["SyncDegraded"].reason) == ("False", "NoneVotes")
 
 
@@ -188,12 +184,7 @@ def test_fewer_synchronous_replicas_than_requested_is_sync_degraded() -> None:
     cluster = ready(3, number=2, required=False)
     assert cluster.lease is not None
     cluster.lease = replace(cluster.lease, k=1)
-    by_type = {
-        c.type: c
-        for c in cluster_conditions(
-            cluster.facts(), assess(cluster.facts(), cluster.memory, None, cluster.now), cluster.now
-        )
-    }
+    by_type = current_conditions(cluster)
     assert (by_type["SyncDegraded"].status, by_type["SyncDegraded"].reason) == ("True", "FewerReplicas")
 
 
@@ -214,9 +205,7 @@ def test_a_slow_primary_is_reported_and_stays_ready(slow: str, limit: str, reaso
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], cpu_limit=limit)
     primary, *replicas = cluster.facts().instances
     facts = replace(cluster.facts(), instances=(replace(primary, agent=replace(primary.agent, slow=slow)), *replicas))
-    found = {
-        c.type: c for c in cluster_conditions(facts, assess(facts, cluster.memory, None, cluster.now), cluster.now)
-    }
+    found = conditions_by_type(facts, assess(facts, cluster.memory, None, cluster.now), cluster.now)
     assert (found["PrimarySlow"].reason if "PrimarySlow" in found else None) == reason
     assert found["Ready"].status == found["Available"].status == "True"
     assert "Advice" not in found
@@ -230,8 +219,8 @@ def test_creation_names_what_it_waits_for() -> None:
     assert all(n in verdict.message for n in instance_names(3))
 
 
-def _with_agent_status(world_: World, name: str, **fields: object) -> ClusterSnapshot:
-    facts = world_.facts()
+def _with_agent_status(cluster: World, name: str, **fields: object) -> ClusterSnapshot:
+    facts = cluster.facts()
     return replace(
         facts,
         instances=tuple(
@@ -258,26 +247,27 @@ def test_full_volume_is_stalled_until_its_size_is_raised() -> None:
     assert (verdict.readiness, verdict.reason) == (Readiness.STALLED, "VolumeFull")
     assert "spec.storage.size" in verdict.message
     assert "20 of 300 MiB" in verdict.message
-    by_type = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}
+    by_type = conditions_by_type(facts, verdict, cluster.now)
     assert (by_type["Available"].status, by_type["VolumePressure"].status) == ("False", "True")
     larger = replace(facts, desired=replace(facts.desired, storage=2 * facts.desired.storage))
-    grows = assess(larger, cluster.memory, None, cluster.now)
-    assert (grows.readiness, grows.reason) == (Readiness.WORKING, "VolumeGrowing")
+    growing = assess(larger, cluster.memory, None, cluster.now)
+    assert (growing.readiness, growing.reason) == (Readiness.WORKING, "VolumeGrowing")
     # The PVC requests the new size, but the volume has not been expanded yet.
     claim = cluster_facts.claim(
         {
             "metadata": {"uid": "u"},
             "spec": {"resources": {"requests": {"storage": "20Gi"}}},
             "status": {
-                "phase": "Bound", "capacity": {"storage": "10Gi"},
+                "phase": "Bound",
+                "capacity": {"storage": "10Gi"},
                 "conditions": [{"type": "FileSystemResizePending", "status": "True", "message": "Waiting for a Pod."}],
             },
         }
-    )  # fmt: skip
-    asked = replace(larger, instances=tuple(replace(i, claim=claim) for i in larger.instances))
-    still = assess(asked, cluster.memory, None, cluster.now)
-    assert (still.readiness, still.reason) == (Readiness.WORKING, "VolumeGrowing")
-    assert "FileSystemResizePending: Waiting for a Pod" in still.message
+    )
+    expanding = replace(larger, instances=tuple(replace(i, claim=claim) for i in larger.instances))
+    pending = assess(expanding, cluster.memory, None, cluster.now)
+    assert (pending.readiness, pending.reason) == (Readiness.WORKING, "VolumeGrowing")
+    assert "FileSystemResizePending: Waiting for a Pod" in pending.message
 
 
 def test_downtime_is_measured_from_available_and_not_from_ready() -> None:
@@ -297,7 +287,7 @@ def test_a_primary_that_commits_nothing_is_not_available() -> None:
     assert facts.serving
     verdict = assess(facts, cluster.memory, None, cluster.now)
     assert (verdict.readiness, verdict.reason) == (Readiness.WORKING, "NotCommitting")
-    available = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}["Available"]
+    available = conditions_by_type(facts, verdict, cluster.now)["Available"]
     assert (available.status, available.reason) == ("False", "NotCommitting")
     assert available.message == "orders-1 cannot commit writes: its disk hangs."
 
@@ -313,7 +303,7 @@ def test_refused_expansion_explains_the_fix_and_masks_no_other_problem() -> None
     assert (reported.readiness, reported.reason) == (Readiness.STALLED, "VolumeNotGrown")
     assert "class slow does not allow volume expansion" in reported.message
     assert f"Set it back to {size_text(claimed)}" in reported.message
-    assert {c.type: c.status for c in cluster_conditions(facts, reported, cluster.now)}["Available"] == "True"
+    assert conditions_by_type(facts, reported, cluster.now)["Available"].status == "True"
     first = facts.instances[0]
     assert first.claim is not None
     grown = replace(first, claim=replace(first.claim, requested=2 * claimed))
@@ -336,7 +326,7 @@ def test_refused_expansion_explains_the_fix_and_masks_no_other_problem() -> None
     reported = with_rejected_expansion(full, assess(full, cluster.memory, None, cluster.now), "orders-1", "slow", error)
     assert (reported.readiness, reported.reason) == (Readiness.STALLED, "VolumeFull")
     for verdict in (reported, Verdict(Readiness.WORKING, "Forbidden", "Something else was refused.")):
-        available = {c.type: c for c in cluster_conditions(full, verdict, cluster.now)}["Available"]
+        available = conditions_by_type(full, verdict, cluster.now)["Available"]
         assert available.status == "False"
         assert "is full" in available.message
 
@@ -344,20 +334,18 @@ def test_refused_expansion_explains_the_fix_and_masks_no_other_problem() -> None
 def test_replica_under_repair_is_reported() -> None:
     cluster = ready(3)
     verdict = assess(cluster.facts(), cluster.memory, None, cluster.now)
-    assert {c.type: c.status for c in cluster_conditions(cluster.facts(), verdict, cluster.now)}[
-        "ReplicasHealthy"
-    ] == "True"
+    assert conditions_by_type(cluster.facts(), verdict, cluster.now)["ReplicasHealthy"].status == "True"
     facts = _with_agent_status(
         cluster, "orders-2", fault=ReplicaFault("WalMissing", "its WAL is gone", "clone", "in turn")
     )
-    found = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}["ReplicasHealthy"]
+    found = conditions_by_type(facts, verdict, cluster.now)["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "WalMissing")
     assert found.message == "orders-2: its WAL is gone; remedy: clone (in turn)"
 
 
-def _cut_off(w: World, **fields: object) -> ClusterSnapshot:
+def _cut_off(cluster: World, **fields: object) -> ClusterSnapshot:
     """The primary serves and has no stream to orders-3."""
-    facts = _with_agent_status(w, "orders-3", streaming=False, **fields)
+    facts = _with_agent_status(cluster, "orders-3", streaming=False, **fields)
     primary = facts.instances[0].agent
     assert primary is not None
     streams = tuple(s for s in primary.streams if s.instance != "orders-3")
@@ -375,7 +363,7 @@ def test_replica_without_a_stream_is_reported() -> None:
         "InstancesNotReady",
         f"orders-3: it has received no WAL since {since:%Y-%m-%dT%H:%M:%SZ}",
     )
-    found = {c.type: c for c in cluster_conditions(facts, verdict, cluster.now)}["ReplicasHealthy"]
+    found = conditions_by_type(facts, verdict, cluster.now)["ReplicasHealthy"]
     assert (found.status, found.reason) == ("False", "NoStream")
     assert found.message.startswith(f"orders-3 has not streamed from orders-1 since {since:%Y-%m-%dT%H:%M:%SZ}")
     assert "5432" in found.message
@@ -430,7 +418,7 @@ def test_replica_replaced_late_in_a_long_rollout_is_not_unhealthy() -> None:
 
 def _replicas_healthy(facts: ClusterSnapshot, cluster: World) -> str:
     verdict = Verdict(Readiness.READY, "AllInstancesReady", "")
-    return {c.type: c.status for c in cluster_conditions(facts, verdict, cluster.now)}["ReplicasHealthy"]
+    return conditions_by_type(facts, verdict, cluster.now)["ReplicasHealthy"].status
 
 
 def test_election_refusal_from_a_replica_appears_in_the_status() -> None:
@@ -457,19 +445,15 @@ def test_possible_loss_is_reported_until_acknowledged() -> None:
     assert cluster.lease.holder is not None
     loss = Loss(7, cluster.lease.holder, WalPosition(1, 3 << 20), WalPosition(1, 1 << 20))
     facts = replace(cluster.facts(), lease=replace(cluster.lease, mode="async", k=0, loss=loss))
-    found = {c.type: c for c in cluster_conditions(facts, Verdict(Readiness.READY, "AllInstancesReady", ""), START)}
+    found = conditions_by_type(facts, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
     assert found["PossibleLoss"].status == "True"
     assert "at least 2.0 MiB" in found["PossibleLoss"].message
     assert found["SyncDegraded"].status == "True", "the spec asks for quorum"
     acknowledged = replace(facts, desired=replace(facts.desired, loss_seen="7", asynchronous=True))
-    after = {
-        c.type: c for c in cluster_conditions(acknowledged, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
-    }
+    after = conditions_by_type(acknowledged, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
     assert "PossibleLoss" not in after
     alone = replace(acknowledged, lease=replace(cluster.lease, mode="alone", voters=(), k=0))
-    when_alone = {
-        c.type: c for c in cluster_conditions(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
-    }
+    when_alone = conditions_by_type(alone, Verdict(Readiness.READY, "AllInstancesReady", ""), START)
     assert (when_alone["SyncDegraded"].status, when_alone["SyncDegraded"].reason) == ("True", "Alone")
     assert after["SyncDegraded"].status == "False"
 
@@ -479,11 +463,13 @@ def test_primary_lost_in_mode_alone_is_reported_missing_then_stalled() -> None:
     assert cluster.lease is not None
     facts = replace(cluster.facts(), lease=replace(cluster.lease, mode="alone", voters=(), k=0))
     cluster.pods = {name: replace(pod, ready=False) for name, pod in cluster.pods.items()}
-    gone = replace(facts, instances=tuple(replace(i, agent=None, pod=cluster.pods[i.name]) for i in facts.instances))
+    without_primary = replace(
+        facts, instances=tuple(replace(i, agent=None, pod=cluster.pods[i.name]) for i in facts.instances)
+    )
     for age, readiness, reason in (
         (timedelta(0), Readiness.WORKING, "Starting"),
         (timedelta(minutes=2), Readiness.WORKING, "PrimaryMissing"),
         (STALLED_AFTER, Readiness.STALLED, "PrimaryMissing"),
     ):
-        verdict = assess(gone, replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
+        verdict = assess(without_primary, replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
         assert (verdict.readiness, verdict.reason) == (readiness, reason)

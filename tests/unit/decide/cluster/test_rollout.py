@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
@@ -19,12 +20,20 @@ from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
 def rollout_steps(cluster: World) -> list[str]:
     """Return the rollout's actions in order."""
-    short = {DeletePod: "pod", RestartPostgres: "restart", BeginSwitchover: "to"}
-    return [
-        f"{short[type(a)]} {a.to if isinstance(a, BeginSwitchover) else a.instance}"
-        for a in cluster.log
-        if isinstance(a, DeletePod | RestartPostgres | BeginSwitchover)
-    ]
+    steps = []
+    for action in cluster.log:
+        match action:
+            case DeletePod():
+                steps.append(f"pod {action.instance}")
+            case RestartPostgres():
+                steps.append(f"restart {action.instance}")
+            case BeginSwitchover():
+                steps.append(f"to {action.to}")
+    return steps
+
+
+def deleted_pods(actions: Iterable[object]) -> list[str]:
+    return [action.instance for action in actions if isinstance(action, DeletePod)]
 
 
 def test_replicas_then_switchover_then_the_former_primary() -> None:
@@ -54,9 +63,7 @@ def test_replica_that_never_catches_up_is_eventually_updated() -> None:
     cluster.lease = replace(cluster.lease, mode="alone", voters=(), k=0)
     cluster.image = "v2"
     cluster.pods["orders-2"] = replace(cluster.pods["orders-2"], created=cluster.now)
-    assert not [a for a in decide(cluster.facts(), cluster.now).actions if isinstance(a, DeletePod)], (
-        "it may still catch up"
-    )
+    assert not deleted_pods(decide(cluster.facts(), cluster.now).actions), "it may still catch up"
     (first,) = (
         a for a in decide(cluster.facts(), cluster.now + timedelta(minutes=10)).actions if isinstance(a, DeletePod)
     )
@@ -89,15 +96,20 @@ def test_unready_primary_is_kept_while_a_replica_clones_from_it() -> None:
 
     def facts(state: str) -> ClusterSnapshot:
         """Return a snapshot in which the primary's connection gate is closed."""
-        one, two, three = cluster.facts().instances
-        assert one.agent is not None
-        assert two.agent is not None
-        one = replace(one, agent=replace(one.agent, ready=False, gate_open=False))
-        return replace(cluster.facts(), instances=(one, replace(two, agent=replace(two.agent, state=state)), three))
+        primary, cloning_replica, other_replica = cluster.facts().instances
+        assert primary.agent is not None
+        assert cloning_replica.agent is not None
+        primary = replace(primary, agent=replace(primary.agent, ready=False, gate_open=False))
+        return replace(
+            cluster.facts(),
+            instances=(
+                primary,
+                replace(cloning_replica, agent=replace(cloning_replica.agent, state=state)),
+                other_replica,
+            ),
+        )
 
-    assert [a.instance for a in rollout.replace_broken_pods(facts("running"), later) if isinstance(a, DeletePod)] == [
-        "orders-1"
-    ]
+    assert deleted_pods(rollout.replace_broken_pods(facts("running"), later)) == ["orders-1"]
     assert rollout.replace_broken_pods(facts("cloning"), later) == []
 
 
@@ -113,9 +125,7 @@ def test_pods_with_invalid_tokens_are_replaced_in_turn_with_the_primary_last() -
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "pod orders-1"]
     assert cluster.holder != "orders-1"
     crowded = replace(locked_out(ready_cluster(3)).facts(), crowded=True)
-    assert any(isinstance(a, DeletePod) for a in decide(crowded, cluster.now).actions), (
-        "the limit on operator upgrades does not apply"
-    )
+    assert deleted_pods(decide(crowded, cluster.now).actions), "the limit on operator upgrades does not apply"
 
 
 @pytest.mark.parametrize(("count", "number"), [(2, 1), (3, 2)])
@@ -234,10 +244,10 @@ def test_replica_without_wal_does_not_block_the_rollout() -> None:
 
     instances = tuple(map(cut_off, facts.instances))
     steps, _ = rollout.step(replace(facts, instances=instances), cluster.now)
-    assert [a.instance for a in steps if isinstance(a, DeletePod)] == ["orders-2"]
+    assert deleted_pods(steps) == ["orders-2"]
     assert instances[-1].agent is not None
-    waits = replace(instances[-1], agent=replace(instances[-1].agent, state="waiting"))  # its data may be needed
-    assert rollout.step(replace(facts, instances=(*instances[:-1], waits)), cluster.now)[0] == ()
+    waiting = replace(instances[-1], agent=replace(instances[-1].agent, state="waiting"))  # its data may be needed
+    assert rollout.step(replace(facts, instances=(*instances[:-1], waiting)), cluster.now)[0] == ()
 
 
 def test_rollout_pauses_while_too_few_other_replicas_stream() -> None:
@@ -284,7 +294,7 @@ def test_lost_node_blocks_the_rollout_only_until_a_timeout() -> None:
     cluster.pods["orders-5"] = Pod("next", "v2", created=cluster.now)
     assert rollout.step(cluster.facts(), cluster.now)[0] == ()
     steps, _ = rollout.step(cluster.facts(), cluster.now + rollout.SCHEDULING_TIMEOUT)
-    assert [a.instance for a in steps if isinstance(a, DeletePod)] == ["orders-2"]
+    assert deleted_pods(steps) == ["orders-2"]
     cluster.image = "v1"
     cluster.pending = {"orders-2": {"shared_buffers": ("100", "200")}}
     assert rollout.step(cluster.facts(), cluster.now)[0] == [RestartPostgres("orders-2", in_place=False)], (
@@ -303,18 +313,16 @@ def test_restarting_container_is_not_moved_to_a_bad_image() -> None:
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], running=False, ready=False, ready_changed=cluster.now)
     assert rollout.replace_broken_pods(cluster.facts(), cluster.now) == []
     later = cluster.now + rollout.UNREADY_TIMEOUT  # if it stays down, the new spec may still help
-    assert [a.instance for a in rollout.replace_broken_pods(cluster.facts(), later) if isinstance(a, DeletePod)] == [
-        "orders-1"
-    ]
+    assert deleted_pods(rollout.replace_broken_pods(cluster.facts(), later)) == ["orders-1"]
 
 
 def test_read_only_volume_is_remounted_by_replacing_the_pod() -> None:
     cluster = ready_cluster(3)
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready=False, ready_changed=cluster.now)
-    one, *others = cluster.facts().instances
-    assert one.agent is not None
-    one = replace(one, agent=replace(one.agent, ready=False, read_only=True))
-    facts = replace(cluster.facts(), instances=(one, *others))
+    primary, *others = cluster.facts().instances
+    assert primary.agent is not None
+    primary = replace(primary, agent=replace(primary.agent, ready=False, read_only=True))
+    facts = replace(cluster.facts(), instances=(primary, *others))
     assert rollout.replace_broken_pods(facts, cluster.now) == [], "it may still start"
     (action,) = decide(facts, cluster.now + rollout.REMOUNTED_AFTER).actions
     assert isinstance(action, DeletePod)
@@ -326,9 +334,9 @@ def test_pod_that_never_becomes_ready_is_eventually_replaced() -> None:
     cluster.unready.add("orders-1")
     cluster.tick()
     cluster.image = "v2"
-    assert not any(isinstance(a, DeletePod) for a in decide(cluster.facts(), cluster.now).actions)
+    assert not deleted_pods(decide(cluster.facts(), cluster.now).actions)
     later = cluster.now + rollout.UNREADY_TIMEOUT + timedelta(seconds=1)
-    assert any(isinstance(a, DeletePod) for a in decide(cluster.facts(), later).actions)
+    assert deleted_pods(decide(cluster.facts(), later).actions)
 
 
 @pytest.mark.parametrize("image", [None, "v2"])
@@ -399,7 +407,7 @@ def test_restarting_container_keeps_its_image_while_another_cluster_tests_the_ne
     facts = replace(
         cluster.facts(), tried_by="prod/other", generation=1, memory=replace(cluster.memory, current_generation=1)
     )
-    assert not any(isinstance(a, DeletePod) for a in decide(facts, cluster.now).actions)
+    assert not deleted_pods(decide(facts, cluster.now).actions)
 
 
 @pytest.mark.parametrize(
@@ -419,25 +427,28 @@ def test_a_killed_instance_does_not_wait_for_the_kubelet(
     cluster.now += timedelta(minutes=10)
     waiting = {"reason": "CrashLoopBackOff", "message": f"back-off {back_off} restarting failed container=postgres"}
     container = {
-        "name": "postgres", "ready": False, "state": {"waiting": waiting},
+        "name": "postgres",
+        "ready": False,
+        "state": {"waiting": waiting},
         "lastState": {"terminated": {"exitCode": code, "reason": reason}},
-    }  # fmt: skip
+    }
     found = cluster_facts.pod(
         {
-            "metadata": {"uid": cluster.pods["orders-2"].uid, "annotations": {"matriarch.dev/pod-hash": "v1"},
-                         "creationTimestamp": "2026-01-01T00:00:00Z"},
+            "metadata": {
+                "uid": cluster.pods["orders-2"].uid,
+                "annotations": {"matriarch.dev/pod-hash": "v1"},
+                "creationTimestamp": "2026-01-01T00:00:00Z",
+            },
             "spec": {"nodeName": "n"},
             "status": {
                 "containerStatuses": [container],
                 "conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": cluster.now.isoformat()}],
             },
         }
-    )  # fmt: skip
+    )
     cluster.pods["orders-2"] = found
     cluster.unready = {"orders-2"}
-    deleted = [
-        a.instance for a in rollout.replace_broken_pods(cluster.facts(), cluster.now) if isinstance(a, DeletePod)
-    ]
+    deleted = deleted_pods(rollout.replace_broken_pods(cluster.facts(), cluster.now))
     assert deleted == (["orders-2"] if replaced else [])
     cluster.pods["orders-1"] = replace(found, uid="1")  # there is no primary, and a new Pod may be unschedulable
     assert rollout.replace_broken_pods(cluster.facts(), cluster.now) == []

@@ -42,7 +42,7 @@ class Simulation:
             revision=1,
         )
         self.version = 10
-        self.known = dict.fromkeys(MEMBERS, self.lease)
+        self.cached_leases = dict.fromkeys(MEMBERS, self.lease)
         self.versions = dict.fromkeys(MEMBERS, self.version)
         self.promised = dict.fromkeys(MEMBERS, 0)
         self.fenced = dict.fromkeys(MEMBERS, 0)
@@ -55,42 +55,45 @@ class Simulation:
             self.log_event(member, "start")
 
     def log_event(self, member: Member, event: str) -> None:
-        seen = LeaseSnapshot.of(self.known[member])
+        snapshot = LeaseSnapshot.of(self.cached_leases[member])
         before = self.logged_role[member]
         self.logged_role[member] = self.role[member]
         self.count[member] = 1 if event == "start" else self.count[member] + 1
         self.logs.append(
             LoggedTransition(
-                str(member),
-                before,
-                event,
-                self.role[member],
-                seen.epoch,
-                seen.holder,
-                seen.mode,
-                seen.voters,
-                seen.k,
-                seen.claimed,
-                seen.lineage,
-                seen.heir,
-                self.promised[member],
-                self.fenced[member],
-                self.versions[member],
-                revision=seen.revision,
+                member=str(member),
+                before=before,
+                event=event,
+                after=self.role[member],
+                epoch=snapshot.epoch,
+                holder=snapshot.holder,
+                mode=snapshot.mode,
+                voters=snapshot.voters,
+                k=snapshot.k,
+                claimed=snapshot.claimed,
+                lineage=snapshot.lineage,
+                heir=snapshot.heir,
+                promised=self.promised[member],
+                fenced=self.fenced[member],
+                version=self.versions[member],
+                revision=snapshot.revision,
                 count=self.count[member],
             )
         )
 
-    def swap(self, member: Member, state: LeaseState) -> None:
-        self.lease, self.version = lease_changes.revised(self.lease, state), self.version + self.random.randint(1, 3)
-        self.see(member)
+    def write_lease(self, member: Member, state: LeaseState) -> None:
+        self.lease = lease_changes.revised(self.lease, state)
+        self.version += self.random.randint(1, 3)
+        self.read_lease(member)
 
-    def see(self, member: Member) -> None:
-        known, self.known[member], self.versions[member] = self.known[member], self.lease, self.version
-        if known != self.lease:
+    def read_lease(self, member: Member) -> None:
+        previous = self.cached_leases[member]
+        self.cached_leases[member] = self.lease
+        self.versions[member] = self.version
+        if previous != self.lease:
             # A member cannot reconstruct the updates that it missed. Real agents log such a jump too.
             try:
-                event = lease_event(LeaseSnapshot.of(known), LeaseSnapshot.of(self.lease))
+                event = lease_event(LeaseSnapshot.of(previous), LeaseSnapshot.of(self.lease))
             except IllegalTransition:
                 event = "other"
             self.log_event(member, event)
@@ -108,7 +111,7 @@ class Simulation:
                 self.elect,
                 self.reclaim,
                 self.lead,
-                self.change,
+                self.change_voters,
                 self.restart,
                 self.attach,
                 self.switch_over,
@@ -117,7 +120,7 @@ class Simulation:
 
     def watch(self) -> None:
         member = self.random.choice(MEMBERS)
-        self.see(member)
+        self.read_lease(member)
         if self.role[member] == "primary" and self.lease.holder != member:
             self.role[member] = "stopped"
             self.log_event(member, "depose")
@@ -136,57 +139,63 @@ class Simulation:
         if lease.mode == "alone" or len(promisers) < lease.election_quorum or self.random.random() < 0.2:
             return
         winner = self.random.choice(promisers)
-        self.swap(winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, 7), f"n{epoch}"))
+        self.write_lease(
+            winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, 7), f"n{epoch}")
+        )
 
     def reclaim(self) -> None:
         holder = self.lease.holder
         assert holder is not None
-        self.see(holder)
-        self.swap(holder, lease_changes.reclaimed(self.lease, self.promised.values(), f"r{self.version}"))
+        self.read_lease(holder)
+        self.write_lease(holder, lease_changes.reclaimed(self.lease, self.promised.values(), f"r{self.version}"))
         self.promise(holder, self.lease.epoch)
 
     def lead(self) -> None:
         holder = self.lease.holder
         lease = self.lease
         assert holder is not None
-        if self.known[holder] != lease or self.promised[holder] > lease.epoch or self.fenced[holder] >= lease.epoch:
+        if (
+            self.cached_leases[holder] != lease
+            or self.promised[holder] > lease.epoch
+            or self.fenced[holder] >= lease.epoch
+        ):
             return
         if self.role[holder] == "standby" and lease.promoting is not None:
             self.role[holder] = "primary"
             self.log_event(holder, "promote")
             claim = lease.promoting
             line = (*lease.lineage, Switch(claim.timeline, claim.parent, claim.lsn))
-            self.swap(holder, lease_changes.history_recorded(lease, line))
+            self.write_lease(holder, lease_changes.history_recorded(lease, line))
         elif self.role[holder] == "stopped":
             self.role[holder] = "primary"
             self.log_event(holder, "start-primary")
 
-    def change(self) -> None:
+    def change_voters(self) -> None:
         lease = self.lease
         holder = self.lease.holder
         assert holder is not None
-        if self.role[holder] != "primary" or self.known[holder] != lease:
+        if self.role[holder] != "primary" or self.cached_leases[holder] != lease:
             return
         others = [m for m in MEMBERS if m != holder]
         member = self.random.choice(others)
         voters = set(lease.voters)
         if not lease.voters:
             mode = self.random.choice(("quorum", "quorum", "async"))
-            self.swap(holder, lease_changes.set_voters(lease, mode, others[:2], 1 if mode == "quorum" else 0))
+            self.write_lease(holder, lease_changes.set_voters(lease, mode, others[:2], 1 if mode == "quorum" else 0))
         elif self.random.random() < 0.2:
             mode = "async" if lease.mode == "quorum" else "quorum"
-            self.swap(holder, lease_changes.set_voters(lease, mode, others[:2], 1 if mode == "quorum" else 0))
+            self.write_lease(holder, lease_changes.set_voters(lease, mode, others[:2], 1 if mode == "quorum" else 0))
         elif lease.mode == "async":
             if voters ^ {member}:
-                self.swap(holder, lease_changes.set_voters(lease, "async", voters ^ {member}, 0))
+                self.write_lease(holder, lease_changes.set_voters(lease, "async", voters ^ {member}, 0))
         elif self.random.random() < 0.2:
-            self.swap(holder, lease_changes.set_voters(lease, "alone", (), 0))
+            self.write_lease(holder, lease_changes.set_voters(lease, "alone", (), 0))
         elif len(voters) > 1 and self.random.random() < 0.4:
-            self.swap(holder, lease_changes.set_voters(lease, "quorum", voters, 2 if lease.k == 1 else 1))
+            self.write_lease(holder, lease_changes.set_voters(lease, "quorum", voters, 2 if lease.k == 1 else 1))
         elif member in voters and len(voters) > lease.k:
-            self.swap(holder, lease_changes.set_voters(lease, "quorum", voters - {member}, lease.k))
+            self.write_lease(holder, lease_changes.set_voters(lease, "quorum", voters - {member}, lease.k))
         elif member not in voters:
-            self.swap(holder, lease_changes.set_voters(lease, "quorum", voters | {member}, lease.k))
+            self.write_lease(holder, lease_changes.set_voters(lease, "quorum", voters | {member}, lease.k))
 
     def restart(self) -> None:
         member = self.random.choice(MEMBERS)
@@ -197,7 +206,7 @@ class Simulation:
 
     def attach(self) -> None:
         member = self.random.choice(MEMBERS)
-        lease = self.known[member]
+        lease = self.cached_leases[member]
         if self.role[member] == "standby" and lease.holder != member and self.promised[member] <= lease.epoch:
             self.log_event(member, "attach")
 
@@ -205,17 +214,17 @@ class Simulation:
         lease = self.lease
         holder = self.lease.holder
         assert holder is not None
-        if self.role[holder] != "primary" or self.known[holder] != lease or not lease.voters:
+        if self.role[holder] != "primary" or self.cached_leases[holder] != lease or not lease.voters:
             return
         self.role[holder] = "stopped"
         self.fenced[holder] = lease.epoch
         self.log_event(holder, "fence")
         target = self.random.choice(lease.voters)
-        self.swap(holder, lease_changes.set_switchover_target(lease, target, CleanStop(lease.claimed, 7)))
+        self.write_lease(holder, lease_changes.set_switchover_target(lease, target, CleanStop(lease.claimed, 7)))
         if self.role[target] == "standby" and self.random.random() < 0.7:
             epoch = max(self.lease.epoch, self.promised[target]) + 1
             self.promise(target, epoch)
-            self.swap(
+            self.write_lease(
                 target, lease_changes.complete_switchover(self.lease, epoch, WalPosition(self.lease.claimed, 7), "h")
             )
 
@@ -248,30 +257,50 @@ FOLLOW = {"mode": "follow", "voters": (), "k": 0}
 
 def life_of_a_replica_cluster() -> list[LoggedTransition]:
     """Return the log of a designation, a source failover, a local failover, a promotion and a demotion."""
-    b = {**FOLLOW, "holder": "b-2"}
+    b_follows = {**FOLLOW, "holder": "b-2"}
     return [
         line("a-1", "start", 1, before="none", **FOLLOW),
         line("b-2", "start", 1, before="none", **FOLLOW),
         line("a-1", "attach-source", 1, **FOLLOW),
         line("a-1", "line", 1, version=11, claimed=2, lineage=(2,), **FOLLOW),
-        line("b-2", "designate", 2, claimed=2, lineage=(2,), **b),
-        line("b-2", "attach-source", 2, claimed=2, lineage=(2,), **b),
-        line("b-2", "promise", 2, claimed=2, lineage=(2,), promised=3, **b),
-        line("b-2", "site-promote", 3, claimed=9, lineage=(2,), promised=3, **{**b, "mode": "alone"}),
-        line("b-2", "promote", 3, after="primary", claimed=9, lineage=(2,), promised=3, **{**b, "mode": "alone"}),
+        line("b-2", "designate", 2, claimed=2, lineage=(2,), **b_follows),
+        line("b-2", "attach-source", 2, claimed=2, lineage=(2,), **b_follows),
+        line("b-2", "promise", 2, claimed=2, lineage=(2,), promised=3, **b_follows),
+        line("b-2", "site-promote", 3, claimed=9, lineage=(2,), promised=3, **{**b_follows, "mode": "alone"}),
         line(
-            "b-2", "history", 3, before="primary", after="primary", version=31, claimed=9, lineage=(2, 9), promised=3,
-            **{**b, "mode": "alone"},
+            "b-2", "promote", 3, after="primary", claimed=9, lineage=(2,), promised=3, **{**b_follows, "mode": "alone"}
         ),
-        line("b-2", "site-demote", 4, before="primary", after="stopped", claimed=9, lineage=(2, 9), promised=3, **b),
-        line("b-2", "start-standby", 4, before="stopped", claimed=9, lineage=(2, 9), promised=3, **b),
-    ]  # fmt: skip
+        line(
+            "b-2",
+            "history",
+            3,
+            before="primary",
+            after="primary",
+            version=31,
+            claimed=9,
+            lineage=(2, 9),
+            promised=3,
+            **{**b_follows, "mode": "alone"},
+        ),
+        line(
+            "b-2",
+            "site-demote",
+            4,
+            before="primary",
+            after="stopped",
+            claimed=9,
+            lineage=(2, 9),
+            promised=3,
+            **b_follows,
+        ),
+        line("b-2", "start-standby", 4, before="stopped", claimed=9, lineage=(2, 9), promised=3, **b_follows),
+    ]
 
 
 def test_the_life_of_a_replica_cluster_is_legal() -> None:
     lines = life_of_a_replica_cluster()
     assert replay(entries(lines)) == []
-    assert {x.event for x in lines} >= SITE_EVENTS
+    assert {logged.event for logged in lines} >= SITE_EVENTS
 
 
 @given(st.integers(0, 1 << 32))
@@ -298,12 +327,26 @@ def broken(lines: list[LoggedTransition], event: str, **values: object) -> list[
 def line(member: str, event: str, epoch: int, **more: object) -> LoggedTransition:
     """Return a log line of a cluster with holder a-1 and voters b-2 and c-3."""
     base = LoggedTransition(
-        member, "standby", event, "standby", epoch, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 0, 0, epoch * 10
+        member=member,
+        before="standby",
+        event=event,
+        after="standby",
+        epoch=epoch,
+        holder="a-1",
+        mode="quorum",
+        voters=("b-2", "c-3"),
+        k=1,
+        claimed=1,
+        lineage=(),
+        heir="",
+        promised=0,
+        fenced=0,
+        version=epoch * 10,
     )
     return replace(base, **more)  # type: ignore[arg-type]
 
 
-A_TAKE = {"holder": "b-2", "voters": ("a-1", "c-3"), "claimed": 2}
+TAKEOVER_BY_B = {"holder": "b-2", "voters": ("a-1", "c-3"), "claimed": 2}
 
 BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
     "a promise is forgotten over a restart": (
@@ -316,8 +359,8 @@ BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
     ),
     "two holders of one epoch": (
         [
-            line("b-2", "take", 2, promised=2, **A_TAKE),
-            line("c-3", "take", 2, version=21, **{**A_TAKE, "holder": "c-3"}),
+            line("b-2", "take", 2, promised=2, **TAKEOVER_BY_B),
+            line("c-3", "take", 2, version=21, **{**TAKEOVER_BY_B, "holder": "c-3"}),
         ],
         "epoch 2 has two holders",
     ),
@@ -326,17 +369,17 @@ BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
             line("b-2", "start", 1),
             line("c-3", "start", 1),
             line("b-2", "promise", 1, promised=2),
-            line("b-2", "take", 2, promised=2, **A_TAKE),
-            line("c-3", "take", 2, **A_TAKE),
+            line("b-2", "take", 2, promised=2, **TAKEOVER_BY_B),
+            line("c-3", "take", 2, **TAKEOVER_BY_B),
         ],
         "1 of 2 voters promised epoch 2, 2 are needed",
     ),
     "new voters are only those that answered": (
-        [line("c-3", "start", 1), line("c-3", "take", 2, **{**A_TAKE, "voters": ("c-3",)})],
+        [line("c-3", "start", 1), line("c-3", "take", 2, **{**TAKEOVER_BY_B, "voters": ("c-3",)})],
         "not (S + old holder)",
     ),
     "a winner claims no timeline": (
-        [line("c-3", "start", 1), line("c-3", "take", 2, **{**A_TAKE, "claimed": 1})],
+        [line("c-3", "start", 1), line("c-3", "take", 2, **{**TAKEOVER_BY_B, "claimed": 1})],
         "claimed no timeline",
     ),
     "two changes at once": (
@@ -395,9 +438,9 @@ def test_illegal_history_is_detected(name: str) -> None:
 @given(st.integers(0, 1 << 32), st.data())
 def test_decreasing_promise_is_detected_in_any_history(seed: int, data: st.DataObject) -> None:
     lines = history(seed)
-    at = data.draw(st.sampled_from([n for n, x in enumerate(lines) if x.promised] or [0]))
+    at = data.draw(st.sampled_from([n for n, logged in enumerate(lines) if logged.promised] or [0]))
     if not lines[at].promised or not any(
-        x.member == lines[at].member and x.promised == lines[at].promised for x in lines[:at]
+        logged.member == lines[at].member and logged.promised == lines[at].promised for logged in lines[:at]
     ):
         return
     changed = [*lines[:at], replace(lines[at], promised=lines[at].promised - 1), *lines[at + 1 :]]
@@ -409,8 +452,8 @@ def test_decreasing_promise_is_detected_in_any_history(seed: int, data: st.DataO
 def test_reset_resource_versions_are_not_a_violation(seed: int, data: st.DataObject) -> None:
     """The API server's store is restored from a backup, and the Lease is recovered from the members' copies."""
     lines = history(seed)
-    since = data.draw(st.sampled_from([x.version for x in lines]))
-    restored = [replace(x, version=x.version + (0 if x.version > since else 1000)) for x in lines]
+    since = data.draw(st.sampled_from([logged.version for logged in lines]))
+    restored = [replace(logged, version=logged.version + (0 if logged.version > since else 1000)) for logged in lines]
     assert replay(entries(restored)) == []
 
 
@@ -419,12 +462,12 @@ def unpromised(lines: list[LoggedTransition], epoch: int) -> list[LoggedTransiti
     found = []
     promised = dict.fromkeys(map(str, MEMBERS), 0)
     count = dict.fromkeys(map(str, MEMBERS), 0)
-    for x in lines:
-        if x.promised == epoch and x.event == "promise":
+    for logged in lines:
+        if logged.promised == epoch and logged.event == "promise":
             continue
-        promised[x.member] = x.promised if x.promised != epoch else promised[x.member]
-        count[x.member] = 1 if x.event == "start" else count[x.member] + 1
-        found.append(replace(x, promised=promised[x.member], count=count[x.member]))
+        promised[logged.member] = logged.promised if logged.promised != epoch else promised[logged.member]
+        count[logged.member] = 1 if logged.event == "start" else count[logged.member] + 1
+        found.append(replace(logged, promised=promised[logged.member], count=count[logged.member]))
     return found
 
 
@@ -435,9 +478,13 @@ def test_a_takeover_without_promises_is_found(seed: int) -> None:
     for _ in range(60):
         simulation.step()
     for member in MEMBERS:
-        simulation.see(member)  # otherwise the member's log could be incomplete
-    switchovers = {x.revision + 1 for x in simulation.logs if x.heir}  # switchovers need no promises
-    takes = [x for x in simulation.logs if x.event == "take" and x.member == x.holder and x.revision not in switchovers]
+        simulation.read_lease(member)  # otherwise the member's log could be incomplete
+    switchovers = {logged.revision + 1 for logged in simulation.logs if logged.heir}  # switchovers need no promises
+    takes = [
+        logged
+        for logged in simulation.logs
+        if logged.event == "take" and logged.member == logged.holder and logged.revision not in switchovers
+    ]
     if takes:
         found = replay(entries(unpromised(simulation.logs, takes[-1].epoch)))
         assert found  # illegal, or where a voter's agent restarted meanwhile, unknown
@@ -449,23 +496,23 @@ def test_lost_log_lines_are_not_a_violation(seed: int, data: st.DataObject) -> N
     """Each member loses a range of lines. If that includes a process's first line, all earlier lines are lost too."""
     lines = history(seed)
     for member in map(str, MEMBERS):
-        own = [n for n, x in enumerate(lines) if x.member == member]
-        first, last = sorted(data.draw(st.tuples(*[st.integers(0, len(own))] * 2)))
-        if first < last < len(own) and any(lines[n].count == 1 for n in own[first:last]):
-            first = 0 if lines[own[last]].count != 1 else first
-        gone = set(own[first:last])
-        lines = [x for n, x in enumerate(lines) if n not in gone]
+        member_lines = [n for n, logged in enumerate(lines) if logged.member == member]
+        first, last = sorted(data.draw(st.tuples(*[st.integers(0, len(member_lines))] * 2)))
+        if first < last < len(member_lines) and any(lines[n].count == 1 for n in member_lines[first:last]):
+            first = 0 if lines[member_lines[last]].count != 1 else first
+        lost_lines = set(member_lines[first:last])
+        lines = [logged for n, logged in enumerate(lines) if n not in lost_lines]
     assert [f for f in replay(entries(lines)) if not f.missing] == []
 
 
 def test_gaps_in_the_logs_are_reported() -> None:
-    took = {**A_TAKE, "revision": 5}
+    takeover = {**TAKEOVER_BY_B, "revision": 5}
     lines = [
         line("b-2", "start", 1, before="none", revision=4, count=1),
         line("c-3", "start", 1, before="none", revision=4, count=1),
         line("b-2", "promise", 1, promised=2, revision=4, count=2),
-        line("b-2", "take", 2, promised=2, count=3, **took),
-        line("b-2", "history", 2, version=30, promised=2, count=5, **{**took, "lineage": (2,), "revision": 8}),
+        line("b-2", "take", 2, promised=2, count=3, **takeover),
+        line("b-2", "history", 2, version=30, promised=2, count=5, **{**takeover, "lineage": (2,), "revision": 8}),
     ]
     assert [(f.missing, f.why) for f in replay(entries(lines))] == [
         (True, "whether c-3 promised epoch 2 stands in no log"),

@@ -34,11 +34,11 @@ from tests.unit.support.backups_namespace import SYSTEM, Namespace, backup, clus
 DAY = timedelta(days=1)
 HOUR = timedelta(hours=1)
 MINUTE = timedelta(minutes=1)
-FIVE = datetime(2026, 3, 10, 5, tzinfo=UTC)
+DUE = datetime(2026, 3, 10, 5, tzinfo=UTC)
 """A morning on which a daily drill is due."""
-SINCE = FIVE - 3 * DAY
-GOOD = DrillCandidate(name="nightly-1", finished=FIVE - 3 * HOUR)
-ACTIVE = ActiveDrill(backup="nightly-1", started=FIVE, scheduled=FIVE, seen=True)
+SINCE = DUE - 3 * DAY
+GOOD = DrillCandidate(name="nightly-1", finished=DUE - 3 * HOUR)
+ACTIVE = ActiveDrill(backup="nightly-1", started=DUE, scheduled=DUE, seen=True)
 PASSED = LastDrill(passed=True, backup="nightly-1", reason="Passed", message="Came back in 12 s.")
 FAILED = LastDrill(passed=False, backup="nightly-1", reason="ObjectCorrupt", message="The object x is damaged.")
 
@@ -49,7 +49,7 @@ def daily(now: datetime) -> ScheduledTimes:
     return ScheduledTimes(last=last, next=last + DAY)
 
 
-def facts(now: datetime, **given: Any) -> DrillFacts:
+def facts(now: datetime, **overrides: Any) -> DrillFacts:
     base: dict[str, Any] = {
         "now": now,
         "asked": True,
@@ -63,7 +63,7 @@ def facts(now: datetime, **given: Any) -> DrillFacts:
         "handled": None,
         "newest": GOOD,
     }
-    return DrillFacts(**{**base, **given})
+    return DrillFacts(**{**base, **overrides})
 
 
 def job(state: JobState, reason: str = "") -> JobFacts:
@@ -71,144 +71,174 @@ def job(state: JobState, reason: str = "") -> JobFacts:
 
 
 @pytest.mark.parametrize(
-    ("given", "scheduled"),
+    ("drill_facts", "scheduled"),
     [
-        pytest.param(facts(FIVE), FIVE, id="on the second"),
-        pytest.param(facts(FIVE - timedelta(seconds=1), last_run=FIVE - DAY), None, id="a second early"),
-        pytest.param(facts(FIVE + MINUTE, last_run=FIVE), None, id="done"),
-        pytest.param(facts(FIVE + 11 * HOUR, last_run=FIVE - DAY), FIVE, id="eleven hours late"),
-        pytest.param(facts(FIVE + 13 * HOUR, last_run=FIVE - DAY), None, id="nearer to the next"),
-        pytest.param(facts(FIVE + HOUR, last_run=FIVE - 9 * DAY), FIVE, id="controller down for nine days: one drill"),
-        pytest.param(facts(FIVE + HOUR, suspended=True), None, id="suspended"),
-        pytest.param(facts(FIVE + HOUR, resumed=FIVE + MINUTE), None, id="missed while suspended"),
-        pytest.param(facts(FIVE + HOUR, since=None), None, id="just enabled"),
-        pytest.param(facts(FIVE + HOUR, since=FIVE + MINUTE), None, id="enabled after the scheduled time"),
-        pytest.param(facts(FIVE + HOUR, last_run=FIVE + 40 * DAY), FIVE, id="last run in the future"),
-        pytest.param(facts(FIVE, asked=False), None, id="not configured"),
-        pytest.param(facts(FIVE, refusal="The cron line is odd."), None, id="invalid cron expression"),
-        pytest.param(facts(FIVE, fires=ScheduledTimes(last=None, next=None)), None, id="cron expression never fires"),
-        pytest.param(facts(FIVE, active=replace(ACTIVE, seen=False)), None, id="drill already running"),
+        pytest.param(facts(DUE), DUE, id="on the second"),
+        pytest.param(facts(DUE - timedelta(seconds=1), last_run=DUE - DAY), None, id="a second early"),
+        pytest.param(facts(DUE + MINUTE, last_run=DUE), None, id="done"),
+        pytest.param(facts(DUE + 11 * HOUR, last_run=DUE - DAY), DUE, id="eleven hours late"),
+        pytest.param(facts(DUE + 13 * HOUR, last_run=DUE - DAY), None, id="nearer to the next"),
+        pytest.param(facts(DUE + HOUR, last_run=DUE - 9 * DAY), DUE, id="controller down for nine days: one drill"),
+        pytest.param(facts(DUE + HOUR, suspended=True), None, id="suspended"),
+        pytest.param(facts(DUE + HOUR, resumed=DUE + MINUTE), None, id="missed while suspended"),
+        pytest.param(facts(DUE + HOUR, since=None), None, id="just enabled"),
+        pytest.param(facts(DUE + HOUR, since=DUE + MINUTE), None, id="enabled after the scheduled time"),
+        pytest.param(facts(DUE + HOUR, last_run=DUE + 40 * DAY), DUE, id="last run in the future"),
+        pytest.param(facts(DUE, asked=False), None, id="not configured"),
+        pytest.param(facts(DUE, refusal="The cron line is odd."), None, id="invalid cron expression"),
+        pytest.param(facts(DUE, fires=ScheduledTimes(last=None, next=None)), None, id="cron expression never fires"),
+        pytest.param(facts(DUE, active=replace(ACTIVE, seen=False)), None, id="drill already running"),
     ],
 )
-def test_drill_starts_only_when_due(given: DrillFacts, scheduled: datetime | None) -> None:
-    plan = plan_drill(given)
+def test_drill_starts_only_when_due(drill_facts: DrillFacts, scheduled: datetime | None) -> None:
+    plan = plan_drill(drill_facts)
     assert (plan.begin.scheduled if plan.begin else None) == scheduled
     assert plan.ended is None
-    assert not plan.make_job or given.active, "a Job was created before its drill was recorded"
+    assert not plan.make_job or drill_facts.active, "a Job was created before its drill was recorded"
 
 
 def test_manual_drill_runs_once_per_request_with_or_without_a_schedule() -> None:
-    plan = plan_drill(facts(FIVE - HOUR, last_run=FIVE - DAY, request="a", asked=False, since=None))
+    plan = plan_drill(facts(DUE - HOUR, last_run=DUE - DAY, request="a", asked=False, since=None))
     assert plan.begin is not None
     assert (plan.begin.backup, plan.begin.scheduled, plan.handled) == ("nightly-1", None, "a")
     assert plan.since is None
-    assert plan_drill(facts(FIVE - HOUR, last_run=FIVE - DAY, request="a", handled="a")).begin is None
-    again = plan_drill(facts(FIVE - HOUR, last_run=FIVE - DAY, request="b", handled="a"))
-    assert again.begin is not None
-    assert again.handled == "b"
-    waits = plan_drill(facts(FIVE, active=ACTIVE, request="b", handled="a", job=job(JobState.ACTIVE)))
-    assert waits.begin is None
-    assert waits.handled == "a", "a pending request must not be marked as handled"
-    both = plan_drill(facts(FIVE, request="b"))
+    assert plan_drill(facts(DUE - HOUR, last_run=DUE - DAY, request="a", handled="a")).begin is None
+    second_request = plan_drill(facts(DUE - HOUR, last_run=DUE - DAY, request="b", handled="a"))
+    assert second_request.begin is not None
+    assert second_request.handled == "b"
+    while_running = plan_drill(facts(DUE, active=ACTIVE, request="b", handled="a", job=job(JobState.ACTIVE)))
+    assert while_running.begin is None
+    assert while_running.handled == "a", "a pending request must not be marked as handled"
+    both = plan_drill(facts(DUE, request="b"))
     assert both.begin is not None
-    assert (both.last_run, both.handled) == (FIVE, "b"), "one drill must serve the schedule and the request"
+    assert (both.last_run, both.handled) == (DUE, "b"), "one drill must serve the schedule and the request"
 
 
 def test_drill_without_its_prerequisites_fails_immediately() -> None:
-    plan = plan_drill(facts(FIVE, newest=None))
+    plan = plan_drill(facts(DUE, newest=None))
     assert plan.begin is None
     assert plan.ended is not None
-    assert (plan.ended.passed, plan.ended.reason, plan.last_run) == (False, "NoBackup", FIVE)
+    assert (plan.ended.passed, plan.ended.reason, plan.last_run) == (False, "NoBackup", DUE)
     assert plan.restorable is not None
     assert (plan.restorable.status, plan.restorable.reason) == ("False", "NoBackup")
     lost = Verdict(Readiness.STALLED, "MissingSecret", "There is no Secret orders-backup-key.")
-    plan = plan_drill(facts(FIVE, blocked=lost))
+    plan = plan_drill(facts(DUE, blocked=lost))
     assert plan.ended is not None
     assert (plan.ended.reason, plan.ended.message) == ("MissingSecret", lost.message)
 
 
 @pytest.mark.parametrize(
-    ("given", "passed", "reason"),
+    ("overrides", "passed", "reason"),
     [
         pytest.param({"job": job(JobState.ACTIVE)}, None, "", id="running"),
         pytest.param({"job": job(JobState.SUCCEEDED), "result": Result(ok=True, message="m")}, True, "Passed", id="ok"),
         pytest.param({"job": job(JobState.SUCCEEDED)}, False, "NoResult", id="no result"),
         pytest.param(
             {"job": job(JobState.FAILED, "PodFailurePolicy"), "result": Result(ok=False, reason="WalMissing")},
-            False, "WalMissing", id="reason from the result",
+            False,
+            "WalMissing",
+            id="reason from the result",
         ),
         pytest.param(
             {"job": job(JobState.FAILED, "DeadlineExceeded"), "result": Result(ok=False, reason="Cancelled")},
-            False, "TimedOut", id="timed out",
+            False,
+            "TimedOut",
+            id="timed out",
         ),
         pytest.param({"job": job(JobState.FAILED, "BackoffLimitExceeded")}, False, "JobFailed", id="evicted"),
         pytest.param(
             {"job": job(JobState.FAILED, "BackoffLimitExceeded"), "result": Result(ok=True, message="m")},
-            False, "JobFailed", id="successful result from a failed Job",
+            False,
+            "JobFailed",
+            id="successful result from a failed Job",
         ),
         pytest.param(
             {"job": replace(job(JobState.FAILED), out_of_memory=True), "result": Result(ok=False, reason="DumpFailed")},
-            False, "OutOfMemory", id="out of memory",
+            False,
+            "OutOfMemory",
+            id="out of memory",
         ),
         pytest.param({"job": None}, False, "JobVanished", id="Job deleted"),
     ],
-)  # fmt: skip
-def test_job_state_and_result_determine_the_outcome(given: dict[str, Any], passed: bool | None, reason: str) -> None:
-    plan = plan_drill(facts(FIVE + MINUTE, last_run=FIVE, active=ACTIVE, **given))
+)
+def test_job_state_and_result_determine_the_outcome(
+    overrides: dict[str, Any], passed: bool | None, reason: str
+) -> None:
+    plan = plan_drill(facts(DUE + MINUTE, last_run=DUE, active=ACTIVE, **overrides))
     assert (plan.ended.passed if plan.ended else None) == passed
     assert not plan.make_job
     if plan.ended is not None:
-        assert (plan.ended.reason, plan.ended.backup, plan.ended.scheduled) == (reason, "nightly-1", FIVE)
+        assert (plan.ended.reason, plan.ended.backup, plan.ended.scheduled) == (reason, "nightly-1", DUE)
 
 
 def test_unseen_job_is_recreated_until_a_timeout() -> None:
     unseen = replace(ACTIVE, seen=False)
-    plan = plan_drill(facts(FIVE + MINUTE, last_run=FIVE, active=unseen))
+    plan = plan_drill(facts(DUE + MINUTE, last_run=DUE, active=unseen))
     assert plan.make_job
     assert not plan.job_seen
-    plan = plan_drill(facts(FIVE + MINUTE, last_run=FIVE, active=unseen, job=job(JobState.ACTIVE)))
+    plan = plan_drill(facts(DUE + MINUTE, last_run=DUE, active=unseen, job=job(JobState.ACTIVE)))
     assert not plan.make_job
     assert plan.job_seen
-    plan = plan_drill(facts(FIVE + JOB_CREATION_TIMEOUT + MINUTE, last_run=FIVE, active=unseen))
+    plan = plan_drill(facts(DUE + JOB_CREATION_TIMEOUT + MINUTE, last_run=DUE, active=unseen))
     assert plan.ended is not None
     assert (plan.make_job, plan.ended.reason) == (False, "JobRefused")
 
 
 @pytest.mark.parametrize(
-    ("given", "status", "reason"),
+    ("overrides", "status", "reason"),
     [
         pytest.param({"last": PASSED}, "True", "DrillPassed", id="passed"),
         pytest.param({"last": FAILED}, "False", "ObjectCorrupt", id="failed"),
-        pytest.param({"last": PASSED, "last_run": FIVE - DAY, "now": FIVE + 13 * HOUR}, "Unknown", "DrillOverdue",
-                     id="missed"),
-        pytest.param({"last": FAILED, "last_run": FIVE - DAY, "now": FIVE + 13 * HOUR}, "False", "ObjectCorrupt",
-                     id="a failure is not hidden by a missed one"),
+        pytest.param(
+            {"last": PASSED, "last_run": DUE - DAY, "now": DUE + 13 * HOUR}, "Unknown", "DrillOverdue", id="missed"
+        ),
+        pytest.param(
+            {"last": FAILED, "last_run": DUE - DAY, "now": DUE + 13 * HOUR},
+            "False",
+            "ObjectCorrupt",
+            id="a failure is not hidden by a missed one",
+        ),
         pytest.param({}, "Unknown", "NotDrilled", id="not yet"),
         pytest.param({"active": ACTIVE, "job": job(JobState.ACTIVE)}, "Unknown", "Drilling", id="first drill running"),
-        pytest.param({"active": ACTIVE, "job": job(JobState.ACTIVE), "last": PASSED}, "True", "DrillPassed",
-                     id="second drill running"),
+        pytest.param(
+            {"active": ACTIVE, "job": job(JobState.ACTIVE), "last": PASSED},
+            "True",
+            "DrillPassed",
+            id="second drill running",
+        ),
         pytest.param({"refusal": "It is odd.", "last": PASSED}, "Unknown", "InvalidSchedule", id="invalid cron"),
-        pytest.param({"suspended": True, "last": PASSED, "last_run": FIVE - DAY, "now": FIVE + 13 * HOUR}, "True",
-                     "DrillPassed", id="suspended is not overdue"),
+        pytest.param(
+            {"suspended": True, "last": PASSED, "last_run": DUE - DAY, "now": DUE + 13 * HOUR},
+            "True",
+            "DrillPassed",
+            id="suspended is not overdue",
+        ),
         pytest.param({"asked": False, "last": PASSED}, "True", "DrillPassed", id="manual"),
     ],
-)  # fmt: skip
-def test_restorable_condition_reflects_the_last_drill(given: dict[str, Any], status: str, reason: str) -> None:
-    given = {"last_run": FIVE, **given}
-    plan = plan_drill(facts(given.pop("now", FIVE + MINUTE), **given))
+)
+def test_restorable_condition_reflects_the_last_drill(overrides: dict[str, Any], status: str, reason: str) -> None:
+    overrides = {"last_run": DUE, **overrides}
+    plan = plan_drill(facts(overrides.pop("now", DUE + MINUTE), **overrides))
     assert plan.restorable is not None
     assert (plan.restorable.status, plan.restorable.reason) == (status, reason)
-    assert plan.overdue == (reason == "DrillOverdue" or (given.get("last") is FAILED and given["last_run"] < FIVE))
+    assert plan.overdue == (
+        reason == "DrillOverdue" or (overrides.get("last") is FAILED and overrides["last_run"] < DUE)
+    )
 
 
 def test_plan_is_empty_without_configured_drills() -> None:
-    plan = plan_drill(facts(FIVE, asked=False, since=None, fires=ScheduledTimes(last=None, next=None)))
+    plan = plan_drill(facts(DUE, asked=False, since=None, fires=ScheduledTimes(last=None, next=None)))
     assert plan == DrillPlan()
 
 
 def test_finished_drill_updates_the_condition_immediately() -> None:
-    given = {"active": ACTIVE, "last_run": FIVE, "job": job(JobState.SUCCEEDED), "result": Result(ok=True, message="m")}
-    plan = plan_drill(facts(FIVE + MINUTE, last=FAILED, **given))
+    overrides = {
+        "active": ACTIVE,
+        "last_run": DUE,
+        "job": job(JobState.SUCCEEDED),
+        "result": Result(ok=True, message="m"),
+    }
+    plan = plan_drill(facts(DUE + MINUTE, last=FAILED, **overrides))
     assert plan.restorable is not None
     assert plan.restorable.status == "True"
 
@@ -220,10 +250,12 @@ def test_drills_never_overlap_or_repeat_a_scheduled_time(steps: list[tuple[int, 
     state = facts(SINCE, newest=GOOD if good else None)
     jobs: list[datetime | None] = []
     times: list[datetime] = []
-    for minutes, dies, over in steps:
+    for minutes, crashes, job_finished in steps:
         now += timedelta(minutes=minutes)
-        found = job(JobState.SUCCEEDED if over else JobState.ACTIVE) if state.active and state.active.seen else None
-        result = Result(ok=True, message="m") if over else None
+        found = (
+            job(JobState.SUCCEEDED if job_finished else JobState.ACTIVE) if state.active and state.active.seen else None
+        )
+        result = Result(ok=True, message="m") if job_finished else None
         state = replace(state, now=now, fires=daily(now), job=found, result=result)
         plan = plan_drill(state)
         assert plan.requeue is not None
@@ -236,7 +268,7 @@ def test_drills_never_overlap_or_repeat_a_scheduled_time(steps: list[tuple[int, 
             assert plan.ended.scheduled is not None
             times.append(plan.ended.scheduled)
         active = state.active if plan.ended is None else None
-        if plan.make_job and active is not None and not dies:
+        if plan.make_job and active is not None and not crashes:
             jobs.append(active.scheduled)
             active = replace(active, seen=True)
         if plan.begin is not None:
@@ -250,9 +282,17 @@ def test_drills_never_overlap_or_repeat_a_scheduled_time(steps: list[tuple[int, 
 def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failures() -> None:
     """Retention keeps its backup, and the metric of the last success is read from it."""
     context = BackupContext(
-        namespace="prod", name="orders", now=FIVE, cluster_object=None, cluster=None, defaults=None, backups=(),
-        restores=(), schedules=(), proven=(),
-    )  # fmt: skip
+        namespace="prod",
+        name="orders",
+        now=DUE,
+        cluster_object=None,
+        cluster=None,
+        defaults=None,
+        backups=(),
+        restores=(),
+        schedules=(),
+        proven=(),
+    )
     schedule: dict[str, Any] = {
         "apiVersion": "matriarch.dev/v1alpha1",
         "kind": "BackupSchedule",
@@ -261,7 +301,7 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
         "status": {},
     }
     for n in range(2 * MAX_RECORDS + 2):
-        ended = FinishedDrill(passed=n < 2, backup=f"b{n}", reason="x", message="", started=FIVE, scheduled=None)
+        ended = FinishedDrill(passed=n < 2, backup=f"b{n}", reason="x", message="", started=DUE, scheduled=None)
         backup = {"status": {"id": f"id{n}"}}
         schedule["status"] |= drill_status(schedule, DrillPlan(ended=ended), context, None, backup)
         if n:
@@ -275,13 +315,21 @@ def test_the_newest_drill_that_passed_is_remembered_through_any_number_of_failur
 
 def test_a_damaged_backup_is_remembered_through_any_number_of_drills_that_could_not_run() -> None:
     context = BackupContext(
-        namespace="prod", name="orders", now=FIVE, cluster_object=None, cluster=None, defaults=None, backups=(),
-        restores=(), schedules=(), proven=(),
-    )  # fmt: skip
+        namespace="prod",
+        name="orders",
+        now=DUE,
+        cluster_object=None,
+        cluster=None,
+        defaults=None,
+        backups=(),
+        restores=(),
+        schedules=(),
+        proven=(),
+    )
     found = schedule(drill={"cron": "0 5 * * *"})
     for reason in ("Passed", "EmptyBackup", *["TimedOut"] * 2 * MAX_RECORDS):
         ended = FinishedDrill(
-            passed=reason == "Passed", backup="b", reason=reason, message="", started=FIVE, scheduled=FIVE
+            passed=reason == "Passed", backup="b", reason=reason, message="", started=DUE, scheduled=DUE
         )
         found["status"] |= drill_status(found, DrillPlan(ended=ended), context, None, None)
     assert [d["reason"] for d in found["status"]["drills"]] == ["TimedOut"] * (MAX_RECORDS - 2) + [
@@ -315,10 +363,10 @@ async def test_disabling_drills_clears_a_scheduled_failure_but_not_a_manual_one(
 
 
 @pytest.mark.parametrize(
-    ("system", "archived_to", "behind"), [(SYSTEM, "0/5000000", 7), ("7000000000000000000", None, None)]
+    ("system", "archived_to", "lag_seconds"), [(SYSTEM, "0/5000000", 7), ("7000000000000000000", None, None)]
 )
 async def test_current_archive_position_is_not_applied_to_a_backup_of_replaced_data(
-    system: str, archived_to: str | None, behind: int | None
+    system: str, archived_to: str | None, lag_seconds: int | None
 ) -> None:
     physical = backup(1, folder=f"prod/orders-{system}")
     archiving = cluster(walArchive={"store": "near"})
@@ -329,12 +377,12 @@ async def test_current_archive_position_is_not_applied_to_a_backup_of_replaced_d
             {"type": "ArchivingWal", "status": "True", "reason": "x", "lastTransitionTime": "2026-03-01T02:00:00Z"}
         ],
     }
-    asked = schedule(suspend=True, method="physical")
-    asked["metadata"]["annotations"] = {"matriarch.dev/drill": "1"}
-    asked["status"]["retention"] = {"after": physical["metadata"]["uid"], "finishedAt": "2026-03-10T02:00:00Z"}
+    with_request = schedule(suspend=True, method="physical")
+    with_request["metadata"]["annotations"] = {"matriarch.dev/drill": "1"}
+    with_request["status"]["retention"] = {"after": physical["metadata"]["uid"], "finishedAt": "2026-03-10T02:00:00Z"}
     credentials = {"ACCESS_KEY_ID": "YQ==", "SECRET_ACCESS_KEY": "YQ=="}
     namespace = Namespace(
-        archiving, asked, physical, {"kind": "Secret", "metadata": {"name": "s3"}, "data": credentials}
+        archiving, with_request, physical, {"kind": "Secret", "metadata": {"name": "s3"}, "data": credentials}
     )
     for _ in range(2):  # the first reconcile records the drill, and the second creates its Job
         await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
@@ -342,4 +390,4 @@ async def test_current_archive_position_is_not_applied_to_a_backup_of_replaced_d
     assert task is not None
     assert (task.archive, task.archived_to) == (True, archived_to)
     active = namespace.found["BackupSchedule", "nightly"]["status"]["drill"]["active"]
-    assert active.get("archiveBehindSeconds") == behind
+    assert active.get("archiveBehindSeconds") == lag_seconds

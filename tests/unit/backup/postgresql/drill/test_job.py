@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -30,8 +31,6 @@ DRILL = DrillJobTemplate(timeout=600, volume=DrillVolume(size="5Gi", needed=1 <<
 
 
 def pod(drill: DrillJobTemplate = DRILL, **overrides: Any) -> dict[str, Any]:
-    from dataclasses import replace
-
     found: dict[str, Any] = drill_job(replace(JOB_TEMPLATE, tls=None, **overrides), drill)["spec"]["template"]["spec"]
     return found
 
@@ -79,24 +78,27 @@ def test_volume_is_ephemeral() -> None:
 def test_default_resources_never_conflict_with_explicit_ones(
     requests: dict[str, str], limits: dict[str, str], memory: tuple[str | None, str | None]
 ) -> None:
-    found = pod(DrillJobTemplate(timeout=1, volume=DRILL.volume, requests=requests, limits=limits))["containers"][0][
-        "resources"
-    ]
+    drill = DrillJobTemplate(timeout=1, volume=DRILL.volume, requests=requests, limits=limits)
+    found = pod(drill)["containers"][0]["resources"]
     assert (found["requests"].get("memory"), found["limits"].get("memory")) == memory
 
 
 def test_default_memory_limit_follows_other_jobs() -> None:
     """A large row needs more memory here than in other Jobs, because the server runs in the same container."""
-    own = DrillJobTemplate(timeout=1, volume=DRILL.volume, limits={"memory": "2Gi"})
-    found = [pod(drill, memory=memory) for drill, memory in ((DRILL, "512Mi"), (DRILL, "4Gi"), (own, "4Gi"))]
+    with_limit = DrillJobTemplate(timeout=1, volume=DRILL.volume, limits={"memory": "2Gi"})
+    found = [pod(drill, memory=memory) for drill, memory in ((DRILL, "512Mi"), (DRILL, "4Gi"), (with_limit, "4Gi"))]
     assert [p["containers"][0]["resources"]["limits"]["memory"] for p in found] == ["1Gi", "4Gi", "2Gi"]
 
 
 def test_task_round_trips_through_json() -> None:
     task = DrillTask(
-        backup="b", method="physical", folder="/d", archive=True, archived_to="0/3000148",
+        backup="b",
+        method="physical",
+        folder="/d",
+        archive=True,
+        archived_to="0/3000148",
         queries=(DrillQuery(name="q", sql="SELECT 'ä'", database="app", expect=""),),
-    )  # fmt: skip
+    )
     cluster = ClusterIdentity(namespace="prod", name="orders", uid="u")
     spec = JobSpec(task="drill", cluster=cluster, store=StoreSpec(local=LocalStore(path="/x")), drill=task)
     assert JobSpec.from_json(spec.to_json()) == spec
@@ -117,8 +119,8 @@ def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pyte
 
 
 def test_every_setting_is_known_to_postgresql() -> None:
-    known = {row.partition("|")[0] for row in PARAMETERS.splitlines()}
-    assert set(settings("/s", 0)) <= known
+    parameter_names = {row.partition("|")[0] for row in PARAMETERS.splitlines()}
+    assert set(settings("/s", 0)) <= parameter_names
 
 
 @pytest.mark.parametrize(
@@ -135,15 +137,20 @@ def test_every_setting_is_known_to_postgresql() -> None:
             "PANIC:  WAL is odd",
         ),
     ],
-)  # fmt: skip
+)
 def test_last_relevant_error_is_extracted_from_log(log: str, expected: str) -> None:
     assert last_log_error(log) == expected
 
 
 GOOD = {
-    "result": "Passed", "finishedAt": "2026-11-25T00:00:10Z", "downloadSeconds": 3.5, "replaySeconds": 9.0,
-    "checkSeconds": 2.0, "rtoSeconds": 12.5, "rpoSeconds": 41.0,
-}  # fmt: skip
+    "result": "Passed",
+    "finishedAt": "2026-11-25T00:00:10Z",
+    "downloadSeconds": 3.5,
+    "replaySeconds": 9.0,
+    "checkSeconds": 2.0,
+    "rtoSeconds": 12.5,
+    "rpoSeconds": 41.0,
+}
 FAILED = {"result": "Failed", "reason": "WalMissing", "finishedAt": "2026-11-26T00:00:10Z"}
 
 
@@ -153,22 +160,38 @@ def test_schedule_exports_drill_metrics() -> None:
     metrics = Metrics(schedules={("prod", "orders", "nightly"): found})
     exported = sample_values(metrics.text({}, {}), namespace="prod", cluster="orders", schedule="nightly")
     expected = {
-        "failed": 1, "overdue": 1, "last_success_timestamp_seconds": 1795564810, "download_seconds": 3.5,
-        "replay_seconds": 9, "check_seconds": 2, "rto_seconds": 12.5, "rpo_seconds": 41,
-    }  # fmt: skip
+        "failed": 1,
+        "overdue": 1,
+        "last_success_timestamp_seconds": 1795564810,
+        "download_seconds": 3.5,
+        "replay_seconds": 9,
+        "check_seconds": 2,
+        "rto_seconds": 12.5,
+        "rpo_seconds": 41,
+    }
     assert {f"matriarch_drill_{name}": value for name, value in expected.items()}.items() <= exported.items()
     metrics.forget_schedule("prod", "nightly")
     assert "nightly" not in metrics.text({}, {})
 
 
 def test_long_result_fits_termination_message() -> None:
-    done = DrillResult(
-        backup_id="i", backup_name="b", started="2026-11-25T00:00:10.000Z", download=1.0, replay=1.0, checks=1.0,
-        size=1, databases=1, tables=1, queries=0, newest_transaction="2026-11-25T00:00:00.000Z", age=10.0,
-    )  # fmt: skip
-    text = Result(ok=True, task="drill", reason=Reason.COMPLETED, message="ä" * 9000, drill=done).to_json()
+    drill = DrillResult(
+        backup_id="i",
+        backup_name="b",
+        started="2026-11-25T00:00:10.000Z",
+        download=1.0,
+        replay=1.0,
+        checks=1.0,
+        size=1,
+        databases=1,
+        tables=1,
+        queries=0,
+        newest_transaction="2026-11-25T00:00:00.000Z",
+        age=10.0,
+    )
+    text = Result(ok=True, task="drill", reason=Reason.COMPLETED, message="ä" * 9000, drill=drill).to_json()
     assert len(text.encode()) <= 4096
-    assert Result.from_json(text).drill == done
+    assert Result.from_json(text).drill == drill
 
 
 def test_the_command_waits_for_its_own_drill() -> None:
@@ -185,11 +208,13 @@ def test_passed_drill_marks_backup_verified_for_retention() -> None:
     assert records.verified_backup_ids([], [], [{"status": {"drills": drills}}, {}, {"status": {}}]) == {"a"}
 
 
-@pytest.mark.parametrize(("own", "callers", "error"), [(0.1, 30, ProgramFailedError), (30, 0.1, TimeoutError)])
+@pytest.mark.parametrize(
+    ("program_timeout", "caller_timeout", "error"), [(0.1, 30, ProgramFailedError), (30, 0.1, TimeoutError)]
+)
 def test_a_program_and_its_children_end_with_a_timeout_or_a_cancellation(
-    tmp_path: Path, own: float, callers: float, error: type[Exception]
+    tmp_path: Path, program_timeout: float, caller_timeout: float, error: type[Exception]
 ) -> None:
-    program = run_program("sh", "-c", "(sleep 10; touch ran) & wait", cwd=tmp_path, timeout=own)
+    program = run_program("sh", "-c", "(sleep 10; touch ran) & wait", cwd=tmp_path, timeout=program_timeout)
     with pytest.raises(error):
-        asyncio.run(asyncio.wait_for(program, callers))  # also waits for the thread that reads the output
+        asyncio.run(asyncio.wait_for(program, caller_timeout))  # also waits for the thread that reads the output
     assert not (tmp_path / "ran").exists()
