@@ -20,9 +20,23 @@ _RELATION = rf"(?:(?P<schema>{_NAME})\.)?(?P<name>{_NAME})"
 _CREATE = re.compile(rf"CREATE INDEX (?:{_NAME} )?ON {_RELATION} (?:USING (?P<method>\w+) )?\((?P<keys>.*)")
 _DROP = re.compile(rf"DROP INDEX (?:CONCURRENTLY )?{_RELATION};")
 _KEY = rf"({_NAME})(?: (DESC|(?:{_NAME}\.)?\w+_ops))?"
+_PLAIN_KEY_LIST = re.compile(rf"{_KEY}(?:, {_KEY})*\);")
 _OPTIONS = {"": "", "DESC": "(sort: Desc)", "jsonb_path_ops": "(ops: JsonbPathOps)"}
 _METHODS = {None: "", "gin": ", type: Gin"}
 _MAX_NAME_LENGTH = 63
+
+# The parts of a Prisma schema such as:
+#
+#     model Post {
+#       authorId Int @map("author_id")
+#       @@index([authorId(sort: Desc)], map: "post_author")
+#     }
+_STRING_OR_COMMENT = re.compile(r'(?P<string>"(?:[^"\\\n]|\\.)*")|//.*')
+_MODEL = re.compile(r"(?ms)^\s*model\s+(?P<name>\w+)\s*\{(?P<body>.*?)^\s*\}")
+_FIELD = re.compile(r"(?m)^\s*(?P<name>\w+)[ \t]+(?P<definition>.*)")
+_INDEX = re.compile(r"(?P<line>@@index\(.*?\[(?P<fields>.*?)\].*\))")
+_INDEX_FIELD = re.compile(r"(\w+)(?:\(.*?\))?")
+_INDEX_NAME = re.compile(r'\b(?:map|name):\s*"(.*?)"')
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,8 +61,8 @@ def project_models(start: Path) -> list[PrismaModel]:
 
 
 def parse_models(schema: str) -> list[PrismaModel]:
-    without_comments = re.sub(r'("(?:[^"\\\n]|\\.)*")|//.*', r"\1", schema)
-    return [_model(*groups) for groups in re.findall(r"(?ms)^\s*model\s+(\w+)\s*\{(.*?)^\s*\}", without_comments)]
+    without_comments = _STRING_OR_COMMENT.sub(r"\g<string>", schema)
+    return [_parse_model(name, body) for name, body in _MODEL.findall(without_comments)]
 
 
 def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
@@ -57,7 +71,9 @@ def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
         return None
     schema = unquote(statement["schema"] or "")
     name = unquote(statement["name"])
-    for model in (each for each in models if each.schema in (None, schema)):
+    for model in models:
+        if model.schema not in (None, schema):
+            continue
         if statement.re is _DROP and name in model.indexes:
             return f"remove from model {model.name}: {model.indexes[name]}"
         if statement.re is _CREATE and name == model.table:
@@ -68,7 +84,7 @@ def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
 
 def _index_line(model: PrismaModel, method: str | None, keys: str) -> str | None:
     """Return None for an expression, a predicate, an order of NULLs, or a column that the model lacks."""
-    if method not in _METHODS or not re.fullmatch(rf"{_KEY}(?:, {_KEY})*\);", keys):
+    if method not in _METHODS or not _PLAIN_KEY_LIST.fullmatch(keys):
         return None
     fields = []
     for column, qualified_option in re.findall(_KEY, keys):
@@ -79,16 +95,23 @@ def _index_line(model: PrismaModel, method: str | None, keys: str) -> str | None
     return f"@@index([{', '.join(fields)}]{_METHODS[method]})"
 
 
-def _model(name: str, body: str) -> PrismaModel:
+def _parse_model(name: str, body: str) -> PrismaModel:
     table = _argument("@@map", body) or name
-    columns = {field: _argument("@map", rest) or field for field, rest in re.findall(r"(?m)^\s*(\w+)[ \t]+(.*)", body)}
+    columns = {field: _argument("@map", definition) or field for field, definition in _FIELD.findall(body)}
     indexes = {}
-    for line, listed in re.findall(r"(@@index\(.*?\[(.*?)\].*\))", body):
-        keys = (columns.get(field, field) for field in re.findall(r"(\w+)(?:\(.*?\))?", listed))
-        given = re.search(r'\b(?:map|name):\s*"(.*?)"', line)
-        indexes[given[1] if given else "_".join([table, *keys])[: _MAX_NAME_LENGTH - len("_idx")] + "_idx"] = line
+    for line, field_list in _INDEX.findall(body):
+        if explicit_name := _INDEX_NAME.search(line):
+            indexes[explicit_name[1]] = line
+        else:
+            keys = [columns.get(field, field) for field in _INDEX_FIELD.findall(field_list)]
+            indexes[_default_index_name(table, keys)] = line
     fields = {column: field for field, column in columns.items()}
     return PrismaModel(name, _argument("@@schema", body), table, fields, indexes)
+
+
+def _default_index_name(table: str, columns: Sequence[str]) -> str:
+    stem = "_".join([table, *columns])
+    return stem[: _MAX_NAME_LENGTH - len("_idx")] + "_idx"
 
 
 def _argument(attribute: str, text: str) -> str | None:

@@ -130,16 +130,19 @@ class StoredSetting(NamedTuple):
     @property
     def subject(self) -> str:
         """What follows ALTER."""
-        if not self.database:
-            return f"ROLE {quote(self.role) if self.role else 'ALL'}"
-        return (f"ROLE {quote(self.role)} IN " if self.role else "") + f"DATABASE {quote(self.database)}"
+        if self.role and self.database:
+            return f"ROLE {quote(self.role)} IN DATABASE {quote(self.database)}"
+        if self.database:
+            return f"DATABASE {quote(self.database)}"
+        return f"ROLE {quote(self.role)}" if self.role else "ROLE ALL"
 
     def set_sql(self) -> str:
         if self.name in _LIBRARY_LISTS and not self.value:
             # TO '' would name one library, and fail every login. TO NULL needs PostgreSQL 19.
             clear = f"PERFORM pg_catalog.set_config('{self.name}', '', true)"
             return "DO " + literal(f"BEGIN {clear}; ALTER {self.subject} SET {self.name} FROM CURRENT; END")
-        return f"ALTER {self.subject} SET {assignment(f'{self.name}={self.value}')}"
+        clause = assignment(f"{self.name}={self.value}")
+        return f"ALTER {self.subject} SET {clause}"
 
 
 async def read_roles(session: Connection, *, passwords: bool) -> dict[str, Role]:
@@ -154,7 +157,7 @@ async def read_roles(session: Connection, *, passwords: bool) -> dict[str, Role]
             verifier=row["rolpassword"] if passwords else None,
             valid_until=row["rolvaliduntil"],
             comment=row["comment"],
-            memberships=tuple(Membership(*each) for each in json.loads(row["memberships"] or "[]")),
+            memberships=tuple(Membership(*values) for values in json.loads(row["memberships"] or "[]")),
         )
         for row in await session.fetch(query)
     }

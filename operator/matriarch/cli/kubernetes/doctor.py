@@ -28,6 +28,8 @@ from matriarch.kube.errors import Forbidden, NotFound
 _BACKUP_FAULTS = ("BackupHealthy", "StoreIntact", "BackupKeysPresent", "ArchivingWal", "WalContinuous", "Shipping")
 _BACKUP_WARNINGS = ("BackupKeySaved", "WalExpiry", "ObjectivesMet")
 _FILE_REASONS = ("MissingConfigMap", "BadMigrationSource", "WrongProvider", "PrismaUnsupported")
+_HISTORY_SECONDS = 300
+# By area: the kind of resource that refers to a cluster, the name of its check, and the check.
 _DEPENDANTS = {
     "migrations": ("Database", "protection", check_protection),
     "performance": ("MaintenanceSchedule", "maintenance", check_maintenance),
@@ -35,8 +37,8 @@ _DEPENDANTS = {
 
 
 def diagnose(name: str, namespace: str | None, areas: Sequence[Area]) -> dict[Area, list[Check]]:
-    async def work(kube: PodClient, here: str) -> dict[Area, list[Check]]:
-        cluster = await get_current_cluster(kube, here, name)
+    async def work(kube: PodClient, current_namespace: str) -> dict[Area, list[Check]]:
+        cluster = await get_current_cluster(kube, current_namespace, name)
         by_area = {
             area: await _check_area(kube, cluster, area) + await _check_dependants(kube, cluster, area)
             for area in areas
@@ -64,13 +66,17 @@ async def _check_area(kube: PodClient, cluster: Object, area: Area) -> list[Chec
     if area == "backups":
         origin = check_predecessor(cluster) + check_restores(cluster, await _restores(kube, metadata["namespace"]))
         return origin + check_backups(backup_facts(cluster, resources, datetime.now(UTC)))
-    return [
-        replace(check, detail=f"{migration['metadata']['name']}: {check.detail}") if len(resources) > 1 else check
-        for migration in resources
-        for check in check_migrations(
-            await _with_backup_state(kube, metadata["namespace"], migration_facts(cluster, migration))
-        )
-    ] or [Check("files", "skip", f"No Migration refers to {metadata['name']}.")]
+    return await _check_migration_resources(kube, cluster, resources)
+
+
+async def _check_migration_resources(kube: Kube, cluster: Object, migrations: Sequence[Object]) -> list[Check]:
+    metadata = cluster["metadata"]
+    checks: list[Check] = []
+    for migration in migrations:
+        facts = await _with_backup_state(kube, metadata["namespace"], migration_facts(cluster, migration))
+        prefix = f"{migration['metadata']['name']}: " if len(migrations) > 1 else ""
+        checks += [replace(check, detail=prefix + check.detail) for check in check_migrations(facts)]
+    return checks or [Check("files", "skip", f"No Migration refers to {metadata['name']}.")]
 
 
 async def _restores(kube: Kube, namespace: str) -> list[Object]:
@@ -89,16 +95,20 @@ async def _check_dependants(kube: Kube, cluster: Object, area: Area) -> list[Che
         resources = await kube.list(kind, metadata["namespace"])
     except (Forbidden, NotFound):
         return [Check(name, "skip", f"{kind}s cannot be listed.", "`matriarch status` shows their faults too.")]
-    return [result for obj in resources if obj["spec"]["cluster"] == metadata["name"] for result in check(obj)]
+    dependants = [obj for obj in resources if obj["spec"]["cluster"] == metadata["name"]]
+    return [result for dependant in dependants for result in check(dependant)]
 
 
 def _faults(obj: Object) -> dict[str, Problem]:
     """Return the conditions that indicate a problem, by type."""
-    return {
-        each["type"]: Problem(each.get("reason", ""), each.get("message") or each.get("reason", ""))
-        for each in obj.get("status", {}).get("conditions") or ()
-        if each.get("status") == ("True" if each["type"] in {*PROBLEM_WHEN_TRUE, "Failed"} else "False")
-    }
+    faults: dict[str, Problem] = {}
+    for entry in obj.get("status", {}).get("conditions") or ():
+        kind = entry["type"]
+        problem_status = "True" if kind in PROBLEM_WHEN_TRUE or kind == "Failed" else "False"
+        if entry.get("status") == problem_status:
+            reason = entry.get("reason", "")
+            faults[kind] = Problem(reason, entry.get("message") or reason)
+    return faults
 
 
 def check_predecessor(cluster: Object) -> list[Check]:
@@ -122,13 +132,15 @@ def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:
     is_about_files = problem is not None and problem.reason in _FILE_REASONS
     history = None
     if compared := status.get("history"):
+        findings = status.get("findings") or ()
+        destructive = [finding["migration"] for finding in findings if finding["kind"] == "Destructive"]
         history = MigrationHistory(
             applied=compared.get("appliedCount", 0),
             pending=tuple(compared.get("pending") or ()),
             changed=tuple(compared.get("changed") or ()),
             missing=tuple(compared.get("missing") or ()),
             failed=tuple((name, "") for name in compared.get("failed") or ()),
-            destructive=tuple({f["migration"]: 0 for f in status.get("findings") or () if f["kind"] == "Destructive"}),
+            destructive=tuple(dict.fromkeys(destructive)),
             invalid_indexes=tuple(status.get("invalidIndexes") or ()),
         )
     return MigrationFacts(
@@ -160,8 +172,8 @@ def _rollback_backup(cluster: Object, migration: Object) -> str | None:
     backed_up = any(
         step["name"] == MigrationStep.BACKUP and step.get("state") == "done" for step in status.get("steps") or ()
     )
-    own = status.get("backup") if backed_up and is_true(migration, "Failed") else None
-    return own or (cluster.get("status", {}).get("backup") or {}).get("lastBackup")
+    before_deploy = status.get("backup") if backed_up and is_true(migration, "Failed") else None
+    return before_deploy or (cluster.get("status", {}).get("backup") or {}).get("lastBackup")
 
 
 def backup_facts(cluster: Object, backups: Sequence[Object], now: datetime) -> BackupFacts:
@@ -199,38 +211,45 @@ def backup_facts(cluster: Object, backups: Sequence[Object], now: datetime) -> B
 
 def replication_facts(cluster: Object) -> ReplicationFacts:
     status = cluster.get("status", {})
-    delayed = {each["instance"] for each in (cluster["spec"].get("replication") or {}).get("delayed") or ()}
-    nodes = tuple(
-        Node(
-            name=each["name"],
-            is_replica=each.get("role") != "primary" and each["name"] != status.get("primary"),
-            connected=each.get("state") != "unreachable",
-            fault=None if each.get("ready") else (each.get("message") or each.get("state") or "unknown").rstrip("."),
-            lag_bytes=each.get("lagBytes"),
-            lag_seconds=each.get("lagSeconds"),
-            delayed=each["name"] in delayed,
-        )
-        for each in status.get("instanceStatuses") or ()
-    )
+    replication = cluster["spec"].get("replication") or {}
+    delayed = {replica["instance"] for replica in replication.get("delayed") or ()}
+    nodes = tuple(_node(instance, status.get("primary"), delayed) for instance in status.get("instanceStatuses") or ())
     pending = tuple(status.get("pendingRestart") or ())
     failed_over = status.get("lastFailoverAt")
     cause = status.get("lastFailoverCause", "Its cause was not recorded.")
+    last_failover = ""
+    if failed_over and not is_stale(cluster):
+        last_failover = f"The last failover was at {failed_over}. {cause}"
     return ReplicationFacts(
         cluster["metadata"]["name"],
         nodes,
         pending,
         _faults(cluster),
         lag_age(status, datetime.now(UTC)),
-        last_failover=f"The last failover was at {failed_over}. {cause}"
-        if failed_over and not is_stale(cluster)
-        else "",
+        last_failover=last_failover,
+    )
+
+
+def _node(instance: Object, primary: str | None, delayed: set[str]) -> Node:
+    fault = None
+    if not instance.get("ready"):
+        fault = (instance.get("message") or instance.get("state") or "unknown").rstrip(".")
+    return Node(
+        name=instance["name"],
+        is_replica=instance.get("role") != "primary" and instance["name"] != primary,
+        connected=instance.get("state") != "unreachable",
+        fault=fault,
+        lag_bytes=instance.get("lagBytes"),
+        lag_seconds=instance.get("lagSeconds"),
+        delayed=instance["name"] in delayed,
     )
 
 
 async def _performance_facts(monitor: Monitor) -> PerformanceFacts:
     try:
         report = await monitor.report()
-        history = await monitor.history(300)
+        history = await monitor.history(_HISTORY_SECONDS)
     except MatriarchError as error:
         return PerformanceFacts(Problem.of(error))
-    return PerformanceFacts(report, next((p for p in reversed(history.points) if p.instance == monitor.pod), None))
+    newest_first = (point for point in reversed(history.points) if point.instance == monitor.pod)
+    return PerformanceFacts(report, next(newest_first, None))

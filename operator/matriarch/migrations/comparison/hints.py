@@ -10,15 +10,24 @@ from matriarch.migrations.guards.deletes import code_levels, selects_rows
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Engine, parse_name, split_clauses, split_statements
 from matriarch.migrations.steps import block_code
 
+# ALTER COLUMN price TYPE
 _RETYPE = rf"(?i)\bALTER (?:COLUMN )?({IDENTIFIER}) (?:SET DATA )?TYPE\b"
 # With more than a cast after USING, the conversion may be what changed a value, even if there is also an UPDATE.
 _COMPUTE = rf"{_RETYPE}(?:(?!\bALTER\b).)*? USING\b(?![ (]*\1(?:::[\w\" .\[\]]+(?:\([\d, ]+\))?)*[ )]*(?:,|$))"
+# round(price, 2), CAST(price AS integer)
 _CONVERT = rf"(?i)\b(?:cast|round|floor|ceil|trunc|date) ?\( ?({IDENTIFIER})(?= ?[,)]| AS )"
+# SET price =
 _ASSIGNMENT = rf"(?i)(?:\bSET|,) ?({IDENTIFIER}) ?="
+# WHEN 'new' THEN, status = 1 THEN
 _CASE = r"(?i)(?:\bWHEN|(?<![<>!])=)\s*(?:'([^']+)'|(-?\d+))(?:::\S+)?\s+THEN\b"
+# NULLIF(status, 'none'), 'none' THEN NULL
 _CLEARED = r"(?i)\bNULLIF\s*\([^,]+,\s*(?:'([^']+)'|(-?\d+))|(?:'([^']+)'|(-?\d+))\s+THEN\s+NULL\b"
+# The source of the values in INSERT ... SELECT, CREATE TABLE ... AS SELECT and SET column = ...
 _COPY = r"(?i)(?:\b(?:INSERT|AS)\b[^;]*?\b(?:SELECT|TABLE)\b|\bSET [^;=]*=)([^;]*)"
+# Captures the table, its alias, and the text after SET.
 _UPDATE = rf"(?i)\bUPDATE (?:OR \w+ |ONLY )?({QUALIFIED})(?: AS)?( {IDENTIFIER})? SET\b([^;]*)"
+_INSERT_FROM = rf"(?i)\bINSERT INTO ([^;]*?) FROM ({QUALIFIED})"
+_MAY_DELETE = r"(?i)\b(DELETE|TRUNCATE|DROP|DETACH|EXECUTE|CALL)\b"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,28 +67,27 @@ NO_HINTS = Hints()
 
 
 def read_hints(sql: str, engine: Engine) -> Hints:
-    code = ";".join(block_code(each) if each.match(r"DO\b") else each.code for each in split_statements(sql, engine))
+    statements = split_statements(sql, engine)
+    code = ";".join(block_code(statement) if statement.match(r"DO\b") else statement.code for statement in statements)
 
     def columns(verb: str, pattern: str) -> frozenset[tuple[str, str]]:
-        return frozenset(
-            (parse_name(table, engine)[-1].lower(), parse_name(column, engine)[0].lower())
-            for table, rest in re.findall(rf"(?i)\b{verb} (?:IF EXISTS )?(?:ONLY )?({QUALIFIED})([^;]*)", code)
-            for column in re.findall(pattern, rest)
-        )
+        table_and_clauses = rf"(?i)\b{verb} (?:IF EXISTS )?(?:ONLY )?({QUALIFIED})([^;]*)"
+        matched: set[tuple[str, str]] = set()
+        for table, clauses in re.findall(table_and_clauses, code):
+            matched.update(_column_key(table, column, engine) for column in re.findall(pattern, clauses))
+        return frozenset(matched)
 
     def names(text: str) -> frozenset[str]:
         return frozenset(map(str.lower, parse_name(text, engine)))
 
-    converted = {  # while a rebuild copies the rows
-        (parse_name(table, engine)[-1].lower(), parse_name(column, engine)[0].lower())
-        for values, table in re.findall(rf"(?i)\bINSERT INTO ([^;]*?) FROM ({QUALIFIED})", code)
-        for column in re.findall(_CONVERT, values)
-    }
+    converted: set[tuple[str, str]] = set()  # while a rebuild copies the rows
+    for values, table in re.findall(_INSERT_FROM, code):
+        converted.update(_column_key(table, column, engine) for column in re.findall(_CONVERT, values))
     return Hints(
         retyped=columns("ALTER TABLE", _RETYPE) | converted,
         updated=columns("UPDATE", _ASSIGNMENT) - columns("ALTER TABLE", _COMPUTE) - converted,
         recoded=frozenset(text or number for text, number in re.findall(_CASE, sql)),
-        may_delete=bool(re.search(r"(?i)\b(DELETE|TRUNCATE|DROP|DETACH|EXECUTE|CALL)\b", code)),
+        may_delete=bool(re.search(_MAY_DELETE, code)),
         assignments=tuple(_read_assignments(sql, engine)),
         cleared=frozenset(map("".join, re.findall(_CLEARED, sql))),
         copied=names(" ".join(re.findall(_COPY, code))),
@@ -87,13 +95,22 @@ def read_hints(sql: str, engine: Engine) -> Hints:
     )
 
 
+def _column_key(table: str, column: str, engine: Engine) -> tuple[str, str]:
+    table_name = parse_name(table, engine)[-1]  # without its schema
+    column_name = parse_name(column, engine)[0]
+    return table_name.lower(), column_name.lower()
+
+
 def _read_assignments(sql: str, engine: Engine) -> Iterator[Assignment]:
-    for statement in (each for each in split_statements(sql, engine) if each.match(r"(UPDATE|WITH|DO)\b")):
+    for statement in split_statements(sql, engine):
+        if not statement.match(r"(UPDATE|WITH|DO)\b"):
+            continue
         code = block_code(statement) if statement.match("DO") else list(code_levels(statement.text, engine))[-1]
         for table, alias, rest in re.findall(_UPDATE, code.lower()):
             names = (parse_name(table, engine)[-1], *parse_name(alias, engine))
             changes, *condition = split_clauses(rest, r"\bWHERE\b")
-            for change in split_clauses(split_clauses(changes, r"\bFROM\b")[0], ","):
+            set_list = split_clauses(changes, r"\bFROM\b")[0]
+            for change in split_clauses(set_list, ","):
                 columns, _, value = change.partition("=")
                 for column in parse_name(columns, engine):
                     yield Assignment(names, column, value.strip(), "".join(condition))

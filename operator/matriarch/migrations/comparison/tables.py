@@ -94,8 +94,9 @@ class Comparison:
 
             self._watched.remove(table)
             if (rows := self._count(table)) != 0:
-                differences.losses.append(Loss("Table", label, rows=rows))
-                dropped.append((table, differences.losses[-1]))
+                loss = Loss("Table", label, rows=rows)
+                differences.losses.append(loss)
+                dropped.append((table, loss))
 
         for table, loss in dropped:
             if moved := await interruptible(self._scratch.connection, partial(self._follow_merged, table, hints)):
@@ -137,12 +138,11 @@ class Comparison:
     def _follow_merged(self, dropped: _Watched, hints: Hints) -> list[MovedValues]:
         """Look for a dropped table's rows in the existing tables. Their comparison must have marked the new rows."""
         for table in self._watched:
-            if (
-                dropped.rows
-                and table.rows
-                and hints.copies_together(dropped.state.name, table.state.name)
-                and (moved := find_merged_rows(self._scratch, dropped.state, dropped.rows, table.state, table.rows))
-            ):
+            if not dropped.rows or not table.rows:
+                continue
+            if not hints.copies_together(dropped.state.name, table.state.name):
+                continue
+            if moved := find_merged_rows(self._scratch, dropped.state, dropped.rows, table.state, table.rows):
                 return moved
         return []
 
@@ -159,10 +159,10 @@ class Comparison:
         return loss.kind == "Trigger" and any(loss.column in table.triggers for table in tables)
 
     async def _watch_all(self, reader: ValueReader, states: Sequence[TableState], *, save: bool = True) -> None:
-        known = {table.state.sql_name: table for table in self._watched}
+        watched_by_name = {table.state.sql_name: table for table in self._watched}
         for state in states:
             columns = {column.name for column in state.columns}
-            if table := known.get(state.sql_name):
+            if table := watched_by_name.get(state.sql_name):
                 table.columns = columns
                 if table.rows is not None:
                     self._scratch.mark_all_as_old(table.rows)
@@ -170,12 +170,12 @@ class Comparison:
                 rows = await self._scratch.store(reader, state) if save else None
                 self._watched.append(
                     _Watched(
-                        state,
-                        rows,
-                        columns,
-                        state.triggers,
-                        state.counter or 0,
-                        [*state.constraints],
+                        state=state,
+                        rows=rows,
+                        columns=columns,
+                        triggers=state.triggers,
+                        counter=state.counter or 0,
+                        constraints=list(state.constraints),
                         unsaved=None if save else state,
                     )
                 )
@@ -193,13 +193,13 @@ class Comparison:
         old = table.state
         scratch = self._scratch
         pairs = _pair_columns(old, new, table.columns)
-        names = {pair.old.name: pair.new.name for pair in pairs}
+        new_names = {pair.old.name: pair.new.name for pair in pairs}
         if _may_differ(old, new):
+            unpaired = table.columns - new_names.keys()
             dropped = [
                 column
                 for index, column in enumerate(old.columns)
-                if column.name in table.columns - names.keys()
-                and (table.rows is None or scratch.has_values(table.rows, f"c{index}"))
+                if column.name in unpaired and (table.rows is None or scratch.has_values(table.rows, f"c{index}"))
             ]
             rows = await scratch.store(reader, new)
             if table.rows is None or rows is None:
@@ -207,21 +207,30 @@ class Comparison:
                 differences.not_compared.append(old.label)
             else:
                 comparison = RowComparison(scratch, old, new, table.rows, rows, pairs, dropped, hints, differences)
-                names |= await interruptible(scratch.connection, comparison.run)
+                new_names |= await interruptible(scratch.connection, comparison.run)
                 await ColumnSearch(comparison, reader, destinations).run()
                 scratch.drop(table.rows)
-            table.rows, table.columns = rows, set(names.values())
-        differences.dropped += _follow_constraints(table, new, names)
-        is_rebuilt = (old.id, old.storage) != (new.id, new.storage)
-        if is_rebuilt:
+            table.rows = rows
+            table.columns = set(new_names.values())
+
+        differences.dropped += _follow_constraints(table, new, new_names)
+        if _is_rebuilt(old, new):
             differences.losses += _lost_triggers(table, new)
-        if new.counter is not None and new.counter < table.counter:
-            self._lost_counters.setdefault(old.label, table.counter)
-            if new.counter < await reader.highest_id(new):  # Inserts would fail.
-                differences.losses.append(Loss("Counter", old.label))
-            elif is_rebuilt and not old.reuses_ids:  # Only the IDs of deleted rows are given out again.
-                differences.dropped.append(Loss("Counter", old.label))
-        table.state, table.counter = new, min(table.counter, new.counter or 0)
+        await self._compare_counter(reader, table, new, differences)
+        table.state = new
+        table.counter = min(table.counter, new.counter or 0)
+
+    async def _compare_counter(
+        self, reader: ValueReader, table: _Watched, new: TableState, differences: Differences
+    ) -> None:
+        if new.counter is None or new.counter >= table.counter:
+            return
+        old = table.state
+        self._lost_counters.setdefault(old.label, table.counter)
+        if new.counter < await reader.highest_id(new):  # Inserts would fail.
+            differences.losses.append(Loss("Counter", old.label))
+        elif _is_rebuilt(old, new) and not old.reuses_ids:  # Only the IDs of deleted rows are given out again.
+            differences.dropped.append(Loss("Counter", old.label))
 
     def _count(self, table: _Watched) -> int | None:
         return None if table.rows is None else self._scratch.count(table.rows)
@@ -248,7 +257,7 @@ def _without_data(removed: Iterable[Loss], differences: Differences, copied_tabl
     lost = {loss.object_name for loss in differences.losses}
     moved = {f"{values.table}.{values.column}" for values in differences.moved}
     with_data = copied_tables | lost | moved
-    return [each for each in removed if each.object_name not in with_data]
+    return [removal for removal in removed if removal.object_name not in with_data]
 
 
 def _may_have_moved_data(differences: Differences) -> bool:
@@ -260,12 +269,15 @@ def _removed(before: Sequence[TableState], after: Sequence[TableState]) -> Itera
     """Yield the tables and columns that no longer exist, whether or not they had data."""
     by_id = {state.id: state for state in after if state.id is not None}
     by_label = {state.label: state for state in after}
-    for old in (state for state in before if not state.is_partition):
-        if (new := by_id.get(old.id or 0) or by_label.get(old.label)) is None:
+    for old in before:
+        if old.is_partition:
+            continue
+        new = by_id.get(old.id or 0) or by_label.get(old.label)
+        if new is None:
             yield Loss("Table", old.label)
             continue
-        kept = {pair.old for pair in _pair_columns(old, new, {column.name for column in old.columns})}
-        yield from (Loss("Column", old.label, column.name) for column in old.columns if column not in kept)
+        surviving = {pair.old for pair in _pair_columns(old, new, {column.name for column in old.columns})}
+        yield from (Loss("Column", old.label, column.name) for column in old.columns if column not in surviving)
 
 
 def _changed_tables(
@@ -273,12 +285,16 @@ def _changed_tables(
 ) -> dict[str, list[str]]:
     """Return the labels of the tables that may have changed, each with its new columns."""
     earlier = {state.label: state for state in before if not state.is_partition}
-    changed = {
-        new.label: [name for name in new.column_names if name not in old.column_names]
-        for new in after
-        if (old := earlier.get(new.label)) and _may_differ(old, new)
-    }
+    changed: dict[str, list[str]] = {}
+    for new in after:
+        old = earlier.get(new.label)
+        if old and _may_differ(old, new):
+            changed[new.label] = [name for name in new.column_names if name not in old.column_names]
     return changed | {state.label: state.column_names for state in created}
+
+
+def _is_rebuilt(old: TableState, new: TableState) -> bool:
+    return old.id != new.id or old.storage != new.storage
 
 
 def _may_differ(old: TableState, new: TableState) -> bool:
@@ -288,11 +304,12 @@ def _may_differ(old: TableState, new: TableState) -> bool:
 def _pair_columns(old: TableState, new: TableState, names: set[str]) -> list[ColumnPair]:
     by_id = old.id is not None and old.id == new.id
     positions = {column.id if by_id else column.name: index for index, column in enumerate(new.columns)}
-    return [
-        ColumnPair(column, new.columns[position], f"c{index}", f"c{position}")
-        for index, column in enumerate(old.columns)
-        if column.name in names and (position := positions.get(column.id if by_id else column.name)) is not None
-    ]
+    pairs: list[ColumnPair] = []
+    for old_position, column in enumerate(old.columns):
+        new_position = positions.get(column.id if by_id else column.name)
+        if column.name in names and new_position is not None:
+            pairs.append(ColumnPair(column, new.columns[new_position], f"c{old_position}", f"c{new_position}"))
+    return pairs
 
 
 def _not_disproved(observed: Sequence[Loss], differences: Differences, hints: Hints) -> Iterator[Loss]:
@@ -303,25 +320,32 @@ def _not_disproved(observed: Sequence[Loss], differences: Differences, hints: Hi
         is_refilled = loss.kind == "Table" and is_changed and not is_copied
         # The rows of a partition may have moved to another.
         is_emptied = loss.kind == "Rows" and loss.rows is None and (is_changed or loss.column is None)
-        is_known = any(each.object_name == loss.object_name for each in differences.losses)
-        if not is_known and (is_emptied or is_refilled or loss.table in differences.not_compared):
+        is_reported = any(reported.object_name == loss.object_name for reported in differences.losses)
+        if not is_reported and (is_emptied or is_refilled or loss.table in differences.not_compared):
             yield loss
 
 
 def _follow_constraints(table: _Watched, new: TableState, names: Mapping[str, str]) -> list[Loss]:
     """Update the table's constraints, and return those that this migration has lost."""
     names = {column.name: column.name for column in new.columns} | dict(names)
-    earlier = table.lost_constraints
-    known = [*earlier.items(), *((each.as_loss(table.state.label), each) for each in table.constraints)]
-    current = [(loss, renamed) for loss, each in known if (renamed := each.renamed(names))]
-    table.constraints = [each for _, each in current if each.is_enforced_by(new.constraints)]
-    table.lost_constraints = {loss: each for loss, each in current if each not in table.constraints}
-    return [loss for loss in table.lost_constraints if loss not in earlier]
+    lost_earlier = table.lost_constraints
+    candidates = list(lost_earlier.items())
+    candidates += [(constraint.as_loss(table.state.label), constraint) for constraint in table.constraints]
+
+    current: list[tuple[Loss, Constraint]] = []
+    for loss, constraint in candidates:
+        if renamed := constraint.renamed(names):
+            current.append((loss, renamed))
+    table.constraints = [constraint for _, constraint in current if constraint.is_enforced_by(new.constraints)]
+    table.lost_constraints = {loss: constraint for loss, constraint in current if constraint not in table.constraints}
+    return [loss for loss in table.lost_constraints if loss not in lost_earlier]
 
 
 def _lost_triggers(table: _Watched, new: TableState) -> Iterator[Loss]:
     old = table.state
     bodies = {body for _, body in new.trigger_bodies}
     renamed = {name for name, body in old.trigger_bodies if body in bodies}
-    for trigger in sorted((table.triggers & old.triggers) - new.triggers - new.dropped_triggers - renamed):
+    expected = table.triggers & old.triggers
+    accounted_for = new.triggers | new.dropped_triggers | renamed
+    for trigger in sorted(expected - accounted_for):
         yield Loss("Trigger", old.label, trigger)

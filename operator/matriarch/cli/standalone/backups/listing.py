@@ -54,9 +54,9 @@ class _FolderListing(NamedTuple):
     """The backups of one generation."""
 
     address: str
-    known: Catalog
+    catalog: Catalog
     states: dict[str, _State]
-    reach: Restorable
+    restorable: Restorable
 
 
 def backups(options: StoreOptions) -> None:
@@ -64,21 +64,19 @@ def backups(options: StoreOptions) -> None:
 
 
 def _read_folder(store: Store, keys: tuple[Kek, ...]) -> _FolderListing:
-    known, reach = read_everything(store, keys)
-    states = dict(map_ahead(lambda backup: (backup.id, _state(store, backup, keys)), reach.backups, PARALLEL_REQUESTS))
-    return _FolderListing(store.address, known, states, reach)
+    catalog, restorable = read_everything(store, keys)
+    states = dict(
+        map_ahead(lambda backup: (backup.id, _state(store, backup, keys)), restorable.backups, PARALLEL_REQUESTS)
+    )
+    return _FolderListing(store.address, catalog, states, restorable)
 
 
 def _format_table(folder: _FolderListing) -> str:
-    manifests = folder.known.manifests
-    if all(m.body.sqlite is not None for m in manifests):
+    manifests = folder.catalog.manifests
+    if all(manifest.body.sqlite is not None for manifest in manifests):
         head = ("BACKUP", "FINISHED", "SIZE", "STORED", "ROWS", "DATABASE", "STATE")
-        return terminal.table(head, (_sqlite_row(m, folder.states[m.body.id]) for m in manifests))
-    rows = [
-        (m.body.name, _type(m), terminal.ago(m.body.finished), size(m.body.size), size(m.body.stored_size),
-         m.body.origin.cluster or "-", m.body.origin.server_version, folder.states[m.body.id].text)
-        for m in manifests
-    ]  # fmt: skip
+        return terminal.table(head, (_sqlite_row(manifest, folder.states[manifest.body.id]) for manifest in manifests))
+    rows = [_postgresql_row(manifest, folder.states[manifest.body.id]) for manifest in manifests]
     return terminal.table(("BACKUP", "TYPE", "FINISHED", "SIZE", "STORED", "CLUSTER", "POSTGRESQL", "STATE"), rows)
 
 
@@ -88,40 +86,31 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
     def work() -> tuple[list[_FolderListing], dict[str, FolderSummary]]:
         keys = access.keys
         folders = [_read_folder(store, keys) for store in access.open_generations()]
-        if any(folder.known.manifests or folder.known.broken for folder in folders):
+        if any(folder.catalog.manifests or folder.catalog.broken for folder in folders):
             return folders, {}
         return folders, summarize(access.open(), ownership.folders(access.open()))
 
-    folders, elsewhere = access.call(work, "reading manifests")
-    damaged = [broken for folder in folders for broken in folder.known.broken]
-    restorable = folders[0].reach  # Only the operator archives WAL, and its folders have one generation.
+    folders, subfolders = access.call(work, "reading manifests")
+    damaged = [broken for folder in folders for broken in folder.catalog.broken]
+    restorable = folders[0].restorable  # Only the operator archives WAL, and its folders have one generation.
+    with_backups = [folder for folder in folders if folder.catalog.manifests]
     if as_json:
-        listed = [
-            {**describe(manifest), "state": folder.states[manifest.body.id].text, "folder": folder.address}
-            for folder in folders
-            for manifest in folder.known.manifests
-        ]
-        show_json(
-            {
-                "backups": listed,
-                "damaged": [{"manifest": b.key, "error": str(b.error)} for b in damaged],
-                **({"recovery": recovery_json(restorable)} if restorable.segments else {}),
-                **({"folders": [_folder_json(*each) for each in elsewhere.items()]} if elsewhere else {}),
-            }
-        )
-    elif filled := [folder for folder in folders if folder.known.manifests]:
-        for folder in filled:
+        show_json(_listing_json(folders, restorable, subfolders))
+    elif with_backups:
+        for folder in with_backups:
             if len(folders) > 1:
                 show(terminal.printable(f"In {folder.address}:"))
             show(_format_table(folder))
-    elif elsewhere:
+    elif subfolders:
         note("There are no backups directly under this prefix. Choose one of these clusters:")
-        for name, summary in elsewhere.items():
-            show(f"{(options.store or address(access.spec)).rstrip('/')}/{name}")
+        store_url = (options.store or address(access.spec)).rstrip("/")
+        for name, summary in subfolders.items():
+            show(f"{store_url}/{name}")
             note(f"  {_folder_text(summary)}")  # on stderr, because scripts read the addresses
         raise SystemExit(Exit.NOT_FOUND)
     else:
         note("The store holds no complete backup.")
+
     for broken in damaged:
         note(f"damaged: {broken.error}")
     if restorable.segments and not as_json:
@@ -129,17 +118,36 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
             note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
     if restorable.archive_problem:
         note(f"warning: {restorable.archive_problem}")
-    if (
-        damaged
-        or restorable.open_gap
-        or not all(state.usable for folder in folders for state in folder.states.values())
-    ):
+    all_usable = all(state.usable for folder in folders for state in folder.states.values())
+    if damaged or restorable.open_gap or not all_usable:
         raise SystemExit(Exit.DEGRADED)
 
 
+def _listing_json(
+    folders: list[_FolderListing], restorable: Restorable, subfolders: dict[str, FolderSummary]
+) -> dict[str, object]:
+    listed: list[dict[str, object]] = []
+    damaged: list[dict[str, str]] = []
+    for folder in folders:
+        for manifest in folder.catalog.manifests:
+            state = folder.states[manifest.body.id]
+            listed.append({**describe(manifest), "state": state.text, "folder": folder.address})
+        damaged += [{"manifest": broken.key, "error": str(broken.error)} for broken in folder.catalog.broken]
+
+    document: dict[str, object] = {"backups": listed, "damaged": damaged}
+    if restorable.segments:
+        document["recovery"] = recovery_json(restorable)
+    if subfolders:
+        document["folders"] = [_folder_json(name, summary) for name, summary in subfolders.items()]
+    return document
+
+
 def _folder_text(summary: FolderSummary) -> str:
-    first, last = (f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S}" for time in (summary.first_write, summary.last_write))
-    content = f"{counted(summary.backups, 'backup')}{' and WAL' if summary.last_segment else ''}"
+    first = f"{summary.first_write.astimezone(UTC):%Y-%m-%d %H:%M:%S}"
+    last = f"{summary.last_write.astimezone(UTC):%Y-%m-%d %H:%M:%S}"
+    content = counted(summary.backups, "backup")
+    if summary.last_segment:
+        content += " and WAL"
     return f"{content}, {size(summary.stored_bytes)} stored, written from {first} to {last} UTC"
 
 
@@ -156,14 +164,28 @@ def _folder_json(folder: str, summary: FolderSummary) -> dict[str, object]:
 def _sqlite_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
     body = manifest.body
     assert body.sqlite is not None
-    where = body.origin.cluster or body.sqlite.path
+    database = body.origin.cluster or body.sqlite.path
     return (
         body.name,
         terminal.ago(body.finished),
         size(body.size),
         size(body.stored_size),
         str(body.rows),
-        where,
+        database,
+        state.text,
+    )
+
+
+def _postgresql_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
+    body = manifest.body
+    return (
+        body.name,
+        _type(manifest),
+        terminal.ago(body.finished),
+        size(body.size),
+        size(body.stored_size),
+        body.origin.cluster or "-",
+        body.origin.server_version,
         state.text,
     )
 
@@ -221,9 +243,10 @@ def verify(options: VerifyOptions) -> None:
     keys = access.keys
     name = options.backup_id or "latest"
     opened = access.call(lambda: manifest_reader.find_trusted(store, name, keys, not access.encrypts, None))
-    below: list[str] = []
+
+    ancestors: list[str] = []
     differences = {}
-    reach = None
+    restorable = None
     if against is not None:
         manifest_reader.require_engine(opened, sqlite=file is not None)
     if file is not None:
@@ -233,39 +256,48 @@ def verify(options: VerifyOptions) -> None:
     elif opened.body.kind == "physical":
         from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
 
-        below += access.call(lambda: verify_physical(store, opened, tracker, stop, keys=keys))
+        ancestors += access.call(lambda: verify_physical(store, opened, tracker, stop, keys=keys))
     else:
         access.call(lambda: loader.check_object(store, opened, tracker, stop))
     if against is None and opened.body.sqlite is None:
-        reach = access.call(lambda: read_everything(store, keys)[1], "Checking the WAL")
+        restorable = access.call(lambda: read_everything(store, keys)[1], "Checking the WAL")
     failure = access.call(lambda: _remaining_failure(store, opened))
-    mismatches = {name: some for name, some in differences.items() if some}
+
+    mismatches = {name: messages for name, messages in differences.items() if messages}
     if options.as_json:
-        tables = [
-            {"database": d.name, "schema": t.schema, "table": t.name, "rows": t.rows, "hash": t.hash}
-            for d in opened.details.databases
-            for t in d.tables
-        ]
-        tables += [{"table": t.name, "rows": t.rows} for t in opened.details.sqlite_tables]
-        recovery = {} if reach is None else {"recovery": recovery_json(reach)}
-        failed = {} if failure is None else {"failedCheck": str(failure)}
-        show_json({**describe(opened.manifest), "differences": mismatches, "tables": tables, **recovery, **failed})
+        document = {**describe(opened.manifest), "differences": mismatches, "tables": _tables_json(opened)}
+        if restorable is not None:
+            document["recovery"] = recovery_json(restorable)
+        if failure is not None:
+            document["failedCheck"] = str(failure)
+        show_json(document)
     elif against is None:
-        _show_intact(opened, below)
-        if reach is not None:
-            print_recovery(reach)
+        _show_intact(opened, ancestors)
+        if restorable is not None:
+            print_recovery(restorable)
     elif not mismatches:
         show(
             f"The database matches {opened.body.name}: all row counts and hashes are equal in "
             f"{counted(opened.body.tables, 'table')} with {counted(opened.body.rows, 'row')}."
         )
-    for name, some in mismatches.items():
-        for difference in some:
-            note(terminal.printable(f"differs: database {name}, {difference}"))
+
+    for database, messages in mismatches.items():
+        for difference in messages:
+            note(terminal.printable(f"differs: database {database}, {difference}"))
     if failure is not None:
         note(f"warning: {opened.body.name} {failure}, and does not count as good until that check passes")
-    if mismatches or failure is not None or (reach is not None and reach.recovery.gaps):
+    if mismatches or failure is not None or (restorable is not None and restorable.recovery.gaps):
         raise SystemExit(Exit.DEGRADED)
+
+
+def _tables_json(opened: OpenedManifest) -> list[dict[str, object]]:
+    tables: list[dict[str, object]] = [
+        {"database": database.name, "schema": table.schema, "table": table.name, "rows": table.rows, "hash": table.hash}
+        for database in opened.details.databases
+        for table in database.tables
+    ]
+    tables += [{"table": table.name, "rows": table.rows} for table in opened.details.sqlite_tables]
+    return tables
 
 
 def _remaining_failure(store: Store, opened: OpenedManifest) -> FailedCheck | None:
