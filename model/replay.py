@@ -89,13 +89,14 @@ def replay(entries: Sequence[Entry]) -> list[Finding]:
 
 def _check_member(member_log: Sequence[Entry]) -> Iterator[Finding]:
     """Check I1, I3 and S11 for one member, across restarts."""
-    yield from (Finding(member_log[0], why) for why in _check_line(member_log[0].line))
+    yield from (Finding(member_log[0], problem) for problem in _check_line(member_log[0].line))
     for before, entry in itertools.pairwise(member_log):
         yield from (
-            Finding(entry, why) for why in (*_check_monotonic(before.line, entry.line), *_check_line(entry.line))
+            Finding(entry, problem)
+            for problem in (*_check_monotonic(before.line, entry.line), *_check_line(entry.line))
         )
         if _follows(before.line, entry.line):
-            yield from (Finding(entry, why) for why in _check_successor(before.line, entry.line))
+            yield from (Finding(entry, problem) for problem in _check_successor(before.line, entry.line))
         elif not _begins(entry.line):
             yield Finding(entry, f"what it logged after {before} is not here", missing=True)
 
@@ -174,8 +175,8 @@ def _check_lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> I
     ordered = [versions[v] for v in sorted(versions)]
     for entry in ordered:
         line = entry.line
-        if (other := holders.setdefault(line.epoch, line.holder)) != line.holder:
-            yield Finding(entry, f"epoch {line.epoch} has two holders, {other} and {line.holder} (I1)")
+        if (first_holder := holders.setdefault(line.epoch, line.holder)) != line.holder:
+            yield Finding(entry, f"epoch {line.epoch} has two holders, {first_holder} and {line.holder} (I1)")
     for before, entry in itertools.pairwise(ordered):
         base = before.line.lease
         line = entry.line
@@ -183,8 +184,8 @@ def _check_lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> I
             continue
         regressed = line.epoch < base.epoch or line.claimed < base.claimed
         if base.revision and line.revision > base.revision + 1 and not regressed:
-            lost = f"revisions {base.revision + 1} to {line.revision - 1} of the Lease stand in no log"
-            yield Finding(entry, lost, missing=True)
+            gap = f"revisions {base.revision + 1} to {line.revision - 1} of the Lease stand in no log"
+            yield Finding(entry, gap, missing=True)
             continue
         try:
             event = lease_event(base, line.lease)
@@ -213,17 +214,19 @@ def _restored(members: dict[str, list[Entry]]) -> bool:
 def _check_promises(entry: Entry, base: LeaseSnapshot, members: dict[str, list[Entry]]) -> Iterator[Finding]:
     """|S|-k+1 of the voters must have promised the epoch, and the winner itself."""
     line = entry.line
-    need = 1 if base.mode == "async" else len(base.voters) - base.k + 1
+    quorum = 1 if base.mode == "async" else len(base.voters) - base.k + 1
     promised_by = {v for v in base.voters if any(e.line.promised == line.epoch for e in members.get(v, ()))}
     unknown = {v for v in base.voters if v not in promised_by and _may_have_promised(members.get(v, ()), line)}
-    if len(promised_by | unknown) < need:
-        why = f"{len(promised_by)} of {len(base.voters)} voters promised epoch {line.epoch}, {need} are needed (I2)"
-        yield Finding(entry, why)
+    if len(promised_by | unknown) < quorum:
+        problem = (
+            f"{len(promised_by)} of {len(base.voters)} voters promised epoch {line.epoch}, {quorum} are needed (I2)"
+        )
+        yield Finding(entry, problem)
     elif line.holder not in promised_by | unknown:
         yield Finding(entry, f"the winner {line.holder} did not promise epoch {line.epoch} itself (I4)")
-    elif len(promised_by) < need or line.holder not in promised_by:
-        lost = f"whether {', '.join(sorted(unknown))} promised epoch {line.epoch} stands in no log"
-        yield Finding(entry, lost, missing=True)
+    elif len(promised_by) < quorum or line.holder not in promised_by:
+        gap = f"whether {', '.join(sorted(unknown))} promised epoch {line.epoch} stands in no log"
+        yield Finding(entry, gap, missing=True)
 
 
 def _may_have_promised(member_log: Sequence[Entry], take: LoggedTransition) -> bool:
@@ -260,8 +263,11 @@ def main() -> int:
             more = f"; {len(findings) - 1} more follow" if len(findings) > 1 else ""
             print(f"{word}: {findings[0]}{more}")
     epochs = max(e.line.epoch for e in entries)
-    print(f"{len(entries)} transitions of {len({e.line.member for e in entries})} members, up to epoch {epochs}")
-    return 1 if illegal else 2 if missing else 0
+    members = {e.line.member for e in entries}
+    print(f"{len(entries)} transitions of {len(members)} members, up to epoch {epochs}")
+    if illegal:
+        return 1
+    return 2 if missing else 0
 
 
 if __name__ == "__main__":

@@ -24,6 +24,7 @@ BIN = Path("/usr/lib/postgresql/15/bin")
 KEY = "00" * 32
 DATABASE = "bench"  # a logical restore never replaces the database postgres
 
+_AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups")
 _ROW_BYTES = 235  # bytes of a row in its page, at most
 _ORDERS = """CREATE TABLE orders (id bigint, customer int, email text, note text, at timestamptz,
     total numeric(12, 2), h text)"""
@@ -46,10 +47,11 @@ def server(place: Path, size: int) -> Iterator[Path]:
     os.chown(place, user.pw_uid, user.pw_gid)
 
     def run(*argv: str) -> None:
-        argv = ("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", *argv)
-        done = subprocess.run(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd=place, check=False)
-        if done.returncode:
-            sys.exit(f"{argv[4]} failed: {done.stdout.decode(errors='replace')[-1000:]}")
+        result = subprocess.run(
+            (*_AS_POSTGRES, *argv), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd=place, check=False
+        )
+        if result.returncode:
+            sys.exit(f"{argv[0]} failed: {result.stdout.decode(errors='replace')[-1000:]}")
 
     run(str(BIN / "initdb"), "-k", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "-D", str(data))
     with (data / "postgresql.conf").open("a") as conf:
@@ -59,9 +61,11 @@ def server(place: Path, size: int) -> Iterator[Path]:
         )
     # Not run(): the server inherits pg_ctl's output and would keep the pipe open.
     subprocess.run(
-        ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", str(BIN / "pg_ctl"), "-D", str(data),
-         "-w", "-l", str(place / "log"), "start"], check=True, stdout=subprocess.DEVNULL, cwd=place,
-    )  # fmt: skip
+        [*_AS_POSTGRES, str(BIN / "pg_ctl"), "-D", str(data), "-w", "-l", str(place / "log"), "start"],
+        check=True,
+        stdout=subprocess.DEVNULL,
+        cwd=place,
+    )
     try:
         run(str(BIN / "createdb"), "-h", str(place), DATABASE)
         scale = str(max(1, size // 2 // _PGBENCH_SCALE_BYTES))
@@ -85,7 +89,8 @@ def server(place: Path, size: int) -> Iterator[Path]:
         while missing > 0:  # measure again, because _ROW_BYTES overestimates the row size
             more = max(1000, missing // _ROW_BYTES)
             sql(_FILL.format(first=rows + 1, last=rows + more))
-            rows, missing = rows + more, size - files_in(data)
+            rows += more
+            missing = size - files_in(data)
         sql("VACUUM ANALYZE orders")
         set_durability("on")
         sql("CHECKPOINT")
@@ -100,7 +105,7 @@ class BackupEnvironment:
     data: Path
     store: S3Server
     jobs: int
-    level: int  # of zstd, for both
+    level: int  # the zstd level of Matriarch and pgBackRest
 
     def bucket(self, name: str) -> Path:
         """Create a bucket, and return its directory on the S3 server."""
@@ -119,15 +124,15 @@ class BackupEnvironment:
             "AWS_REGION": REGION,
             "AWS_CA_BUNDLE": str(self.store.ca_file),
         }
-        where = ["--store", f"s3://{bucket}/c", "--endpoint", self.store.endpoint]
-        return timed(name, [sys.executable, "-m", "matriarch.cli.main", *argv, *where], environment)
+        store_options = ["--store", f"s3://{bucket}/c", "--endpoint", self.store.endpoint]
+        return timed(name, [sys.executable, "-m", "matriarch.cli.main", *argv, *store_options], environment)
 
     @property
     def url(self) -> str:
         return f"postgresql://postgres@/postgres?host={self.place}"
 
     def our_physical(self) -> tuple[Run, Run]:
-        """The backup and its restore."""
+        """Time a backup and its restore."""
         folder = self.bucket("ours")
         jobs = ["--jobs", str(self.jobs)]
         options = ["--method", "physical", "--pgdata", str(self.data), "--level", str(self.level)]
@@ -151,12 +156,21 @@ class BackupEnvironment:
         """Return the common options, the options for commands that access the server, and the environment."""
         # Connect by host name, because pgBackRest ignores IP addresses in certificates.
         common = [
-            "--stanza=b", "--repo1-type=s3", "--repo1-path=/c", f"--repo1-s3-bucket={bucket}",
-            f"--repo1-s3-region={REGION}", "--repo1-s3-endpoint=localhost", "--repo1-s3-uri-style=path",
-            "--repo1-storage-host=localhost", f"--repo1-storage-port={self.store.port}",
-            f"--repo1-storage-ca-file={self.store.ca_file}", "--repo1-cipher-type=aes-256-cbc",
-            f"--lock-path={self.place}/lock", "--log-level-console=warn", "--log-level-file=off",
-        ]  # fmt: skip
+            "--stanza=b",
+            "--repo1-type=s3",
+            "--repo1-path=/c",
+            f"--repo1-s3-bucket={bucket}",
+            f"--repo1-s3-region={REGION}",
+            "--repo1-s3-endpoint=localhost",
+            "--repo1-s3-uri-style=path",
+            "--repo1-storage-host=localhost",
+            f"--repo1-storage-port={self.store.port}",
+            f"--repo1-storage-ca-file={self.store.ca_file}",
+            "--repo1-cipher-type=aes-256-cbc",
+            f"--lock-path={self.place}/lock",
+            "--log-level-console=warn",
+            "--log-level-file=off",
+        ]
         server_options = [f"--pg1-path={self.data}", f"--pg1-socket-path={self.place}", "--pg1-user=postgres"]
         environment = {
             "PGBACKREST_REPO1_CIPHER_PASS": KEY,
@@ -169,8 +183,10 @@ class BackupEnvironment:
         common, server_options, environment = self.pgbackrest_options(bucket)
         subprocess.run(
             ["pgbackrest", *common, *server_options, "--no-online", "stanza-create"],
-            check=True, env={**os.environ, **environment}, stdout=sys.stderr,
-        )  # fmt: skip
+            check=True,
+            env={**os.environ, **environment},
+            stdout=sys.stderr,
+        )
 
     def pgbackrest_backup(self, name: str, bucket: str, *options: str) -> Run:
         """Time a backup. `options` holds the options for its type, compression and parallelism."""
@@ -178,8 +194,8 @@ class BackupEnvironment:
         common, server_options, environment = self.pgbackrest_options(bucket)
         before = bytes_in(folder)
         # Our backup holds its WAL; pgBackRest would wait for an archive, so it is not asked to check one.
-        always = ["--repo1-retention-full=1", "--start-fast", "--no-archive-check"]
-        run = timed(name, ["pgbackrest", *common, *server_options, *options, *always, "backup"], environment)
+        fixed_options = ["--repo1-retention-full=1", "--start-fast", "--no-archive-check"]
+        run = timed(name, ["pgbackrest", *common, *server_options, *options, *fixed_options, "backup"], environment)
         return replace(run, stored=bytes_in(folder) - before)
 
     def pgbackrest_restore(self, name: str, bucket: str) -> Run:
@@ -194,13 +210,18 @@ class BackupEnvironment:
         return run
 
     def pgbackrest(self, codec: str, level: int | None) -> tuple[Run, Run]:
-        """The backup and its restore. Level None: the codec's default."""
+        """Time a backup and its restore. Level None: the codec's default."""
         self.bucket("theirs")
         self.pgbackrest_stanza("theirs")
-        speed = [f"--compress-type={codec}", *([] if level is None else [f"--compress-level={level}"])]
-        name = f"pgBackRest {codec} {'default' if level is None else level}"
+        compression = [f"--compress-type={codec}"]
+        name = f"pgBackRest {codec} default"
+        if level is not None:
+            compression.append(f"--compress-level={level}")
+            name = f"pgBackRest {codec} {level}"
         jobs = f"--process-max={self.jobs}"
-        backup = self.pgbackrest_backup(f"{name}, physical", "theirs", "--type=full", "--repo1-bundle", *speed, jobs)
+        backup = self.pgbackrest_backup(
+            f"{name}, physical", "theirs", "--type=full", "--repo1-bundle", *compression, jobs
+        )
         restore = self.pgbackrest_restore(f"{name}, restore", "theirs")
         self.emptied("theirs")
         return backup, restore
@@ -211,9 +232,9 @@ class BackupEnvironment:
     def pipeline(self) -> Run:
         """Time a typical shell pipeline. It writes a local file, which is cheaper than an object store."""
         out = self.place / "dump.gz.enc"
-        seal = f"openssl enc -aes-256-ctr -K {KEY} -iv {'00' * 16}"
+        encrypt = f"openssl enc -aes-256-ctr -K {KEY} -iv {'00' * 16}"
         # Sync for fairness: Matriarch's backup is also on disk when it completes.
-        text = f"set -e -o pipefail; {self._dump} | gzip -6 | {seal} >{out}; sync -d {out}"
+        text = f"set -e -o pipefail; {self._dump} | gzip -6 | {encrypt} >{out}; sync -d {out}"
         run = timed("pg_dump, gzip -6, openssl", ["bash", "-c", text])
         run = replace(run, stored=out.stat().st_size)
         out.unlink()

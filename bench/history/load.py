@@ -37,7 +37,8 @@ class Load:
         if replicas is not None:
             self._options += ["--replicas", replicas]
         self._process: subprocess.Popen[str] | None = None
-        self._read = self._acknowledged = 0  # of the log, so far
+        self._log_offset = 0
+        self._acknowledged = 0  # operations before that offset
 
     def __enter__(self) -> Load:
         self.log.parent.mkdir(parents=True, exist_ok=True)
@@ -64,10 +65,10 @@ class Load:
         """How many operations were acknowledged so far."""
         if self.log.exists():
             with self.log.open() as lines:
-                lines.seek(self._read)
+                lines.seek(self._log_offset)
                 while (line := lines.readline()).endswith("\n"):
                     self._acknowledged += '"o": "ok"' in line
-                    self._read = lines.tell()
+                    self._log_offset = lines.tell()
         return self._acknowledged
 
     def flowing(self, *, more: int = 200, timeout: float = 60.0) -> None:
@@ -99,30 +100,33 @@ class Load:
 def final(database: Database, *, timeout: float = 90.0) -> Final:
     """Read the final state under exclusive locks, which wait for all in-doubt transactions to end."""
     tables = {kind: [f"history_{kind.removeprefix('append-')}_{n}" for n in range(TABLES)] for kind in APPENDS}
-    everything = ["history_set", "history_cancel", "history_account", "history_transfer"]
-    everything += [t for names in tables.values() for t in names]
+    all_tables = ["history_set", "history_cancel", "history_account", "history_transfer"]
+    all_tables += [t for names in tables.values() for t in names]
 
     async def read(connection: Any) -> Final:
         async with connection.transaction():
-            await connection.execute(f"LOCK TABLE {', '.join(everything)} IN ACCESS EXCLUSIVE MODE")
-            sets = {
-                name: [r["id"] for r in await connection.fetch(f"SELECT id FROM history_{name}")]
-                for name in ("set", "cancel")
-            }
-            accounts = {r["id"]: r["balance"] for r in await connection.fetch("SELECT * FROM history_account")}
-            ledger = [
-                tuple(r) for r in await connection.fetch("SELECT id, source, target, amount FROM history_transfer")
-            ]
-            lists = {}
-            for kind, names in tables.items():
-                lists[kind] = {
-                    f"{n}/{row['id']}": [int(v) for v in row["val"].split(",")]
-                    for n, name in enumerate(names)
-                    for row in await connection.fetch(f"SELECT id, val FROM {name}")
-                }
+            await connection.execute(f"LOCK TABLE {', '.join(all_tables)} IN ACCESS EXCLUSIVE MODE")
+            sets = {name: await _read_set(connection, name) for name in ("set", "cancel")}
+            accounts = {row["id"]: row["balance"] for row in await connection.fetch("SELECT * FROM history_account")}
+            transfers = await connection.fetch("SELECT id, source, target, amount FROM history_transfer")
+            ledger = [tuple(row) for row in transfers]
+            lists = {kind: await _read_lists(connection, names) for kind, names in tables.items()}
             return Final(sets, bank.Final(accounts, ledger), lists)
 
     return database.run(read, timeout=timeout)
+
+
+async def _read_set(connection: Any, name: str) -> list[int]:
+    return [row["id"] for row in await connection.fetch(f"SELECT id FROM history_{name}")]
+
+
+async def _read_lists(connection: Any, tables: Sequence[str]) -> dict[str, list[int]]:
+    """Return the elements of each list by its name in the history: the table's number, a slash and the row's ID."""
+    lists: dict[str, list[int]] = {}
+    for number, table in enumerate(tables):
+        for row in await connection.fetch(f"SELECT id, val FROM {table}"):
+            lists[f"{number}/{row['id']}"] = [int(element) for element in row["val"].split(",")]
+    return lists
 
 
 def outage(ops: Sequence[Op], *, after: int, until: int) -> float:

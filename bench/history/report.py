@@ -7,8 +7,17 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 HEADER = (
-    *("faults", "pieces", "rounds", "epochs", "operations", "acknowledged", "unknown", "lost"),
-    *("median outage, s", "longest outage, s", "longest until whole, s"),
+    "faults",
+    "pieces",
+    "rounds",
+    "epochs",
+    "operations",
+    "acknowledged",
+    "unknown",
+    "lost",
+    "median outage, s",
+    "longest outage, s",
+    "longest until whole, s",
 )
 
 
@@ -33,37 +42,42 @@ def _row(name: str, pairs: Sequence[tuple[Mapping[str, Any], Mapping[str, Any]]]
     pieces = {id(result): result for result, _ in pairs}.values()
     rounds = [entry for _, entry in pairs]
     outages = [entry["outage"] for entry in rounds]
+    longest_recovery = max(entry["whole_after"] for entry in rounds)
+
+    def total(key: str) -> str:
+        return format(sum(entry.get(key, 0) for entry in rounds), ",")
+
     cells = (
         name,
         str(len(pieces)),
         str(len(rounds)),
-        *(
-            f"{sum(entry.get(key, 0) for entry in rounds):,}"
-            for key in ("epochs", "operations", "acknowledged", "unknown")
-        ),
+        total("epochs"),
+        total("operations"),
+        total("acknowledged"),
+        total("unknown"),
         str(sum(piece["lost"] for piece in pieces)),
         f"{statistics.median(outages):.2f}",
         f"{max(outages):.2f}",
-        f"{max(entry['whole_after'] for entry in rounds):.0f}",
+        f"{longest_recovery:.0f}",
     )
     return "| " + " | ".join(cells) + " |"
 
 
 def summary(results: Sequence[Mapping[str, Any]]) -> str:
     """Summarize a run: the totals, followed by every failure."""
-    failed = [r for r in results if r["lost"] or r["violations"] or r["stuck"]]
-    hours = sum(r["seconds"] for r in results) / 3600
-    lost = sum(r["lost"] for r in results)
-    stuck = sum(bool(r["stuck"]) for r in results)
+    failed = [piece for piece in results if piece["lost"] or piece["violations"] or piece["stuck"]]
+    hours = sum(piece["seconds"] for piece in results) / 3600
+    lost = sum(piece["lost"] for piece in results)
+    stuck = sum(bool(piece["stuck"]) for piece in results)
     totals = f"{len(results)} pieces in {hours:.2f} h, {len(failed)} of them wrong"
     lines = [f"{totals}; {lost} acknowledged operations lost, {stuck} times stuck"]
-    for r in failed:
-        lines.append(f"piece {r['seed']}/{r['index']}, kept in {r['kept']}:")
-        lines += [f"  {v}" for v in r["violations"][:10]]
-        if r["stuck"]:
-            lines.append(f"  stuck: {r['stuck']}")
-    for r in results:
-        if missing := r.get("missing"):
-            lines.append(f"piece {r['seed']}/{r['index']}, transitions that could not be judged:")
+    for piece in failed:
+        lines.append(f"piece {piece['seed']}/{piece['index']}, kept in {piece['kept']}:")
+        lines += [f"  {violation}" for violation in piece["violations"][:10]]
+        if piece["stuck"]:
+            lines.append(f"  stuck: {piece['stuck']}")
+    for piece in results:
+        if missing := piece.get("missing"):
+            lines.append(f"piece {piece['seed']}/{piece['index']}, transitions that could not be judged:")
             lines += [f"  {text}" for text in missing]
     return "\n".join(lines)

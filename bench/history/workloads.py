@@ -17,6 +17,18 @@ TABLES = 3  # of lists
 ACTIVE_LISTS = 3  # lists that are appended to at a time, in each table
 MAX_LIST_LENGTH = 60  # elements after which a list is left alone, so that reads stay short
 
+
+def _list_tables_sql() -> str:
+    """Return the statements that recreate the list tables of both isolation levels."""
+    statements = []
+    for isolation, number in itertools.product(("rr", "ser"), range(TABLES)):
+        table = f"history_{isolation}_{number}"
+        statements.append(
+            f"DROP TABLE IF EXISTS {table}; CREATE TABLE {table} (id text PRIMARY KEY, val text NOT NULL);"
+        )
+    return "".join(statements)
+
+
 SCHEMA = f"""
 DROP TABLE IF EXISTS history_set, history_cancel, history_account, history_transfer, history_register;
 CREATE TABLE history_set (id bigint PRIMARY KEY);
@@ -26,11 +38,7 @@ INSERT INTO history_account SELECT i, {bank.INITIAL_BALANCE} FROM generate_serie
 CREATE TABLE history_transfer (id bigint PRIMARY KEY, source int, target int, amount int);
 CREATE TABLE history_register (id int PRIMARY KEY, value bigint NOT NULL);
 INSERT INTO history_register SELECT i, 0 FROM generate_series(0, 9) i;
-""" + "".join(
-    f"DROP TABLE IF EXISTS {table}; CREATE TABLE {table} (id text PRIMARY KEY, val text NOT NULL);"
-    for kind in ("rr", "ser")
-    for table in (f"history_{kind}_{n}" for n in range(TABLES))
-)
+""" + _list_tables_sql()
 
 
 class Log:
@@ -131,7 +139,7 @@ class CancellingClient(Client):
 
     def __init__(self, uri: str, host: str | None, number: int, log: Log, rng: random.Random) -> None:
         super().__init__(uri, host, number, log, rng)
-        self._other = Session(uri, host, timeout=self.timeout)
+        self._cancel_session = Session(uri, host, timeout=self.timeout)
 
     async def once(self, connection: Any) -> None:
         value = self.unique()
@@ -154,12 +162,12 @@ class CancellingClient(Client):
     async def _cancelled_after(self, limit: float, connection: Any, work: Coroutine[Any, Any, Any]) -> None:
         task = asyncio.create_task(work)
         done, _ = await asyncio.wait({task}, timeout=limit)
-        if not done and (other := await self._other.connection()) is not None:
+        if not done and (canceller := await self._cancel_session.connection()) is not None:
             try:
                 sql = "SELECT pg_cancel_backend($1)"
-                await self._other.within(other.execute(sql, connection.get_server_pid()))
+                await self._cancel_session.within(canceller.execute(sql, connection.get_server_pid()))
             except ERRORS:
-                self._other.drop()
+                self._cancel_session.drop()
         await task
 
 
@@ -189,7 +197,7 @@ class BankClient(Client):
         source, target = self.rng.sample(range(bank.ACCOUNTS), 2)
         amount = self.rng.randint(1, 5)
         number = self.log.begin(self.number, self.workload, "transfer", [key, source, target, amount])
-        sent = False
+        commit_sent = False
         try:
             await self.session.within(connection.execute("BEGIN"))
             if self.rng.random() < 0.02:  # as a migration does; a reader on a replica holds up its replay there
@@ -201,10 +209,10 @@ class BankClient(Client):
                 await self.session.within(connection.execute(sql, account, change))
             sql = "INSERT INTO history_transfer VALUES ($1, $2, $3, $4)"
             await self.session.within(connection.execute(sql, key, source, target, amount))
-            sent = True
+            commit_sent = True
             await self.session.within(connection.execute("COMMIT"))
         except ERRORS as e:
-            self.failed(number, e, sent=sent)
+            self.failed(number, e, sent=commit_sent)
         else:
             await self.succeeded(number)
 
@@ -236,22 +244,23 @@ class Appender(Client):
     level: ClassVar[str] = "REPEATABLE READ"
     table: ClassVar[str] = "history_rr"
     elements: ClassVar[Iterator[int]] = itertools.count(1)  # all appenders of the process share them
+    newest: ClassVar[int] = 0  # the last element that any of them took
 
     async def once(self, connection: Any) -> None:
         steps = self._steps()
         number = self.log.begin(self.number, self.workload, "txn", steps)
-        sent = False
-        done: list[list[Any]] = []
+        commit_sent = False
+        results: list[list[Any]] = []
         try:
             await self.session.within(connection.execute(f"BEGIN ISOLATION LEVEL {self.level}"))
-            for what, name, value in steps:
-                done.append([what, name, await self._step(connection, what, name, value)])
-            sent = True
+            for action, name, value in steps:
+                results.append([action, name, await self._step(connection, action, name, value)])
+            commit_sent = True
             await self.session.within(connection.execute("COMMIT"))
         except ERRORS as e:
-            self.failed(number, e, sent=sent)
+            self.failed(number, e, sent=commit_sent)
         else:
-            await self.succeeded(number, done)
+            await self.succeeded(number, results)
 
     def _steps(self) -> list[list[Any]]:
         steps: list[list[Any]] = []
@@ -259,21 +268,21 @@ class Appender(Client):
             element = next(self.elements) if self.rng.random() < 0.5 else None
             # Lists fill up one after the other, so the newest elements say which are in use.
             era = self._era(element)
-            name = f"{self.rng.randrange(TABLES)}/{era * ACTIVE_LISTS + self.rng.randrange(ACTIVE_LISTS)}"
+            table_number = self.rng.randrange(TABLES)
+            list_number = era * ACTIVE_LISTS + self.rng.randrange(ACTIVE_LISTS)
+            name = f"{table_number}/{list_number}"
             steps.append(["r", name, None] if element is None else ["a", name, element])
         return steps
-
-    newest: ClassVar[int] = 0
 
     def _era(self, element: int | None) -> int:
         if element is not None:
             type(self).newest = element
         return self.newest // (MAX_LIST_LENGTH * ACTIVE_LISTS * TABLES)
 
-    async def _step(self, connection: Any, what: str, name: str, value: int | None) -> Any:
+    async def _step(self, connection: Any, action: str, name: str, value: int | None) -> Any:
         number, _, key = name.partition("/")
         table = f"{self.table}_{number}"
-        if what == "r":
+        if action == "r":
             text = await self.session.within(connection.fetchval(f"SELECT val FROM {table} WHERE id = $1", key))
             return [int(v) for v in text.split(",")] if text else []
         sql = (
@@ -285,7 +294,7 @@ class Appender(Client):
 
 
 class SerialAppender(Appender):
-    """The same, serializable."""
+    """An appender whose transactions are serializable."""
 
     workload = "append-ser"
     level = "SERIALIZABLE"

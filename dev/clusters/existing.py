@@ -63,8 +63,8 @@ def default_platform(kubectl: Kubectl) -> None:
 def provide(kubectl: Kubectl, recipe: images.Recipe) -> str:
     """Return the name by which Pods get the recipe's image, after building and pushing it if there is a registry."""
     variable = f"MATRIARCH_{recipe.name.upper().replace('-', '_')}_IMAGE"
-    if given := os.environ.get(variable):
-        return given
+    if override := os.environ.get(variable):
+        return override
     if os.environ.get("IMAGE_REGISTRY"):
         default_platform(kubectl)
         return push(images.build(recipe))
@@ -95,11 +95,15 @@ def _possible_names(recipe: images.Recipe, nodes: Sequence[Object]) -> list[str]
 
 def on_every_node(names: Sequence[str], nodes: Sequence[Object]) -> str | None:
     """Return the first of the image names that every schedulable node reports."""
-    reported = [
-        {name for image in node["status"].get("images", ()) for name in image.get("names") or ()}
-        for node in schedulable(nodes)
-    ]
-    return next((name for name in names if reported and all(name in node for node in reported)), None)
+    images_by_node = [_image_names(node) for node in schedulable(nodes)]
+    for name in names:
+        if images_by_node and all(name in reported for reported in images_by_node):
+            return name
+    return None
+
+
+def _image_names(node: Object) -> set[str]:
+    return {name for image in node["status"].get("images", ()) for name in image.get("names") or ()}
 
 
 def in_registry(name: str) -> str:

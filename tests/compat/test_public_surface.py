@@ -73,27 +73,29 @@ def test_monitor_still_serves(engine: str) -> None:
 def test_entry_point_starts_and_rejects_its_missing_configuration(name: str, tmp_path: Path) -> None:
     expected = ENTRY_POINTS[name]
     env = {"MATRIARCH_TERMINATION_LOG": str(tmp_path / "termination-log"), **expected.get("env", {})}
-    done = product.run([*product.module(expected["module"]), *expected.get("arguments", ())], env)
-    assert expected["output"] in done.stdout + done.stderr
-    assert done.returncode == expected["exit_code"]
+    result = product.run([*product.module(expected["module"]), *expected.get("arguments", ())], env)
+    assert expected["output"] in result.stdout + result.stderr
+    assert result.returncode == expected["exit_code"]
 
 
 @pytest.fixture(scope="module")
 def observed(tmp_path_factory: pytest.TempPathFactory) -> Observed:
     """All that the running controller created and exported, until it matched the releases or time ran out."""
-    seen: Observed = {release: {} for release in RELEASES}
+    collected: Observed = {release: {} for release in RELEASES}
     with controller.running(product, tmp_path_factory.mktemp("controller")) as running:
 
         def complete() -> bool:
             for release, found in running.observe().items():
                 for kind, items in found.items():
-                    seen[release].setdefault(kind, set()).update(items)
-            return all(RELEASED[each][kind] <= seen[each][kind] for each in RELEASES for kind in controller.KINDS)
+                    collected[release].setdefault(kind, set()).update(items)
+            return all(
+                RELEASED[release][kind] <= collected[release][kind] for release in RELEASES for kind in controller.KINDS
+            )
 
         with contextlib.suppress(DevError):  # the tests report what is missing
             wait("the controller", complete, timeout=180, poll=1)
         print(running.log.read_text()[-4000:])
-    return seen
+    return collected
 
 
 @pytest.mark.parametrize("kind", controller.KINDS)
@@ -154,7 +156,7 @@ def broken(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     return Checkout(root)
 
 
-@pytest.mark.parametrize(("kind", "item"), [(change[0], change[-1]) for change in BREAKING_CHANGES])
+@pytest.mark.parametrize(("kind", "item"), [(kind, item) for kind, *_, item in BREAKING_CHANGES])
 def test_a_removal_is_detected(broken: Checkout, kind: str, item: str) -> None:
     assert item in missing(kind, broken)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import subprocess
@@ -37,28 +38,28 @@ def test_catalog_does_not_keep_backup_details_in_memory(store: LocalDirectory) -
     """Otherwise a Job would run out of memory with many backups, and could no longer delete any."""
     tables = tuple(Section(kind="database", database=f"tenant_{n}", offset=n, size=n) for n in range(2000))
     for age in range(20):
-        made = add_backup(store, age, key=None)
-        whole = write(made.body, Details(sections=tables, databases=(), role_passwords=True), None)
-        store.put(made.key, whole.raw)
+        manifest = add_backup(store, age, key=None)
+        detailed = write(manifest.body, Details(sections=tables, databases=(), role_passwords=True), None)
+        store.put(manifest.key, detailed.raw)
     tracemalloc.start()
     try:
-        known = catalog.read_catalog(store)
-        held, _ = tracemalloc.get_traced_memory()
+        listing = catalog.read_catalog(store)
+        used_bytes, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert held < 20 * len(whole.raw) / 4
-    opened = manifest_reader.open_manifest(store, known.manifests[0], [])
+    assert used_bytes < 20 * len(detailed.raw) / 4
+    opened = manifest_reader.open_manifest(store, listing.manifests[0], [])
     assert len(opened.details.sections) == 2000
     store.put(opened.manifest.key, opened.manifest.raw.replace(b"tenant_7", b"tenant_8"))
     with pytest.raises(Unavailable, match="replaced during"):
-        manifest_reader.open_manifest(store, known.manifests[0], [])
+        manifest_reader.open_manifest(store, listing.manifests[0], [])
 
 
 def test_backup_round_trips_through_the_store(store: LocalDirectory) -> None:
     manifest = add_backup(store, 1, text=b"-- text\n" * 500_000)
-    again = catalog.find(store, "latest")
-    assert again == manifest
-    opened = manifest_reader.open_manifest(store, again, [KEY])
+    latest = catalog.find(store, "latest")
+    assert latest == manifest
+    opened = manifest_reader.open_manifest(store, latest, [KEY])
     body = opened.body
     context = object_context(origin=body.origin, backup_id=body.id, path=body.object.path, codec="gzip")
     assert b"".join(unpack(store, body.object, opened.dek, context)) == b"-- text\n" * 500_000
@@ -76,41 +77,41 @@ def test_manifests_are_a_chain(store: LocalDirectory) -> None:
 
 def test_sweep_keeps_data_whose_manifest_is_missing(store: LocalDirectory) -> None:
     """If a user or a lifecycle rule deleted the manifests, the data is all that remains of the backups."""
-    made = add_backup(store, 60)
-    known = KnownManifest(id=made.body.id, sha256=made.sha256, sequence=made.body.sequence)
-    store.delete(made.key)
-    os.utime(Path(store.address) / made.body.object.path, (0, 0))
-    for expected in (None, ExpectedStore(), ExpectedStore(head=known)):
+    manifest = add_backup(store, 60)
+    head = KnownManifest(id=manifest.body.id, sha256=manifest.sha256, sequence=manifest.body.sequence)
+    store.delete(manifest.key)
+    os.utime(Path(store.address) / manifest.body.object.path, (0, 0))
+    for expected in (None, ExpectedStore(), ExpectedStore(head=head)):
         assert catalog.sweep(store, integrity.make_loss_check(store, expected)) == []
-    other = add_backup(store, 1)
-    now = ExpectedStore(
-        head=KnownManifest(id=other.body.id, sha256=other.sha256, sequence=other.body.sequence), accepted=9
+    newer = add_backup(store, 1)
+    accepted_loss = ExpectedStore(
+        head=KnownManifest(id=newer.body.id, sha256=newer.sha256, sequence=newer.body.sequence), accepted=9
     )
-    assert catalog.sweep(store, integrity.make_loss_check(store, now)) == [made.body.object.path]
+    assert catalog.sweep(store, integrity.make_loss_check(store, accepted_loss)) == [manifest.body.object.path]
 
 
 def test_damaged_key_slot_does_not_mark_backup_as_forged(store: LocalDirectory) -> None:
-    made = add_backup(store, 1)
+    manifest = add_backup(store, 1)
     new = Kek.of(b"n" * 32)
-    add_key_slot(store, made, KEY, new)
+    add_key_slot(store, manifest, KEY, new)
     (slot,) = (Path(store.address) / "keys").rglob("*.json")
     slot.chmod(0o600)
     slot.write_text("{")
-    assert manifest_reader.is_authentic(store, made, [KEY, new]) is True
-    assert manifest_reader.is_authentic(store, made, [new]) is None
-    assert manifest_reader.open_manifest(store, made, [new, KEY]).body == made.body
+    assert manifest_reader.is_authentic(store, manifest, [KEY, new]) is True
+    assert manifest_reader.is_authentic(store, manifest, [new]) is None
+    assert manifest_reader.open_manifest(store, manifest, [new, KEY]).body == manifest.body
 
 
 def test_retry_does_not_treat_unreadable_backup_as_absent(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = add_backup(store, 1)
-    name = names.parse(made.body.name)
+    manifest = add_backup(store, 1)
+    name = names.parse(manifest.body.name)
     assert name is not None
     request = backup.BackupRequest(store=store, servers=[], prefer="primary", key=KEY, task=BackupTask(name=str(name)))
     found = backup._find_completed_attempt(request, name)
     assert found is not None
-    assert found.body == made.body
+    assert found.body == manifest.body
 
     def get(key: str) -> bytes:
         raise Refused("The credentials may not do this.", reason=Reason.CREDENTIALS_REFUSED)
@@ -132,22 +133,36 @@ def test_damaged_owner_file_stops_retention(store: LocalDirectory, owner: bytes)
 
 def forge(store: LocalDirectory, key: str | None = None, **claims: Any) -> None:
     """Store an old unencrypted manifest with false `claims`, as an attacker without the key could."""
-    made = add_backup(store, 400, key=None)
-    store.delete(made.key)
-    forged = write(replace(made.body, **claims), Details(sections=(), databases=(), role_passwords=True), None)
+    manifest = add_backup(store, 400, key=None)
+    store.delete(manifest.key)
+    forged = write(replace(manifest.body, **claims), Details(sections=(), databases=(), role_passwords=True), None)
     store.put(key or forged.key, forged.raw)
 
 
 PHYSICAL = Physical(
-    start_lsn="0/2000028", stop_lsn="0/3000000", timeline=1, wal=(), wal_segment_size=16 << 20, files=1, size=1,
-    packs=0, stored_size=0, pages="passed", pages_checked=1, bad_pages=0, zstd_level=1,
-)  # fmt: skip
+    start_lsn="0/2000028",
+    stop_lsn="0/3000000",
+    timeline=1,
+    wal=(),
+    wal_segment_size=16 << 20,
+    files=1,
+    size=1,
+    packs=0,
+    stored_size=0,
+    pages="passed",
+    pages_checked=1,
+    bad_pages=0,
+    zstd_level=1,
+)
 
 
 def test_maintenance_counts_backups_that_need_other_keys(store: LocalDirectory) -> None:
     old = Kek.of(b"o" * 32)
     new = PrivateKey(b"p" * 32)
-    _, slotted, *_ = (add_backup(store, age, key=key) for age, key in ((4, old), (3, old), (2, KEY), (1, None)))
+    add_backup(store, 4, key=old)
+    slotted = add_backup(store, 3, key=old)
+    add_backup(store, 2, key=KEY)
+    add_backup(store, 1, key=None)
     add_key_slot(store, slotted, old, KEY)
 
     def others(*keys: Kek) -> dict[str, int]:
@@ -170,8 +185,8 @@ def test_forged_manifest_cannot_delete_other_objects(
     data = add_backup(store, 2, key=None).body.object
     forge(store, kind="physical" if physical else "logical", physical=physical, object=replace(data, path=path))
     before = object_keys(store)
-    done = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
-    assert "Nothing is deleted" in (done.frozen or "")
+    result = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
+    assert "Nothing is deleted" in (result.frozen or "")
     assert object_keys(store) == before
 
 
@@ -180,10 +195,10 @@ def test_forged_manifest_reusing_id_or_data_key_deletes_no_data_or_slots(store: 
     newest = add_backup(store, 1)
     add_key_slot(store, real, KEY, Kek.of(b"n" * 32))
     before = object_keys(store)
-    other = add_backup(store, 99)
-    store.delete(other.key)
-    old = other.body.finished
-    for body in (replace(real.body, sequence=0, finished=old), replace(other.body, encryption=real.body.encryption)):
+    expired = add_backup(store, 99)
+    store.delete(expired.key)
+    old = expired.body.finished
+    for body in (replace(real.body, sequence=0, finished=old), replace(expired.body, encryption=real.body.encryption)):
         forged = write(body, Details(sections=(), databases=(), role_passwords=True), Dek.generate())
         store.put(forged.key, forged.raw)
     assert len(expire.retain(store, [KEY], Retention(days=1), SYSTEM).deleted) == 2
@@ -218,10 +233,10 @@ def test_damaged_manifest_freezes_retention(store: LocalDirectory) -> None:
     new = add_backup(store, 1)
     path = Path(store.address) / new.key
     path.write_bytes(path.read_bytes().replace(b'"rows":0', b'"rows":1'))
-    done = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
-    assert done.deleted == ()
-    assert done.frozen is not None
-    assert "damaged" in done.frozen
+    result = expire.retain(store, [KEY], Retention(days=1), SYSTEM)
+    assert result.deleted == ()
+    assert result.frozen is not None
+    assert "damaged" in result.frozen
     assert old.body.id in backup_ids(store)
 
 
@@ -255,8 +270,6 @@ def test_keys_of_a_store_stay_inside_it(store: LocalDirectory) -> None:
 
 def test_colons_are_encoded_if_file_system_forbids_them(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     """On FAT and SMB, names are stored percent-encoded and listed in their original form."""
-    import errno
-
     touch = Path.touch
 
     def fat(self: Path, *args: Any, **more: Any) -> None:
@@ -274,7 +287,6 @@ def test_colons_are_encoded_if_file_system_forbids_them(store: LocalDirectory, m
 
 def test_full_volume_error_explains_how_to_free_space(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorter retention does not help: it waits for a good backup, which no longer fits."""
-    import errno
 
     def full(*_: Any, **__: Any) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")

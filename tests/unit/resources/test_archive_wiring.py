@@ -52,7 +52,8 @@ from tests.unit.support.cluster_world import new_cluster
 
 def settings(archive: Mode) -> dict[str, str]:
     text = render_main(ServerSettings(archive=archive), instance="orders-1", socket_dir="/s", tls_folder="/t")
-    return {n: v.strip("'") for n, v in (line.split(" = ", 1) for line in text.splitlines() if " = " in line)}
+    assignments = [line.split(" = ", 1) for line in text.splitlines() if " = " in line]
+    return {name: value.strip("'") for name, value in assignments}
 
 
 LOCAL = {"name": "near", "local": {"size": "1Gi"}}
@@ -67,9 +68,9 @@ LOCAL = {"name": "near", "local": {"size": "1Gi"}}
     ],
 )
 def test_store_without_archive_does_not_affect_instances(backup: dict[str, Any]) -> None:
-    b = blueprint(backup)
-    assert pod_hash(blueprint(None), "orders-1") == pod_hash(b, "orders-1")
-    assert (agent_config(b).archive, agent_config(b).archive_ready) == (None, False)
+    desired = blueprint(backup)
+    assert pod_hash(blueprint(None), "orders-1") == pod_hash(desired, "orders-1")
+    assert (agent_config(desired).archive, agent_config(desired).archive_ready) == (None, False)
     assert settings("off")["archive_mode"] == "off"
 
 
@@ -87,8 +88,8 @@ def test_cluster_with_bucket_can_enable_archiving_without_restart() -> None:
 
 
 def test_enabled_archive_sets_config_and_mounts() -> None:
-    b = blueprint(ARCHIVE)
-    assert agent_config(b).archive == ArchiveSettings(
+    desired = blueprint(ARCHIVE)
+    assert agent_config(desired).archive == ArchiveSettings(
         bucket=S3Store(bucket="backups", prefix="a", region="us-east-1", endpoint="https://s3.example"),
         credentials=(
             SecretEntry(file="access-key", secret="s3", keys=("ACCESS_KEY_ID", "AWS_ACCESS_KEY_ID")),
@@ -101,7 +102,7 @@ def test_enabled_archive_sets_config_and_mounts() -> None:
     values = settings("on")
     assert (values["archive_mode"], values["archive_command"]) == ("always", "/usr/local/bin/matriarch-wal push %p %f")
     assert values["archive_timeout"] == "20min"
-    spec = pod(b, "orders-1", "claim")["spec"]
+    spec = pod(desired, "orders-1", "claim")["spec"]
     volumes = {v["name"]: v["projected"]["sources"] for v in spec["volumes"] if "projected" in v}
     mounts = {m["name"]: m["mountPath"] for m in spec["containers"][0]["volumeMounts"]}
     assert mounts["archive-store"] == "/etc/matriarch/archive-store"
@@ -109,35 +110,37 @@ def test_enabled_archive_sets_config_and_mounts() -> None:
     assert [s["secret"]["name"] for s in volumes["archive-store"]] == ["s3"]
     assert [s["secret"]["name"] for s in volumes["archive-key"]] == ["orders-backup-key"]
     assert all(s["secret"]["optional"] for sources in volumes.values() for s in sources)
-    assert pod_hash(b, "orders-1") != pod_hash(blueprint(None), "orders-1")
+    assert pod_hash(desired, "orders-1") != pod_hash(blueprint(None), "orders-1")
 
 
-def keys_of(b: Blueprint) -> list[tuple[str, bool, str]]:
+def keys_of(desired: Blueprint) -> list[tuple[str, bool, str]]:
     """Return the Secret name, the optional flag and the file name of each key that a Pod mounts."""
-    volume = next(v for v in pod(b, "orders-1", "claim")["spec"]["volumes"] if v["name"] == "archive-key")
+    volume = next(v for v in pod(desired, "orders-1", "claim")["spec"]["volumes"] if v["name"] == "archive-key")
     found = [s["secret"] for s in volume["projected"]["sources"]]
     return [(s["name"], s["optional"], s["items"][0]["path"]) for s in found]
 
 
-def after_status_update(b: Blueprint, spec: Blueprint | None = None) -> Blueprint:
-    """Return the next reconcile's blueprint, with the keys of `b` in its status and optionally a changed spec."""
-    status = b.cluster.status.model_copy(update={"archive_keys": list(keys(b))})
-    after = spec or b
+def after_status_update(desired: Blueprint, spec: Blueprint | None = None) -> Blueprint:
+    """Return the next reconcile's blueprint, with the keys of `desired` in its status and optionally a changed spec."""
+    status = desired.cluster.status.model_copy(update={"archive_keys": list(keys(desired))})
+    after = spec or desired
     return replace(after, cluster=after.cluster.model_copy(update={"status": status}))
 
 
 def test_archive_uses_store_key_and_keeps_earlier_keys() -> None:
-    of_cluster = blueprint(ARCHIVE)
-    own = blueprint({**ARCHIVE, "stores": [{**ARCHIVE["stores"][0], "encryption": {"keySecret": {"name": "own"}}}]})
-    assert keys_of(own) == [("own", True, "backup-key")]
+    with_cluster_key = blueprint(ARCHIVE)
+    with_store_key = blueprint(
+        {**ARCHIVE, "stores": [{**ARCHIVE["stores"][0], "encryption": {"keySecret": {"name": "own"}}}]}
+    )
+    assert keys_of(with_store_key) == [("own", True, "backup-key")]
     both = [("own", True, "backup-key"), ("orders-backup-key", True, "backup-key.1")]
-    changed = after_status_update(of_cluster, own)
+    changed = after_status_update(with_cluster_key, with_store_key)
     assert keys_of(changed) == keys_of(after_status_update(changed)) == both
-    assert pod_hash(after_status_update(of_cluster), "orders-1") == pod_hash(of_cluster, "orders-1"), (
+    assert pod_hash(after_status_update(with_cluster_key), "orders-1") == pod_hash(with_cluster_key, "orders-1"), (
         "recording keys replaces no Pod"
     )
     off = replace(changed, defaults=replace(changed.defaults, wal_archive=None))
-    assert keys_of(after_status_update(off, own)) == both, "it may be switched on again"
+    assert keys_of(after_status_update(off, with_store_key)) == both, "it may be switched on again"
 
 
 def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
@@ -145,46 +148,48 @@ def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
     plan: Any = Plan(
         (Apply(config_map), CreatePod("orders-2")), Verdict(Readiness.WORKING, "Scaling", ""), SavedState()
     )
-    for before, left in ((None, 1), (ARCHIVE, 2)):
+    for before, action_count in ((None, 1), (ARCHIVE, 2)):
         published = config(blueprint(before), "orders-1")
         assert published["metadata"]["name"] == config_map.name
         view: Any = SimpleNamespace(blueprint=blueprint(ARCHIVE), existing={config_map: published})
-        assert len(archive_key.postpone_archiving(plan, view).actions) == left
+        assert len(archive_key.postpone_archiving(plan, view).actions) == action_count
 
 
 def test_earlier_keys_apply_only_to_archive_store() -> None:
-    b = blueprint({**ARCHIVE, "stores": [*ARCHIVE["stores"], {"name": "far", "s3": S3}]})
+    desired = blueprint({**ARCHIVE, "stores": [*ARCHIVE["stores"], {"name": "far", "s3": S3}]})
     old = EncryptionKeyRef(name="old", key="key")
     new = EncryptionKeyRef(name="new", key="key")
-    status = b.cluster.status.model_copy(update={"archive_keys": [new, old]})
-    cluster = b.cluster.model_copy(update={"status": status})
-    main, far = b.cluster.spec.backup.stores if b.cluster.spec.backup else ()
+    status = desired.cluster.status.model_copy(update={"archive_keys": [new, old]})
+    cluster = desired.cluster.model_copy(update={"status": status})
+    main, far = desired.cluster.spec.backup.stores if desired.cluster.spec.backup else ()
     place = StoreLocation(store=main, folder="f", key=old, cluster="orders")
     assert store.with_archive(place, cluster).earlier == (new,)
     assert store.with_archive(replace(place, key=new), cluster).earlier == (old,)
     assert store.with_archive(replace(place, key=None), cluster).earlier == ()
     assert store.with_archive(replace(place, store=far), cluster).earlier == ()
     assert store.with_archive(place, None).earlier == ()
-    assert b.cluster.spec.backup is not None
-    off = b.cluster.spec.model_copy(update={"backup": b.cluster.spec.backup.model_copy(update={"wal_archive": None})})
+    assert desired.cluster.spec.backup is not None
+    off = desired.cluster.spec.model_copy(
+        update={"backup": desired.cluster.spec.backup.model_copy(update={"wal_archive": None})}
+    )
     assert store.with_archive(place, cluster.model_copy(update={"spec": off})).earlier == (new,), "WAL stays"
 
 
 def test_google_bucket_reaches_the_archiver_and_the_jobs() -> None:
     """A key is mounted like S3 credentials. Without one, Google's default credential chain applies."""
     gcs = {"bucket": "acme-backups", "prefix": "/a/", "projectId": "acme", "credentials": {"secretName": "gcs"}}
-    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
-    archive = agent_config(b).archive
+    desired = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
+    archive = agent_config(desired).archive
     assert archive is not None
     assert archive.max_rate == 20 << 20
-    spec = pod(b, "orders-1", "claim")["spec"]
+    spec = pod(desired, "orders-1", "claim")["spec"]
     (source,) = next(v for v in spec["volumes"] if v["name"] == "archive-store")["projected"]["sources"]
     assert source["secret"] == {"name": "gcs", "items": [{"key": "key.json", "path": "key.json"}], "optional": True}
     store_spec = config_for(fake_instance(Path("/x"), archive), archive).store
     assert store_spec == StoreSpec(
         gcs=GcsStore(bucket="acme-backups", prefix="a", project="acme", credentials="/etc/matriarch/archive-store")
     )
-    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
+    place = StoreLocation(store=desired.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
     assert store.spec(place) == StoreSpec(gcs=GcsStore(bucket="acme-backups", prefix="a/f", project="acme"))
     assert store.address(place) == "gs://acme-backups/a/f"
     assert [(f.secret, dict(f.files)) for f in store.store_files(place)] == [("gcs", {"key.json": "key.json"})]
@@ -192,8 +197,10 @@ def test_google_bucket_reaches_the_archiver_and_the_jobs() -> None:
     assert not store.has_delete_credentials(place)
 
     del gcs["credentials"]
-    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
-    mounts = {m["name"]: m["mountPath"] for m in pod(b, "orders-1", "claim")["spec"]["containers"][0]["volumeMounts"]}
+    desired = blueprint({**ARCHIVE, "stores": [{"name": "main", "gcs": gcs}]})
+    mounts = {
+        m["name"]: m["mountPath"] for m in pod(desired, "orders-1", "claim")["spec"]["containers"][0]["volumeMounts"]
+    }
     assert "archive-store" not in mounts
     assert mounts["archive-key"] == "/etc/matriarch/archive-key"
 
@@ -201,34 +208,34 @@ def test_google_bucket_reaches_the_archiver_and_the_jobs() -> None:
 def test_an_azure_container_reaches_the_archiver_and_the_jobs() -> None:
     location = {"account": "acme", "container": "backups", "endpoint": "https://blob.example/acme"}
     azure = {**location, "prefix": "/a/", "credentials": {"secretName": "azure"}, "ca": {"secretName": "ca"}}
-    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "azure": azure}]})
-    settings = agent_config(b).archive
+    desired = blueprint({**ARCHIVE, "stores": [{"name": "main", "azure": azure}]})
+    settings = agent_config(desired).archive
     assert settings is not None
     assert config_for(fake_instance(Path("/x"), settings), settings).store == StoreSpec(
         azure=AzureStore(**location, prefix="a", credentials="/etc/matriarch/archive-store")
     )
-    volumes = {volume["name"]: volume for volume in pod(b, "orders-1", "claim")["spec"]["volumes"]}
+    volumes = {volume["name"]: volume for volume in pod(desired, "orders-1", "claim")["spec"]["volumes"]}
     assert [source["secret"]["items"] for source in volumes["archive-store"]["projected"]["sources"]] == [
         [{"key": "credential", "path": CREDENTIAL_FILE}],
         [{"key": "ca.crt", "path": "ca.crt"}],
     ]
-    assert b.cluster.spec.backup is not None
-    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
+    assert desired.cluster.spec.backup is not None
+    place = StoreLocation(store=desired.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
     assert store.spec(place) == StoreSpec(azure=AzureStore(**location, prefix="a/f"))
     assert store.address(place) == "azure://acme/backups/a/f at https://blob.example/acme"
 
-    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "azure": location}]})
-    assert "archive-store" not in {volume["name"] for volume in pod(b, "orders-1", "claim")["spec"]["volumes"]}
+    desired = blueprint({**ARCHIVE, "stores": [{"name": "main", "azure": location}]})
+    assert "archive-store" not in {volume["name"] for volume in pod(desired, "orders-1", "claim")["spec"]["volumes"]}
 
 
 def test_archiver_locks_objects_and_has_no_delete_credentials() -> None:
     locking = {**S3, "objectLock": {"mode": "Compliance", "days": 45}, "deleteCredentials": {"secretName": "s3-delete"}}
-    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": locking}]})
-    archive = agent_config(b).archive
+    desired = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": locking}]})
+    archive = agent_config(desired).archive
     assert archive is not None
     assert archive.bucket.lock == ObjectLock(mode="COMPLIANCE", days=45)
-    assert "s3-delete" not in json.dumps(pod(b, "orders-1", "claim"))
-    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
+    assert "s3-delete" not in json.dumps(pod(desired, "orders-1", "claim"))
+    place = StoreLocation(store=desired.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")  # type: ignore[union-attr]
     for_jobs = store.spec(place).s3
     assert for_jobs is not None
     assert for_jobs.lock == ObjectLock(mode="COMPLIANCE", days=45)
@@ -250,11 +257,11 @@ def test_lock_shorter_than_recovery_window_is_reported(window: int | None, lock:
 
 
 def test_unencrypted_archive_mounts_no_key() -> None:
-    b = blueprint({**ARCHIVE, "encryption": {"disabled": "i-accept-plaintext-backups"}})
-    archive = agent_config(b).archive
+    desired = blueprint({**ARCHIVE, "encryption": {"disabled": "i-accept-plaintext-backups"}})
+    archive = agent_config(desired).archive
     assert archive is not None
     assert archive.keys == ()
-    assert "archive-key" not in json.dumps(pod(b, "orders-1", "claim"))
+    assert "archive-key" not in json.dumps(pod(desired, "orders-1", "claim"))
 
 
 @pytest.mark.parametrize(
@@ -312,7 +319,9 @@ def test_an_archive_that_needs_a_restart(pending, lacks_secrets, error, reason, 
 
 def test_archive_report_is_parsed_from_agent_status() -> None:
     report = {"pending": 3, "oldest_pending": 1.5, "last_name": "n", "last_lsn": "0/1", "last_at": 5.0, "error": "e"}
-    assert agent({"archive": report}).archive == Archive(3, 1.5, "n", "0/1", 5.0, "e", "")
+    assert agent({"archive": report}).archive == Archive(
+        pending=3, oldest_pending=1.5, last_segment="n", last_lsn="0/1", last_stored=5.0, error="e", reason=""
+    )
     assert agent({}).archive is None
 
 
@@ -328,10 +337,10 @@ async def test_agent_supervises_archiver_process(tmp_path: Path, monkeypatch: py
     monkeypatch.setenv("PYTHONPATH", "operator")
     archive = agent_config(blueprint(ARCHIVE)).archive
     assert archive is not None
-    made = config_for(fake_instance(tmp_path, archive), archive)
-    assert ArchiveConfig.from_json(made.to_json()) == made
-    assert (made.store.s3 or pytest.fail("no bucket")).prefix == "a"
-    assert made.own_folder
+    archiver_config = config_for(fake_instance(tmp_path, archive), archive)
+    assert ArchiveConfig.from_json(archiver_config.to_json()) == archiver_config
+    assert (archiver_config.store.s3 or pytest.fail("no bucket")).prefix == "a"
+    assert archiver_config.own_folder
     assert ENVIRONMENT.startswith("MATRIARCH_")
     instance = fake_instance(tmp_path, archive)
     archiving = ArchiverProcess(instance, str(tmp_path / "s"))
@@ -373,11 +382,11 @@ def test_archiver_uses_same_folder_as_backups() -> None:
 
 def test_server_side_encryption_reaches_the_archiver_and_the_jobs():
     s3 = {**S3, "serverSideEncryption": {"kmsKeyId": "alias/backups"}}
-    b = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": s3}]})
-    place = StoreLocation(store=b.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
+    desired = blueprint({**ARCHIVE, "stores": [{"name": "main", "s3": s3}]})
+    place = StoreLocation(store=desired.cluster.spec.backup.stores[0], folder="f", key=None, cluster="orders")
     expected = ServerSideEncryption(algorithm="aws:kms", kms_key_id="alias/backups")
     assert store.spec(place).s3.encryption == expected
-    assert agent_config(b).archive.bucket.encryption == expected
+    assert agent_config(desired).archive.bucket.encryption == expected
     assert parse_store("s3://bucket/prefix?kms-key-id=alias/backups", None).s3.encryption == expected
 
 

@@ -70,21 +70,27 @@ def test_backup_spec_has_requested_fields() -> None:
     )
     spec = backup_for(request, "orders")
     assert spec == {
-        "cluster": "orders", "method": "physical", "store": "offsite", "incremental": {}, "maxRate": "20Mi",
-    }  # fmt: skip
+        "cluster": "orders",
+        "method": "physical",
+        "store": "offsite",
+        "incremental": {},
+        "maxRate": "20Mi",
+    }
     BackupSpec.model_validate(spec)
 
 
 def test_create_fields_exist_in_backup_spec() -> None:
-    known = {field.alias for field in BackupSpec.model_fields.values()}
-    assert set(requests.CREATE) - {"namespace"} <= known
+    spec_fields = {field.alias for field in BackupSpec.model_fields.values()}
+    assert set(requests.CREATE) - {"namespace"} <= spec_fields
 
 
 def test_restore_is_in_place_by_default() -> None:
     spec = restore_for(make_request(action="restore", backupId="x"), "orders", "nightly")
     assert spec == {
-        "source": {"backup": {"name": "nightly"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"},
-    }  # fmt: skip
+        "source": {"backup": {"name": "nightly"}},
+        "target": {"cluster": "orders"},
+        "inPlace": {"confirm": "orders"},
+    }
     RestoreSpec.model_validate(spec)
 
 
@@ -98,8 +104,10 @@ def test_a_restore_in_place_stops_the_application() -> None:
     )
     spec = restore_for(request, "orders", "files")
     assert spec["inPlace"] == {
-        "confirm": "orders", "applicationSelector": {"matchLabels": {"app": "shop"}}, "skipSafetyBackup": True,
-    }  # fmt: skip
+        "confirm": "orders",
+        "applicationSelector": {"matchLabels": {"app": "shop"}},
+        "skipSafetyBackup": True,
+    }
     assert spec["recoveryTarget"] == {"to": "latest"}
 
 
@@ -123,14 +131,15 @@ def test_fields_of_other_restore_mode_are_refused(fields: dict[str, Any]) -> Non
 
 
 def test_idempotency_key_identifies_one_request() -> None:
-    first, again = (make_request(action="create", key="a", method="logical") for _ in range(2))
-    other = make_request(action="create", key="a", method="physical")
-    assert first.kept_name == again.kept_name == other.kept_name
+    first = make_request(action="create", key="a", method="logical")
+    retry = make_request(action="create", key="a", method="logical")
+    conflicting = make_request(action="create", key="a", method="physical")
+    assert first.kept_name == retry.kept_name == conflicting.kept_name
     assert make_request(action="create", key="b").kept_name != first.kept_name
     manifest = requests.resource(first, "prod", first.kept_name or "", backup_for(first, "orders"))
-    assert requests.check_same_request(manifest, again) is manifest
+    assert requests.check_same_request(manifest, retry) is manifest
     with pytest.raises(Refused, match="use a new key") as error:
-        requests.check_same_request(manifest, other)
+        requests.check_same_request(manifest, conflicting)
     assert error.value.reason == "KeyReused"
     with pytest.raises(Refused, match="Idempotency-Key"):
         make_request(action="create", key="ä")
@@ -153,19 +162,20 @@ def test_only_well_formed_bearer_token_is_forwarded(header: str | None, token: s
     assert bearer(header) == token
 
 
-def claim(claims: object) -> str:
-    return f"e30.{base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip('=')}.c2ln"
+def token_with(claims: object) -> str:
+    payload = base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip("=")
+    return f"e30.{payload}.c2ln"  # a JWT with an empty header and a dummy signature
 
 
 @pytest.mark.parametrize(
     ("token", "namespace"),
     [
-        (claim({"kubernetes.io": {"namespace": "prod"}}), "prod"),
-        (claim({"kubernetes.io/serviceaccount/namespace": "old"}), "old"),
-        (claim({"sub": "jane"}), None),
-        (claim({"kubernetes.io": ["prod"]}), None),
-        (claim({"kubernetes.io": {"namespace": 7}}), None),
-        (claim("text"), None),
+        (token_with({"kubernetes.io": {"namespace": "prod"}}), "prod"),
+        (token_with({"kubernetes.io/serviceaccount/namespace": "old"}), "old"),
+        (token_with({"sub": "jane"}), None),
+        (token_with({"kubernetes.io": ["prod"]}), None),
+        (token_with({"kubernetes.io": {"namespace": 7}}), None),
+        (token_with("text"), None),
         ("opaque", None),
         ("a.b.c", None),
         ("a.ä.c", None),

@@ -24,12 +24,17 @@ KEY = b"k" * 32
 
 
 def primary(**changes: object) -> HeartbeatState:
-    state = HeartbeatState(1, "holder", A, 3, A, (B, C), 1, ADDRESSES, fence=True)
+    state = HeartbeatState(
+        sequence=1, role="holder", me=A, epoch=3, holder=A, voters=(B, C), k=1, addresses=ADDRESSES, fence=True
+    )
     return replace(state, **changes)  # type: ignore[arg-type]  # arbitrary fields
 
 
 def voter(me: Member = B, **changes: object) -> HeartbeatState:
-    return replace(HeartbeatState(1, "voter", me, 3, A, (B, C), 1, ADDRESSES), **changes)  # type: ignore[arg-type]
+    return replace(
+        HeartbeatState(sequence=1, role="voter", me=me, epoch=3, holder=A, voters=(B, C), k=1, addresses=ADDRESSES),
+        **changes,
+    )  # type: ignore[arg-type]
 
 
 class Net:
@@ -57,23 +62,25 @@ class Net:
         self.machines[instance].apply(state, self.clock(instance))
         return self.machines[instance]
 
-    def deliver(self, origin: str, out: OutgoingPacket) -> None:
+    def deliver(self, origin: str, outgoing: OutgoingPacket) -> None:
         """Deliver a packet and, recursively, the replies to it."""
-        self.sent.append((origin, out))
-        if (origin, out.address) in self.cut or out.address not in self.machines:
+        self.sent.append((origin, outgoing))
+        if (origin, outgoing.address) in self.cut or outgoing.address not in self.machines:
             return
-        for answer in self.machines[out.address].receive(out.packet, origin, KEY, self.clock(out.address)):
-            self.deliver(out.address, answer)
+        for answer in self.machines[outgoing.address].receive(
+            outgoing.packet, origin, KEY, self.clock(outgoing.address)
+        ):
+            self.deliver(outgoing.address, answer)
 
     def run(self, seconds: float) -> None:
         until = self.now + round(seconds * SECOND)
         while self.now < until:
             for instance, machine in self.machines.items():
-                for out in machine.tick(self.clock(instance)):
-                    self.deliver(instance, out)
+                for outgoing in machine.tick(self.clock(instance)):
+                    self.deliver(instance, outgoing)
             self.now += 20 * MILLISECOND
 
-    def seen(self, instance: str, of: str) -> PeerView:
+    def peer_view(self, instance: str, of: str) -> PeerView:
         return next(p for p in self.machines[instance].view(1).peers if p.instance == of)
 
     def granted(self, instance: str) -> int | None:
@@ -95,7 +102,7 @@ def test_primary_deadline_is_no_later_than_expiry_of_its_grants() -> None:
     assert deadline > net.now + T_FENCE - 2 * BEAT_INTERVAL
     assert all(g is not None and g >= deadline for g in granted)
     assert net.machines[B.instance].view(1).granted_epoch == 3
-    assert net.seen(B.instance, C.instance).heard is not None  # standbys hear each other
+    assert net.peer_view(B.instance, C.instance).heard is not None  # standbys hear each other
 
 
 def test_the_first_grant_comes_within_one_exchange_not_one_beat() -> None:
@@ -142,8 +149,8 @@ def test_ineligible_voter_replies_without_granting_lease(refusal: dict[str, obje
     net.run(2)
     assert net.granted(B.instance) is None
     assert net.deadline() is None
-    assert net.seen(A.instance, B.instance).heard is not None
-    assert net.seen(A.instance, B.instance).answered is None
+    assert net.peer_view(A.instance, B.instance).heard is not None
+    assert net.peer_view(A.instance, B.instance).answered is None
 
 
 def test_a_promise_stops_grants_at_once_and_is_heard() -> None:
@@ -159,7 +166,7 @@ def test_a_promise_stops_grants_at_once_and_is_heard() -> None:
     net.machines[A.instance].apply(primary(sequence=2, epoch=5, voters=(B,)), net.clock(A.instance))
     net.run(0.3)
     assert net.deadline() is None
-    assert net.seen(B.instance, A.instance).epoch == 5
+    assert net.peer_view(B.instance, A.instance).epoch == 5
     net.machines[B.instance].apply(voter(B, sequence=3, epoch=5, promised=4), net.clock(B.instance))
     net.run(0.3)
     after = net.deadline()
@@ -172,7 +179,7 @@ def test_answers_to_an_older_epoch_do_not_count_for_a_newer_one() -> None:
     net.run(1)
     net.cut = {(B.instance, A.instance)}
     net.run(0.5)
-    late = [out for origin, out in net.sent if origin == B.instance and out.packet.granted][-1]
+    late = [outgoing for origin, outgoing in net.sent if origin == B.instance and outgoing.packet.granted][-1]
     net.machines[A.instance].apply(primary(sequence=2, epoch=4, voters=(B,)), net.clock(A.instance))
     net.cut.clear()
     net.deliver(B.instance, late)
@@ -203,7 +210,7 @@ def test_fencing_notice_survives_two_lost_packets_and_stops_beats() -> None:
     net.run(0.04)
     net.cut.clear()
     net.run(0.04)
-    assert net.seen(B.instance, A.instance).fenced == 3
+    assert net.peer_view(B.instance, A.instance).fenced == 3
     net.run(2)
     assert net.granted(B.instance) == granted
 
@@ -211,42 +218,42 @@ def test_fencing_notice_survives_two_lost_packets_and_stops_beats() -> None:
 def test_replayed_packets_are_ignored() -> None:
     net = Net(a=primary(), b=voter(B))
     net.run(1)
-    recorded = [out for origin, out in net.sent if origin == A.instance]
+    recorded = [outgoing for origin, outgoing in net.sent if origin == A.instance]
     net.cut = {(A.instance, B.instance), (B.instance, A.instance)}
     net.run(2)
-    heard = net.seen(B.instance, A.instance).heard
+    heard = net.peer_view(B.instance, A.instance).heard
     granted = net.granted(B.instance)
     net.cut.clear()
-    for out in recorded:
-        net.deliver(A.instance, out)
-    assert (net.seen(B.instance, A.instance).heard, net.granted(B.instance)) == (heard, granted)
+    for outgoing in recorded:
+        net.deliver(A.instance, outgoing)
+    assert (net.peer_view(B.instance, A.instance).heard, net.granted(B.instance)) == (heard, granted)
 
 
 def test_packets_from_previous_process_are_ignored() -> None:
     net = Net(a=primary(), b=voter(B))
     net.run(1)
-    recorded = [out for origin, out in net.sent if origin == A.instance]
+    recorded = [outgoing for origin, outgoing in net.sent if origin == A.instance]
     net.start(primary())
     net.run(1)
     net.cut = {(A.instance, B.instance), (B.instance, A.instance)}
     net.run(2)
     granted = net.granted(B.instance)
     net.cut.clear()
-    for out in recorded:
-        net.deliver(A.instance, out)
+    for outgoing in recorded:
+        net.deliver(A.instance, outgoing)
     assert net.granted(B.instance) == granted
 
 
 def test_restarted_voter_ignores_replayed_packets_and_grants_within_one_beat() -> None:
     net = Net(a=primary(voters=(B,)), b=voter(B))
     net.run(1)
-    recorded = [out for origin, out in net.sent if origin == A.instance]
+    recorded = [outgoing for origin, outgoing in net.sent if origin == A.instance]
     net.cut = {(A.instance, B.instance)}
     net.start(voter(B))
     net.cut.clear()
     before = len(net.sent)
-    for out in recorded:
-        net.machines[B.instance].receive(out.packet, A.instance, KEY, net.clock(B.instance))
+    for outgoing in recorded:
+        net.machines[B.instance].receive(outgoing.packet, A.instance, KEY, net.clock(B.instance))
     assert net.granted(B.instance) is None
     assert len(net.sent) == before
     net.run(0.25)
@@ -260,8 +267,8 @@ def test_misaddressed_and_own_packets_are_ignored() -> None:
     net = Net(a=primary(), b=voter(B))
     stray = Packet(Kind.BEAT, A.instance, "aa", C.instance, b"x" * 8, 1, epoch=3)
     assert net.machines[B.instance].receive(stray, A.instance, KEY, net.now) == []
-    own = replace(stray, sender=B.instance, receiver=B.instance)
-    assert net.machines[B.instance].receive(own, A.instance, KEY, net.now) == []
+    from_itself = replace(stray, sender=B.instance, receiver=B.instance)
+    assert net.machines[B.instance].receive(from_itself, A.instance, KEY, net.now) == []
 
 
 def test_voters_are_woken_by_beats_and_seldom_by_each_other() -> None:
@@ -280,15 +287,15 @@ def test_voters_are_woken_by_beats_and_seldom_by_each_other() -> None:
         woken = {instance: net.machines[instance].tick(net.clock(instance))}
         while woken:  # deliver all packets of this exchange
             wakeups = {i: n + (i in woken) for i, n in wakeups.items()}
-            arriving = [(i, out) for i, packets in woken.items() for out in packets]
+            arriving = [(i, outgoing) for i, packets in woken.items() for outgoing in packets]
             woken = {}
             net.now += MILLISECOND // 4
-            for origin, out in arriving:
-                machine = net.machines[out.address]
-                now = net.clock(out.address)
-                packets = machine.receive(out.packet, origin, KEY, now)
-                woken.setdefault(out.address, []).extend([*packets, *machine.tick(now)])
-        heard = net.seen(B.instance, C.instance).heard
+            for origin, outgoing in arriving:
+                machine = net.machines[outgoing.address]
+                now = net.clock(outgoing.address)
+                packets = machine.receive(outgoing.packet, origin, KEY, now)
+                woken.setdefault(outgoing.address, []).extend([*packets, *machine.tick(now)])
+        heard = net.peer_view(B.instance, C.instance).heard
         heard_late += heard is not None and net.clock(B.instance) - heard > PROBE_INTERVAL + 10 * MILLISECOND
     assert wakeups[B.instance] < 20 * 9
     assert wakeups[C.instance] < 20 * 9
@@ -307,7 +314,7 @@ def test_agent_is_notified_after_one_and_five_missed_beats() -> None:
     net.run(1)
     net.cut = {(A.instance, B.instance)}
     machine = net.machines[B.instance]
-    heard = net.seen(B.instance, A.instance).heard
+    heard = net.peer_view(B.instance, A.instance).heard
     assert heard is not None
     notifications = []
     machine.changed = False
@@ -366,10 +373,10 @@ def test_k_grants_cover_the_deadline_under_any_network_fault(seed: int, k: int) 
     promised: dict[str, int | None] = {B.instance: None, C.instance: None}
 
     def post(origin: str, packets: list[OutgoingPacket]) -> None:
-        for out in packets:
+        for outgoing in packets:
             for _ in range(random.choice([0, 1, 1, 1, 1, 2])):
                 delay = random.choice([1, 1, 5, 50, 500, 2500]) * MILLISECOND
-                in_flight.append((net.now + delay, origin, out))
+                in_flight.append((net.now + delay, origin, outgoing))
 
     for _ in range(400):
         net.now += 10 * MILLISECOND
@@ -377,12 +384,12 @@ def test_k_grants_cover_the_deadline_under_any_network_fault(seed: int, k: int) 
             post(instance, machine.tick(net.clock(instance)))
         arrived = [item for item in in_flight if item[0] <= net.now]
         in_flight = [item for item in in_flight if item[0] > net.now]
-        for _, origin, out in arrived:
-            answers = net.machines[out.address].receive(out.packet, origin, KEY, net.clock(out.address))
-            until = net.granted(out.address)
+        for _, origin, outgoing in arrived:
+            answers = net.machines[outgoing.address].receive(outgoing.packet, origin, KEY, net.clock(outgoing.address))
+            until = net.granted(outgoing.address)
             if until is not None:
-                granted[out.address] = max(until, granted.get(out.address, 0))
-            post(out.address, answers)
+                granted[outgoing.address] = max(until, granted.get(outgoing.address, 0))
+            post(outgoing.address, answers)
         if random.random() < 0.005:
             member = random.choice([A, B, C])
             state = net.machines[member.instance].state

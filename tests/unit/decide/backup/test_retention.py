@@ -233,7 +233,12 @@ policies = st.builds(
 
 
 def _quality(b: BackupFact) -> int:
-    return 0 if not b.good else 1 if not b.opened else 2 if b.tables == 0 else 3
+    """Rank a backup: suspect, undecryptable, empty, or fully usable."""
+    if not b.good:
+        return 0
+    if not b.opened:
+        return 1
+    return 2 if b.tables == 0 else 3
 
 
 @given(stores(), policies)
@@ -242,28 +247,28 @@ def test_last_good_backup_and_parents_of_kept_backups_are_never_deleted(
 ) -> None:
     plan = plan_retention(backups, policy, NOW)
     kept = [b for b in backups if b.id in plan.keep]
-    ours = [b for b in backups if policy.schedule is None or b.schedule == policy.schedule]
+    in_scope = [b for b in backups if policy.schedule is None or b.schedule == policy.schedule]
     assert set(plan.keep).isdisjoint(plan.delete)
     assert len(plan.keep) + len(plan.delete) == len(backups)
-    assert max((_quality(b) for b in kept if b in ours), default=0) == max(map(_quality, ours), default=0)
+    assert max((_quality(b) for b in kept if b in in_scope), default=0) == max(map(_quality, in_scope), default=0)
     assert all(b.parent is None or b.parent in plan.keep for b in kept)
-    assert set(plan.delete) <= {b.id for b in ours if not b.pinned}
+    assert set(plan.delete) <= {b.id for b in in_scope if not b.pinned}
 
 
 @given(stores(), policies)
 def test_interrupted_deletion_resumes_with_the_same_plan(backups: list[BackupFact], policy: RetentionPolicy) -> None:
     plan = plan_retention(backups, policy, NOW)
     half = set(plan.delete[: len(plan.delete) // 2])
-    again = plan_retention([b for b in backups if b.id not in half], policy, NOW)
-    assert again.frozen is not None or again.delete == plan.delete[len(half) :]
+    resumed = plan_retention([b for b in backups if b.id not in half], policy, NOW)
+    assert resumed.frozen is not None or resumed.delete == plan.delete[len(half) :]
 
 
 @given(stores(), policies)
 def test_additional_rule_never_deletes_more(backups: list[BackupFact], policy: RetentionPolicy) -> None:
     fewer = replace(policy, count=None, weekly=None)
-    gone = plan_retention(backups, policy, NOW).delete
+    deleted = plan_retention(backups, policy, NOW).delete
     without = plan_retention(backups, fewer, NOW)
-    assert without.frozen is not None or set(gone) <= set(without.delete)
+    assert without.frozen is not None or set(deleted) <= set(without.delete)
 
 
 @given(
@@ -274,21 +279,21 @@ def test_additional_rule_never_deletes_more(backups: list[BackupFact], policy: R
     st.sampled_from([3, 99]),
 )
 def test_the_recovery_window_fills_and_stays_full_whatever_else_is_kept(
-    rules: RetentionPolicy, window: int, physical: list[bool], new_key: int, other: int
+    rules: RetentionPolicy, window: int, physical: list[bool], key_change_day: int, other_schedule_period: int
 ) -> None:
     """This holds across a key change that makes all earlier backups undecryptable."""
     policy = replace(rules, window=timedelta(days=window), schedule="nightly")
-    held: list[BackupFact] = []
+    stored: list[BackupFact] = []
     first = next((n for n, is_physical in enumerate(physical) if is_physical), len(physical))
     for day, is_physical in enumerate(physical):
         now = NOW + timedelta(days=day)
-        schedule = "other" if day % other == 2 else "nightly"  # backups of any schedule count
-        if day == new_key:
-            held = [replace(b, opened=False) for b in held]
-        held.append(BackupFact(id=f"b{day}", finished=now, good=True, schedule=schedule, physical=is_physical))
-        gone = plan_retention(held, policy, now).delete
-        held = [b for b in held if b.id not in gone]
-        oldest = min((b.finished for b in held if b.physical), default=None)
+        schedule = "other" if day % other_schedule_period == 2 else "nightly"  # backups of any schedule count
+        if day == key_change_day:
+            stored = [replace(b, opened=False) for b in stored]
+        stored.append(BackupFact(id=f"b{day}", finished=now, good=True, schedule=schedule, physical=is_physical))
+        deleted = plan_retention(stored, policy, now).delete
+        stored = [b for b in stored if b.id not in deleted]
+        oldest = min((b.finished for b in stored if b.physical), default=None)
         if day >= first:
             assert oldest is not None
             assert oldest <= max(now - timedelta(days=window), NOW + timedelta(days=first))
@@ -299,15 +304,15 @@ def oldest_bases(rules: RetentionPolicy, days: int, interval: int = 1, chain: in
 
     Each chain has `chain` backups: a full one, then incremental ones that each build on their predecessor.
     """
-    held: list[BackupFact] = []
+    stored: list[BackupFact] = []
     for number, day in enumerate(range(0, days, interval)):
         now = NOW + timedelta(days=day)
         parent = f"b{number - 1}" if number % chain else None
-        held.append(BackupFact(id=f"b{number}", finished=now, good=True, physical=True, parent=parent))
-        plan = plan_retention(held, rules, now)
+        stored.append(BackupFact(id=f"b{number}", finished=now, good=True, physical=True, parent=parent))
+        plan = plan_retention(stored, rules, now)
         assert plan.frozen is None
-        held = [b for b in held if b.id not in plan.delete]
-        yield (now - held[0].finished) / timedelta(days=1)
+        stored = [b for b in stored if b.id not in plan.delete]
+        yield (now - stored[0].finished) / timedelta(days=1)
 
 
 def test_window_start_advances_when_retention_days_are_fewer_than_the_window() -> None:
@@ -327,8 +332,8 @@ def test_window_stays_covered_and_the_age_of_its_start_is_bounded(
 
 
 def test_current_and_next_window_start_are_kept_with_a_reason() -> None:
-    held = [backup(name, age, physical=True) for name, age in (("a", 9), ("b", 8), ("c", 6), ("d", 5), ("e", 1))]
-    plan = plan_retention(held, RetentionPolicy(count=1, window=timedelta(days=7)), NOW)
+    stored = [backup(name, age, physical=True) for name, age in (("a", 9), ("b", 8), ("c", 6), ("d", 5), ("e", 1))]
+    plan = plan_retention(stored, RetentionPolicy(count=1, window=timedelta(days=7)), NOW)
     assert plan.delete == ("a", "d")
     assert plan.keep["b"] == ("start of the recovery window",)
     assert plan.keep["c"] == ("next start of the recovery window",)

@@ -20,18 +20,33 @@ from matriarch.decide.replica_cluster.token import Token
 from matriarch.postgres.timeline import Switch, WalPosition
 
 A, B, C = (Member(f"dr-{i}", f"{i}" * 12) for i in (1, 2, 3))
-LINE = (Switch(2, 1, 100),)
-TOKEN = Token("7", 2, 500, 4, "prod/orders", "n1")
-TEXT = token.encode(TOKEN)
-FOLLOWS = following.bootstrapped(following.initial("dr-1"), A, "7", LINE, "n")
+LINEAGE = (Switch(2, 1, 100),)
+TOKEN = Token(system_identifier="7", timeline=2, lsn=500, claimed=4, cluster="prod/orders", nonce="n1")
+TOKEN_TEXT = token.encode(TOKEN)
+FOLLOWS = following.bootstrapped(following.initial("dr-1"), A, "7", LINEAGE, "n")
 PRIMARY = LeaseState(
-    epoch=5, holder=A, bootstrap="dr-1", mode="quorum", voters=(B, C), k=1, system_identifier="7", opened=True,
-    lineage=LINE, claimed=4,
-)  # fmt: skip
+    epoch=5,
+    holder=A,
+    bootstrap="dr-1",
+    mode="quorum",
+    voters=(B, C),
+    k=1,
+    system_identifier="7",
+    opened=True,
+    lineage=LINEAGE,
+    claimed=4,
+)
 tokens = st.builds(
-    Token, st.just("7"), st.integers(1, 99), st.integers(0, 1 << 62), st.integers(1, 99), st.text(max_size=80),
-    st.text(max_size=16), st.text(max_size=80), st.lists(st.text(max_size=16), min_size=1, max_size=3).map(tuple),
-)  # fmt: skip
+    Token,
+    system_identifier=st.just("7"),
+    timeline=st.integers(1, 99),
+    lsn=st.integers(0, 1 << 62),
+    claimed=st.integers(1, 99),
+    cluster=st.text(max_size=80),
+    nonce=st.text(max_size=16),
+    successor_host=st.text(max_size=80),
+    successor_ca_ids=st.lists(st.text(max_size=16), min_size=1, max_size=3).map(tuple),
+)
 
 
 @given(tokens, st.data())
@@ -45,11 +60,11 @@ def test_token_tolerates_whitespace_and_rejects_truncation(original: Token, data
 
 
 def test_cluster_is_identified_by_its_own_ca_and_not_by_a_public_bundle() -> None:
-    one, two = (create_ca(name, "prod", datetime.now(UTC)).certificate for name in ("a", "b"))
-    assert len(token.authorities(one)) == 1
-    assert token.authorities(one.replace("\n", "\r\n")) == token.authorities(one)
-    assert set(token.authorities(one + two)) == {*token.authorities(one), *token.authorities(two)}
-    assert token.authorities((one + two) * 2) == ()
+    first_ca, second_ca = (create_ca(name, "prod", datetime.now(UTC)).certificate for name in ("a", "b"))
+    assert len(token.authorities(first_ca)) == 1
+    assert token.authorities(first_ca.replace("\n", "\r\n")) == token.authorities(first_ca)
+    assert set(token.authorities(first_ca + second_ca)) == {*token.authorities(first_ca), *token.authorities(second_ca)}
+    assert token.authorities((first_ca + second_ca) * 2) == ()
     assert token.authorities("") == ()
 
 
@@ -59,23 +74,26 @@ def test_first_clone_bootstraps_a_cluster_without_a_primary() -> None:
     assert FOLLOWS.voters == ()
     assert not FOLLOWS.opened
     with pytest.raises(ValueError, match="not the bootstrap instance"):
-        following.bootstrapped(following.initial("dr-1"), B, "7", LINE, "n")
+        following.bootstrapped(following.initial("dr-1"), B, "7", LINEAGE, "n")
     with pytest.raises(ValueError, match="epoch 0 of a replica"):
-        following.bootstrapped(lease_changes.initial("dr-1"), A, "7", LINE, "n")
+        following.bootstrapped(lease_changes.initial("dr-1"), A, "7", LINEAGE, "n")
 
 
 def test_source_lineage_is_adopted_and_its_timelines_are_claimed() -> None:
-    line = (*LINE, Switch(9, 2, 300))
-    assert (following.line_followed(FOLLOWS, line).timeline, following.line_followed(FOLLOWS, line).claimed) == (9, 9)
-    back = following.line_followed(following.line_followed(FOLLOWS, line), LINE)
-    assert back.claimed == 9  # a timeline ID is never reused
+    lineage = (*LINEAGE, Switch(9, 2, 300))
+    assert (following.line_followed(FOLLOWS, lineage).timeline, following.line_followed(FOLLOWS, lineage).claimed) == (
+        9,
+        9,
+    )
+    reverted = following.line_followed(following.line_followed(FOLLOWS, lineage), LINEAGE)
+    assert reverted.claimed == 9  # a timeline ID is never reused
 
 
 def test_promotion_claims_a_timeline_above_the_source_and_starts_closed() -> None:
-    promoted = following.promoted(FOLLOWS, 2, WalPosition(2, 620), "n", TEXT)
+    promoted = following.promoted(FOLLOWS, 2, WalPosition(2, 620), "n", TOKEN_TEXT)
     assert (promoted.mode, promoted.holder, promoted.epoch, promoted.opened) == ("alone", A, 2, False)
     assert promoted.promoting == Promotion(5, 2, 620)
-    assert promoted.site == Site("", (token.digest(TEXT),), "")
+    assert promoted.site == Site("", (token.digest(TOKEN_TEXT),), "")
 
 
 def test_forced_promotion_skips_timeline_ids_and_records_the_fork() -> None:
@@ -87,28 +105,28 @@ def test_forced_promotion_skips_timeline_ids_and_records_the_fork() -> None:
 
 
 def test_a_token_promotes_once() -> None:
-    promoted = following.promoted(FOLLOWS, 2, WalPosition(2, 620), "n", TEXT)
+    promoted = following.promoted(FOLLOWS, 2, WalPosition(2, 620), "n", TOKEN_TEXT)
     with pytest.raises(ValueError, match="only a replica cluster"):
-        following.promoted(promoted, 3, WalPosition(2, 620), "n", TEXT)
-    again = following.demoted(_settled(promoted), 9, replace(TOKEN, claimed=promoted.claimed, nonce="n2"), "n")
+        following.promoted(promoted, 3, WalPosition(2, 620), "n", TOKEN_TEXT)
+    demoted = following.demoted(_settled(promoted), 9, replace(TOKEN, claimed=promoted.claimed, nonce="n2"), "n")
     with pytest.raises(ValueError, match="already used"):
-        following.promoted(again, 10, WalPosition(5, 700), "n", TEXT)
+        following.promoted(demoted, 10, WalPosition(5, 700), "n", TOKEN_TEXT)
 
 
 def test_reverting_a_demotion_spends_its_token() -> None:
     demoted = following.demoted(PRIMARY, 6, TOKEN, "n")
     promoted = following.promoted(demoted, 7, WalPosition(2, 620), "n", None)
     assert promoted.site is not None
-    assert token.digest(TEXT) in promoted.site.spent
+    assert token.digest(TOKEN_TEXT) in promoted.site.spent
     assert promoted.site.demoted == ""
 
 
 def test_list_of_spent_tokens_is_bounded() -> None:
     state = replace(FOLLOWS, site=Site(spent=tuple(map(str, range(MAX_SPENT_TOKENS)))))
-    promoted = following.promoted(state, 2, WalPosition(2, 620), "n", TEXT)
+    promoted = following.promoted(state, 2, WalPosition(2, 620), "n", TOKEN_TEXT)
     assert promoted.site is not None
     assert len(promoted.site.spent) == MAX_SPENT_TOKENS
-    assert promoted.site.spent[-1] == token.digest(TEXT)
+    assert promoted.site.spent[-1] == token.digest(TOKEN_TEXT)
 
 
 def test_demotion_clears_the_voters_and_keeps_the_timelines() -> None:
@@ -142,11 +160,11 @@ def test_site_key_is_encoded_only_when_it_is_set() -> None:
 def _settled(state: LeaseState) -> LeaseState:
     """Return the Lease after the promotion was recorded."""
     assert state.promoting is not None
-    line = (*state.lineage, Switch(state.claimed, state.promoting.parent, state.promoting.lsn))
-    return lease_changes.history_recorded(state, line)
+    lineage = (*state.lineage, Switch(state.claimed, state.promoting.parent, state.promoting.lsn))
+    return lease_changes.history_recorded(state, lineage)
 
 
-PROMOTED = following.promoted(FOLLOWS, 2, WalPosition(2, 620), "n", TEXT)
+PROMOTED = following.promoted(FOLLOWS, 2, WalPosition(2, 620), "n", TOKEN_TEXT)
 DEMOTED = following.demoted(PRIMARY, 6, TOKEN, "n")
 
 
@@ -156,7 +174,7 @@ DEMOTED = following.demoted(PRIMARY, 6, TOKEN, "n")
         (following.initial("dr-1"), replace(following.initial("dr-1"), bootstrap="dr-2"), "other"),
         (following.initial("dr-1"), FOLLOWS, "bootstrap"),
         (FOLLOWS, following.designated(FOLLOWS, B, 2, "n"), "designate"),
-        (FOLLOWS, following.line_followed(FOLLOWS, (*LINE, Switch(3, 2, 300))), "line"),
+        (FOLLOWS, following.line_followed(FOLLOWS, (*LINEAGE, Switch(3, 2, 300))), "line"),
         (FOLLOWS, lease_changes.set_leaving(FOLLOWS, ["dr-3"]), "other"),
         (FOLLOWS, PROMOTED, "site-promote"),
         (PRIMARY, DEMOTED, "site-demote"),

@@ -92,7 +92,7 @@ async def test_backlog_is_uploaded_before_postgres_requests_it(tmp_path: Path) -
     names = [data.finish(1, n, fill=bytes([n])) for n in range(1, 9)]
     async with running(data, store) as archiver:
         assert await push(archiver, data, names[0]) == "ok"
-        while archiver.report().pending:  # noqa: ASYNC110 - it has no event for that
+        while archiver.report().pending:  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.01)
         calls = store.calls
         for name in names[1:]:
@@ -110,22 +110,22 @@ async def test_acknowledged_files_survive_store_errors_and_crashes(tmp_path: Pat
     rng = random.Random(seed)
     data = DataFolder(tmp_path / "d")
     store = MemoryStore(faults=[rng.choice([True, None, False]) for _ in range(40)])
-    left = [data.finish(1, n, fill=rng.randbytes(100)) for n in range(1, 6)]
-    left.append(data.write("00000002.history", b"1\t0/6000000\tpromoted\n"))
-    left.append(data.finish(2, 6))
+    pending = [data.finish(1, n, fill=rng.randbytes(100)) for n in range(1, 6)]
+    pending.append(data.write("00000002.history", b"1\t0/6000000\tpromoted\n"))
+    pending.append(data.finish(2, 6))
     acknowledged: list[WalName] = []
     stretch = 1.0
-    while left:
+    while pending:
         stretch *= 1.3  # lengthen each run, so that even a slow machine makes progress
         async with running(data, store) as archiver:  # each archiver starts without state
             crash_at = asyncio.get_running_loop().time() + rng.uniform(0.05, 0.6) * stretch
-            order = sorted(left, key=lambda n: n.order)
+            order = sorted(pending, key=lambda n: n.order)
             while order and asyncio.get_running_loop().time() < crash_at:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(max(0.01, crash_at - asyncio.get_running_loop().time())):
                         if await push(archiver, data, order[0]) == "ok":
                             name = order.pop(0)
-                            left.remove(name)
+                            pending.remove(name)
                             acknowledged.append(name)
                             assert name.key(encrypted=True) in store.objects
     store.faults.clear()
@@ -150,12 +150,12 @@ async def test_pending_files_are_reported_before_store_is_ever_reached(tmp_path:
     task = asyncio.create_task(archiver.run())
     try:
         async with asyncio.timeout(5):
-            while not (archiver.report().error and archiver.report().pending == 2):  # noqa: ASYNC110 - as above
+            while not (archiver.report().error and archiver.report().pending == 2):  # noqa: ASYNC110 - no event
                 await asyncio.sleep(0.01)
         data.finish(1, 3)  # a file that is finished during the backoff also counts
         archiver._state.store = Backoff(9, time.monotonic() + 3600)
         async with asyncio.timeout(5):
-            while archiver.report().pending != 3:  # noqa: ASYNC110 - as above
+            while archiver.report().pending != 3:  # noqa: ASYNC110 - no event
                 await asyncio.sleep(0.01)
         assert archiver.report().oldest_pending > 0
     finally:
@@ -196,15 +196,15 @@ async def test_damaged_file_is_kept_and_reported_until_another_instance_archives
     async with running(data, store) as archiver:
         await asyncio.sleep(0.02)  # A good file that is written from now on would advance the recoverable time.
         name = data.write("000000010000000000000003", b"the last segment of its timeline")
-        kept = tmp_path / "damaged-wal" / name.text
+        quarantined = tmp_path / "damaged-wal" / name.text
         assert await push(archiver, data, name) == "ok"
         assert archiver.report().complete_until is None
-        assert kept.read_bytes() == b"the last segment of its timeline"
-        assert archiver._review_quarantine(wal_repository(store)) == (str(kept),)
+        assert quarantined.read_bytes() == b"the last segment of its timeline"
+        assert archiver._review_quarantine(wal_repository(store)) == (str(quarantined),)
 
         wal_repository(store).put(name, wal_segment(1, 3))
         assert archiver._review_quarantine(wal_repository(store)) == ()
-        assert not kept.exists()
+        assert not quarantined.exists()
 
 
 async def test_damaged_first_segment_of_a_timeline_does_not_block_its_predecessor(tmp_path):
@@ -239,12 +239,12 @@ async def test_damaged_file_that_cannot_be_kept_is_refused_and_blocks_no_upload(
 async def test_missing_file_blocks_no_other(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
-    gone = data.finish(1, 1)
+    missing = data.finish(1, 1)
     good = data.finish(1, 2)
-    (data.wal / gone.text).unlink()
+    (data.wal / missing.text).unlink()
     async with running(data, store) as archiver:
         assert await push(archiver, data, good) == "ok"
-    assert gone.key(encrypted=True) not in store.objects
+    assert missing.key(encrypted=True) not in store.objects
 
 
 async def test_different_content_under_stored_name_is_split_brain(tmp_path: Path) -> None:
@@ -276,7 +276,7 @@ async def test_file_changed_after_upload_is_checked_again(tmp_path: Path) -> Non
     store = MemoryStore()
     name = data.finish(1, 1, fill=b"one")
     async with running(data, store) as archiver:
-        while not archiver.report().stored:  # noqa: ASYNC110 - the same
+        while not archiver.report().stored:  # noqa: ASYNC110 - no event
             await asyncio.sleep(0.01)
         (data.wal / name.text).write_bytes(wal_segment(1, 1, fill=b"two"))
         assert (await archiver.push(*data.push_arguments(name))).word == "no"
@@ -284,29 +284,29 @@ async def test_file_changed_after_upload_is_checked_again(tmp_path: Path) -> Non
 
 async def test_file_of_another_server_is_refused(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
-    other = DataFolder(tmp_path / "o")
+    other_data = DataFolder(tmp_path / "o")
     store = MemoryStore()
     data.finish(1, 1)
-    name = other.finish(1, 1)
+    name = other_data.finish(1, 1)
     async with running(data, store) as archiver:
-        answer = await archiver.push(*other.push_arguments(name))
+        answer = await archiver.push(*other_data.push_arguments(name))
         assert (answer.word, "not in the pg_wal" in answer.why) == ("no", True)
 
 
 async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -> None:
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
-    one = data.finish(1, 1)
-    two = data.finish(1, 2)
-    wal_repository(store).put(one, (data.wal / one.text).read_bytes())
+    archived = data.finish(1, 1)
+    unarchived = data.finish(1, 2)
+    wal_repository(store).put(archived, (data.wal / archived.text).read_bytes())
     async with running(data, store, leads=False) as archiver:
-        assert await push(archiver, data, one) == "ok"
-        assert await push_briefly(archiver, data, two) == "no"
-        assert two.key(encrypted=True) not in store.objects
+        assert await push(archiver, data, archived) == "ok"
+        assert await push_briefly(archiver, data, unarchived) == "no"
+        assert unarchived.key(encrypted=True) not in store.objects
         assert archiver.report().error == ""  # waiting is not an error
         archiver.leads = True
-        assert await push(archiver, data, two) == "ok"
-    assert wal_repository(store).get(two) is not None
+        assert await push(archiver, data, unarchived) == "ok"
+    assert wal_repository(store).get(unarchived) is not None
 
 
 async def test_replica_uploads_file_that_primary_never_stores(tmp_path: Path) -> None:
@@ -336,22 +336,22 @@ async def test_segment_with_timeline_switch_waits_for_its_continuation(
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
     before = data.finish(1, 2, fill=b"same")
-    left = data.finish(1, 3, fill=b"replica's remains")
+    switch_segment = data.finish(1, 3, fill=b"replica's remains")
     wal_repository(store).put(before, (data.wal / before.text).read_bytes())
-    wal_repository(store).put(left, wal_segment(1, 3, fill=b"old primary's"))
+    wal_repository(store).put(switch_segment, wal_segment(1, 3, fill=b"old primary's"))
     data.write("00000002.history", b"# a number that was passed over\n")
     data.write("00000005.history", b"1\t0/3800000\tpromoted\n")
     async with running(data, store, leads=leads) as archiver:
         assert await push(archiver, data, before) == "ok"
-        assert await push_briefly(archiver, data, left) == "no"
+        assert await push_briefly(archiver, data, switch_segment) == "no"
         assert archiver.report().reason == ""
         assert await push(archiver, data, parse_wal_name("00000002.history")) == "ok"
         after = data.finish(5, 3, fill=b"goes on")
         assert await push(archiver, data, parse_wal_name("00000005.history")) == "ok"
         assert await push(archiver, data, after) == "ok"
-        assert await push(archiver, data, left) == "ok"
+        assert await push(archiver, data, switch_segment) == "ok"
         assert archiver.report().reason == ""
-    assert wal_repository(store).get(left) == wal_segment(1, 3, fill=b"old primary's")
+    assert wal_repository(store).get(switch_segment) == wal_segment(1, 3, fill=b"old primary's")
     assert not wal_repository(store).has(parse_wal_name("00000002.history"))
 
 
@@ -359,19 +359,19 @@ async def test_segment_whose_continuation_predates_archive_is_stored_as_partial(
     """PostgreSQL archives the oldest file first, and keeps all later ones until that file is stored."""
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
-    left = data.finish(1, 3, fill=b"old")
+    switch_segment = data.finish(1, 3, fill=b"old")
     data.write("00000002.history", b"1\t0/3800000\tpromoted\n")
     async with running(data, store, patience=0.3) as archiver:
-        assert await push(archiver, data, left) == "no"
+        assert await push(archiver, data, switch_segment) == "no"
     before = time.time() - module.NEXT_TIMELINE_TIMEOUT - 10
-    os.utime(data.status / f"{left}.ready", (before, before))
+    os.utime(data.status / f"{switch_segment}.ready", (before, before))
     async with running(data, store) as archiver:
-        assert await push(archiver, data, left) == "ok"
-    whole = wal_segment(1, 3, fill=b"old")
-    assert wal_repository(store).get(parse_wal_name(f"{left}.partial")) == whole[: len(whole) // 2].ljust(
-        len(whole), b"\0"
+        assert await push(archiver, data, switch_segment) == "ok"
+    content = wal_segment(1, 3, fill=b"old")
+    assert wal_repository(store).get(parse_wal_name(f"{switch_segment}.partial")) == content[: len(content) // 2].ljust(
+        len(content), b"\0"
     )
-    assert not wal_repository(store).has(left)
+    assert not wal_repository(store).has(switch_segment)
 
 
 async def test_segment_ending_exactly_at_switch_is_stored_normally(tmp_path: Path) -> None:
@@ -429,9 +429,9 @@ async def test_files_of_replaced_data_directory_are_refused(tmp_path: Path) -> N
         assert await push(archiver, data, name) == "ok"
         before = dict(store.objects)
         data.root.rename(tmp_path / "before")
-        other = DataFolder(tmp_path / "d", system=SYSTEM + 1)
-        history = other.write("00000002.history", b"1\t0/2000000\tno recovery target specified\n")
-        answer = await archiver.push(*other.push_arguments(history))
+        other_data = DataFolder(tmp_path / "d", system=SYSTEM + 1)
+        history = other_data.write("00000002.history", b"1\t0/2000000\tno recovery target specified\n")
+        answer = await archiver.push(*other_data.push_arguments(history))
         assert (answer.word, archiver.report().reason) == ("no", "OtherSystem")
         assert f"holds database system {SYSTEM + 1}" in answer.why
     assert store.objects == before
@@ -498,6 +498,6 @@ async def test_the_archive_is_complete_until_the_primary_last_wrote_to_a_stored_
         await push(archiver, data, received)
         assert archiver.report().complete_until is None, "a replica may receive WAL long after its commits"
         await asyncio.sleep(0.02)  # file times are coarse
-        own = data.finish(1, 2)
-        await push(archiver, data, own)
-    assert archiver.report().complete_until == (data.wal / own.text).stat().st_mtime_ns / 1e9
+        written = data.finish(1, 2)
+        await push(archiver, data, written)
+    assert archiver.report().complete_until == (data.wal / written.text).stat().st_mtime_ns / 1e9
