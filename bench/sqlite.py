@@ -77,7 +77,8 @@ class Benchmark:
     def generate(self, size: int) -> None:
         say(f"generating {size / 1e6:.0f} MB")
         sqlite_data.write_database(self.database, size)
-        self.size, self.totals = self.database.stat().st_size, sqlite_totals(self.database)
+        self.size = self.database.stat().st_size
+        self.totals = sqlite_totals(self.database)
 
     def backup(self) -> None:
         store = self.folder / "store"
@@ -214,17 +215,19 @@ def report(benchmark: Benchmark) -> dict[str, float]:
     rows = sum(totals[0] for totals in benchmark.totals)
     print(f"{benchmark.size / 1e6:.0f} MB, {rows} rows, {MIGRATIONS} migrations, {os.cpu_count()} CPUs\n")
     print("| run | s | CPU s | MiB peak | MB stored |\n|---|---|---|---|---|")
-    for one in runs.values():
-        stored = f"{one.stored / 1e6:.0f}" if one.stored else ""
-        print(f"| {one.name} | {one.seconds:.2f} | {one.cpu:.2f} | {one.peak >> 20} | {stored} |")
+    for measured in runs.values():
+        stored = f"{measured.stored / 1e6:.0f}" if measured.stored else ""
+        print(f"| {measured.name} | {measured.seconds:.2f} | {measured.cpu:.2f} | {measured.peak >> 20} | {stored} |")
     print("\n| result | measured | goal | met |\n|---|---|---|---|")
     results: dict[str, float] = {}
-    for key, (ours, theirs, goal) in COMPARISONS.items():
-        if ours in runs and theirs in runs:
-            results[key] = round(runs[theirs].seconds / runs[ours].seconds, 2)
-            print(f"| {key} | {results[key]} | at least {goal} | {'yes' if results[key] >= goal else 'no'} |")
-    peak = max((one.peak >> 20 for one in runs.values() if one.name.startswith("Matriarch")), default=0)
-    print(f"| peak_memory_mib | {peak} | under {MEMORY_GOAL_MIB} | {'yes' if peak < MEMORY_GOAL_MIB else 'no'} |\n")
+    for key, (matriarch_run, peer_run, goal) in COMPARISONS.items():
+        if matriarch_run in runs and peer_run in runs:
+            results[key] = round(runs[peer_run].seconds / runs[matriarch_run].seconds, 2)
+            met = "yes" if results[key] >= goal else "no"
+            print(f"| {key} | {results[key]} | at least {goal} | {met} |")
+    peak = max((measured.peak >> 20 for measured in runs.values() if measured.name.startswith("Matriarch")), default=0)
+    met = "yes" if peak < MEMORY_GOAL_MIB else "no"
+    print(f"| peak_memory_mib | {peak} | under {MEMORY_GOAL_MIB} | {met} |\n")
     return {**results, "peak_memory_mib": peak, "megabytes": round(benchmark.size / 1e6), "rows": rows}
 
 

@@ -76,7 +76,7 @@ def usage(pid: int, proc: Path = Path("/proc")) -> Usage:
     rollup = (proc / str(pid) / "smaps_rollup").read_text()
     pss = next(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Pss:"))
     fields = (proc / str(pid) / "stat").read_text().rsplit(")", 1)[1].split()
-    ticks = int(fields[11]) + int(fields[12])
+    ticks = int(fields[11]) + int(fields[12])  # utime and stime, counted from the field after the command's name
     return Usage(pss << 10, ticks / os.sysconf("SC_CLK_TCK"))
 
 
@@ -95,12 +95,12 @@ def idle(cluster: Cluster, seconds: float) -> dict[str, dict[str, float]]:
     time.sleep(seconds)
     by_instance = {}
     for name, processes in found.items():
-        took = time.monotonic() - started
+        elapsed = time.monotonic() - started
         now = [usage(p.pid) for p in processes]
-        cpu = sum(one.cpu for one in now) - before[name]
+        cpu = sum(process_usage.cpu for process_usage in now) - before[name]
         by_instance[name] = {
-            "pss_mib": round(sum(one.pss for one in now) / MEBIBYTE, 1),
-            "cpu_percent": round(100 * cpu / took, 2),
+            "pss_mib": round(sum(process_usage.pss for process_usage in now) / MEBIBYTE, 1),
+            "cpu_percent": round(100 * cpu / elapsed, 2),
             "processes": len(processes),
         }
     return by_instance
@@ -115,8 +115,8 @@ class Pgbench:
     clients: int
 
     def run(self, *words: object, timeout: float) -> str:
-        where = ("exec", CLIENT, "-n", self.cluster.namespace, "--")
-        return self.cluster.kubectl.run(*where, "pgbench", *words, self.database.uri, timeout=timeout)
+        exec_in_client = ("exec", CLIENT, "-n", self.cluster.namespace, "--")
+        return self.cluster.kubectl.run(*exec_in_client, "pgbench", *words, self.database.uri, timeout=timeout)
 
     def prepare(self, scale: int) -> None:
         """Recreate the tables, with 100,000 rows per unit of `scale`."""
@@ -146,23 +146,23 @@ def parser() -> argparse.ArgumentParser:
 def run(args: argparse.Namespace, pairs: list[tuple[float, float]]) -> dict[str, dict[str, float]]:
     """Append each (ours, plain) pair to `pairs` as it completes, and return the idle usage."""
     kube_cluster = kubernetes(args.name)
-    ours = Matriarch(kube_cluster, args.namespace, args.cluster)
-    ours.prepare()
-    cluster = ours.cluster
+    matriarch = Matriarch(kube_cluster, args.namespace, args.cluster)
+    matriarch.prepare()
+    cluster = matriarch.cluster
     plain = Plain(cluster)
     say("making plain PostgreSQL beside it")
     try:
-        plain.create(ours.images["postgres"])
+        plain.create(matriarch.images["postgres"])
         standby = next(name for name in cluster.instances() if name != cluster.primary)
         cluster.kubectl.apply(
-            client_pod(CLIENT, ours.images["postgres"], cluster.node_of(standby)), namespace=args.namespace
+            client_pod(CLIENT, matriarch.images["postgres"], cluster.node_of(standby)), namespace=args.namespace
         )
 
-        def up() -> bool | None:
+        def is_ready() -> bool | None:
             pod = cluster.kubectl.get("pod", CLIENT, args.namespace)
             return condition(pod, "Ready").get("status") == "True" or None
 
-        wait("the client's pod", up, timeout=60)
+        wait("the client's pod", is_ready, timeout=60)
         benches = {
             "ours": Pgbench(cluster, cluster.database(), args.clients),
             "plain": Pgbench(cluster, plain.database(), args.clients),
@@ -171,10 +171,10 @@ def run(args: argparse.Namespace, pairs: list[tuple[float, float]]) -> dict[str,
             bench.prepare(args.scale)
             bench.measure(5)  # warms caches and connections; not counted
         for number in range(args.pairs):
-            seen = {name: benches[name].measure(args.seconds) for name in order(number)}
-            pairs.append((seen["ours"], seen["plain"]))
-            ratio = seen["ours"] / seen["plain"]
-            say(f"pair {number + 1}: ours {seen['ours']:.0f} tps, plain {seen['plain']:.0f} tps, ratio {ratio:.3f}")
+            tps = {name: benches[name].measure(args.seconds) for name in order(number)}
+            pairs.append((tps["ours"], tps["plain"]))
+            ratio = tps["ours"] / tps["plain"]
+            say(f"pair {number + 1}: ours {tps['ours']:.0f} tps, plain {tps['plain']:.0f} tps, ratio {ratio:.3f}")
     finally:
         plain.remove()
     say(f"idling for {args.idle:.0f} s")
@@ -189,9 +189,9 @@ def summarize_pairs(pairs: Sequence[tuple[float, float]]) -> dict[str, Any]:
     return {
         "pairs": len(pairs),
         "median_ratio": round(statistics.median(pair_ratios), 4),
-        "ratios": [round(one, 3) for one in pair_ratios],
-        "ours_tps": round(statistics.median(one for one, _ in pairs), 1),
-        "plain_tps": round(statistics.median(one for _, one in pairs), 1),
+        "ratios": [round(ratio, 3) for ratio in pair_ratios],
+        "ours_tps": round(statistics.median(tps for tps, _ in pairs), 1),
+        "plain_tps": round(statistics.median(tps for _, tps in pairs), 1),
     }
 
 

@@ -34,15 +34,20 @@ from dev.host import PROJECT, DevError
 INITIAL_ESTIMATE_SECONDS = 240.0  # seconds that a piece takes, until one was measured
 
 
+def _faults_help() -> str:
+    lines = ["faults:"]
+    for fault in FAULTS.values():
+        note = "" if fault.by_default else " (only with --with)"
+        lines.append(f"  {fault.name:<20} {fault.about}{note}")
+    return "\n".join(lines)
+
+
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m bench.history",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
-        epilog="faults:\n"
-        + "\n".join(
-            f"  {f.name:<20} {f.about}{'' if f.by_default else ' (only with --with)'}" for f in FAULTS.values()
-        ),
+        epilog=_faults_help(),
     )
     parser.add_argument("--seed", type=int, help="seed of the fault schedule (default: random, and printed)")
     parser.add_argument("--hours", type=float, default=0.0, help="total duration of all runs with this seed")
@@ -86,15 +91,16 @@ class Run:
     def piece(self, testbed: ClusterUnderTest, rounds: Sequence[schedule.Round]) -> PieceResult:
         """Run the next piece, and save its result before returning."""
         index = len(self.results)
-        say(f"piece {self.seed}/{index}: {'; '.join(r.name for r in rounds)}")
+        round_names = "; ".join(planned.name for planned in rounds)
+        say(f"piece {self.seed}/{index}: {round_names}")
         folder = self.args.state / f"piece-{self.seed}-{index}"
         rng = random.Random(f"{self.seed}/{index}/places")
         result = Piece(testbed.cluster, testbed.nodes, folder, rng, testbed.archive).run(self.seed, index, rounds)
         self.results.append(json.loads(json.dumps(asdict(result))))
         with self.file.open("a") as file:
             file.write(json.dumps(asdict(result)) + "\n")
-        word = "good" if result.good else "WRONG"
-        say(f"piece {self.seed}/{index}: {word} after {result.seconds:.0f} s {result.notes}")
+        outcome = "good" if result.good else "WRONG"
+        say(f"piece {self.seed}/{index}: {outcome} after {result.seconds:.0f} s {result.notes}")
         if result.stuck:
             testbed.renew()
         return result
@@ -162,7 +168,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return directed.main(testbed, args.mutant, args.control, args.state)
         testbed.archiving()
         testbed.ready()
-        (_run_named_faults if args.fault else _run_random_faults)(run, testbed, deadline)
+        if args.fault:
+            _run_named_faults(run, testbed, deadline)
+        else:
+            _run_random_faults(run, testbed, deadline)
     if args.mutant or args.control:
         return ended.code
     if run.results or not ended.code:

@@ -36,9 +36,11 @@ class Result:
         (self.observations if ok else self.errors).append(observation)
 
     def describe(self) -> str:
+        outcome = "held" if self.held else "FAILED"
+        idle_session = "lost" if self.idle_session_lost else "kept"
         summary = (
-            f"{'held' if self.held else 'FAILED'}: {self.new_epochs} new epochs, "
-            f"idle session {'lost' if self.idle_session_lost else 'kept'}, "
+            f"{outcome}: {self.new_epochs} new epochs, "
+            f"idle session {idle_session}, "
             f"{self.workload_sessions_lost} workload sessions lost, "
             f"{self.lost_writes} of {self.acknowledged_writes} acknowledged writes lost, "
             f"longest commit {self.longest_commit:.2f} s, longest write gap {self.longest_write_gap:.2f} s"

@@ -21,6 +21,8 @@ _PROXIES = ("http_proxy", "https_proxy", "no_proxy")
 _DEBIAN_ORG = re.compile(r"https?://[\w.-]+\.debian\.org/debian(-security)?")
 _DEBIAN_KEYRING = re.compile(r"(/\S*)?/debian-archive-keyring\.(gpg|pgp)")
 _ONE_LINE = re.compile(r"\s*deb\s+(?:\[(?P<options>[^]]*)\]\s*)?(?P<uri>\S+)\s+(?P<suite>\S+)(?P<components>.*)")
+_PIP_SETTING = re.compile(r"(?:global|install|user|site|:env:)\.([a-z-]+)='(.*)'$")  # such as global.timeout='60'
+_MIRROR_FILE = re.compile(r"mirror\+file:(?://)?(/.+)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,23 +88,36 @@ def _verified_mirrors() -> set[str]:
 def _parse_sources(text: str) -> Iterator[AptSource]:
     for paragraph in re.split(r"\n\s*\n", text):
         lines = [line.partition("#")[0] for line in paragraph.splitlines()]
-        for entry in filter(None, map(_ONE_LINE.match, lines)):
-            keyring = re.search(r"signed-by=(\S+)", entry["options"] or "")
-            components = entry["components"].split()
-            yield AptSource(entry["uri"].rstrip("/"), entry["suite"], components, keyring[1] if keyring else "")
-        unfolded = re.sub(r"\n[ \t]+", " ", "\n".join(lines)).splitlines()
-        fields = {name.lower(): value.split() for name, _, value in (line.partition(":") for line in unfolded)}
-        if "deb" in fields.get("types", []) and fields.get("enabled", ["yes"]) == ["yes"]:
-            signed_by = " ".join(fields.get("signed-by", []))
-            for uri in fields.get("uris", []):
-                for suite in fields.get("suites", []):
-                    yield AptSource(uri.rstrip("/"), suite, fields.get("components", []), signed_by)
+        yield from _one_line_sources(lines)
+        yield from _deb822_sources(lines)
+
+
+def _one_line_sources(lines: list[str]) -> Iterator[AptSource]:
+    """Parse lines of the form `deb [OPTIONS] URI SUITE COMPONENT...`."""
+    for entry in filter(None, map(_ONE_LINE.match, lines)):
+        keyring = re.search(r"signed-by=(\S+)", entry["options"] or "")
+        components = entry["components"].split()
+        yield AptSource(entry["uri"].rstrip("/"), entry["suite"], components, keyring[1] if keyring else "")
+
+
+def _deb822_sources(lines: list[str]) -> Iterator[AptSource]:
+    """Parse one paragraph of `Name: values` fields. An indented line continues the field before it."""
+    unfolded = re.sub(r"\n[ \t]+", " ", "\n".join(lines))
+    fields: dict[str, list[str]] = {}
+    for line in unfolded.splitlines():
+        name, _, value = line.partition(":")
+        fields[name.lower()] = value.split()
+    if "deb" in fields.get("types", []) and fields.get("enabled", ["yes"]) == ["yes"]:
+        signed_by = " ".join(fields.get("signed-by", []))
+        for uri in fields.get("uris", []):
+            for suite in fields.get("suites", []):
+                yield AptSource(uri.rstrip("/"), suite, fields.get("components", []), signed_by)
 
 
 def _http_address(uri: str) -> str | None:
     """Return an address that a build can use. Debian's cloud images name a file with one mirror on each line."""
     candidates = [uri]
-    if mirrors := re.fullmatch(r"mirror\+file:(?://)?(/.+)", uri):
+    if mirrors := _MIRROR_FILE.fullmatch(uri):
         path = Path(mirrors[1])
         candidates = path.read_text().splitlines() if path.is_file() else []
     return next((line.split()[0].rstrip("/") for line in candidates if re.match(r"https?://", line)), None)
@@ -122,19 +137,18 @@ def _pip_settings() -> dict[str, str]:
     text = run(pip, "config", "list") if pip else ""
     settings = {}
     for line in text.splitlines():
-        match = re.match(r"(?:global|install|user|site|:env:)\.([a-z-]+)='(.*)'$", line)
-        if match and match.group(1) in _PIP:
-            settings[match.group(1).removeprefix("default-") if "timeout" in match.group(1) else match.group(1)] = (
-                match.group(2)
-            )
+        if match := _PIP_SETTING.match(line):
+            name, value = match.groups()
+            if name in _PIP:
+                settings[name.removeprefix("default-")] = value  # default-timeout is an alias of timeout
     return settings
 
 
 def apt_settings() -> list[str]:
     """Return the host's apt settings for proxies and date checks (mirrors lag). Signatures are always checked."""
     dump = run("apt-config", "dump", "--format", '%f "%v";%n') if shutil.which("apt-config") else ""
-    wanted = re.compile(r"Acquire::(Check-Valid-Until|Check-Date|https?::Proxy)\b")
-    return [line for line in dump.splitlines() if wanted.match(line) and not line.endswith('"";')]
+    relevant = re.compile(r"Acquire::(Check-Valid-Until|Check-Date|https?::Proxy)\b")
+    return [line for line in dump.splitlines() if relevant.match(line) and not line.endswith('"";')]
 
 
 def write_secrets(folder: Path) -> dict[str, Path]:

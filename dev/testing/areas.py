@@ -82,20 +82,26 @@ def find_problems(areas: Sequence[Area], files: Sequence[str]) -> list[str]:
         if path.partition("/")[0] in MAPPED_FOLDERS and not matches(path, source_globs)
     ]
     for area in areas:
-        for globs, candidates in (((*area.tests, *area.cases), tests), (area.sources, sources)):
-            problems += [
-                f"{glob}: this glob of the area {area.name} matches no file"
-                for glob in globs
-                if not any(matches(path, [_file_of(glob)]) for path in candidates)
-            ]
+        unused = _unused_globs((*area.tests, *area.cases), tests) + _unused_globs(area.sources, sources)
+        problems += [f"{glob}: this glob of the area {area.name} matches no file" for glob in unused]
     return problems
+
+
+def _unused_globs(globs: Sequence[str], files: Sequence[str]) -> list[str]:
+    return [glob for glob in globs if not any(matches(path, [_file_of(glob)]) for path in files)]
 
 
 def list_files(project: Path = PROJECT) -> list[str]:
     """Return the files that the map may name, relative to the project. It works without git."""
-    paths = [*project.glob("*"), *(path for name in (*MAPPED_FOLDERS, "docs") for path in (project / name).rglob("*"))]
+    paths = list(project.glob("*"))
+    for folder in (*MAPPED_FOLDERS, "docs"):
+        paths += (project / folder).rglob("*")
     relative = (path.relative_to(project) for path in paths if path.is_file())
-    return sorted(p.as_posix() for p in relative if not any(part.startswith((".", "__pycache__")) for part in p.parts))
+    return sorted(path.as_posix() for path in relative if not _is_hidden_or_cached(path))
+
+
+def _is_hidden_or_cached(path: Path) -> bool:
+    return any(part.startswith((".", "__pycache__")) for part in path.parts)
 
 
 def folder_of(path: str) -> str:

@@ -35,7 +35,7 @@ class Summary:
     causes: list[str] = field(default_factory=list, compare=False)  # repeated at the end, as CI truncates long logs
 
     def __add__(self, other: Summary) -> Summary:
-        return Summary(*(mine + theirs for mine, theirs in zip(astuple(self), astuple(other), strict=True)))
+        return Summary(*(left + right for left, right in zip(astuple(self), astuple(other), strict=True)))
 
     def with_skips_as_failures(self) -> Summary:
         """Return the result for a run that may leave nothing out."""
@@ -47,7 +47,9 @@ class Summary:
         lines = [f"left out: {entry}" for entry in (*self.left_out, *self.not_run)]
         lines += [f"left out: {count} of the tests in {what}" for what, count in sorted(Counter(self.missing).items())]
         lines += [f"cause: {entry}" for entry in self.causes]
-        lines += [f"retried: {test} ({'failed' if test in self.failed else 'passed'})" for test in self.retried]
+        for test in self.retried:
+            outcome = "failed" if test in self.failed else "passed"
+            lines.append(f"retried: {test} ({outcome})")
         lines += [f"FAILED: {test}" for test in self.failed]
         lines.append(f"{len(self.retried)} retried")
         lines.append(f"{self.passed} passed, {len(self.failed)} failed, {self.skipped} skipped")

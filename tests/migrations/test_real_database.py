@@ -50,7 +50,7 @@ def prepare_drizzle(app, url="process.env.SHOP_URL", preamble=""):
     """Apply one migration with drizzle-kit, and add one that drops a column."""
     entries = []
 
-    def add(tag, sql):
+    def add_migration(tag, sql):
         entries.append({"idx": len(entries), "when": 1767225600000 + 5000 * len(entries), "tag": tag})
         (app.root / f"drizzle/{tag}.sql").write_text(sql)
         (app.root / "drizzle/meta/_journal.json").write_text(json.dumps({"dialect": app.engine, "entries": entries}))
@@ -59,10 +59,10 @@ def prepare_drizzle(app, url="process.env.SHOP_URL", preamble=""):
     (app.root / ".env").write_text(f"SHOP_URL={node_url(app)}\n")
     config = f"{{ dialect: '{app.engine}', out: 'drizzle', dbCredentials: {{ url: {url} }} }}"
     (app.root / "drizzle.config.ts").write_text(f"{preamble}\nexport default {config};")
-    add("0000_guest", CREATE)
+    add_migration("0000_guest", CREATE)
     run("drizzle-kit", "migrate")
     app.sql(FILL)
-    add("0001_drop", DROP)
+    add_migration("0001_drop", DROP)
 
 
 def follow_restore_advice(app, output):
@@ -94,11 +94,11 @@ def test_a_literal_url_is_undone_from_the_projects_store(app):
     matriarch(app, "init", "--yes", "--url", app.url)
     app.sql("UPDATE guest SET note = 'keep'")
 
-    done = matriarch(app, "migrate", "check", *DRIZZLE, expect=1)
+    result = matriarch(app, "migrate", "check", *DRIZZLE, expect=1)
 
     assert not is_intact(app)
     assert not list((app.root / "scratch").iterdir())
-    follow_restore_advice(app, done.stderr)
+    follow_restore_advice(app, result.stderr)
     assert is_intact(app)
     matriarch(app, "backup")
 
@@ -106,15 +106,15 @@ def test_a_literal_url_is_undone_from_the_projects_store(app):
 def test_dotenvs_override_is_undone_without_a_project(app):
     prepare_drizzle(app, preamble="require('dotenv').config({ override: true });")
 
-    done = matriarch(app, "migrate", "check", "--empty", app.engine, "-o", "json", *DRIZZLE, expect=1)
+    result = matriarch(app, "migrate", "check", "--empty", app.engine, "-o", "json", *DRIZZLE, expect=1)
 
-    assert json.loads(done.stdout)["error"]["reason"] == "CopyNotReached"
-    follow_restore_advice(app, done.stderr)
+    assert json.loads(result.stdout)["error"]["reason"] == "CopyNotReached"
+    follow_restore_advice(app, result.stderr)
     assert is_intact(app)
 
 
 def test_knex_gets_the_copy_in_pieces_and_is_stopped_if_it_overrides_them(app):
-    def add(name, sql):
+    def add_migration(name, sql):
         code = f"exports.up = knex => knex.raw({sql!r}); exports.down = async () => {{}};"
         (app.root / f"migrations/{name}.js").write_text(code)
 
@@ -134,10 +134,10 @@ def test_knex_gets_the_copy_in_pieces_and_is_stopped_if_it_overrides_them(app):
         module.exports = {{ {config} }};
     """)
     (app.root / "migrations").mkdir()
-    add("1_guest", CREATE)
+    add_migration("1_guest", CREATE)
     run("knex", "migrate:latest")
     app.sql(FILL)
-    add("2_drop", DROP)
+    add_migration("2_drop", DROP)
     command = (*COMMAND, "knex", "migrate:latest")
 
     deploy(app, "--store", "store", *command, reason=LOSS)
@@ -148,7 +148,7 @@ def test_knex_gets_the_copy_in_pieces_and_is_stopped_if_it_overrides_them(app):
 
 
 def test_alembic_gets_the_copy_in_an_exported_variable_with_another_spelling(app, monkeypatch):
-    def add(revision, previous, sql):
+    def add_migration(revision, previous, sql):
         header = f"from alembic import op\nrevision = {revision!r}\ndown_revision = {previous!r}"
         (app.root / f"db/versions/{revision}.py").write_text(f"{header}\ndef upgrade():\n    op.execute({sql!r})\n")
 
@@ -158,10 +158,10 @@ def test_alembic_gets_the_copy_in_an_exported_variable_with_another_spelling(app
     env = app.root / "db/env.py"
     setting = 'import os; config.set_main_option("sqlalchemy.url", os.environ["SHOP_DSN"].replace("%", "%%"))'
     env.write_text(env.read_text().replace("config = context.config", f"config = context.config\n{setting}"))
-    add("first", None, CREATE)
+    add_migration("first", None, CREATE)
     run("alembic", "upgrade", "head")
     app.sql(FILL)
-    add("second", "first", DROP)
+    add_migration("second", "first", DROP)
 
     check(app, "--url", app.url, reason=LOSS)
     assert is_intact(app)
@@ -187,6 +187,6 @@ def test_a_missing_server_is_reported_before_the_backup(postgresql, monkeypatch)
     monkeypatch.setattr(installed_tools, "INSTALL_FOLDERS", ())
     monkeypatch.setattr(installed_tools, "system_names", lambda: ["debian"])
     for command in (["check"], ["deploy", "--rehearse", "--store", "store"]):
-        done = matriarch(postgresql, "migrate", *command, "--url", postgresql.url, expect=1)
-        assert re.search(r"apt install postgresql-\d+`", done.stderr)
+        result = matriarch(postgresql, "migrate", *command, "--url", postgresql.url, expect=1)
+        assert re.search(r"apt install postgresql-\d+`", result.stderr)
     assert not (postgresql.root / "store").exists()

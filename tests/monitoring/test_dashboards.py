@@ -8,25 +8,27 @@ import yaml
 from tests.monitoring.dashboards import DASHBOARDS, dashboard_queries
 from tests.monitoring.engine import FOLDER
 
+GRID_COLUMNS = 24
+
 
 def test_prometheus_parses_every_query(engine, tmp_path):
     records = [{"record": f"q{n}", "expr": query} for n, (_, query) in enumerate(dashboard_queries("prod", "orders"))]
     file = tmp_path / "queries.yaml"
     file.write_text(yaml.safe_dump({"groups": [{"name": "dashboards", "rules": records}]}))
-    done = engine.run("check", "rules", file)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = engine.run("check", "rules", file)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.parametrize("name", DASHBOARDS)
 def test_panels_fill_the_grid_without_overlap(name):
-    cells = [
-        cell
-        for position in (panel["gridPos"] for panel in DASHBOARDS[name]["panels"])
-        for cell in itertools.product(
-            range(position["y"], position["y"] + position["h"]), range(position["x"], position["x"] + position["w"])
-        )
-    ]
-    assert sorted(cells) == list(itertools.product(range(max(cells)[0] + 1), range(24)))
+    cells = []
+    for panel in DASHBOARDS[name]["panels"]:
+        position = panel["gridPos"]
+        rows = range(position["y"], position["y"] + position["h"])
+        columns = range(position["x"], position["x"] + position["w"])
+        cells += itertools.product(rows, columns)
+    last_row, _ = max(cells)
+    assert sorted(cells) == list(itertools.product(range(last_row + 1), range(GRID_COLUMNS)))
 
 
 def test_every_query_of_the_cluster_dashboard_selects_one_cluster():

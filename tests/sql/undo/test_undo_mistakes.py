@@ -1,4 +1,4 @@
-"""Thirteen kinds of mistake, each repaired from the list and compared with a server that never saw the mistake."""
+"""Common mistakes, each repaired from the list and compared with a server that never saw the mistake."""
 
 from __future__ import annotations
 
@@ -53,72 +53,80 @@ class Mistake:
 
 
 MISTAKES = {
-    "update_without_where": Mistake("UPDATE book SET title = 'x'", ("book updated 200",)),
-    "delete_without_filter": Mistake("DELETE FROM note", ("note deleted 100",)),
-    "cascading_delete": Mistake("DELETE FROM member WHERE id = 1", ("member deleted 1",)),
+    "update_without_where": Mistake("UPDATE book SET title = 'x'", recognized_by=("book updated 200",)),
+    "delete_without_filter": Mistake("DELETE FROM note", recognized_by=("note deleted 100",)),
+    "cascading_delete": Mistake("DELETE FROM member WHERE id = 1", recognized_by=("member deleted 1",)),
     "update_with_later_edits": Mistake(
         "UPDATE book SET is_read = true, title = upper(title)",
-        ("book updated 200",),
-        "--skip-conflicts",
+        recognized_by=("book updated 200",),
+        options="--skip-conflicts",
         later=f"{VIEWS} UPDATE book SET title = 'edited' WHERE id = 3;",
     ),
-    "small_delete_noticed_late": Mistake("DELETE FROM shelf WHERE id = 2", ("shelf deleted 1",), has_newer_backup=True),
+    "small_delete_noticed_late": Mistake(
+        "DELETE FROM shelf WHERE id = 2", recognized_by=("shelf deleted 1",), has_newer_backup=True
+    ),
     "column_added_later": Mistake(
         "BEGIN; UPDATE book SET title = ''; DELETE FROM book WHERE id = 2; INSERT INTO book VALUES (900, 1); COMMIT",
-        ("book deleted 1",),
+        recognized_by=("book deleted 1",),
         later="""ALTER TABLE book ADD language text NOT NULL DEFAULT 'en'; ALTER TABLE book ALTER language DROP DEFAULT;
                  UPDATE book SET language = 'de' WHERE id = 5;""",
     ),
     "columns_renamed_and_widened_later": Mistake(
         """ALTER TABLE book ALTER title TYPE varchar(20);
            BEGIN; UPDATE book SET title = ''; DELETE FROM book WHERE id = 1; COMMIT""",
-        ("book deleted 1",),
+        recognized_by=("book deleted 1",),
         later="""ALTER TABLE book ALTER title TYPE varchar(99), ADD isbn text; ALTER TABLE book RENAME title TO name;
                  ALTER TABLE book RENAME id TO number; ALTER TABLE note RENAME body TO content;
                  UPDATE book SET views = 7 WHERE number = 5;""",
     ),
     "batches_beside_a_legitimate_cascade": Mistake(
         "".join(f"DELETE FROM note WHERE book <= {n}0;" for n in range(1, 7)),
-        ("note deleted 30",),
+        recognized_by=("note deleted 30",),
         later="DELETE FROM member WHERE id = 5;",
     ),
     "loop": Mistake(
         "".join(f"UPDATE book SET title = NULL WHERE id = {n};" for n in range(1, 191)),
-        ("book updated 190",),
-        "--column title",
+        recognized_by=("book updated 190",),
+        options="--column title",
     ),
     "click_with_many_commits": Mistake(
         "".join(f"UPDATE book SET code = id WHERE id = {n}; DELETE FROM book WHERE id = {n};" for n in range(1, 9))
         + "DELETE FROM shelf WHERE id = 1",
-        ("book deleted 8", "shelf deleted 1"),
+        recognized_by=("book deleted 8", "shelf deleted 1"),
     ),
     "everything_truncated": Mistake(
         'TRUNCATE member CASCADE; TRUNCATE visit; TRUNCATE "Invoice", line RESTART IDENTITY',
-        ("member truncated",),
+        recognized_by=("member truncated",),
         later=SIGN_UP,
     ),
     "truncate_in_a_migration": Mistake(
         "BEGIN; TRUNCATE shelf CASCADE; COMMIT",
-        ("note truncated",),
+        recognized_by=("note truncated",),
         later="ALTER TABLE shelf ADD color text NOT NULL DEFAULT 'red'; INSERT INTO shelf (member) VALUES (1);",
     ),
     "schema_reset": Mistake(
         f"DROP SCHEMA public CASCADE; CREATE SCHEMA public; {SCHEMA}",
-        ("member dropped",),
+        recognized_by=("member dropped",),
         later="INSERT INTO visit VALUES (9);",
     ),
     "column_dropped": Mistake(
-        "ALTER TABLE book DROP title", ("book dropped title",), recreate="ALTER TABLE book ADD title text"
+        "ALTER TABLE book DROP title", recognized_by=("book dropped title",), recreate="ALTER TABLE book ADD title text"
     ),
     "tables_dropped": Mistake(
-        'DROP TABLE line; DROP TABLE "Invoice"; DROP TYPE state', ('"Invoice" dropped',), recreate=BILLING
+        'DROP TABLE line; DROP TABLE "Invoice"; DROP TYPE state', recognized_by=('"Invoice" dropped',), recreate=BILLING
     ),
 }
 
 
 def changes(entry) -> set[str]:
-    rows = {f"{each['table']} {verb} {each[verb]}" for each in entry["tables"] for verb in ("updated", "deleted")}
-    return rows | {f"{each['table']} {each['kind']} {each['column']}".strip() for each in entry["removals"]}
+    """Describe the changes of an entry in the form that `Mistake.recognized_by` uses."""
+    descriptions = set()
+    for table in entry["tables"]:
+        descriptions.add(f"{table['table']} updated {table['updated']}")
+        descriptions.add(f"{table['table']} deleted {table['deleted']}")
+    for removal in entry["removals"]:
+        descriptions.add(f"{removal['table']} {removal['kind']} {removal['column']}".strip())
+    return descriptions
 
 
 def make_and_list(source, mistake: Mistake):
@@ -135,7 +143,7 @@ def make_and_list(source, mistake: Mistake):
     return [next(entry for entry in entries if f"public.{sign}" in changes(entry)) for sign in mistake.recognized_by]
 
 
-def words(command: str) -> list[str]:
+def arguments_of(command: str) -> list[str]:
     return shlex.split(command)[1:]
 
 
@@ -150,9 +158,9 @@ def rows(server) -> dict[str, list[str]]:
 def test_the_repair_equals_a_replay_without_the_mistake(source, target, kind):
     mistake = MISTAKES[kind]
     first, *others = make_and_list(source, mistake)
-    command = words(first["undo_command"])
+    command = arguments_of(first["undo_command"])
     for entry in others:
-        command += ["--until", entry["until"], *(f"--table={each['table']}" for each in entry["tables"])]
+        command += ["--until", entry["until"], *(f"--table={table['table']}" for table in entry["tables"])]
     source.sql(mistake.recreate)
 
     matriarch(*command, *mistake.options.split(), "--apply")
@@ -164,5 +172,7 @@ def test_the_repair_equals_a_replay_without_the_mistake(source, target, kind):
 
 
 def test_the_printed_restore_stops_just_before_the_entry(source):
-    (entry,) = make_and_list(source, Mistake("TRUNCATE visit", ("visit truncated",), has_newer_backup=True))
-    assert [table["rows"] for table in matriarch(*words(entry["restore_command"]))["tables"]] == [60]
+    (entry,) = make_and_list(
+        source, Mistake("TRUNCATE visit", recognized_by=("visit truncated",), has_newer_backup=True)
+    )
+    assert [table["rows"] for table in matriarch(*arguments_of(entry["restore_command"]))["tables"]] == [60]

@@ -13,7 +13,7 @@ from tests.tools.history.sample_run import RUN
 
 
 def runs(*seconds: float, **changes: object) -> list[Record]:
-    return [replace(RUN, outage_s=one, **changes) for one in seconds]  # type: ignore[arg-type]
+    return [replace(RUN, outage_s=outage, **changes) for outage in seconds]  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -50,13 +50,13 @@ def test_summary_rejects_empty_input() -> None:
 
 
 def test_records_round_trip() -> None:
-    kept = [replace(RUN, errors={"TimeoutError: ": 3}), replace(RUN, product="patroni", settings="fastest")]
-    assert parse("".join(line(one) for one in kept).splitlines(keepends=True)) == kept
+    records = [replace(RUN, errors={"TimeoutError: ": 3}), replace(RUN, product="patroni", settings="fastest")]
+    assert parse("".join(line(run) for run in records).splitlines(keepends=True)) == records
 
 
 def test_record_is_built_from_run_metrics() -> None:
     metrics = Figures(Gap(31.0, 5, open_end=True), 31.5, 0.02, 10, 1, 2, (5, 6), {"x": 1})
-    kept = record(
+    run = record(
         metrics,
         product="patroni",
         settings="default",
@@ -67,10 +67,10 @@ def test_record_is_built_from_run_metrics() -> None:
         revision="abc",
         load=2.34,
     )
-    assert (kept.outage_s, kept.back, kept.lost, kept.unknown) == (31.0, False, 2, 2)
-    assert (kept.healed, kept.read) == (False, False)
-    assert kept.contender == "patroni default"
-    assert kept.load == 2.3
+    assert (run.outage_s, run.back, run.lost, run.unknown) == (31.0, False, 2, 2)
+    assert (run.healed, run.read) == (False, False)
+    assert run.contender == "patroni default"
+    assert run.load == 2.3
 
 
 def test_text_table_has_one_aligned_row_per_fault() -> None:

@@ -26,9 +26,9 @@ SEEDS = st.integers(0, 2**31)
 
 @given(SEEDS, st.integers(0, 50))
 def test_same_seed_gives_the_same_schedule(seed: int, index: int) -> None:
-    one = schedule.piece(seed, index, FAULTS, rounds=4, pairs=0.5)
-    assert one == schedule.piece(seed, index, FAULTS, rounds=4, pairs=0.5)
-    assert len(one) == 4
+    rounds = schedule.piece(seed, index, FAULTS, rounds=4, pairs=0.5)
+    assert rounds == schedule.piece(seed, index, FAULTS, rounds=4, pairs=0.5)
+    assert len(rounds) == 4
 
 
 @given(SEEDS)
@@ -99,8 +99,8 @@ def test_processes_are_identified_by_title() -> None:
     assert [p.pid for p in by_title("startup recovering")(found)] == [105]
 
 
-def write(ended: int, how: str = "ok", kind: str = "add") -> Op:
-    return Op(ended, 0, "set", kind, ended - 1, ended * SECOND, how, ended)  # type: ignore[arg-type]
+def write(ended: int, outcome: str = "ok", kind: str = "add") -> Op:
+    return Op(ended, 0, "set", kind, ended - 1, ended * SECOND, outcome, ended)  # type: ignore[arg-type]
 
 
 def test_an_outage_is_the_longest_gap_between_writes() -> None:
@@ -113,16 +113,16 @@ def test_an_outage_is_the_longest_gap_between_writes() -> None:
 def result(index: int, *rounds: tuple[str, float], **more: Any) -> dict[str, Any]:
     entries = [
         {
-            "faults": f,
+            "faults": faults,
             "struck": [],
-            "outage": o,
+            "outage": seconds,
             "whole_after": 4.0,
             "epochs": 1,
             "operations": 100,
             "acknowledged": 90,
             "unknown": 3,
         }
-        for f, o in rounds
+        for faults, seconds in rounds
     ]
     defaults = {"seed": 1, "index": index, "seconds": 60.0, "rounds": entries, "lost": 0, "violations": [], "stuck": ""}
     return {**defaults, "kept": "", **more}

@@ -118,8 +118,8 @@ def test_the_help_starts_with_commands_that_exist() -> None:
 @pytest.mark.parametrize("path", COMMANDS)
 def test_a_preview_is_also_a_dry_run(path: str) -> None:
     for option in COMMANDS[path].params:
-        is_named_so = any(re.match(r"--(check|print|preview|plan$|simulate)", flag) for flag in option.opts)
-        if is_named_so or re.match(r"Only (show|report|print|list)", getattr(option, "help", None) or ""):
+        has_preview_name = any(re.match(r"--(check|print|preview|plan$|simulate)", flag) for flag in option.opts)
+        if has_preview_name or re.match(r"Only (show|report|print|list)", getattr(option, "help", None) or ""):
             assert "--dry-run" in FLAGS[path], option.opts
 
 
@@ -231,7 +231,7 @@ def test_every_request_uses_the_chosen_context(path: str, recorder: Recorder) ->
 )
 def test_each_option_works_alone(line: str, token: str, subresource: str, recorder: Recorder) -> None:
     run(line)
-    assert {sent for sent, requested in recorder.requests if f"/{subresource}" in requested} == {token}
+    assert {bearer for bearer, requested in recorder.requests if f"/{subresource}" in requested} == {token}
 
 
 @pytest.mark.parametrize("option", ["--context=", "--kubeconfig=", "--context=typo", "--kubeconfig=missing"])
@@ -248,8 +248,8 @@ def test_recover_still_reads_an_empty_context_as_the_current_one(recorder: Recor
 @pytest.mark.parametrize("option", ["--context other", "--kubeconfig chosen"])
 @pytest.mark.parametrize("path", [path for path in KUBERNETES if FLAGS[path] & {"--url", "--store"}])
 def test_a_choice_that_would_be_ignored_is_refused(path: str, option: str, recorder: Recorder) -> None:
-    done = run(f"{path} {STANDALONE[path]} {option}")
-    assert (done.exit_code, "--context" in done.stderr) == (Exit.USAGE, True)
+    result = run(f"{path} {STANDALONE[path]} {option}")
+    assert (result.exit_code, "--context" in result.stderr) == (Exit.USAGE, True)
 
 
 def test_maintain_refuses_a_store_for_a_cluster(recorder: Recorder) -> None:

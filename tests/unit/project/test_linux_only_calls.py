@@ -41,16 +41,29 @@ def unguarded(source: str) -> set[str]:
     names = DIFFERENT | {f"{module}.{name}" for module, found in linux_only_names().items() for name in found}
     docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
     found = set()
-    for scope in (part for top in tree.body for part in (top.body if isinstance(top, ast.ClassDef) else [top])):
-        for use in {use for node in ast.walk(scope) for use in _uses(node, names, is_text=node in docstrings)}:
-            module, _, name = use.rpartition(".")
-            guard = rf"sys\.platform|hasattr\({module}, '{name}'\)|Path\('{use}[^']*'\)\.is_dir\(\)"
-            if not re.search(guard, ast.unparse(scope)):
-                found.add(use)
+    for scope in _scopes(tree):
+        uses = {use for node in ast.walk(scope) for use in _uses(node, names, is_docstring=node in docstrings)}
+        found |= {use for use in uses if not _is_guarded(use, scope)}
     return found
 
 
-def _uses(node: ast.AST, names: set[str], *, is_text: bool) -> Iterator[str]:
+def _scopes(tree: ast.Module) -> Iterator[ast.stmt]:
+    """Yield the top-level statements, with the members of a class in place of the class."""
+    for statement in tree.body:
+        if isinstance(statement, ast.ClassDef):
+            yield from statement.body
+        else:
+            yield statement
+
+
+def _is_guarded(use: str, scope: ast.stmt) -> bool:
+    module, _, name = use.rpartition(".")
+    guards = (r"sys\.platform", rf"hasattr\({module}, '{name}'\)", rf"Path\('{use}[^']*'\)\.is_dir\(\)")
+    source = ast.unparse(scope)
+    return any(re.search(guard, source) for guard in guards)
+
+
+def _uses(node: ast.AST, names: set[str], *, is_docstring: bool) -> Iterator[str]:
     match node:
         case ast.Attribute(value=ast.Name(id=module), attr=name):
             yield from names & {f"{module}.{name}"}
@@ -61,7 +74,7 @@ def _uses(node: ast.AST, names: set[str], *, is_text: bool) -> Iterator[str]:
             yield from {"multiprocessing"} & {module.partition(".")[0]}
         case ast.Import():
             yield from {"multiprocessing"} & {alias.name.partition(".")[0] for alias in node.names}
-        case ast.Constant(value=str(text)) if not is_text:
+        case ast.Constant(value=str(text)) if not is_docstring:
             yield from LINUX_FOLDER.findall(text)
         case ast.Call(
             func=ast.Attribute(value=ast.Name(id="subprocess")) | ast.Attribute(attr="create_subprocess_exec"),

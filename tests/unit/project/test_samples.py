@@ -41,19 +41,19 @@ def test_sample_is_explained_and_valid(path: Path) -> None:
             "CronJob",
         }:
             continue
-        read = MODELS[obj["kind"]].model_validate(obj)
-        assert refusals(read) == []
-        if isinstance(read, DatabaseCluster) and read.spec.version is not None:
-            own_image = read.spec.image is not None
-            assert validate(read.spec.parameters or {}, read.spec.version, own_image=own_image) == []
+        resource = MODELS[obj["kind"]].model_validate(obj)
+        assert refusals(resource) == []
+        if isinstance(resource, DatabaseCluster) and resource.spec.version is not None:
+            own_image = resource.spec.image is not None
+            assert validate(resource.spec.parameters or {}, resource.spec.version, own_image=own_image) == []
 
 
 def test_samples_have_no_unknown_fields() -> None:
     for path in SAMPLES:
         for obj in _objects(path):
             if obj["kind"] in MODELS:
-                read = MODELS[obj["kind"]].model_validate(obj).model_dump(by_alias=True, exclude_unset=True)
-                assert _keys(obj["spec"]) == _keys(read["spec"]), path.name
+                resource = MODELS[obj["kind"]].model_validate(obj).model_dump(by_alias=True, exclude_unset=True)
+                assert _keys(obj["spec"]) == _keys(resource["spec"]), path.name
 
 
 def _keys(value: Any) -> Any:
@@ -69,15 +69,18 @@ def test_the_smallest_cluster_is_small() -> None:
 
 def test_the_network_policy_lets_instances_reach_each_other() -> None:
     policy, *_ = _objects(SAMPLES[0].parent / "network-policy.yaml")
-    others = policy["spec"]["ingress"][1]["ports"]
-    assert {(p["port"], p.get("protocol", "TCP")) for p in others} == {(p["port"], p["protocol"]) for p in MEMBER_PORTS}
+    ports = policy["spec"]["ingress"][1]["ports"]
+    assert {(p["port"], p.get("protocol", "TCP")) for p in ports} == {(p["port"], p["protocol"]) for p in MEMBER_PORTS}
 
 
 def test_restore_samples_refer_to_existing_samples() -> None:
     kinds = {"schedule": "BackupSchedule", "backup": "Backup"}
     defined = {(obj["kind"], obj["metadata"]["name"]) for path in SAMPLES for obj in _objects(path)}
     sources = [obj["spec"]["source"] for path in SAMPLES for obj in _objects(path) if obj["kind"] == "Restore"]
-    assert {(kinds[kind], s[kind]["name"]) for s in sources for kind in kinds if kind in s} <= defined
+    referenced = set()
+    for key, kind in kinds.items():
+        referenced |= {(kind, source[key]["name"]) for source in sources if key in source}
+    assert referenced <= defined
 
 
 def test_every_kind_has_a_sample() -> None:

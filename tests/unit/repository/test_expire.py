@@ -35,50 +35,56 @@ def test_retention_deletes_expired_backups_completely(store: LocalDirectory) -> 
     middle = add_backup(store, 20)
     new = add_backup(store, 1)
     add_key_slot(store, old, KEY, Kek.of(b"n" * 32))
-    done = expire.retain(store, [KEY], Retention(days=2), SYSTEM)
-    assert (done.deleted, done.kept, done.frozen) == ((old.body.id,), 2, None)
+    result = expire.retain(store, [KEY], Retention(days=2), SYSTEM)
+    assert (result.deleted, result.kept, result.frozen) == ((old.body.id,), 2, None)
     assert backup_ids(store) == [new.body.id, middle.body.id]
     assert [f for f in object_keys(store) if old.body.id in f] == [f"tombstones/0000000001-{old.body.id}.json"]
     assert expire.retain(store, [KEY], Retention(days=2), SYSTEM).deleted == ()
 
 
 def test_retention_freezes_if_clock_is_far_ahead_of_operator(store: LocalDirectory) -> None:
-    add_backup(store, 60), add_backup(store, 0)
-    done = expire.retain(store, [KEY], Retention(count=1, asked="2020-01-01T00:00:00Z"), SYSTEM)
-    assert done.deleted == ()
-    assert "correct the clocks" in (done.frozen or "")
+    add_backup(store, 60)
+    add_backup(store, 0)
+    result = expire.retain(store, [KEY], Retention(count=1, asked="2020-01-01T00:00:00Z"), SYSTEM)
+    assert result.deleted == ()
+    assert "correct the clocks" in (result.frozen or "")
 
 
 def announced_ago(store: LocalDirectory, hours: float) -> None:
     """Backdate all deletion marks by `hours`."""
     for path in (Path(store.address) / expire.MARKS).rglob("*.json"):
-        os.utime(path, (time := path.stat().st_mtime - hours * 3600, time))
+        modified = path.stat().st_mtime - hours * 3600
+        os.utime(path, (modified, modified))
 
 
 def test_expired_backup_is_announced_and_kept_during_grace_period(store: LocalDirectory) -> None:
     old = add_backup(store, 60)
-    _ = add_backup(store, 1)
+    add_backup(store, 1)
     rules = Retention(days=1, grace_hours=24)
     for _ in range(2):
-        done = expire.retain(store, [KEY], rules, SYSTEM)
-        assert (done.deleted, done.kept, list(done.waiting)) == ((), 2, [old.body.file])
+        result = expire.retain(store, [KEY], rules, SYSTEM)
+        assert (result.deleted, result.kept, list(result.waiting)) == ((), 2, [old.body.file])
         assert old.body.id in backup_ids(store)
-    after = done.waiting[old.body.file]
+    after = result.waiting[old.body.file]
     assert timedelta(hours=23) < after - store.now() <= timedelta(hours=24)
     announced_ago(store, 25)
-    done = expire.retain(store, [KEY], rules, SYSTEM)
-    assert (done.deleted, done.kept, done.waiting) == ((old.body.id,), 1, {})
+    result = expire.retain(store, [KEY], rules, SYSTEM)
+    assert (result.deleted, result.kept, result.waiting) == ((old.body.id,), 1, {})
     assert not [f for f in object_keys(store) if f.startswith(expire.MARKS)]
 
 
 def test_announcement_is_withdrawn_if_backup_is_retained_again(store: LocalDirectory) -> None:
     old = add_backup(store, 60)
-    _ = add_backup(store, 1)
+    add_backup(store, 1)
     rules = Retention(days=1, grace_hours=24)
-    for kept in (replace(rules, days=90), replace(rules, pinned=(old.body.id,)), replace(rules, dry_run=True)):
+    for retaining_rules in (
+        replace(rules, days=90),
+        replace(rules, pinned=(old.body.id,)),
+        replace(rules, dry_run=True),
+    ):
         expire.retain(store, [KEY], rules, SYSTEM)
         announced_ago(store, 99)
-        assert expire.retain(store, [KEY], kept, SYSTEM).deleted == ()
+        assert expire.retain(store, [KEY], retaining_rules, SYSTEM).deleted == ()
         assert expire.retain(store, [KEY], rules, SYSTEM).deleted == ()  # the grace period restarts
         announced_ago(store, 12)
         assert expire.retain(store, [KEY], rules, SYSTEM).deleted == ()
@@ -88,7 +94,7 @@ def test_announcement_is_withdrawn_if_backup_is_retained_again(store: LocalDirec
 def test_backup_can_be_pinned_by_resource_name(store: LocalDirectory) -> None:
     pinned = add_backup(store, 60, resource="nightly-1")
     old = add_backup(store, 50, resource="nightly-2")
-    _ = add_backup(store, 1)
+    add_backup(store, 1)
     assert expire.retain(store, [KEY], Retention(days=1, pinned=("nightly-1",)), SYSTEM).deleted == (old.body.id,)
     assert pinned.body.id in backup_ids(store)
 
@@ -108,30 +114,30 @@ def test_schedules_announce_deletions_independently(store: LocalDirectory) -> No
 def test_nothing_is_deleted_while_another_cluster_shares_the_store(store: LocalDirectory) -> None:
     """A replica cluster may have its source's name, namespace and store, and has its system identifier."""
     old = add_backup(store, 60, key=None)
-    _ = add_backup(store, 1, key=None)
+    add_backup(store, 1, key=None)
 
     def job(uid: str, **task: Any) -> Result:
         cluster = ClusterIdentity(namespace="prod", name="orders", uid=uid, system_identifier=SYSTEM)
-        where = StoreSpec(local=LocalStore(path=store.address))
-        return asyncio.run(Job(JobSpec(cluster=cluster, store=where, **task)).run())
+        store_spec = StoreSpec(local=LocalStore(path=store.address))
+        return asyncio.run(Job(JobSpec(cluster=cluster, store=store_spec, **task)).run())
 
     assert job("uid-a", task="tend", tend=MaintenanceTask(expected=ExpectedStore())).ok
-    for uid, other in (("uid-b", "uid-a"), ("uid-a", "uid-b")):
-        done = job(uid, task="retain", retain=Retention(days=1))
-        assert (done.ok, done.deleted) == (True, ())
-        assert f"(UID {other})" in done.message
+    for uid, other_uid in (("uid-b", "uid-a"), ("uid-a", "uid-b")):
+        result = job(uid, task="retain", retain=Retention(days=1))
+        assert (result.ok, result.deleted) == (True, ())
+        assert f"(UID {other_uid})" in result.message
     assert old.body.id in backup_ids(store)
-    gone = time.time() - sharing.GONE_AFTER.total_seconds()
-    os.utime(Path(store.address) / "tended" / "uid-a.json", (gone, gone))
+    long_ago = time.time() - sharing.GONE_AFTER.total_seconds()
+    os.utime(Path(store.address) / "tended" / "uid-a.json", (long_ago, long_ago))
     assert job("uid-b", task="retain", retain=Retention(days=1)).deleted == (old.body.id,)
 
 
 def test_dry_run_only_lists_expired_backups(store: LocalDirectory) -> None:
     old = add_backup(store, 60)
-    _ = add_backup(store, 1)
+    add_backup(store, 1)
     before = object_keys(store)
-    done = expire.retain(store, [KEY], Retention(days=1, dry_run=True), SYSTEM)
-    assert (done.deleted, done.kept, list(done.waiting)) == ((), 2, [old.body.file])
+    result = expire.retain(store, [KEY], Retention(days=1, dry_run=True), SYSTEM)
+    assert (result.deleted, result.kept, list(result.waiting)) == ((), 2, [old.body.file])
     assert object_keys(store) == before
 
 
@@ -162,29 +168,30 @@ def test_refused_request_never_causes_deletion_of_newest_backup(
     older = add_backup(store, 60)
     newest = add_backup(store, 1)
     original = store.get
-    requests = [0]
+    requests = 0
 
     def get(key: str) -> bytes | None:
-        requests[0] += 1
-        if requests[0] == at:
+        nonlocal requests
+        requests += 1
+        if requests == refused_request:
             raise Refused("The credentials may not do this.", reason=reason)
         return original(key)
 
     monkeypatch.setattr(store, "get", get)
-    for at in range(1, 20):
-        requests[0] = 0
+    for refused_request in range(1, 20):
+        requests = 0
         with suppress(Refused):
             expire.retain(store, [KEY], Retention(count=1, dry_run=False), SYSTEM)
-        requests[0] = 99
-        assert newest.body.id in backup_ids(store), f"request {at}"
+        requests = 99  # no request of the check below is refused
+        assert newest.body.id in backup_ids(store), f"request {refused_request}"
     assert older.body.id not in backup_ids(store)
 
 
 def test_only_backups_of_the_schedule_are_counted(store: LocalDirectory) -> None:
     nightly = [add_backup(store, age, schedule="nightly") for age in (3, 2, 1)]
     manual = add_backup(store, 400)
-    done = expire.retain(store, [KEY], Retention(count=2, schedule="nightly"), SYSTEM)
-    assert done.deleted == (nightly[0].body.id,)
+    result = expire.retain(store, [KEY], Retention(count=2, schedule="nightly"), SYSTEM)
+    assert result.deleted == (nightly[0].body.id,)
     assert manual.body.id in backup_ids(store)
 
 
@@ -212,7 +219,7 @@ def test_write_only_key_counts_its_own_backups(store: LocalDirectory) -> None:
 
 def test_unauthenticated_backup_does_not_count_as_last_good_one(store: LocalDirectory) -> None:
     real = add_backup(store, 2)
-    _ = add_backup(store, 1, key=None)
+    add_backup(store, 1, key=None)
     with pytest.raises(Refused) as error:
         expire.delete(store, [real.body.id], [KEY], allow_last_good=False)
     assert error.value.reason == "LastGoodBackup"
@@ -226,16 +233,16 @@ def test_deletions_per_run_are_limited(store: LocalDirectory, monkeypatch: pytes
 
 
 def test_deleting_last_good_backup_needs_explicit_permission(store: LocalDirectory) -> None:
-    one = add_backup(store, 2)
-    two = add_backup(store, 1)
-    path = Path(store.address) / one.body.object.path
+    damaged = add_backup(store, 2)
+    good = add_backup(store, 1)
+    path = Path(store.address) / damaged.body.object.path
     path.write_bytes(b"")
     with pytest.raises(Refused) as error:
-        expire.delete(store, [two.body.id], [KEY], allow_last_good=False)
+        expire.delete(store, [good.body.id], [KEY], allow_last_good=False)
     assert error.value.reason == "LastGoodBackup"
     assert len(backup_ids(store)) == 2
-    assert expire.delete(store, [one.body.id], [KEY], allow_last_good=False) == (one.body.id,)
-    assert expire.delete(store, ["latest"], [KEY], allow_last_good=True) == (two.body.id,)
+    assert expire.delete(store, [damaged.body.id], [KEY], allow_last_good=False) == (damaged.body.id,)
+    assert expire.delete(store, ["latest"], [KEY], allow_last_good=True) == (good.body.id,)
 
 
 def test_only_backup_is_kept_even_if_it_uses_an_older_key(store: LocalDirectory) -> None:
@@ -248,7 +255,7 @@ def test_interrupted_deletion_is_undone_if_backup_is_retained(store: LocalDirect
     """A stale tombstone would make a loss look like a deletion, and would block incremental backups."""
     pinned = add_backup(store, 60)
     begun = add_backup(store, 2)
-    _ = add_backup(store, 1)
+    add_backup(store, 1)
     for manifest in (pinned, begun):
         store.put(catalog.tombstone_key(manifest), manifest.raw)
     yesterday = time.time() - 86400

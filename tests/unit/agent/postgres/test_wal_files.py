@@ -12,7 +12,7 @@ from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_h
 from tests.unit.support.archive_world import DataFolder, wal_segment
 
 
-def _write(folder: Path, timeline: int) -> None:
+def _write_history(folder: Path, timeline: int) -> None:
     text = "".join(f"{t}\t0/{t << 24:08X}\tno recovery target specified\n" for t in range(1, timeline))
     (folder / history_file(timeline)).write_text(text)
 
@@ -20,7 +20,7 @@ def _write(folder: Path, timeline: int) -> None:
 def test_histories_share_their_common_switches_in_memory(tmp_path: Path) -> None:
     newest = 60
     for timeline in range(2, newest + 1):
-        _write(tmp_path, timeline)
+        _write_history(tmp_path, timeline)
     lines = [wal_files.read_history(tmp_path, timeline) for timeline in range(2, newest + 1)]
     assert lines[-1][-1] == Switch(newest, newest - 1, (newest - 1) << 24)
     assert all(line == lines[-1][: len(line)] for line in lines)
@@ -28,7 +28,7 @@ def test_histories_share_their_common_switches_in_memory(tmp_path: Path) -> None
 
 
 def test_a_file_that_was_written_again_is_read_again(tmp_path: Path) -> None:
-    _write(tmp_path, 3)
+    _write_history(tmp_path, 3)
     assert len(wal_files.read_history(tmp_path, 3)) == 2
     (tmp_path / history_file(3)).write_text("1\t0/5000000\tno recovery target specified\n")
     assert wal_files.read_history(tmp_path, 3) == (Switch(3, 1, 5 << 24),)
@@ -62,22 +62,23 @@ def test_only_archived_and_unneeded_segments_are_removed(tmp_path: Path) -> None
         (tmp_path / "archive_status" / f"{name}.{mark}").touch()
     (tmp_path / "archive_status" / "00000002.history.done").touch()
     assert wal_files.remove_archived(tmp_path, 4 * SEGMENT_SIZE + 5) == 2
-    left = sorted(p.name for p in tmp_path.iterdir() if p.is_file())
-    assert left == [segment_name(1, 2 * SEGMENT_SIZE), segment_name(1, 4 * SEGMENT_SIZE)]
+    remaining = sorted(p.name for p in tmp_path.iterdir() if p.is_file())
+    assert remaining == [segment_name(1, 2 * SEGMENT_SIZE), segment_name(1, 4 * SEGMENT_SIZE)]
     assert len(list((tmp_path / "archive_status").iterdir())) == 3
 
 
 def test_unarchived_wal_survives_rewind(tmp_path: Path) -> None:
     """The source was cloned during a store outage, and pg_basebackup marked the copied WAL as archived."""
     pg_wal = tmp_path / "pg_wal"
-    kept = tmp_path / "wal"
+    preserved = tmp_path / "wal"
     status = pg_wal / "archive_status"
     status.mkdir(parents=True)
     names = [segment_name(1, n * SEGMENT_SIZE) for n in range(1, 7)]
     for name in names:
         (pg_wal / name).write_text(name)
-        (status / f"{name}.{'done' if name == names[0] else 'ready'}").touch()
-    waiting = clone.preserve_wal(pg_wal, kept)
+        state = "done" if name == names[0] else "ready"
+        (status / f"{name}.{state}").touch()
+    waiting = clone.preserve_wal(pg_wal, preserved)
     assert waiting == set(names[1:])
     # pg_rewind: the source lacks the first three, has the fourth as stored, and left the timeline in the sixth.
     for name in names[:3]:
@@ -87,7 +88,7 @@ def test_unarchived_wal_survives_rewind(tmp_path: Path) -> None:
     (status / f"{names[3]}.done").touch()
     (pg_wal / "00000002.history").write_text(f"1\t{format_lsn(6 * SEGMENT_SIZE + 100)}\tno recovery target specified\n")
     (tmp_path / "backup_label").write_text(f"START WAL LOCATION: 0/5000028 (file {names[4]})\n")
-    assert clone.restore_preserved_wal(tmp_path, kept, waiting) == tuple(names[1:3])
+    assert clone.restore_preserved_wal(tmp_path, preserved, waiting) == tuple(names[1:3])
     assert {m.name for m in status.iterdir()} == {f"{n}.ready" for n in names[1:5]}
     assert (pg_wal / names[1]).read_text() == names[1]
 

@@ -34,17 +34,23 @@ from tests.unit.support.mutants import mutated_module
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 CLAIM = 7
 LEASE = LeaseState(
-    epoch=9, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True,
+    epoch=9,
+    holder=A,
+    bootstrap="orders-1",
+    mode="quorum",
+    voters=(B, C),
+    k=1,
+    opened=True,
     promoting=Promotion(CLAIM, 6, 100),
-)  # fmt: skip
+)
 
 
 @dataclass
 class World:
-    """A fake primary. PostgreSQL runs on timeline `runs`, and the agent last observed timeline `seen`."""
+    """A fake primary. PostgreSQL runs on `timeline`, and the agent last saw the timeline `observed`."""
 
-    runs: int
-    seen: int
+    timeline: int
+    observed: int
     calls: list[str] = field(default_factory=list)
     rules: list[str] = field(default_factory=list)
     confirms: int = 1
@@ -63,7 +69,7 @@ class World:
             self.calls.append("segment")
 
         async def poll(**_: object) -> Any:
-            self.primary.postgres.status = SimpleNamespace(timeline=self.runs)
+            self.primary.postgres.status = SimpleNamespace(timeline=self.timeline)
             return self.primary.postgres.status
 
         async def arm() -> None:
@@ -89,7 +95,7 @@ class World:
             primary=PrimaryState(confirmed=()),
             gate=GateState(state="closed", reason=""),
             fencing=FencingState(clock_jumped=False, enforced=True, guard_override=None),
-            postgres=PostgresState(status=SimpleNamespace(timeline=self.seen)),
+            postgres=PostgresState(status=SimpleNamespace(timeline=self.observed)),
             server=FakeServer(
                 flushed_by=flushed_by,
                 replication=replication,
@@ -120,24 +126,24 @@ def _configuration(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_status_from_before_promotion_does_not_keep_gate_closed() -> None:
-    world = World(runs=CLAIM, seen=CLAIM - 1)
+    world = World(timeline=CLAIM, observed=CLAIM - 1)
     await world.leadership().try_open_gate()
     assert world.primary.gate.state == "open"
 
 
 async def test_commits_wait_only_for_voters_with_the_whole_timeline() -> None:
     """PostgreSQL would also accept the acknowledgement of a streaming voter that has a WAL gap."""
-    one = World(runs=CLAIM, seen=CLAIM)
-    both = World(runs=CLAIM, seen=CLAIM, confirms=2)
-    first = one.leadership()
+    one_confirms = World(timeline=CLAIM, observed=CLAIM)
+    both_confirm = World(timeline=CLAIM, observed=CLAIM, confirms=2)
+    first = one_confirms.leadership()
     await first.try_open_gate()
-    assert one.rules == [render_names(1, [str(B)])]
+    assert one_confirms.rules == [render_names(1, [str(B)])]
     assert first.voters.names is None, "the setting is unconfirmed until the next round"
     all_voters = render_names(1, [str(B), str(C)])
-    leadership = both.leadership()
+    leadership = both_confirm.leadership()
     leadership.voters.names = all_voters
     await leadership.try_open_gate()
-    assert (both.primary.gate.state, both.rules) == ("open", []), "the setting is already in effect"
+    assert (both_confirm.primary.gate.state, both_confirm.rules) == ("open", []), "the setting is already in effect"
 
 
 @pytest.mark.parametrize(
@@ -151,10 +157,15 @@ async def test_commits_wait_only_for_voters_with_the_whole_timeline() -> None:
 )
 async def test_voter_with_pending_removal_cannot_acknowledge_commits(settled: bool, running: str, rule: str) -> None:
     """The agent restarted while PostgreSQL kept running, and has not yet written to the API server."""
-    world = World(runs=CLAIM, seen=CLAIM, confirms=2, settled=settled, running=running)
+    world = World(timeline=CLAIM, observed=CLAIM, confirms=2, settled=settled, running=running)
     leadership = world.leadership()
     await leadership.voters.adopt()
-    guard = None if settled or not running else Guard((B, C), 2) if "ANY 2" in running else Guard((B,), 1)
+    if settled or not running:
+        guard = None
+    elif "ANY 2" in running:
+        guard = Guard((B, C), 2)
+    else:
+        guard = Guard((B,), 1)
     assert world.primary.fencing.guard_override == guard
     await leadership.try_open_gate()
     assert world.primary.gate.state == "open"
@@ -163,7 +174,7 @@ async def test_voter_with_pending_removal_cannot_acknowledge_commits(settled: bo
 
 async def test_gate_stays_closed_until_current_config_is_read() -> None:
     """An in-place Restore may have locked clients out while this member was unreachable."""
-    world = World(runs=CLAIM, seen=CLAIM)
+    world = World(timeline=CLAIM, observed=CLAIM)
     leadership = world.leadership()
     answer = asyncio.Event()
     world.primary.config_read.task = asyncio.create_task(answer.wait())
@@ -176,7 +187,7 @@ async def test_gate_stays_closed_until_current_config_is_read() -> None:
 
 
 async def test_gate_stays_closed_on_unclaimed_timeline() -> None:
-    world = World(runs=CLAIM + 1, seen=CLAIM - 1)
+    world = World(timeline=CLAIM + 1, observed=CLAIM - 1)
     await world.leadership().try_open_gate()
     assert (world.primary.gate.state, world.primary.gate.reason) == (
         "closed",
@@ -185,7 +196,7 @@ async def test_gate_stays_closed_on_unclaimed_timeline() -> None:
 
 
 async def test_opening_gate_routes_writes_and_defers_other_work() -> None:
-    world = World(runs=CLAIM, seen=CLAIM)
+    world = World(timeline=CLAIM, observed=CLAIM)
     leadership = world.leadership()
     await leadership.try_open_gate()
     assert world.calls == ["arm", "rw"]
@@ -200,7 +211,7 @@ async def test_gate_opens_before_any_call_that_waits_for_api_server(monkeypatch:
     async def hangs(*_: object) -> None:
         await asyncio.sleep(60)
 
-    world = World(runs=CLAIM, seen=CLAIM)
+    world = World(timeline=CLAIM, observed=CLAIM)
     leadership = world.leadership()
     monkeypatch.setattr(leadership, "_record_history", hangs)
     monkeypatch.setattr(leadership.voters, "reconcile", hangs)
@@ -213,7 +224,7 @@ async def test_failing_bootstrap_runs_after_gate_opens_and_backs_off(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each attempt writes to the WAL and the catalogs."""
-    world = World(runs=CLAIM, seen=CLAIM, confirms=0)
+    world = World(timeline=CLAIM, observed=CLAIM, confirms=0)
     now = SECOND
     attempts = []
     monkeypatch.setattr(primary_leadership, "boottime", lambda: now)
@@ -254,7 +265,7 @@ async def test_failing_bootstrap_runs_after_gate_opens_and_backs_off(
 @pytest.mark.parametrize(("state", "calls"), [("ok", ["segment"]), ("full", []), ("low", [])])
 async def test_no_segment_switch_without_free_space(state: State, calls: list[str]) -> None:
     """A segment switch may wake a voter that the primary waits for, but crashes PostgreSQL on a full volume."""
-    world = World(runs=CLAIM, seen=CLAIM, confirms=0, space=Space(1 << 30, 19 << 20, state=state))
+    world = World(timeline=CLAIM, observed=CLAIM, confirms=0, space=Space(1 << 30, 19 << 20, state=state))
     leadership = world.leadership()
     leadership._begun -= 2 * SECOND
     await leadership.try_open_gate()
@@ -264,28 +275,28 @@ async def test_no_segment_switch_without_free_space(state: State, calls: list[st
 async def test_empty_names_mutant_survives_opening_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:
     """The fault-injection histories use this mutant, and must detect the writes that it loses."""
     monkeypatch.setattr(voters.Voters, "wanted_names", mutated_module(voters, "empty-names").Voters.wanted_names)
-    world = World(runs=CLAIM, seen=CLAIM)
+    world = World(timeline=CLAIM, observed=CLAIM)
     both = render_names(1, [str(B), str(C)])
     await Leadership(world.instance(), record=500, fork=400, names=both).try_open_gate()
     assert world.rules == [""]
 
 
 async def test_voters_are_asked_for_this_epochs_first_record_and_all_since_the_fork() -> None:
-    world = World(runs=CLAIM, seen=CLAIM)
-    asked = []
+    world = World(timeline=CLAIM, observed=CLAIM)
+    requests = []
     leadership = Leadership(world.instance(), record=500, fork=400)
 
     async def flushed_by(lsn: int, names: list[str], *, fork: int) -> list[str]:
-        asked.append((lsn, fork))
+        requests.append((lsn, fork))
         return names
 
     world.primary.server.quorum.flushed_by = flushed_by
     await leadership.try_open_gate()
-    assert asked == [(500, 400)]
+    assert requests == [(500, 400)]
 
 
 async def test_gate_waits_for_lease_of_previous_primary() -> None:
-    world = World(runs=CLAIM, seen=CLAIM)
+    world = World(timeline=CLAIM, observed=CLAIM)
     leadership = world.leadership()
     leadership.gate_not_before = boottime() + 60 * SECOND
     await leadership.try_open_gate()

@@ -60,8 +60,8 @@ def test_only_wal_before_every_backup_is_deleted_oldest_first() -> None:
 @pytest.mark.parametrize("starts", [(2, 4), (4, 2), (2, 7)])
 def test_the_oldest_backup_in_another_store_keeps_its_wal(starts: tuple[int, ...]) -> None:
     files = [segment(1, n) for n in range(1, 8)]
-    elsewhere = tuple(n * SEGMENT_SIZE + 40 for n in starts)
-    assert plan_wal(archive(*files, backups=(backup(1, 6),), elsewhere=elsewhere), None).gone == names(segment(1, 1))
+    start_lsns = tuple(n * SEGMENT_SIZE + 40 for n in starts)
+    assert plan_wal(archive(*files, backups=(backup(1, 6),), elsewhere=start_lsns), None).gone == names(segment(1, 1))
 
 
 def test_parent_timelines_are_deleted_up_to_the_backup_and_its_history_is_kept() -> None:
@@ -145,33 +145,33 @@ def test_any_doubt_freezes_retention_and_removes_the_mark(change: dict[str, Any]
 
 
 def test_wal_is_marked_and_deleted_only_after_a_wait() -> None:
-    known = archive(segment(1, 1), segment(1, 2), segment(1, 3), backups=(backup(1, 3),))
-    plan = plan_wal(known, None)
-    assert next_step(plan, None, known).step is WalRetentionStep.MARK
+    facts = archive(segment(1, 1), segment(1, 2), segment(1, 3), backups=(backup(1, 3),))
+    plan = plan_wal(facts, None)
+    assert next_step(plan, None, facts).step is WalRetentionStep.MARK
     young = NOW - DELETION_DELAY + timedelta(seconds=1)
     old = NOW - DELETION_DELAY
-    assert next_step(plan, Mark(plan.before, young), known).step is WalRetentionStep.WAIT
-    assert next_step(plan, Mark(plan.before, old), known).gone == names(segment(1, 1), segment(1, 2))
+    assert next_step(plan, Mark(plan.before, young), facts).step is WalRetentionStep.WAIT
+    assert next_step(plan, Mark(plan.before, old), facts).gone == names(segment(1, 1), segment(1, 2))
     # A file is deleted only if it was marked and is still deletable.
-    assert next_step(plan, Mark(2 * SEGMENT_SIZE, old), known).gone == names(segment(1, 1))
-    assert next_step(plan, Mark(99 * SEGMENT_SIZE, old), known).gone == plan.gone
-    assert next_step(plan, Mark(SEGMENT_SIZE, old), known).step is WalRetentionStep.MARK
-    assert next_step(plan, Mark(plan.before, NOW + DAY), known).step is WalRetentionStep.MARK
+    assert next_step(plan, Mark(2 * SEGMENT_SIZE, old), facts).gone == names(segment(1, 1))
+    assert next_step(plan, Mark(99 * SEGMENT_SIZE, old), facts).gone == plan.gone
+    assert next_step(plan, Mark(SEGMENT_SIZE, old), facts).step is WalRetentionStep.MARK
+    assert next_step(plan, Mark(plan.before, NOW + DAY), facts).step is WalRetentionStep.MARK
 
 
 @st.composite
 def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], list[BaseBackup]]:
     """Generate timelines with random forks, gaps and backups."""
     count = draw(st.integers(1, 5))
-    lines: dict[int, tuple[Switch, ...]] = {1: ()}
+    lineages: dict[int, tuple[Switch, ...]] = {1: ()}
     for timeline in range(2, count + 1):
         parent = draw(st.integers(1, timeline - 1))
-        least = lines[parent][-1].lsn if lines[parent] else SEGMENT_SIZE
+        least = lineages[parent][-1].lsn if lineages[parent] else SEGMENT_SIZE
         lsn = least + draw(st.integers(0, 4 * SEGMENT_SIZE))
-        lines[timeline] = (*lines[parent], Switch(timeline, parent, lsn))
+        lineages[timeline] = (*lineages[parent], Switch(timeline, parent, lsn))
     files: list[WalFact] = []
-    for timeline, line in lines.items():
-        first = line[-1].lsn // SEGMENT_SIZE if line else 1
+    for timeline, lineage in lineages.items():
+        first = lineage[-1].lsn // SEGMENT_SIZE if lineage else 1
         files += [segment(timeline, n) for n in range(first, first + 6) if draw(st.integers(0, 9))]
         if timeline > 1 and draw(st.integers(0, 9)):
             files.append(history(timeline))
@@ -179,39 +179,39 @@ def worlds(draw: st.DrawFn) -> tuple[Archive, dict[int, tuple[Switch, ...]], lis
     bases = []
     for n in range(draw(st.integers(1, 3))):
         timeline = draw(st.integers(1, count))
-        first = lines[timeline][-1].lsn if lines[timeline] else SEGMENT_SIZE
+        first = lineages[timeline][-1].lsn if lineages[timeline] else SEGMENT_SIZE
         start = first + draw(st.integers(0, 5 * SEGMENT_SIZE))
         stop = start + draw(st.integers(1, 2 * SEGMENT_SIZE))
         good = n == 0 or draw(st.booleans())
         facts.append(PhysicalFact(id=f"b{n}", timeline=timeline, start=start, finished=NOW - DAY, good=good))
         bases.append(BaseBackup(id=f"b{n}", timeline=timeline, stop=stop, finished=NOW - DAY))
     readable = {int(f.name[:8], 16) for f in files if f.end is None}
-    return archive(*files, backups=tuple(facts)), {t: lines[t] for t in readable}, bases
+    return archive(*files, backups=tuple(facts)), {t: lineages[t] for t in readable}, bases
 
 
 @given(worlds(), st.integers(0, 99), st.integers(0, 20))
 @settings(max_examples=300, deadline=None)
 def test_partial_deletion_never_reduces_the_recovery_range_of_a_backup(
-    world: tuple[Archive, dict[int, tuple[Switch, ...]], list[BaseBackup]], done: int, marked: int
+    world: tuple[Archive, dict[int, tuple[Switch, ...]], list[BaseBackup]], deleted_count: int, marked: int
 ) -> None:
     before, histories, bases = world
     plan = plan_wal(before, None)
     decision = next_step(plan, Mark(marked * SEGMENT_SIZE, NOW - DAY), before)
-    gone = set(decision.gone[:done])  # interrupted anywhere
-    after = replace(before, files=tuple(f for f in before.files if f.name not in gone))
-    left = {t: line for t, line in histories.items() if history_file(t) not in gone}
+    deleted = set(decision.gone[:deleted_count])  # interrupted anywhere
+    after = replace(before, files=tuple(f for f in before.files if f.name not in deleted))
+    remaining_histories = {t: lineage for t, lineage in histories.items() if history_file(t) not in deleted}
 
-    def reaches(known: Archive, read: dict[int, tuple[Switch, ...]]) -> object:
-        found = {(f.timeline, f.end // SEGMENT_SIZE - 1): f.stored for f in known.files if f.end}
+    def reaches(facts: Archive, read: dict[int, tuple[Switch, ...]]) -> object:
+        found = {(f.timeline, f.end // SEGMENT_SIZE - 1): f.stored for f in facts.files if f.end}
         return recovery(bases, found, read).reaches
 
-    assert reaches(after, left) == reaches(before, histories)
+    assert reaches(after, remaining_histories) == reaches(before, histories)
     # The remaining files get the same plan, so a killed run can be repeated.
-    again = plan_wal(after, None)
-    assert (again.before, set(again.gone) | gone) == (plan.before, set(plan.gone) | gone)
+    second_plan = plan_wal(after, None)
+    assert (second_plan.before, set(second_plan.gone) | deleted) == (plan.before, set(plan.gone) | deleted)
     # PostgreSQL probes history files upwards from a backup's timeline, so none of those may be missing.
     lowest = min(b.timeline for b in before.backups)
-    assert all(int(name[:8], 16) < lowest for name in gone if name.endswith(".history"))
+    assert all(int(name[:8], 16) < lowest for name in deleted if name.endswith(".history"))
 
 
 def test_the_segment_that_the_controller_remembers_stays() -> None:

@@ -38,7 +38,8 @@ def make_ca(issued: datetime = NOW) -> CertificateAuthority:
 
 def leaf(issued: datetime = NOW, issuer: str = "ca1", **more: object) -> Leaf:
     bundle = frozenset({"ca1"})
-    return replace(Leaf("orders-1-tls", HOSTS, certificate("l", issuer, issued, LEAF_LIFETIME), bundle), **more)  # type: ignore[arg-type]  # fields by name
+    # fields by name
+    return replace(Leaf("orders-1-tls", HOSTS, certificate("l", issuer, issued, LEAF_LIFETIME), bundle), **more)  # type: ignore[arg-type]
 
 
 def test_new_cluster_gets_a_ca_and_all_certificates() -> None:
@@ -76,10 +77,10 @@ def test_replacement_for_a_deleted_ca_is_published_before_it_signs() -> None:
     assert (lost.authority, lost.issue, lost.refresh) == (CaRotationStep.MAKE, ("new",), ("orders-1-tls",))
     former = make_ca(NOW - LEAF_LIFETIME).current
     issued = CertificateAuthority(certificate("ca2", "", NOW, CA_LIFETIME), usable=True, previous=former)
-    known = leaf(bundle=frozenset({"ca1", "ca2"}), issued=NOW - timedelta(days=70))
-    soon = plan_certificates(issued, [known], NOW + CA_PUBLICATION_PERIOD / 2)
+    trusting_leaf = leaf(bundle=frozenset({"ca1", "ca2"}), issued=NOW - timedelta(days=70))
+    soon = plan_certificates(issued, [trusting_leaf], NOW + CA_PUBLICATION_PERIOD / 2)
     assert (soon.authority, soon.issue, soon.refresh) == (None, (), ())
-    assert plan_certificates(issued, [known], NOW + CA_PUBLICATION_PERIOD).issue == ("orders-1-tls",)
+    assert plan_certificates(issued, [trusting_leaf], NOW + CA_PUBLICATION_PERIOD).issue == ("orders-1-tls",)
     assert plan_certificates(issued, [leaf(issuer="other")], NOW).issue == ("orders-1-tls",), (
         "no Pod trusts that issuer"
     )
@@ -88,8 +89,8 @@ def test_replacement_for_a_deleted_ca_is_published_before_it_signs() -> None:
 def test_ca_deleted_twice_in_a_day_keeps_the_issuer_of_current_certificates_trusted() -> None:
     view = ClusterView({}, NOW, blueprint(), None, {}, {})  # type: ignore[arg-type]  # facts are unused
     first, second = (pki.create_ca("orders", "prod", NOW) for _ in range(2))
-    mine = pki.issue(first, "orders-1", ["orders-1"], NOW, server=True)
-    data = {"tls.crt": mine.certificate, "ca.crt": second.certificate + first.certificate, "heartbeat.key": "h"}
+    current_leaf = pki.issue(first, "orders-1", ["orders-1"], NOW, server=True)
+    data = {"tls.crt": current_leaf.certificate, "ca.crt": second.certificate + first.certificate, "heartbeat.key": "h"}
     encoded = {key: base64.b64encode(text.encode()).decode() for key, text in data.items()}
     view.existing[Ref("Secret", "orders-1-tls")] = {"data": encoded}
     after = certificates.next_ca_secret(CaRotationStep.MAKE, view, NOW)
@@ -105,13 +106,13 @@ def test_unreadable_ca_is_never_replaced_silently() -> None:
 
 @dataclass
 class Rotation:
-    """A cluster whose Secrets follow the plans; `seen` is what each pod's agent last took from its Secret."""
+    """A cluster whose Secrets follow the plans; `loaded` is what each pod's agent last took from its Secret."""
 
     now: datetime = NOW
     serial: int = 1
     ca: CertificateAuthority = field(default_factory=make_ca)
     secrets: dict[str, Leaf] = field(default_factory=dict)
-    seen: dict[str, Leaf] = field(default_factory=dict)
+    loaded: dict[str, Leaf] = field(default_factory=dict)
 
     def trusted(self) -> frozenset[str]:
         return frozenset(c.fingerprint for c in (self.ca.current, self.ca.next, self.ca.previous) if c)
@@ -131,38 +132,38 @@ class Rotation:
         for name in (*plan.issue, *plan.refresh):
             old = self.secrets[name]
             issued = certificate(f"{name}{self.now}", self.ca.current.key_id, self.now, LEAF_LIFETIME)
-            kept = old.certificate if name in plan.refresh else issued
-            self.secrets[name] = replace(old, certificate=kept, bundle=self.trusted())
+            current = old.certificate if name in plan.refresh else issued
+            self.secrets[name] = replace(old, certificate=current, bundle=self.trusted())
 
     def check(self) -> None:
         """Check that every Pod can verify every other Pod's certificate."""
-        for one in self.seen.values():
-            assert one.certificate is not None
-            assert one.certificate.not_after > self.now
-            for other in self.seen.values():
-                assert one.certificate.issuer_key_id in other.bundle
+        for server in self.loaded.values():
+            assert server.certificate is not None
+            assert server.certificate.not_after > self.now
+            for client in self.loaded.values():
+                assert server.certificate.issuer_key_id in client.bundle
 
 
 @settings(max_examples=25, deadline=None, phases=[Phase.explicit, Phase.generate])  # long lists shrink for ever
 @given(st.lists(st.tuples(st.integers(1, 20), st.booleans()), min_size=200, max_size=260))
 def test_rotation_never_breaks_trust_between_pods(days: list[tuple[int, bool]]) -> None:
     """The simulation spans a CA rotation, with Pods that load their Secret within a day."""
-    r = Rotation()
-    r.ca = make_ca(NOW - CA_LIFETIME * 2 / 3 + timedelta(days=100))
+    rotation = Rotation()
+    rotation.ca = make_ca(NOW - CA_LIFETIME * 2 / 3 + timedelta(days=100))
     for name in ("a", "b"):
         issued = certificate(name, "ca1", NOW, LEAF_LIFETIME)
-        r.secrets[name] = Leaf(name, HOSTS, issued, frozenset({"ca1"}))
-    r.seen = dict(r.secrets)
+        rotation.secrets[name] = Leaf(name, HOSTS, issued, frozenset({"ca1"}))
+    rotation.loaded = dict(rotation.secrets)
     for count, twice in days:
-        r.now += timedelta(days=count)
+        rotation.now += timedelta(days=count)
         for _ in range(2 if twice else 1):
-            r.step()
-            r.check()
-        r.seen = dict(r.secrets)
-        r.check()
-    assert r.serial > 1
-    assert r.ca.current is not None
-    assert r.ca.current.fingerprint != "ca1"
+            rotation.step()
+            rotation.check()
+        rotation.loaded = dict(rotation.secrets)
+        rotation.check()
+    assert rotation.serial > 1
+    assert rotation.ca.current is not None
+    assert rotation.ca.current.fingerprint != "ca1"
 
 
 def test_next_ca_does_not_sign_before_every_pod_trusts_it() -> None:

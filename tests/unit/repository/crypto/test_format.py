@@ -19,6 +19,7 @@ from matriarch.repository.crypto.keys import Dek, Kek
 
 LOG2 = 10  # the smallest chunk size, so that short inputs span many chunks
 SIZE = 1 << LOG2
+TAG_SIZE = 16
 KEK = Kek.of(bytes(32))
 DEK = Dek(bytes(range(32)), "00112233445566778899aabbccddeeff")
 SLOTS = (KEK.wrap(DEK),)
@@ -49,43 +50,44 @@ def test_round_trip_in_any_pieces(size: int, write: list[int], read: list[int]) 
     data = hashlib.shake_128(str(size).encode()).digest(size)
     sealer = Sealer(Header.create(DEK, CONTEXT, "gzip", chunk_log2=LOG2), DEK, SLOTS)
     parts = [sealer.prologue, *(part for piece in cut(data, write) for part in sealer.update(piece)), sealer.finish()]
-    whole = b"".join(parts)
-    assert opened(cut(whole, read)) == data
-    assert opened(cut(whole, read), Opener(keys=[KEK])) == data
+    ciphertext = b"".join(parts)
+    assert opened(cut(ciphertext, read)) == data
+    assert opened(cut(ciphertext, read), Opener(keys=[KEK])) == data
 
 
-WHOLE = sealed(bytes(5) * 700)
-BODY = len(WHOLE) - 4 * 16 - 3500  # where the chunks begin
+PLAINTEXT = bytes(3500)  # four chunks
+SEALED = sealed(PLAINTEXT)
+BODY_OFFSET = len(SEALED) - 4 * TAG_SIZE - len(PLAINTEXT)  # where the chunks begin
 
 
-@given(st.integers(0, len(WHOLE) - 1), st.integers(0, 7))
+@given(st.integers(0, len(SEALED) - 1), st.integers(0, 7))
 def test_flipped_bit_is_detected(position: int, bit: int) -> None:
     """The key slots are the exception. They only locate the key, and the manifest has its own copy."""
-    altered = bytearray(WHOLE)
+    altered = bytearray(SEALED)
     altered[position] ^= 1 << bit
-    header = int.from_bytes(WHOLE[16:20], "big")
-    if header + 4 <= position < BODY:
-        assert opened([bytes(altered)]) == bytes(5) * 700
+    header_size = int.from_bytes(SEALED[16:20], "big")
+    if header_size + 4 <= position < BODY_OFFSET:
+        assert opened([bytes(altered)]) == PLAINTEXT
         return
     with pytest.raises(MatriarchError):
         opened([bytes(altered)])
 
 
-@given(st.integers(0, len(WHOLE) - 1))
+@given(st.integers(0, len(SEALED) - 1))
 def test_truncation_is_detected(length: int) -> None:
     with pytest.raises(Corrupt):
-        opened([WHOLE[:length]])
+        opened([SEALED[:length]])
 
 
 @given(st.binary(min_size=1, max_size=2 * SIZE))
 def test_appended_data_is_detected(more: bytes) -> None:
     with pytest.raises(Corrupt):
-        opened([WHOLE + more])
+        opened([SEALED + more])
 
 
 def chunks() -> list[bytes]:
-    step = SIZE + 16
-    return [WHOLE[i : i + step] for i in range(BODY, len(WHOLE), step)]
+    step = SIZE + TAG_SIZE
+    return [SEALED[i : i + step] for i in range(BODY_OFFSET, len(SEALED), step)]
 
 
 @given(st.lists(st.integers(0, 3), max_size=6))
@@ -93,25 +95,29 @@ def test_reordered_chunks_are_detected(order: list[int]) -> None:
     if order == [0, 1, 2, 3]:
         return
     with pytest.raises(Corrupt):
-        opened([WHOLE[:BODY], *(chunks()[i] for i in order)])
+        opened([SEALED[:BODY_OFFSET], *(chunks()[i] for i in order)])
 
 
 def test_a_chunk_of_another_object_of_the_same_backup_is_refused() -> None:
-    other = sealed(bytes(5) * 700)
-    mixed = WHOLE[:BODY] + other[BODY : BODY + SIZE + 16] + WHOLE[BODY + SIZE + 16 :]
+    other_object = sealed(PLAINTEXT)
+    mixed = (
+        SEALED[:BODY_OFFSET]
+        + other_object[BODY_OFFSET : BODY_OFFSET + SIZE + TAG_SIZE]
+        + SEALED[BODY_OFFSET + SIZE + TAG_SIZE :]
+    )
     with pytest.raises(Corrupt, match="chunk 0 failed authentication"):
         opened([mixed])
 
 
 def test_error_names_the_swapped_object() -> None:
-    other = sealed(b"x", context={**CONTEXT, "path": "logical/y", "backup": "other"})
+    other_object = sealed(b"x", context={**CONTEXT, "path": "logical/y", "backup": "other"})
     with pytest.raises(Corrupt, match="is for logical/y of backup other"):
-        opened([other])
+        opened([other_object])
 
 
 def test_wrong_key_is_distinguished_from_damage_before_decryption() -> None:
     with pytest.raises(Refused, match="does not match its header") as error:
-        opened([WHOLE], Opener(Dek(bytes(32), DEK.id)))
+        opened([SEALED], Opener(Dek(bytes(32), DEK.id)))
     assert error.value.reason == "WrongKey"
 
 
@@ -126,7 +132,7 @@ def test_wrong_key_is_distinguished_from_damage_before_decryption() -> None:
     ],
 )
 def test_unknown_header_value_is_refused(offset: int, value: int, match: str) -> None:
-    altered = bytearray(WHOLE)
+    altered = bytearray(SEALED)
     altered[offset] = value
     with pytest.raises(Refused, match=match) as error:
         opened([bytes(altered)])

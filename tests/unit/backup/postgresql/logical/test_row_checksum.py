@@ -28,11 +28,15 @@ HEAD = b"--\n-- PostgreSQL database dump\n--\n\nSET x = 1;\nCREATE TABLE public.
 
 def checksum_of(text: bytes, cuts: list[int] | None = None) -> RowChecksum:
     """Compute the checksum with NumPy, and check that the native code, if built, agrees."""
-    vectors = in_pieces(RowChecksum(None), text, cuts)
+    with_numpy = in_pieces(RowChecksum(None), text, cuts)
     if NATIVE is not None:
         compiled = in_pieces(RowChecksum(NATIVE), text, cuts)
-        assert (compiled.rows, compiled.heads, compiled.digest()) == (vectors.rows, vectors.heads, vectors.digest())
-    return vectors
+        assert (compiled.rows, compiled.heads, compiled.digest()) == (
+            with_numpy.rows,
+            with_numpy.heads,
+            with_numpy.digest(),
+        )
+    return with_numpy
 
 
 def in_pieces(found: RowChecksum, text: bytes, cuts: list[int] | None) -> RowChecksum:
@@ -67,11 +71,11 @@ def test_copy_line_longer_than_buffer_is_counted() -> None:
 
 def test_copy_text_in_function_body_makes_table_doubtful_or_duplicate() -> None:
     body = b"CREATE FUNCTION f() AS $$\nCOPY public.t (a, b) FROM stdin;\n"
-    swallows = CopyText()
-    swallows.update(body + b"$$;\n" + TEXT)
-    seen = swallows.tables[("public", "t")]
-    assert seen is not None
-    assert seen.doubtful
+    unterminated = CopyText()
+    unterminated.update(body + b"$$;\n" + TEXT)
+    rows = unterminated.tables[("public", "t")]
+    assert rows is not None
+    assert rows.doubtful
     twice = CopyText()
     twice.update(body + b"\\.\n$$;\n" + TEXT)
     assert twice.tables[("public", "t")] is None
@@ -106,7 +110,7 @@ def test_order_does_not_matter_and_every_change_does(lines: list[bytes], rng: ra
     assert checksum_of(joined(mixed)).digest() == digest
     number = rng.randrange(len(lines))
     line = lines[number]
-    others = [
+    variants = [
         [*lines, line],
         lines[:number] + lines[number + 1 :],
         [*lines[:number], line + b"\0", *lines[number + 1 :]],
@@ -114,19 +118,21 @@ def test_order_does_not_matter_and_every_change_does(lines: list[bytes], rng: ra
     if line:
         at = rng.randrange(len(line))
         changed = line[:at] + bytes([line[at] ^ 64]) + line[at + 1 :]
-        others.append([*lines[:number], changed, *lines[number + 1 :]])
-    for other in others:
-        if sorted(other) != sorted(lines) and not any(b"\n" in one for one in other):
-            assert checksum_of(joined(other)).digest() != digest
+        variants.append([*lines[:number], changed, *lines[number + 1 :]])
+    for variant in variants:
+        if sorted(variant) != sorted(lines) and not any(b"\n" in text for text in variant):
+            assert checksum_of(joined(variant)).digest() != digest
 
 
 ROWS = [b"1\tone", b"2\t\\N", b"\\N\t\\\\.", b"", b"3\tCOPY public.t (a) FROM stdin;"]
 TEXT = (
     HEAD
-    + b"COPY public.t (a, b) FROM stdin;\n" + joined(ROWS) + b"\\.\n\n\n"
+    + b"COPY public.t (a, b) FROM stdin;\n"
+    + joined(ROWS)
+    + b"\\.\n\n\n"
     + b'COPY public."T.x ""y" ("A, b", c) FROM stdin;\n\\.\n\n'
     + 'COPY "ä".u (a) FROM stdin;\n1\n\\.\nSELECT 1;\n'.encode()
-)  # fmt: skip
+)
 
 
 @given(st.lists(st.integers(min_value=0, max_value=len(TEXT)), max_size=8))
@@ -173,9 +179,9 @@ STREAMED = Rows(("b", "a"), 5, "0" * 32)
 
 
 def test_unreliable_stream_checksum_falls_back_to_server() -> None:
-    taken = table_from_stream(FOUND, STREAMED)
-    assert taken is not None
-    assert (taken.columns, taken.rows, taken.hash) == (("b", "a"), 5, "0" * 32)
+    table = table_from_stream(FOUND, STREAMED)
+    assert table is not None
+    assert (table.columns, table.rows, table.hash) == (("b", "a"), 5, "0" * 32)
     assert table_from_stream(FOUND, None) is None
     assert table_from_stream(dumped_table("s", "t", ("a",)), STREAMED) is None
     assert table_from_stream(dumped_table("s", "t", ("a", "b"), money=True), STREAMED) is None
@@ -206,8 +212,8 @@ def test_idle_checksums_use_little_memory() -> None:
     """A directory-format backup keeps a checksum for each of up to a thousand tables."""
     tracemalloc.start()
     try:
-        kept = [RowChecksum() for _ in range(100)]
+        checksums = [RowChecksum() for _ in range(100)]
         assert tracemalloc.get_traced_memory()[0] < 1 << 20
     finally:
         tracemalloc.stop()
-    assert len(kept) == 100
+    assert len(checksums) == 100
