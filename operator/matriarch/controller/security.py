@@ -29,7 +29,8 @@ async def _read_metrics(pod: Object) -> str:
     address = (pod.get("status") or {}).get("podIP")
     if not address:
         raise Unavailable("the Pod is not running")
-    url = f"http://{f'[{address}]' if ':' in address else address}:{METRICS_PORT}/metrics"
+    host = f"[{address}]" if ":" in address else address
+    url = f"http://{host}:{METRICS_PORT}/metrics"
     body = bytearray()
     try:
         async with aiohttp.request("GET", url, timeout=_TIMEOUT, allow_redirects=False, raise_for_status=True) as reply:

@@ -191,10 +191,10 @@ def _possible_loss_condition(facts: ClusterSnapshot, lease: LeaseState) -> Condi
     if loss.wal == UNKNOWN:
         details = f"The new primary continued from {loss.position}. An unknown amount of later WAL is lost."
     else:
-        known = f"at least {size(loss.missing)} of WAL are missing" if loss.missing else "none of that WAL is missing"
+        extent = f"at least {size(loss.missing)} of WAL are missing" if loss.missing else "none of that WAL is missing"
         details = (
             f"Its last reported WAL position was {loss.wal}, and the new primary continued from "
-            f"{loss.position}: {known}. Any writes after that report are lost."
+            f"{loss.position}: {extent}. Any writes after that report are lost."
         )
     message = (
         f"{loss.holder.instance} was replaced {manner} at epoch {loss.epoch}. {details} After reviewing the loss, "
@@ -208,13 +208,16 @@ def _replaced_data_condition(facts: ClusterSnapshot) -> Condition | None:
 
     The data is kept until a user confirms that it is no longer needed.
     """
-    kept = [(i.name, uid) for i in facts.instances if i.agent is not None for uid in i.agent.kept_data]
-    if not kept:
+    copies: list[tuple[str, str]] = []
+    for instance in facts.instances:
+        if instance.agent is not None:
+            copies += [(instance.name, uid) for uid in instance.agent.kept_data]
+    if not copies:
         return None
-    where = ", ".join(f"{name}: data from before {describe_hold(uid)}" for name, uid in kept)
-    uids = ",".join(dict.fromkeys(uid for _, uid in kept))
+    locations = ", ".join(f"{name}: data from before {describe_hold(uid)}" for name, uid in copies)
+    uids = ",".join(dict.fromkeys(uid for _, uid in copies))
     message = (
-        f"Replaced data is kept and uses disk space ({where}). Annotate the cluster with "
+        f"Replaced data is kept and uses disk space ({locations}). Annotate the cluster with "
         f"{terminating_pvcs.FORGET_REPLACED}={uids} when it is no longer needed."
     )
     return Condition("ReplacedDataKept", "True", "NotConfirmed", message[:MAX_STATUS_TEXT])
@@ -226,17 +229,19 @@ def _replicas_healthy_condition(facts: ClusterSnapshot, now: datetime) -> Condit
     Both are needed, because a replica that cannot reach the primary diagnoses no fault.
     """
     faults = [(i.name, i.agent.fault) for i in facts.instances if i.agent is not None and i.agent.fault is not None]
-    messages = [
-        f"{name}: {found.why}; remedy: {found.remedy}" + (f" ({found.note})" if found.note else "")
-        for name, found in faults
-    ]
-    named = {facts.holder, *(name for name, _ in faults)}
-    messages += [problem for i in facts.instances if i.name not in named and (problem := without_stream(facts, i, now))]
+    messages = []
+    for name, fault in faults:
+        note = f" ({fault.note})" if fault.note else ""
+        messages.append(f"{name}: {fault.why}; remedy: {fault.remedy}{note}")
+    skipped = {facts.holder, *(name for name, _ in faults)}
+    for instance in facts.instances:
+        problem = None if instance.name in skipped else without_stream(facts, instance, now)
+        if problem:
+            messages.append(problem)
     if not messages:
         return Condition("ReplicasHealthy", "True", "NothingFound", "No replica needs repair.")
-    return Condition(
-        "ReplicasHealthy", "False", faults[0][1].kind if faults else "NoStream", "; ".join(messages)[:MAX_STATUS_TEXT]
-    )
+    reason = faults[0][1].kind if faults else "NoStream"
+    return Condition("ReplicasHealthy", "False", reason, "; ".join(messages)[:MAX_STATUS_TEXT])
 
 
 def _synchronous(facts: ClusterSnapshot) -> Condition:
@@ -279,38 +284,39 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
 
 
 def _pooler(facts: ClusterSnapshot) -> Condition:
-    unavailable = [n for n in facts.desired.poolers if not any(p.name == n and p.ready for p in facts.poolers)]
+    ready = {pooler.name for pooler in facts.poolers if pooler.ready}
+    unavailable = [name for name in facts.desired.poolers if name not in ready]
     if unavailable:
         return Condition(
             "PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(unavailable)} accepts connections."
         )
     message = describe_unready_poolers(facts) or f"Connections are accepted by {', '.join(facts.desired.poolers)}."
-    readers = [n for n in facts.desired.poolers if n.endswith("-ro")]
+    readers = [name for name in facts.desired.poolers if name.endswith("-ro")]
     if readers and not any(is_instance_ready(i) and i.name != facts.holder for i in facts.instances):
         message += f" {readers[0]} cannot serve queries: no replica is ready."
     return Condition("PoolerAvailable", "True", "PodsReady", message)
 
 
 def conditions(
-    previous: Iterable[Mapping[str, Any]], wanted: Iterable[Condition], generation: int, now: str
+    previous: Iterable[Mapping[str, Any]], desired: Iterable[Condition], generation: int, now: str
 ) -> list[dict[str, Any]]:
     """Return the conditions in the form that the status stores.
 
     `now` is an RFC 3339 timestamp. A condition whose status is unchanged keeps its `lastTransitionTime`.
     """
-    before = {c.get("type"): c for c in previous}
+    before = {condition.get("type"): condition for condition in previous}
     stored = []
-    for c in wanted:
-        old = before.get(c.type)
-        since = old["lastTransitionTime"] if old is not None and old.get("status") == c.status else now
+    for condition in desired:
+        old = before.get(condition.type)
+        since = old["lastTransitionTime"] if old is not None and old.get("status") == condition.status else now
         stored.append(
             {
-                "type": c.type,
-                "status": c.status,
+                "type": condition.type,
+                "status": condition.status,
                 "observedGeneration": generation,
                 "lastTransitionTime": since,
-                "reason": c.reason,
-                "message": c.message[:MAX_CONDITION_MESSAGE],
+                "reason": condition.reason,
+                "message": condition.message[:MAX_CONDITION_MESSAGE],
             }
         )
     return stored

@@ -47,6 +47,10 @@ MAX_TEXT_LENGTH = 8000
 BATCH_BYTES = 256 * 2**10
 LOCK_TIMEOUT = 2.0  # seconds
 
+_PAGE_BYTES = 4096
+_ROW_OVERHEAD_BYTES = 100  # an estimate for the columns beside the document
+_MAX_CURSOR_DIGITS = 18  # A longer number may not fit into SQLite's integers.
+_DAMAGE_CODES = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)
 _PEAK_METRICS = ("connections", "lag_seconds")
 _SUMMED_METRICS = ("errors", "connection_failures")
 _METRICS = {metric.name: metric.type for metric in fields(MetricPoint) if metric.name not in ("time", "instance")}
@@ -194,7 +198,7 @@ class HistoryStore:
 
     def metrics(self, seconds: float, now: float) -> History:
         """Return the last `seconds` of all instances, at the finest step that reaches back so far."""
-        step = next((step for step, kept in METRIC_STEPS.items() if seconds <= kept), max(METRIC_STEPS))
+        step = next((step for step, retention in METRIC_STEPS.items() if seconds <= retention), max(METRIC_STEPS))
 
         def read() -> tuple[MetricPoint, ...]:
             merged: dict[tuple[int, str], dict[str, list[float]]] = {}
@@ -229,7 +233,7 @@ class HistoryStore:
 
     def record_limits(self, instance: str, now: float, limits: Limits) -> None:
         """Peers do not copy these."""
-        self._write(lambda: self._put("limits", 0, 0, instance, now, DAY, limits))
+        self._write(lambda: self._put_latest("limits", instance, now, DAY, limits))
 
     def limits(self) -> Limits | None:
         return self._attempt(lambda: next((Limits(*row[-1]) for row in self._select("limits", 0)), None), None)
@@ -242,14 +246,20 @@ class HistoryStore:
         """
         previous = self.last_snapshot(instance)
         is_recent = snapshot.time - snapshot.reset_time <= HOUR
-        changes = snapshot.since(previous) if previous else dict(snapshot.statements if is_recent else {})
+        if previous:
+            changes = snapshot.since(previous)
+        elif is_recent:
+            changes = dict(snapshot.statements)
+        else:
+            changes = {}
         is_sampled = previous is not None and snapshot.time - previous.time <= MAX_SNAPSHOT_GAP
         earliest = max(snapshot.reset_time, previous.time if previous else 0)
         age = 0 if is_sampled or not changes else max(0, snapshot.time - earliest)
 
         def write() -> None:
             self._merge("statements", STATEMENT_STEPS, instance, snapshot.time, _nest(changes), _merge_statements, age)
-            self._put("snapshot", 0, 0, instance, snapshot.time, DAY, [snapshot.reset_time, _nest(snapshot.statements)])
+            document = [snapshot.reset_time, _nest(snapshot.statements)]
+            self._put_latest("snapshot", instance, snapshot.time, DAY, document)
 
         self._write(write)
         return changes
@@ -323,23 +333,26 @@ class HistoryStore:
         return self._attempt(read, [])
 
     def texts(self) -> dict[Key, StatementText]:
-        rows = self._select("text", 0)
-        return self._attempt(
-            lambda: {key: text for *_, row in rows for key, text in _flatten(row, StatementText).items()}, {}
-        )
+        def read() -> dict[Key, StatementText]:
+            texts: dict[Key, StatementText] = {}
+            for *_, document in self._select("text", 0):
+                texts.update(_flatten(document, StatementText))
+            return texts
+
+        return self._attempt(read, {})
 
     def record_index_scans(self, instance: str, now: float, scans: Mapping[Key, int]) -> None:
         """Store the cumulative scans of all indexes. An index that is left out is forgotten."""
 
         def write() -> None:
-            known = _flatten(self._get("indexes", 0, 0, instance), IndexUse)
+            previous_uses = _flatten(self._get("indexes", 0, 0, instance), IndexUse)
             uses = {}
             for key, count in scans.items():
-                before = known.get(key, IndexUse(0, int(now), 0))
-                uses[key] = IndexUse(
-                    count, before.first_seen, int(now) if count not in (0, before.scans) else before.last_used
-                )
-            self._put("indexes", 0, 0, instance, now, RETENTION_SECONDS, _nest(uses))
+                before = previous_uses.get(key, IndexUse(scans=0, first_seen=int(now), last_used=0))
+                has_new_scans = count not in (0, before.scans)
+                last_used = int(now) if has_new_scans else before.last_used
+                uses[key] = IndexUse(count, before.first_seen, last_used)
+            self._put_latest("indexes", instance, now, RETENTION_SECONDS, _nest(uses))
 
         self._write(write)
 
@@ -358,14 +371,15 @@ class HistoryStore:
 
         def read() -> Batch:
             origin, _, position = cursor.partition(":")
-            last = int(position) if origin == self._origin and position.isdecimal() and len(position) < 19 else 0
+            is_valid_cursor = origin == self._origin and position.isdecimal() and len(position) <= _MAX_CURSOR_DIGITS
+            last = int(position) if is_valid_cursor else 0
             rows: list[list[Any]] = []
             size = 0
             query = f"SELECT sequence, {_COLUMNS} FROM buckets WHERE sequence > ? AND kind != 'snapshot' ORDER BY 1"  # noqa: S608
             for sequence, *row in self._execute(query, last):
                 rows.append(row)
                 last = sequence
-                size = size + len(row[-1]) + 100
+                size += len(row[-1]) + _ROW_OVERHEAD_BYTES
                 if size >= BATCH_BYTES:
                     break
             return Batch(cursor=f"{self._origin}:{last}", rows=rows, more=size >= BATCH_BYTES)
@@ -394,20 +408,25 @@ class HistoryStore:
         age: float = 0,
     ) -> None:
         self._execute("DELETE FROM buckets WHERE expires < ?", now)
-        for step, kept in steps.items():
+        for step, retention in steps.items():
             start = int((now - age) // step * step)
             document = merge(self._get(kind, step, start, instance), sample)
-            self._put(kind, step, start, instance, now, kept + step - age, document)
+            self._put(kind, step, start, instance, now, retention + step - age, document)
 
     def _get(self, kind: str, step: int, start: int, instance: str) -> Any:
         query = f"SELECT document FROM buckets WHERE {_KEY}"  # noqa: S608
         row = self._execute(query, kind, step, start, instance, self._origin).fetchone()
         return json.loads(row[0]) if row else {}
 
-    def _put(self, kind: str, step: int, start: int, instance: str, now: float, kept: float, document: Any) -> None:
-        self._replace(
-            kind, step, start, instance, self._origin, now, now + kept, json.dumps(document, separators=(",", ":"))
-        )
+    def _put(
+        self, kind: str, step: int, start: int, instance: str, now: float, retention: float, document: Any
+    ) -> None:
+        text = json.dumps(document, separators=(",", ":"))
+        self._replace(kind, step, start, instance, self._origin, now, now + retention, text)
+
+    def _put_latest(self, kind: str, instance: str, now: float, retention: float, document: Any) -> None:
+        """Replace the instance's only document of a kind that has no time buckets. Its step and start are 0."""
+        self._put(kind, 0, 0, instance, now, retention, document)
 
     def _replace(self, *row: Any) -> None:
         self._execute(f"INSERT OR REPLACE INTO buckets ({_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)", *row)  # noqa: S608
@@ -437,8 +456,11 @@ class HistoryStore:
                 pages = self._execute(
                     "SELECT page_count - freelist_count FROM pragma_page_count, pragma_freelist_count"
                 )
+                if error.sqlite_errorcode != sqlite3.SQLITE_FULL:
+                    raise
                 # A full disk gives the same error as the size cap, but deleting rows would not help there.
-                if error.sqlite_errorcode != sqlite3.SQLITE_FULL or pages.fetchone()[0] * 4096 < self._max_bytes / 2:
+                used_bytes = pages.fetchone()[0] * _PAGE_BYTES
+                if used_bytes < self._max_bytes / 2:
                     raise
                 self._drop_oldest()
                 commit()
@@ -479,9 +501,10 @@ class HistoryStore:
         # Sources never close their history, and Python 3.13 warns if it collects an open connection.
         self._close_connection = weakref.finalize(self, self._connection.close)
         self._close_connection.atexit = False  # Another thread may still be using it.
-        self._execute("PRAGMA page_size = 4096")
+        self._execute(f"PRAGMA page_size = {_PAGE_BYTES}")
         _switch_to_wal(self._connection)
-        self._connection.executescript(f"{_SCHEMA} PRAGMA max_page_count = {self._max_bytes // 4096};")
+        max_pages = self._max_bytes // _PAGE_BYTES
+        self._connection.executescript(f"{_SCHEMA} PRAGMA max_page_count = {max_pages};")
         if not self._execute("SELECT 1 FROM identity").fetchone():
             self._execute(
                 "INSERT INTO identity SELECT lower(hex(randomblob(8))) WHERE NOT EXISTS (SELECT 1 FROM identity)"
@@ -502,11 +525,7 @@ class HistoryStore:
             log.warning("The insights history %s is not available: %s", self._path or "in memory", error)
         self.error = str(error)
         code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
-        damaged = not isinstance(error, OSError) and code in (
-            sqlite3.SQLITE_CORRUPT,
-            sqlite3.SQLITE_NOTADB,
-            sqlite3.SQLITE_ERROR,
-        )
+        damaged = not isinstance(error, OSError) and code in _DAMAGE_CODES
         if self._path is None and self._connection is not None and not damaged:
             self._connection.rollback()
             return
@@ -559,18 +578,19 @@ def _merge_metrics(bucket: dict[str, list[float]], sample: dict[str, list[float]
     merged = dict(bucket)
     for name, (value, count) in sample.items():
         total, samples = merged.get(name, (0, 0))
-        merged[name] = (
-            [round(max(total, value), 4), 1] if name in _PEAK_METRICS else [round(total + value, 4), samples + count]
-        )
+        if name in _PEAK_METRICS:
+            merged[name] = [round(max(total, value), 4), 1]
+        else:
+            merged[name] = [round(total + value, 4), samples + count]
     return merged
 
 
 def _metric_point(start: int, instance: str, document: dict[str, list[float]]) -> MetricPoint:
-    means: dict[str, Any] = {
-        name: round(total / max(count, 1), None if str(_METRICS[name]).startswith("int") else 4)
-        for name, (total, count) in document.items()
-        if name in _METRICS
-    }
+    means: dict[str, Any] = {}
+    for name, (total, count) in document.items():
+        if name in _METRICS:
+            is_integer = str(_METRICS[name]).startswith("int")
+            means[name] = round(total / max(count, 1), None if is_integer else 4)
     means |= {name: round(document[name][0]) for name in _SUMMED_METRICS if name in document}
     return MetricPoint(start, instance, **means)
 
@@ -580,13 +600,17 @@ def _is_valid_row(row: Any) -> bool:
     try:
         if not all(isinstance(value, kind) for value, kind in zip(row, _COLUMN_TYPES, strict=True)):
             return False
-        kind, document = row[0], json.loads(row[-1])
+        kind, step, start, _instance, _origin, updated, expires, text = row
+        document = json.loads(text)
         if kind == "metrics":
             values = [number for total, count in document.values() for number in (total, count)]
         else:
             values = [value for record in _flatten(document, _RECORDS[kind]).values() for value in record]
         if kind == "text" and not all(isinstance(value, str) for value in values):
             return False
-        return all(0 <= number < 2**63 for number in [*row[1:3], *row[5:7], *(() if kind == "text" else values)])
+        numbers = [step, start, updated, expires]
+        if kind != "text":
+            numbers += values
+        return all(0 <= number < 2**63 for number in numbers)
     except (ValueError, TypeError, AttributeError, KeyError):
         return False

@@ -30,6 +30,7 @@ TEXT_FORMAT = {
 }
 """Settings of both sessions, so that a key has the same text in the slot and in a query."""
 QUERY_TIMEOUT = 30.0  # seconds
+_SPLIT_FACTOR = 8  # Rows that were too large are read again in groups this many times smaller.
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,20 +70,24 @@ class Rows:
         """Yield a document for every key. Rows that exceed their share of a response are read in smaller groups."""
         for start in range(0, len(keys), count):
             group = keys[start : start + count]
+            max_body_bytes = BATCH_BYTES // len(group)
+            key_rows = ", ".join(map(_row, group))
             # OFFSET keeps the planner from converting each row twice.
             query = f"""
-                SELECT key, CASE WHEN length(body) <= {BATCH_BYTES // len(group)} THEN body END FROM (
+                SELECT key, CASE WHEN length(body) <= {max_body_bytes} THEN body END FROM (
                     SELECT {self._key_text} AS key, convert_to(row_to_json(d.*)::text, 'UTF8') AS body
                       FROM {self._relation} t, LATERAL (SELECT {self._columns}) d
-                     WHERE ({self._key}) IN (VALUES {self._typed_nulls}, {", ".join(map(_row, group))}) OFFSET 0) rows
+                     WHERE ({self._key}) IN (VALUES {self._typed_nulls}, {key_rows}) OFFSET 0) rows
             """  # noqa: S608 - names and values are quoted
             bodies = {tuple(key): body for key, body in await self._fetch(query)}
-            large = [key for key in group if bodies.get(key, b"") is None]
+            # A row that is too large has a NULL body. A deleted row is not in the response at all.
+            oversized = {key for key, body in bodies.items() if body is None}
+            large = [key for key in group if key in oversized]
             if large and len(group) == 1:
                 yield [Document(document_id(group[0]), None, is_too_large=True)]
                 continue
-            yield [Document(document_id(key), bodies.get(key)) for key in group if bodies.get(key, b"") is not None]
-            async for documents in self.read(large, max(1, len(group) // 8)):
+            yield [Document(document_id(key), bodies.get(key)) for key in group if key not in oversized]
+            async for documents in self.read(large, max(1, len(group) // _SPLIT_FACTOR)):
                 yield documents
 
     async def running_transactions(self) -> list[int]:
@@ -112,8 +117,13 @@ class Rows:
 def have_ended(transactions: Collection[int], snapshot: str) -> bool:
     """Return whether all these 32-bit transaction IDs had ended in a snapshot, which has 64-bit IDs."""
     _, first_unseen, listed = snapshot.split(":")
-    running = {int(each) % 2**32 for each in listed.split(",") if each}
-    return all(each not in running and (each - int(first_unseen)) % 2**32 >= 2**31 for each in transactions)
+    running = {int(xid) % 2**32 for xid in listed.split(",") if xid}
+    return all(xid not in running and _xid_precedes(xid, int(first_unseen)) for xid in transactions)
+
+
+def _xid_precedes(xid: int, other: int) -> bool:
+    """Compare transaction IDs modulo 2**32, because they wrap around."""
+    return (xid - other) % 2**32 >= 2**31
 
 
 def _row(key: Key) -> str:

@@ -16,26 +16,26 @@ from matriarch.agent.supervisor.processes import ManagedProcess
 def agent() -> ManagedProcess:
     process = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
     process.started(7, 0)
-    process.sign_of_life(100 * SECOND)
+    process.record_keep_alive(100 * SECOND)
     return process
 
 
 def test_an_agent_has_less_time_once_postgresql_has_ended() -> None:
     """The hung agent's heartbeat continues, which prevents an election."""
     hung = agent()
-    hung.expected(111 * SECOND)
+    hung.require_keep_alive_by(111 * SECOND)
     assert not hung.hangs(110 * SECOND)
     assert hung.hangs(111 * SECOND)
     healthy = agent()
-    healthy.expected(111 * SECOND)
-    healthy.sign_of_life(105 * SECOND)
+    healthy.require_keep_alive_by(111 * SECOND)
+    healthy.record_keep_alive(105 * SECOND)
     assert not healthy.hangs(134 * SECOND)
 
 
 def test_new_agent_keeps_its_startup_allowance() -> None:
     process = ManagedProcess("agent", longest_pause=SECOND, silence=30 * SECOND)
     process.started(7, 100 * SECOND)
-    process.expected(111 * SECOND)
+    process.require_keep_alive_by(111 * SECOND)
     assert not process.hangs(129 * SECOND)
 
 

@@ -75,7 +75,7 @@ async def test_a_silent_primary_gets_the_stall_timeout_while_its_node_responds(l
 def test_a_heartbeat_process_that_waits_for_cpu_is_not_killed():
     process = ManagedProcess("heartbeat", longest_pause=SECOND, silence=SECOND)
     process.started(7, 0)
-    process.sign_of_life(0)
+    process.record_keep_alive(0)
     assert not any(process.hangs(n * SECOND, busy=True) for n in range(120))
     assert process.hangs(120 * SECOND, busy=True)
 

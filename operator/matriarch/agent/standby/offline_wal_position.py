@@ -30,7 +30,7 @@ class OfflineWalPosition:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._awaited: tuple[int, str] | None = None  # the startup process's PID, and the WAL file that it waits for
-        self._since = self._polled_at = self._tried_at = 0
+        self._idle_since = self._polled_at = self._tried_at = 0
         self._request_task: asyncio.Task[WalPosition | None] | None = None
 
     def reset(self) -> None:
@@ -42,13 +42,13 @@ class OfflineWalPosition:
         instance = self._instance
         now = boottime()
         awaited = instance.server.waldump.awaited_segment()
-        known = self._awaited is not None and now - self._polled_at < OBSERVATION_TTL
+        is_fresh = self._awaited is not None and now - self._polled_at < OBSERVATION_TTL
         self._polled_at = now
-        if not known or awaited != self._awaited:
+        if not is_fresh or awaited != self._awaited:
             self.reset()
             self._awaited = awaited
-            self._since = now
-        if awaited is None or now - self._since < IDLE_AFTER:
+            self._idle_since = now
+        if awaited is None or now - self._idle_since < IDLE_AFTER:
             return None
         if self._request_task is None:
             if now - self._tried_at < RETRY_INTERVAL:
@@ -57,7 +57,8 @@ class OfflineWalPosition:
             async with instance.control:
                 await instance.server.following.cut_stream()
                 instance.standby.following = None
-            self._request_task = asyncio.create_task(instance.server.waldump.find_end_of_wal(awaited[1]))
+            _, segment = awaited
+            self._request_task = asyncio.create_task(instance.server.waldump.find_end_of_wal(segment))
         if not self._request_task.done():
             return None
         try:

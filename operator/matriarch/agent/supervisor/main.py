@@ -223,7 +223,7 @@ class Supervisor:
             if len(raw) == watchdog_message.BYTES:
                 epoch, deadline = watchdog_message.unpack(raw)
                 now = boottime()
-                self._heartbeat.sign_of_life(now)
+                self._heartbeat.record_keep_alive(now)
                 if deadline is None or deadline > now + _MAX_DEADLINE_AHEAD:
                     continue
                 # A restarted heartbeat process knows only an old renewal, which must not move the deadline back.
@@ -298,7 +298,7 @@ class Supervisor:
                 self._last_exit = {"event": "exit", "name": "postgres", "pid": pid, "status": status}
                 self._control.broadcast(self._last_exit)
                 # Voters wait for the agent to act while heartbeats continue.
-                self._agent.expected(now + _AGENT_REACTION_TIMEOUT)
+                self._agent.require_keep_alive_by(now + _AGENT_REACTION_TIMEOUT)
             elif pid == self._agent.pid:
                 self._agent.ended(now)
                 self._agent_ended(pid, status, now)
@@ -360,7 +360,7 @@ class Supervisor:
     def _serve(self, connection: Connection, message: dict[str, Any]) -> None:
         identity = message.get("id")
         if connection.pid == self._agent.pid:
-            self._agent.sign_of_life(boottime())
+            self._agent.record_keep_alive(boottime())
 
         def answer(error: str = "", **fields: Any) -> None:
             connection.send({"id": identity, "ok": not error, **({"error": error} if error else fields)})

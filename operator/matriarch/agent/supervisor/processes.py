@@ -19,6 +19,8 @@ CANNOT_EXECUTE = 127
 
 _START_LIMIT = 30 * SECOND  # time allowed for the first keep-alive, as Python may load from a slow disk
 _BUSY_LIMIT = 120 * SECOND  # a busy process that is silent for this long is in an endless loop
+_STATE_FIELD = 0  # in the result of `_stat`
+_SESSION_FIELD = 3
 
 
 def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit: Sequence[int] = ()) -> int:
@@ -51,11 +53,12 @@ def spawn(argv: Sequence[str], env: Mapping[str, str], *, nice: int = 0, inherit
 def living(*, session: int | None = None) -> list[int]:
     """Return the PIDs of all running processes in this PID namespace, or only in `session`. Zombies are excluded."""
     stats = ((int(name), _stat(int(name))) for name in os.listdir("/proc") if name.isdigit())  # noqa: PTH208 - hot path
-    return [
-        pid
-        for pid, fields in stats
-        if len(fields) > 3 and fields[0] not in {b"Z", b"X"} and (session is None or int(fields[3]) == session)
-    ]
+    pids = []
+    for pid, fields in stats:
+        is_running = len(fields) > _SESSION_FIELD and fields[_STATE_FIELD] not in {b"Z", b"X"}
+        if is_running and (session is None or int(fields[_SESSION_FIELD]) == session):
+            pids.append(pid)
+    return pids
 
 
 def is_busy(pid: int) -> bool:
@@ -115,10 +118,11 @@ class ManagedProcess:
         self._heard = now
         self.kill_at = now + max(self._silence, _START_LIMIT)
 
-    def sign_of_life(self, now: int) -> None:
-        self._heard, self.kill_at = now, now + self._silence
+    def record_keep_alive(self, now: int) -> None:
+        self._heard = now
+        self.kill_at = now + self._silence
 
-    def expected(self, by: int) -> None:
+    def require_keep_alive_by(self, by: int) -> None:
         """Require a keep-alive by the time `by`, unless the process has only just started."""
         if by - self._started > _START_LIMIT:
             self.kill_at = min(self.kill_at, by)

@@ -31,30 +31,25 @@ async def read_store_keys(env: Env, context: BackupContext) -> Keys:
     The operator's key is generated as soon as any store refers to it, so that the user can save a copy before the first
     backup.
     """
-    places = [
-        location for store in context.stores if (location := cluster_store_location(context, store.name)) is not None
-    ]
+    candidates = (cluster_store_location(context, store.name) for store in context.stores)
+    locations = [location for location in candidates if location is not None]
     secrets: dict[str, Object | None] = {}
-    for location in places:
+    for location in locations:
         if location.key is not None and location.key.name not in secrets:
             await ensure_key(env, context, location)
             secrets[location.key.name] = await env.kube.get("Secret", context.namespace, location.key.name)
+
     ids = {}
-    generated_name = encryption_key.generated_secret_name(context.name)
-    for location in places:
-        if location.key is not None and (
-            fingerprint := encryption_key.fingerprint(secrets[location.key.name], location.key.key)
-        ):
+    for location in locations:
+        if location.key is None:
+            continue
+        if fingerprint := encryption_key.fingerprint(secrets[location.key.name], location.key.key):
             ids[location.store.name] = fingerprint
-    of_stores = [_store_key(location, secrets) for location in places]
-    return Keys(
-        ids,
-        tuple(
-            encryption_conditions(
-                of_stores, made=generated_name, saved=encryption_key.is_marked_saved(secrets.get(generated_name))
-            )
-        ),
-    )
+
+    store_keys = [_store_key(location, secrets) for location in locations]
+    generated_name = encryption_key.generated_secret_name(context.name)
+    is_saved = encryption_key.is_marked_saved(secrets.get(generated_name))
+    return Keys(ids, tuple(encryption_conditions(store_keys, made=generated_name, saved=is_saved)))
 
 
 def _store_key(location: StoreLocation, secrets: Mapping[str, Object | None]) -> StoreKey:
@@ -72,24 +67,28 @@ async def missing_key_condition(
     `stores` holds the entries for `status.backup.stores`, as the maintenance Jobs reported them.
     """
     needed = encryption_key.needs(context.backups)
-    gone = encryption.check_key_secrets(
-        needed, await encryption_key.existing_secrets(env.kube, context.namespace, needed)
-    )
-    others = Counter[str]()
+    existing = await encryption_key.existing_secrets(env.kube, context.namespace, needed)
+    missing_secret = encryption.check_key_secrets(needed, existing)
+    backups_by_key = Counter[str]()
     for store in stores:
-        others.update({other["keyId"]: other["backups"] for other in store.get("otherKeys") or ()})
-    if gone is not None or not others:
-        return gone
-    current = {
-        name: location.key.name
-        for name in keys.ids
-        if (location := cluster_store_location(context, name)) is not None and location.key is not None
-    }
-    key_ids = await encryption_key.ids(env.kube, context.namespace, context.backups, current)
-    return encryption.check_key_ids(others, key_ids | set(keys.ids.values()))
+        backups_by_key.update({key["keyId"]: key["backups"] for key in store.get("otherKeys") or ()})
+    if missing_secret is not None or not backups_by_key:
+        return missing_secret
+
+    secret_names = {}
+    for store_name in keys.ids:
+        location = cluster_store_location(context, store_name)
+        if location is not None and location.key is not None:
+            secret_names[store_name] = location.key.name
+    key_ids = await encryption_key.ids(env.kube, context.namespace, context.backups, secret_names)
+    return encryption.check_key_ids(backups_by_key, key_ids | set(keys.ids.values()))
 
 
 def with_key_ids(stores: Iterable[Mapping[str, Any]], keys: Keys) -> list[dict[str, Any]]:
     """Return the entries for `status.backup.stores`, each with the id of the store's current key."""
-    plain = ({k: v for k, v in entry.items() if k != "keyId"} for entry in stores)
-    return [entry | ({"keyId": keys.ids[entry["name"]]} if entry["name"] in keys.ids else {}) for entry in plain]
+    entries = [dict(store) for store in stores]
+    for entry in entries:
+        entry.pop("keyId", None)
+        if entry["name"] in keys.ids:
+            entry["keyId"] = keys.ids[entry["name"]]
+    return entries

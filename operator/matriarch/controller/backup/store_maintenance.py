@@ -36,6 +36,7 @@ from matriarch.resources.jobs.job import job_name
 
 MAX_CHECKED_BACKUPS = 500
 """The maximum number of backups that a Job checks for, taking the newest. Its payload is one environment variable."""
+_SEGMENT_NAME_LENGTH = 24
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,18 +53,21 @@ async def maintain_stores(env: Env, context: BackupContext) -> MaintenanceState:
     cluster = context.cluster
     if cluster is None or cluster.spec.backup is None or cluster.metadata.deletion_timestamp is not None:
         return MaintenanceState()
-    known = {entry.name: entry for entry in (cluster.status.backup.stores if cluster.status.backup else None) or ()}
+    recorded_stores = cluster.status.backup.stores if cluster.status.backup else None
+    previous_entries = {entry.name: entry for entry in recorded_stores or ()}
+    has_result = False
     states = []
     for store in cluster.spec.backup.stores:
         location = cluster_store_location(context, store.name)
         if location is None or not location.folder:
             continue
-        remembered = known.get(store.name)
-        entry = remembered.model_dump(by_alias=True, exclude_none=True) if remembered is not None else {}
+        previous = previous_entries.get(store.name)
+        entry = previous.model_dump(by_alias=True, exclude_none=True) if previous is not None else {}
         entry = await _maintain_store(env, context, location, entry)
         if entry.get("run"):
             states.append(entry)
-    has_result = any(e["name"] in known and e.get("lookedAt") != known[e["name"]].looked_at for e in states)
+            if previous is not None and entry.get("lookedAt") != previous.looked_at:
+                has_result = True
     return MaintenanceState(tuple(states), tuple(store_status.conditions(context, states)), has_result)
 
 
@@ -71,30 +75,30 @@ async def _maintain_store(
     env: Env, context: BackupContext, location: StoreLocation, entry: dict[str, Any]
 ) -> dict[str, Any]:
     store = location.store
-    where = backup_store.address(location)
-    if entry.get("place") != where and entry:  # the store has moved, and the entry describes the old location
+    address = backup_store.address(location)
+    if entry.get("place") != address and entry:  # the store has moved, and the entry describes the old location
         entry = {"run": entry.get("run", 0), "finishedAt": rfc3339(context.now)}
-    entry |= {"name": store.name, "place": where}
-    here = [b for b in _complete(context) if _where(b) == where]
+    entry |= {"name": store.name, "place": address}
+    backups = _backups_at(context, address)
     if entry.get("startedAt") and not entry.get("finishedAt"):
         job_status = await read_job(
             env, context.namespace, _name(context, store.name, entry["run"]), _uid(context), context.now
         )
-        names = {backup.metadata.name for backup in here}
+        names = {backup.metadata.name for backup in backups}
         await record_inspection(env, [b for b in context.backups if b["metadata"]["name"] in names], job_status.report)
         await clean_up(env, job_status)
         entry = store_status.with_job_result(entry, job_status, context.now)
-        if not entry.get("finishedAt") and (
-            lacks := await backup_store.missing_prerequisite(env.kube, context.namespace, location)
-        ):
-            entry["error"] = lacks[:MAX_STATUS_TEXT]
-    if due(_facts(context, store, entry, here)):
-        entry = await _start(env, context, location, entry, here)
+        if not entry.get("finishedAt"):
+            problem = await backup_store.missing_prerequisite(env.kube, context.namespace, location)
+            if problem:
+                entry["error"] = problem[:MAX_STATUS_TEXT]
+    if due(_facts(context, store, entry, backups)):
+        entry = await _start(env, context, location, entry, backups)
     return entry
 
 
 def _facts(
-    context: BackupContext, store: BackupStore, entry: Mapping[str, Any], here: list[Backup]
+    context: BackupContext, store: BackupStore, entry: Mapping[str, Any], backups: list[Backup]
 ) -> MaintenanceFacts:
     started = parse_time(entry.get("startedAt"))
     wal = entry.get("wal") or {}
@@ -109,8 +113,8 @@ def _facts(
         )
     return MaintenanceFacts(
         now=context.now,
-        filled=bool(here) or (_archives_to(context, store) and _newest_stored(context) is not None),
-        newest_backup=newest(parse_time(b.status.finished_at) for b in here),
+        filled=bool(backups) or (_archives_to(context, store) and _newest_stored(context) is not None),
+        newest_backup=newest(parse_time(backup.status.finished_at) for backup in backups),
         busy=_busy(context),
         asked=_is_loss_accepted(context, entry),
         last=last,
@@ -118,10 +122,11 @@ def _facts(
 
 
 def _busy(context: BackupContext) -> bool:
-    begun = any(status_of(b).get("backupName") for b in context.open)
-    passes = [status_of(s).get("retention") or {} for s in context.schedules]
+    backing_up = any(status_of(backup).get("backupName") for backup in context.open)
+    retention_runs = [status_of(schedule).get("retention") or {} for schedule in context.schedules]
+    deleting = any(run.get("after") and not run.get("finishedAt") for run in retention_runs)
     restoring = context.restoring is not None or context.has_live_restore
-    return begun or restoring or any(p.get("after") and not p.get("finishedAt") for p in passes)
+    return backing_up or restoring or deleting
 
 
 def _archives_to(context: BackupContext, store: BackupStore) -> bool:
@@ -145,14 +150,18 @@ def _complete(context: BackupContext) -> list[Backup]:
     return [b for b in parsed if b.status.phase == Phase.COMPLETE and b.status.store is not None and b.status.folder]
 
 
-def _where(backup: Backup) -> str:
+def _backups_at(context: BackupContext, address: str) -> list[Backup]:
+    return [backup for backup in _complete(context) if _address_of(backup) == address]
+
+
+def _address_of(backup: Backup) -> str:
     location = backup_store.location_of(backup)
     assert location is not None
     return backup_store.address(location)
 
 
 async def _start(
-    env: Env, context: BackupContext, location: StoreLocation, entry: dict[str, Any], here: list[Backup]
+    env: Env, context: BackupContext, location: StoreLocation, entry: dict[str, Any], backups: list[Backup]
 ) -> dict[str, Any]:
     """Create a maintenance Job, and return the store's updated status entry.
 
@@ -167,7 +176,7 @@ async def _start(
     archives = _archives_to(context, location.store)
     task = job_spec.MaintenanceTask(
         # On the first check of a location, the last archived segment may be in the previous location.
-        expected=expected(entry, here, _newest_stored(context) if archives and entry.get("lookedAt") else None),
+        expected=expected(entry, backups, _newest_stored(context) if archives and entry.get("lookedAt") else None),
         wal=archives,
         window_days=desired.window_days if archives and desired else 0,
         delete=archives and desired is not None and desired.expires,
@@ -188,9 +197,9 @@ async def _start(
 def recorded_contents(context: BackupContext, location: StoreLocation) -> repository_spec.ExpectedStore:
     """Return the store's expected contents, for another kind of Job that deletes from it."""
     entry = _entry(context, location)
-    where = backup_store.address(location)
-    here = [b for b in _complete(context) if _where(b) == where]
-    return expected(entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}, here, None)
+    backups = _backups_at(context, backup_store.address(location))
+    fields = entry.model_dump(by_alias=True, exclude_none=True) if entry is not None else {}
+    return expected(fields, backups, None)
 
 
 def _entry(context: BackupContext, location: StoreLocation) -> StoreStatus | None:
@@ -207,12 +216,12 @@ def window_of(context: BackupContext, location: StoreLocation) -> int | None:
     desired = context.archive
     entry = _entry(context, location)
     had_archive = entry is not None and entry.wal is not None
-    return (
-        desired.window_days if desired is not None and (had_archive or is_archive_location(context, location)) else None
-    )
+    if desired is not None and (had_archive or is_archive_location(context, location)):
+        return desired.window_days
+    return None
 
 
-def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | None) -> repository_spec.ExpectedStore:
+def expected(entry: Mapping[str, Any], backups: Iterable[Backup], stored: str | None) -> repository_spec.ExpectedStore:
     """Return the store's expected contents: the newest manifest and WAL seen, and each Backup resource's backup."""
     head = None
     if entry.get("manifestSha256"):
@@ -220,15 +229,19 @@ def expected(entry: Mapping[str, Any], here: Iterable[Backup], stored: str | Non
             id=entry.get("newestBackup") or "", sha256=entry["manifestSha256"], sequence=entry.get("sequence") or 0
         )
     accepted = parse_time(entry.get("accepted"))
-    records = [
-        repository_spec.KnownManifest(id=b.status.id, sha256=b.status.manifest_sha256)
-        for b in here
-        if b.status.id
-        and b.status.manifest_sha256
-        and (accepted is None or (done := parse_time(b.status.finished_at)) is None or done > accepted)
-    ]
+    records = []
+    for backup in backups:
+        status = backup.status
+        if not status.id or not status.manifest_sha256:
+            continue
+        if accepted is not None:
+            finished = parse_time(status.finished_at)
+            if finished is not None and finished <= accepted:
+                continue  # A user has accepted that this backup may be lost.
+        records.append(repository_spec.KnownManifest(id=status.id, sha256=status.manifest_sha256))
     # Use the archiver's last segment if it is newer than the last check's. Names sort by timeline, then by LSN.
-    segments = [s for s in (entry.get("newestSegment"), stored if accepted is None else None) if s and len(s) == 24]
+    file_names = (entry.get("newestSegment"), stored if accepted is None else None)
+    segments = [name for name in file_names if name and len(name) == _SEGMENT_NAME_LENGTH]
     return repository_spec.ExpectedStore(
         head=head,
         wal=max(segments, default=None),
@@ -242,14 +255,14 @@ def _start_lsns_in_other_stores(context: BackupContext, location: StoreLocation)
 
     Backups from before an in-place restore are excluded. They use the archive of their own database system.
     """
-    where = backup_store.address(location)
+    address = backup_store.address(location)
     system = identity(context).system_identifier
-    starts = (
-        b.status.physical.start_lsn
-        for b in _complete(context)
-        if b.status.physical and b.status.system_identifier in (None, system) and _where(b) != where
-    )
-    return tuple(sorted({start or "" for start in starts}))
+    start_lsns = set()
+    for backup in _complete(context):
+        status = backup.status
+        if status.physical and status.system_identifier in (None, system) and _address_of(backup) != address:
+            start_lsns.add(status.physical.start_lsn or "")
+    return tuple(sorted(start_lsns))
 
 
 def _name(context: BackupContext, store: str, run: int) -> str:

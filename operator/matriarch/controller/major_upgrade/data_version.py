@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
 from matriarch.postgres.version import VERSIONS
 from matriarch.resources.claim import VERSION
@@ -16,8 +17,8 @@ def recorded_version(lease: Object | None) -> str | None:
 
 def data_version(lease: Object | None, objects: Iterable[Object]) -> str | None:
     """Return the version of the data, or None if there is no data or its PVCs disagree."""
-    claims = {_annotation(o) for o in objects if o["kind"] == "PersistentVolumeClaim"} - {None}
-    return recorded_version(lease) or (claims.pop() if len(claims) == 1 else None)
+    versions = {_annotation(obj) for obj in objects if obj["kind"] == "PersistentVolumeClaim"} - {None}
+    return recorded_version(lease) or (versions.pop() if len(versions) == 1 else None)
 
 
 def with_version(resource: Object, version: str | None) -> Object:
@@ -29,7 +30,8 @@ def with_version(resource: Object, version: str | None) -> Object:
 
 def with_reported_version(resource: Object) -> Object:
     """Return the resource with the data's version from its status, for reconcilers that do not read the Lease."""
-    return with_version(resource, ((resource.get("status") or {}).get("effective") or {}).get("version"))
+    effective = status_of(resource).get("effective") or {}
+    return with_version(resource, effective.get("version"))
 
 
 def _annotation(obj: Object) -> str | None:

@@ -153,8 +153,9 @@ def _was_lost_early(folder: Folder) -> bool:
 
 def _is_superseded(folder: Folder, folders: Sequence[Folder], records: Sequence[Succession]) -> bool:
     """Return whether another folder continues this one. If this one was written to afterwards, the two have forked."""
-    if any(folder.name in r.folders and not folder.position.is_past(r.folders[folder.name]) for r in records):
-        return True
+    for record in records:
+        if folder.name in record.folders and not folder.position.is_past(record.folders[folder.name]):
+            return True
     return any(other.has_backup and other.replaces(folder) for other in folders)
 
 
@@ -176,12 +177,12 @@ class Choice:
 def merge(results: Mapping[str, SearchResult], requested: str | None = None) -> list[Choice]:
     """Return each candidate folder once, from the store that has its latest data. The newest folder comes first."""
     superseded = {system for result in results.values() for system in result.superseded}
-    choices = [
-        Choice(store, candidate)
-        for store, result in results.items()
-        for candidate in result.candidates
-        if candidate.folder == requested or candidate.folder.rpartition("-")[2] not in superseded
-    ]
+    choices = []
+    for store, result in results.items():
+        for candidate in result.candidates:
+            system = candidate.folder.rpartition("-")[2]
+            if candidate.folder == requested or system not in superseded:
+                choices.append(Choice(store, candidate))
     best: dict[str, Choice] = {}
     for choice in sorted(choices, key=lambda c: (c.candidate.method is not None, c.candidate.until), reverse=True):
         first = best.setdefault(choice.candidate.folder, choice)
@@ -195,11 +196,12 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
     """Return what to restore, why the cluster must wait, or None to start empty. `results` covers every store."""
     requested = None if any(result.request_done for result in results.values()) else request.folder
     choices = merge(results, requested)
-    skipped = sorted({f for result in results.values() for f in result.skipped} - {c.candidate.folder for c in choices})
+    short_lived = {folder for result in results.values() for folder in result.skipped}
+    skipped = sorted(short_lived - {choice.candidate.folder for choice in choices})
     listed = "; ".join(str(choice.candidate) for choice in sorted(choices, key=lambda c: c.candidate.replaced))
-    if requested is not None and not (
-        choices := [choice for choice in choices if choice.candidate.folder == requested]
-    ):
+    if requested is not None:
+        choices = [choice for choice in choices if choice.candidate.folder == requested]
+    if requested is not None and not choices:
         message = f"No store has the folder {requested}: correct spec.bootstrap.fromFolder. Found: {listed or 'none'}."
         return Verdict.stalled("PredecessorNotFound", message)
     if len(choices) > 1:
@@ -217,12 +219,19 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
             return None
         message = "No store has a backup of a cluster with this name and namespace: check the bucket and the prefix."
         return Verdict.stalled("PredecessorNotFound", f"{message} {_TO_START_EMPTY}")
+    return _check_choice(choices[0], request, skipped, is_confirmed=requested is not None)
+
+
+def _check_choice(
+    choice: Choice, request: BootstrapRequest, skipped: Sequence[str], *, is_confirmed: bool
+) -> Choice | Verdict:
+    """Return why the only candidate cannot be restored, or the choice with a warning about lost writes."""
     warning = f"Writes to {', '.join(skipped)} are lost: it ended before its first backup." if skipped else ""
-    candidate = choices[0].candidate
+    candidate = choice.candidate
     if (obstacle := _obstacle(candidate, request)) is not None:
         return obstacle
     if candidate.lost_until:
-        if requested is None:
+        if not is_confirmed:
             advice = f"set spec.bootstrap.fromFolder to {candidate.folder}"
             if request.folder == candidate.folder:  # an earlier cluster has used this confirmation
                 advice = "delete this DatabaseCluster and create a Restore with source.store.backupId"
@@ -231,7 +240,7 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
         warning = f"The writes after {candidate.until} are lost. {warning}".strip()
     if candidate.replaced:
         warning = f"{warning} Writes after the in-place restore or major upgrade that replaced it are lost.".strip()
-    return Choice(choices[0].store, candidate, warning)
+    return Choice(choice.store, candidate, warning)
 
 
 def _obstacle(candidate: Candidate, request: BootstrapRequest) -> Verdict | None:

@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 
 from matriarch.decide.role.facts import Change, DatabaseCatalog, DesiredRole, Grant, Target
 from matriarch.postgres.sql import quote
 
+_Privileges = dict[Target, frozenset[str]]
+
 PRESETS = {
     "read-only": frozenset({"SELECT"}),
     "read-write": frozenset({"SELECT", "INSERT", "UPDATE", "DELETE"}),
 }
+_MAX_SHOWN_NAMES = 3
 _NONE: frozenset[str] = frozenset()
 _READ = frozenset({"SELECT"})
 # Not `migrations` or `schema_version`, which can also be an application's own tables.
@@ -31,8 +34,26 @@ _HISTORY_TABLE = re.compile(
 
 def privilege_changes(desired: DesiredRole, catalog: DatabaseCatalog) -> list[Change]:
     """Return the grants and revocations that leave the role with exactly its privileges in the schemas it covers."""
-    requested: dict[Target, frozenset[str]] = defaultdict(frozenset)
     partitions = {} if desired.attributes.get("BYPASSRLS") else catalog.unprotected_partitions
+    requested = _requested_privileges(desired, catalog, partitions)
+    held = _held_privileges(desired, catalog, partitions, requested)
+
+    changes = []
+    for (verb, privileges, kind), targets in sorted(_group_differences(requested, held).items()):
+        # Default privileges cannot exclude a table, so a new history table or partition needs one correction.
+        is_expected = verb == "REVOKE" and all(_is_history(target) or target in partitions for target in targets)
+        statements = _statements(desired.name, verb, privileges, kind, sorted(targets))
+        changes += [replace(change, is_drift=False) if is_expected else change for change in statements]
+    if desired.credentials is not None and desired.name not in catalog.may_connect:
+        sql = f"GRANT CONNECT ON DATABASE {quote(desired.database)} TO {quote(desired.name)}"
+        changes.append(Change(sql, sql))
+    return changes
+
+
+def _requested_privileges(
+    desired: DesiredRole, catalog: DatabaseCatalog, partitions: Collection[Target]
+) -> _Privileges:
+    requested: _Privileges = defaultdict(frozenset)
     for grant in desired.grants:
         for target, owner, privileges in _expand(grant, catalog):
             if target in partitions and grant.tables is None:
@@ -41,33 +62,35 @@ def privilege_changes(desired: DesiredRole, catalog: DatabaseCatalog) -> list[Ch
                 privileges &= {"USAGE"} if target.kind == "SCHEMA" else {"SELECT"}  # noqa: PLW2901
             if owner != desired.name:
                 requested[target] |= privileges
+    return requested
+
+
+def _held_privileges(
+    desired: DesiredRole, catalog: DatabaseCatalog, partitions: Mapping[Target, Target], requested: _Privileges
+) -> _Privileges:
+    """Return the role's privileges in its schemas, including those that the coming grants copy to partitions."""
     schemas = desired.schemas
     present = catalog.privileges.get(desired.name, {})
-    held = {t: p for t, p in present.items() if t.schema in schemas}
+    held = {target: privileges for target, privileges in present.items() if target.schema in schemas}
     for partition, table in partitions.items():
         if table.schema in schemas:
-            # TimescaleDB copies a grant on the table to its chunks. The revocations below come after the grants.
-            copied = requested[table] - held.get(table, _NONE) - requested[partition]
+            # TimescaleDB copies a grant on the table to its chunks. Revocations run after the grants.
+            newly_granted = requested.get(table, _NONE) - held.get(table, _NONE)
+            copied = newly_granted - requested.get(partition, _NONE)
             held[partition] = present.get(partition, _NONE) | copied
-    batches: dict[tuple[str, str, str], list[Target]] = defaultdict(list)
+    return held
+
+
+def _group_differences(requested: _Privileges, held: _Privileges) -> dict[tuple[str, str, str], list[Target]]:
+    """Group the objects that need the same change, by verb, list of privileges and kind of object."""
+    groups: dict[tuple[str, str, str], list[Target]] = defaultdict(list)
     for target in {*requested, *held}:
-        has = held.get(target, _NONE)
-        needs = requested[target]
-        for verb, privileges in (("REVOKE", has - needs), ("GRANT", needs - has)):
+        current = held.get(target, _NONE)
+        needed = requested.get(target, _NONE)
+        for verb, privileges in (("REVOKE", current - needed), ("GRANT", needed - current)):
             if privileges:
-                batches[verb, ", ".join(sorted(privileges)), target.kind].append(target)
-    changes = [
-        # Default privileges cannot exclude a table, so a new history table or partition needs one correction.
-        replace(change, is_drift=False)
-        if key[0] == "REVOKE" and all(_is_history(t) or t in partitions for t in targets)
-        else change
-        for key, targets in sorted(batches.items())
-        for change in _statements(desired.name, *key, sorted(targets))
-    ]
-    if desired.credentials is not None and desired.name not in catalog.may_connect:
-        sql = f"GRANT CONNECT ON DATABASE {quote(desired.database)} TO {quote(desired.name)}"
-        changes.append(Change(sql, sql))
-    return changes
+                groups[verb, ", ".join(sorted(privileges)), target.kind].append(target)
+    return groups
 
 
 def missing_objects(desired: DesiredRole, catalog: DatabaseCatalog) -> list[str]:
@@ -91,17 +114,25 @@ def _expand(grant: Grant, catalog: DatabaseCatalog) -> Iterator[tuple[Target, st
     may_create = _NONE if of_extension else grant.privileges & {"CREATE"}
     yield Target("SCHEMA", grant.schema), schema_owner, may_create | {"USAGE"}
     on_tables = grant.privileges - {"CREATE"}
-    on_sequences = on_tables & {"SELECT"} | ({"USAGE"} if "INSERT" in on_tables else _NONE)
+    on_sequences = on_tables & _READ
+    if "INSERT" in on_tables:
+        on_sequences |= {"USAGE"}
     relations = catalog.relations.get(grant.schema, ())
     for target, owner, table, delegated in relations:
-        if grant.tables is None or (target.name if target.kind == "TABLE" else table) in grant.tables:
+        table_name = target.name if target.kind == "TABLE" else table
+        if grant.tables is None or table_name in grant.tables:
             privileges = on_tables if target.kind == "TABLE" else on_sequences
             if delegated is not None:
                 privileges &= delegated | _READ
-            yield target, owner, privileges & _READ if grant.protects_history and _is_history(target) else privileges
+            if grant.protects_history and _is_history(target):
+                privileges &= _READ
+            yield target, owner, privileges
     if grant.tables is None:
-        creators = {catalog.owner, schema_owner, *(each.owner for each in relations if each.delegated is None)}
-        for creator in creators - {schema_owner} if of_extension else creators:
+        relation_owners = (relation.owner for relation in relations if relation.delegated is None)
+        creators = {catalog.owner, schema_owner, *relation_owners}
+        if of_extension:
+            creators.remove(schema_owner)
+        for creator in creators:
             if not creator.startswith("pg_"):
                 yield Target("TABLES", grant.schema, creator), creator, on_tables
                 yield Target("SEQUENCES", grant.schema, creator), creator, on_sequences
@@ -121,5 +152,7 @@ def _statements(role: str, verb: str, privileges: str, kind: str, targets: list[
             yield Change(sql, sql)
         return
     names = [quote(t.schema) if kind == "SCHEMA" else quote(t.schema, t.name) for t in targets]
-    more = f" and {len(names) - 3} more" if len(names) > 3 else ""
-    yield Change(f"{action} {', '.join(names)} {grantee}", f"{action} {', '.join(names[:3])}{more} {grantee}")
+    shown = ", ".join(names[:_MAX_SHOWN_NAMES])
+    if len(names) > _MAX_SHOWN_NAMES:
+        shown += f" and {len(names) - _MAX_SHOWN_NAMES} more"
+    yield Change(f"{action} {', '.join(names)} {grantee}", f"{action} {shown} {grantee}")

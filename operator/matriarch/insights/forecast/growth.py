@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import bisect
 import itertools
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from statistics import fmean, median
 
@@ -19,6 +19,7 @@ _WINDOWS = (1200, 1800, HOUR, 5400, 3 * HOUR, 6 * HOUR, DAY)  # seconds; the lon
 _PAUSES = (600, 1800, 2 * HOUR, 6 * HOUR)
 _MIN_RISE = 0.001  # of the limit within a window; less is noise
 _REPEATS = 3  # Growth recurs if it has happened this often.
+_NEARLY_FULL = 0.95  # of the limit
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +57,7 @@ def current_growth(samples: Samples, limit: float | None) -> Growth | None:
 def justified_daily_growth(samples: Samples, predicted: float) -> float:
     """Return the `predicted` growth of the next day if the past shows such growth to recur, and otherwise less."""
     rises = _daily_rises(samples)
-    if sum(is_large for is_large, _ in itertools.groupby(rise >= predicted / 2 for rise in rises)) >= _REPEATS:
+    if _count_streaks(rise >= predicted / 2 for rise in rises) >= _REPEATS:
         return predicted  # It has come back after quiet days, as a weekly job does.
     usual = min(rises[:_REPEATS], default=0)
     justified = predicted if usual >= predicted / 2 else usual
@@ -74,12 +75,26 @@ def _growth_within(samples: Samples, window: int, limit: float | None) -> Growth
     if not is_sustained or _has_ended(samples, rate, window) or _was_freed_before(samples, window, limit):
         return None
     free = None if limit is None else max(limit - current, 0)
-    if _is_routine(samples, window, rate) and (free is None or sum(r >= free for r in _daily_rises(samples)[:7]) < 2):
+    if _is_routine(samples, window, rate) and not _could_routine_fill(samples, free):
         return None
     lasted = float(window)
     while lasted < DAY and samples.rate(lasted, third) > rate / 2:
         lasted += third
-    return Growth(rate, lasted, round(free / rate) if free is not None and free <= rate * DAY else None)
+    seconds_to_limit = round(free / rate) if free is not None and free <= rate * DAY else None
+    return Growth(rate, lasted, seconds_to_limit)
+
+
+def _could_routine_fill(samples: Samples, free: float | None) -> bool:
+    """Whether two days of the last week needed all of the space that is free now."""
+    if free is None:
+        return False
+    last_week = _daily_rises(samples)[:7]
+    return sum(rise >= free for rise in last_week) >= 2
+
+
+def _count_streaks(flags: Iterable[bool]) -> int:
+    """Count the runs of consecutive true values."""
+    return sum(flag for flag, _ in itertools.groupby(flags))
 
 
 def _is_routine(samples: Samples, window: int, rate: float) -> bool:
@@ -100,8 +115,9 @@ def _was_freed_before(samples: Samples, window: int, limit: float | None) -> boo
     earlier = samples.between(window, 12 * HOUR)
     low = start + (current - start) / 3
     high = current - (current - start) / 3
-    peaks = sum(is_high for is_high, _ in itertools.groupby(v >= high for v in earlier if not low < v < high))
-    return peaks >= 2 and (limit is None or max(earlier) < 0.95 * limit)
+    extremes = (value for value in earlier if not low < value < high)
+    peaks = _count_streaks(value >= high for value in extremes)
+    return peaks >= 2 and (limit is None or max(earlier) < _NEARLY_FULL * limit)
 
 
 def _has_ended(samples: Samples, rate: float, lookback: int, *, allow_purges: bool = False) -> bool:
@@ -113,9 +129,11 @@ def _has_ended(samples: Samples, rate: float, lookback: int, *, allow_purges: bo
         if 2 * span > lookback or len(samples.between(0, span)) < 2:
             continue
         rates = (samples.rate(age, span) for age in range(0, lookback, span // 2))
-        paused = [(abs(each) if allow_purges else each) < rate / 3 for each in rates]
+        paused = [(abs(past_rate) if allow_purges else past_rate) < rate / 3 for past_rate in rates]
         runs = [len(list(run)) for _, run in itertools.groupby(paused)]
-        if paused[0] and runs[0] > 2 * max(runs[2:-1:2], default=0):
+        # Pauses and growth alternate, latest first. The oldest run is left out, because its start is unknown.
+        earlier_pauses = runs[2:-1:2]
+        if paused[0] and runs[0] > 2 * max(earlier_pauses, default=0):
             return True
     return False
 
@@ -125,5 +143,6 @@ def _daily_rises(samples: Samples) -> list[float]:
     rises = []
     for age in range(0, int(samples.ages[-1]) - DAY + 1, DAY):
         values = [samples.at(age), *samples.between(age, age + DAY), samples.at(age + DAY)]
-        rises.append(max(peak - value for peak, value in zip(itertools.accumulate(values, max), values, strict=True)))
+        later_peaks = itertools.accumulate(values, max)
+        rises.append(max(peak - value for peak, value in zip(later_peaks, values, strict=True)))
     return rises

@@ -31,7 +31,8 @@ _HOW_TO_CREATE = {
 
 def missing_indexes(advice: Sequence[Advice]) -> list[Finding]:
     """Return the findings with the greatest saving first."""
-    return [_missing_index(one) for one in sorted(advice, key=lambda one: -sum(gain.saved_ms for gain in one.gains))]
+    by_saving = sorted(advice, key=lambda proposal: -sum(gain.saved_ms for gain in proposal.gains))
+    return [_missing_index(proposal) for proposal in by_saving]
 
 
 def _missing_index(advice: Advice) -> Finding:
@@ -75,7 +76,8 @@ def _missing_index(advice: Advice) -> Finding:
     if not all(key.is_complete for key in index.keys):
         fix = " ".join([f"Replace each {CONSTANT} with the query's own, which is not recorded: {sql}", *caveats])
         return Finding("unindexed-expression", severity, str(index), title, fix, evidence, **query, basis=basis)
-    caveats += ["Run the statements one at a time."] if advice.extension else []
+    if advice.extension:
+        caveats.append("Run the statements one at a time.")
     fix = " ".join([_HOW_TO_CREATE[advice.table_kind], *caveats])
     halves_time = saved_ms >= sum(gain.statement.day.total_ms for gain in gains) / 2
     severity = "warning" if halves_time and saved_ms >= WARNING_SAVED_MS and calls >= WARNING_CALLS else "info"
@@ -92,10 +94,8 @@ def _create_statements(advice: Advice) -> list[str]:
 
 def _covers(wider: Index, index: Index) -> bool:
     """Return whether `wider` serves every query that `index` serves."""
-    comparable = (wider.method, wider.expressions, wider.predicate) == (
-        index.method,
-        index.expressions,
-        index.predicate,
+    comparable = (
+        wider.method == index.method and wider.expressions == index.expressions and wider.predicate == index.predicate
     )
     keys = wider.keys[: len(index.keys)] if index.method == "btree" else wider.keys
     return comparable and keys == index.keys and set(index.columns) <= set(wider.columns)
@@ -111,29 +111,29 @@ def _is_cheap_substitute(wider: Index, index: Index, used_elsewhere: Collection[
     return extra_bytes * share_per_scan <= MAX_EXTRA_BYTES_PER_SCAN
 
 
+def _keep_order(index: Index) -> tuple[bool, int, int, int]:
+    """Sort indexes that cannot be dropped first, then wide before narrow, then by OID."""
+    return index.droppable, -len(index.keys), -len(index.columns), int(index.oid)
+
+
 def find_duplicates(indexes: Sequence[Index], used_elsewhere: Collection[str] = ()) -> dict[Index, Index]:
     """Map each redundant index to one that covers it and is not redundant itself."""
-    kept: dict[Table, list[Index]] = defaultdict(list)
+    needed_indexes: dict[Table, list[Index]] = defaultdict(list)
     duplicates = {}
-    for index in sorted(indexes, key=lambda one: (one.droppable, -len(one.keys), -len(one.columns), int(one.oid))):
-        covers = (other for other in kept[index.table] if _covers(other, index))
+    for index in sorted(indexes, key=_keep_order):
+        covers = (other for other in needed_indexes[index.table] if _covers(other, index))
         cover = next((other for other in covers if _is_cheap_substitute(other, index, used_elsewhere)), None)
         if cover and index.droppable:
             duplicates[index] = cover
         else:
-            kept[index.table].append(index)
+            needed_indexes[index.table].append(index)
     return duplicates
 
 
 def duplicate_indexes(database: str, indexes: Sequence[Index], others: Sequence[IndexUsage] | None) -> list[Finding]:
     """`others` is the usage on the other instances, or None if it is unknown."""
-    used = {
-        oid
-        for one in others or ()
-        for (name, oid), use in one.indexes.items()
-        if name == database and (use.scans or use.last_used)
-    }
-    duplicates = find_duplicates(indexes, {index.oid for index in indexes} if others is None else used)
+    used_elsewhere = {index.oid for index in indexes} if others is None else _used_oids(database, others)
+    duplicates = find_duplicates(indexes, used_elsewhere)
     return [
         _drop_finding(
             "duplicate-index",
@@ -147,14 +147,24 @@ def duplicate_indexes(database: str, indexes: Sequence[Index], others: Sequence[
     ]
 
 
+def _used_oids(database: str, usages: Sequence[IndexUsage]) -> set[str]:
+    oids = set()
+    for usage in usages:
+        for (index_database, oid), use in usage.indexes.items():
+            if index_database == database and (use.scans or use.last_used):
+                oids.add(oid)
+    return oids
+
+
 def current_usage(
     instance: str, standbys: Sequence[str], usage: Sequence[IndexUsage], now: float
 ) -> list[IndexUsage] | None:
     """Return the fresh usage of this instance, then that of each standby, or None if any is missing."""
-    fresh = {one.instance: one for one in sorted(usage, key=lambda one: one.time) if now - one.time <= HOUR}
+    oldest_first = sorted(usage, key=lambda sample: sample.time)
+    fresh = {sample.instance: sample for sample in oldest_first if now - sample.time <= HOUR}
     # The application name of an instance ends in its incarnation.
     usages = [fresh.get(instance), *(fresh.get(name) or fresh.get(name.rpartition("-")[0]) for name in standbys)]
-    return [one for one in usages if one] if all(usages) else None
+    return [sample for sample in usages if sample] if all(usages) else None
 
 
 def unused_indexes(
@@ -165,12 +175,14 @@ def unused_indexes(
     # Dropping both a duplicate and the index that covers it would leave their queries without any.
     spared = {*duplicates, *duplicates.values()}
     findings = []
-    for index in sorted(indexes, key=lambda one: -one.size_bytes):
+    for index in sorted(indexes, key=lambda index: -index.size_bytes):
         key = (database, index.oid)
-        if not index.droppable or index in spared or not all(key in one.indexes for one in current):
+        if not index.droppable or index in spared or not all(key in sample.indexes for sample in current):
             continue
-        uses = [one.indexes[key] for one in usage if key in one.indexes]
-        idle_seconds = now - max(min(use.first_seen for use in uses), *(use.last_used for use in uses))
+        uses = [sample.indexes[key] for sample in usage if key in sample.indexes]
+        tracked_since = min(use.first_seen for use in uses)
+        last_used = max(use.last_used for use in uses)
+        idle_seconds = now - max(tracked_since, last_used)
         if idle_seconds >= UNUSED_SECONDS and index.scans in (0, current[0].indexes[key].scans):
             title = f"No instance has used the index {index.name} on {index.table} for {idle_seconds // DAY:.0f} days"
             fix = "Drop it, unless a rare job such as a monthly report needs it, and remove it from your migrations."

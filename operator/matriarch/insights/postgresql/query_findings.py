@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from itertools import product
 
 from matriarch.insights.history import Counters
 from matriarch.insights.postgresql.catalog import ForeignKey
@@ -27,17 +28,26 @@ LOOP_CALLS = 100
 LOOP_LENGTH = 5
 LOOP_TOLERANCE = 0.2
 CLOSE_LOOP_TOLERANCE = 0.01  # a looser match can be a coincidence
+_WRITE_NAMES = {"insert": "An INSERT", "update": "An UPDATE", "delete": "A DELETE"}
 
 
 def query_findings(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKey]) -> list[Finding]:
     """Apply all rules to the statements of one database."""
     queries = [statement for statement in statements if statement.recent.calls and is_query(statement.text)]
     rules = (slow_query, regression, unbounded_result)
-    notable = [(each, _describe(each)) for each in queries if any(rule(each, "") for rule in rules)]
-    counts = Counter(name for _, name in notable)
-    named = [(each, name if counts[name] == 1 else f"{name} (ID {each.id})") for each, name in notable]
-    findings = [rule(statement, name) for statement, name in named for rule in rules]
+    notable = [query for query in queries if any(rule(query, "") for rule in rules)]
+    findings = []
+    for query, name in zip(notable, _unique_names(notable), strict=True):
+        findings += [rule(query, name) for rule in rules]
     return [*filter(None, findings), *n_plus_one(queries, foreign_keys)]
+
+
+def _unique_names(statements: Sequence[Statement]) -> Iterator[str]:
+    """Describe each statement, and add its ID if another has the same description."""
+    names = [_describe(statement) for statement in statements]
+    counts = Counter(names)
+    for statement, name in zip(statements, names, strict=True):
+        yield name if counts[name] == 1 else f"{name} (ID {statement.id})"
 
 
 def slow_query(statement: Statement, name: str) -> Finding | None:
@@ -63,14 +73,19 @@ def regression(statement: Statement, name: str) -> Finding | None:
         return None
     # Load alone makes any query slower. More blocks show that the plan or the data has changed.
     reads_more = _blocks_per_call(recent) >= max(_blocks_per_call(previous), 1) * REGRESSION_FACTOR
+    if reads_more:
+        fix = (
+            "It reads more blocks than before. "
+            "Check whether a migration dropped an index, and run ANALYZE on its tables."
+        )
+    else:
+        fix = "It reads about as many blocks as before. Check for lock waits, and for a lack of CPU or disk throughput."
     return _finding(
         "query-regression",
         "warning" if reads_more or recent.mean_ms >= VERY_SLOW_MS else "info",
         statement,
         f"{name} slowed down from {previous.mean_ms:,.1f} ms to {recent.mean_ms:,.1f} ms",
-        "It reads more blocks than before. Check whether a migration dropped an index, and run ANALYZE on its tables."
-        if reads_more
-        else "It reads about as many blocks as before. Check for lock waits, and for a lack of CPU or disk throughput.",
+        fix,
         previousMeanMs=round(previous.mean_ms, 2),
         previousBlocksPerCall=_blocks_per_call(previous),
     )
@@ -97,13 +112,14 @@ def n_plus_one(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKe
     Statistics do not show the order of calls. A lookup that is merely frequent has no query whose rows match its calls.
     """
     selects = [statement for statement in statements if is_select(statement.text)]
-    lists = [statement for statement in selects if statement.recent.rows_per_call >= LOOP_LENGTH]
-    links = {pair for key in foreign_keys for pair in ((key.table, key.referenced), (key.referenced, key.table))}
+    list_queries = [statement for statement in selects if statement.recent.rows_per_call >= LOOP_LENGTH]
+    links = {(key.table, key.referenced) for key in foreign_keys}
+    links |= {(key.referenced, key.table) for key in foreign_keys}
     for lookup in selects:
         if lookup.recent.calls < LOOP_CALLS or not _is_lookup(lookup):
             continue
         matches = []
-        for parent in lists:
+        for parent in list_queries:
             deviation = abs(lookup.recent.calls / parent.recent.rows - 1)
             if parent is not lookup and deviation <= LOOP_TOLERANCE:
                 related = _are_related(parent, lookup, links)
@@ -113,7 +129,9 @@ def n_plus_one(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKe
         if matches:
             certain, _, parent = max(matches, key=lambda match: match[:2])
             length = lookup.recent.calls / parent.recent.calls
-            place = f" in {', '.join(sorted(map(str, lookup.plan.tables())))}" if lookup.plan else ""
+            place = ""
+            if lookup.plan:
+                place = " in " + ", ".join(sorted(map(str, lookup.plan.tables())))
             yield _finding(
                 "n-plus-one",
                 "warning" if certain else "info",
@@ -135,22 +153,28 @@ def _describe(statement: Statement) -> str:
         tables = [*written, *(scan.table for scan in scans)]
     if not plan or (not tables and plan.has("Foreign Scan", "Custom Scan")):
         tables = table_names(statement.text)
-    filters = [each for each in comparisons(plan) if each.kind != "join"] if plan else []
-    columns = list(dict.fromkeys(column for each in filters for column in each.key.columns))[:MAX_NAMED_COLUMNS]
-    kind = {"insert": "An INSERT", "update": "An UPDATE", "delete": "A DELETE"}.get(command(statement.text), "A query")
-    return kind + (f" on {tables[0]}" if tables else "") + (f" by {', '.join(columns)}" if columns else "")
+    filters = [comparison for comparison in comparisons(plan) if comparison.kind != "join"] if plan else []
+    columns = list(dict.fromkeys(column for comparison in filters for column in comparison.key.columns))
+
+    description = _WRITE_NAMES.get(command(statement.text), "A query")
+    if tables:
+        description += f" on {tables[0]}"
+    if columns:
+        description += " by " + ", ".join(columns[:MAX_NAMED_COLUMNS])
+    return description
 
 
 def _is_lookup(statement: Statement) -> bool:
     if statement.plan is None:
         return "where" in keywords(statement.text)
-    return any(one.operator == "=" and "$" in one.operand for one in comparisons(statement.plan))
+    return any(comparison.operator == "=" and "$" in comparison.operand for comparison in comparisons(statement.plan))
 
 
 def _are_related(parent: Statement, lookup: Statement, links: set[tuple[Table, Table]]) -> bool:
     if parent.plan is None or lookup.plan is None:
         return False
-    return any(one == other or (one, other) in links for one in parent.plan.tables() for other in lookup.plan.tables())
+    pairs = product(parent.plan.tables(), lookup.plan.tables())
+    return any(outer == inner or (outer, inner) in links for outer, inner in pairs)
 
 
 def _blocks_per_call(counters: Counters) -> float:

@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import get_args
 
 from matriarch.common.errors import MatriarchError
-from matriarch.insights.history import DAY, HistoryStore
+from matriarch.insights.history import DAY, HistoryStore, IndexUsage
 from matriarch.insights.postgresql import index_findings
 from matriarch.insights.postgresql.advice.probes import is_significant, needs_advice
 from matriarch.insights.postgresql.advice.results import Advice
@@ -49,27 +49,14 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
 
     usage = await asyncio.to_thread(store.index_usage)
     current = None if standbys is None else index_findings.current_usage(server.instance, standbys, usage, now)
-    first_seen = min((use.first_seen for one in usage for use in one.indexes.values()), default=None)
-    if not usage or (first_seen and now - first_seen < index_findings.UNUSED_SECONDS):
-        analysis.notes.append(
-            f"Unused indexes are reported after {index_findings.UNUSED_SECONDS // DAY} days of history."
-        )
-    elif current is None:
-        cause = "only a primary with the history of all its standbys knows them"
-        analysis.skipped.append(SkippedCheck("indexes", "unused indexes", cause))
-    others = [one for one in usage if one.instance != server.instance] if current or standbys == [] else None
+    analysis.note_missing_usage(usage, current, now)
+    others = None
+    if current or standbys == []:
+        others = [sample for sample in usage if sample.instance != server.instance]
 
-    busiest = dict.fromkeys([*(one.database for one in workload.statements if one.database in databases), *databases])
-    if len(busiest) > MAX_DATABASES:
-        rest = f"{len(busiest) - MAX_DATABASES} databases"
-        cause = f"a report covers the {MAX_DATABASES} busiest"
-        analysis.skipped += [
-            SkippedCheck("queries", f"the queries of {rest}", cause),
-            SkippedCheck("indexes", f"the indexes of {rest}", cause),
-        ]
     findings: list[Finding] = []
-    for database in list(busiest)[:MAX_DATABASES]:
-        statements = [one for one in workload.statements if one.database == database]
+    for database in analysis.choose_databases(workload, databases):
+        statements = [statement for statement in workload.statements if statement.database == database]
         if time.monotonic() > report_deadline:
             analysis.skipped.append(SkippedCheck("indexes", "indexes", _OUT_OF_TIME.cause, _OUT_OF_TIME.fix, database))
             findings += query_findings(statements, [])
@@ -82,7 +69,8 @@ async def build_report(server: Server, store: HistoryStore, now: float) -> Repor
         findings += index_findings.missing_indexes(await analysis.advise(database, statements, catalog, deadline))
         findings += query_findings(statements, catalog.foreign_keys)
         findings += index_findings.duplicate_indexes(database, catalog.indexes, others)
-        findings += index_findings.unused_indexes(database, catalog.indexes, current, usage, now) if current else []
+        if current:
+            findings += index_findings.unused_indexes(database, catalog.indexes, current, usage, now)
 
     findings = _worst_first([*health, *_limit_findings(_worst_first(findings), analysis.notes)])
     return Report(
@@ -105,6 +93,29 @@ class _Analysis:
         self.notes += [note for note in notes if isinstance(note, str)]
         self.skipped += [note for note in notes if isinstance(note, SkippedCheck)]
         return findings
+
+    def note_missing_usage(self, usage: list[IndexUsage], current: list[IndexUsage] | None, now: float) -> None:
+        """Explain why unused indexes cannot be reported, if the history is too short or lacks an instance."""
+        first_seen = min((use.first_seen for sample in usage for use in sample.indexes.values()), default=None)
+        if not usage or (first_seen and now - first_seen < index_findings.UNUSED_SECONDS):
+            days = index_findings.UNUSED_SECONDS // DAY
+            self.notes.append(f"Unused indexes are reported after {days} days of history.")
+        elif current is None:
+            cause = "only a primary with the history of all its standbys knows them"
+            self.skipped.append(SkippedCheck("indexes", "unused indexes", cause))
+
+    def choose_databases(self, workload: Workload, databases: Sequence[str]) -> list[str]:
+        """Return the busiest databases, and list the rest as skipped."""
+        active = [statement.database for statement in workload.statements if statement.database in databases]
+        busiest = list(dict.fromkeys([*active, *databases]))
+        if len(busiest) > MAX_DATABASES:
+            rest = f"{len(busiest) - MAX_DATABASES} databases"
+            cause = f"a report covers the {MAX_DATABASES} busiest"
+            self.skipped += [
+                SkippedCheck("queries", f"the queries of {rest}", cause),
+                SkippedCheck("indexes", f"the indexes of {rest}", cause),
+            ]
+        return busiest[:MAX_DATABASES]
 
     async def read_catalog(self, database: str) -> Catalog | None:
         try:
@@ -143,17 +154,20 @@ class _Analysis:
     async def _explain(self, planner: Planner, database: str, statements: Sequence[Statement]) -> list[Statement]:
         plans: dict[str, Plan] = {}
         failures: dict[Failure, list[Statement]] = defaultdict(list)
-        for statement in (one for one in statements if is_query(one.text)):
+        for statement in statements:
+            if not is_query(statement.text):
+                continue
             result = _OUT_OF_TIME if planner.out_of_time else await plan_statement(planner, statement)
             if isinstance(result, Plan):
                 plans[statement.id] = result
-            if failure := _blind_spot(result) if isinstance(result, Plan) else result:
+            failure = _blind_spot(result) if isinstance(result, Plan) else result
+            if failure:
                 failures[failure].append(statement)
         for failure, failed in failures.items():
             if costly := list(filter(_could_need_an_index, failed)):
                 check = f"index advice for {name_queries(costly)}"
                 self.skipped.append(SkippedCheck("indexes", check, failure.cause, failure.fix, database))
-            elif unplanned := [one for one in failed if one.id not in plans]:
+            elif unplanned := [query for query in failed if query.id not in plans]:
                 self.notes.append(f"There is no plan for {name_queries(unplanned)} in {database}: {failure.cause}.")
         return [replace(statement, plan=plans.get(statement.id)) for statement in statements]
 
@@ -181,34 +195,34 @@ def _worst_first(findings: Sequence[Finding]) -> list[Finding]:
 
 def _limit_findings(findings: Sequence[Finding], notes: list[str]) -> list[Finding]:
     counts: Counter[str] = Counter()
-    kept = []
+    shown = []
     for finding in findings:
         counts[finding.id] += 1
         if counts[finding.id] <= MAX_FINDINGS_PER_KIND:
-            kept.append(finding)
+            shown.append(finding)
     notes += [
         f"Only {MAX_FINDINGS_PER_KIND} of {count} {kind} findings are shown."
         for kind, count in counts.items()
         if count > MAX_FINDINGS_PER_KIND
     ]
-    return kept
+    return shown
 
 
 def query_stats(workload: Workload) -> tuple[QueryStats, ...]:
     return tuple(
         QueryStats(
-            one.id,
-            one.database,
-            one.recent.calls,
-            round(one.recent.total_ms, 3),
-            round(one.recent.mean_ms, 3),
-            round(one.recent.rows_per_call, 1),
-            min(round(one.recent.total_ms / max(workload.total_ms, 0.001), 4), 1),
-            round(one.previous.mean_ms, 3) if one.previous else None,
-            one.shown_text,
+            statement.id,
+            statement.database,
+            statement.recent.calls,
+            round(statement.recent.total_ms, 3),
+            round(statement.recent.mean_ms, 3),
+            round(statement.recent.rows_per_call, 1),
+            min(round(statement.recent.total_ms / max(workload.total_ms, 0.001), 4), 1),
+            round(statement.previous.mean_ms, 3) if statement.previous else None,
+            statement.shown_text,
         )
-        for one in workload.statements[:MAX_QUERIES]
-        if one.recent.calls
+        for statement in workload.statements[:MAX_QUERIES]
+        if statement.recent.calls
     )
 
 
@@ -217,8 +231,8 @@ async def list_queries(server: Server, store: HistoryStore, now: float, seconds:
     async with transaction(server.connect, server.statistics_database) as connection:
         workload = await read_workload(connection, server, store, now, seconds)
     stats = query_stats(workload)
-    whole_texts = {(each.database, each.id): each.text for each in workload.statements}
-    summaries = shorten_all([whole_texts[each.database, each.id] for each in stats])
-    queries = (ListedQuery(**asdict(each), summary=text or None) for each, text in zip(stats, summaries, strict=True))
+    whole_texts = {(statement.database, statement.id): statement.text for statement in workload.statements}
+    summaries = shorten_all([whole_texts[query.database, query.id] for query in stats])
+    queries = (ListedQuery(**asdict(query), summary=text or None) for query, text in zip(stats, summaries, strict=True))
     notes = (*workload.notes, *(check.note for check in workload.skipped if check.area == "queries"))
     return QueryList(now, workload.window_seconds, tuple(queries), notes)

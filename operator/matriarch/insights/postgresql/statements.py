@@ -15,6 +15,7 @@ from matriarch.sql.tokens import Token, tokenize
 
 MAX_SHOWN_LENGTH = 4000
 
+# interval $1
 _TYPED_LITERAL = re.compile(
     r"\b(interval|date|timestamptz|(?:timestamp|time)(?: with(?:out)? time zone)?|uuid|jsonb?|inet|numeric) (\$\d+)",
     re.IGNORECASE,
@@ -23,7 +24,11 @@ _ENDS_LIST = frozenset(
     {"where", "group", "having", "window", "order", "limit", "offset", "fetch", "for", "union", "intersect", "except"}
     | {"select", "set", "values", "returning", ";"}
 )
+# extract($1 from
+_EXTRACT_FIELD = re.compile(r"\b(extract ?\( ?)\$\d+( from)", re.IGNORECASE)
+# @> array[$1, $2], or any(array[$1, $2]
 _ARRAY_OPERAND = re.compile(r"((?:&&|@>|<@|\b(?:any|all) ?\() ?)array ?\[(\$\d+)[$\d, ]*\]", re.IGNORECASE)
+# then $1, sum($1, (select $1, or $1 + $2, without a cast
 _UNTYPED = re.compile(
     r"(?:\b(?:then |else |generate_series\(|count\(|sum\()|\( ?select |\$\d+ ?[-+*/%] ?)\$\d+\b(?!::)", re.IGNORECASE
 )
@@ -48,7 +53,9 @@ class Statement:
 
     @property
     def shown_text(self) -> str | None:
-        return self.text[:MAX_SHOWN_LENGTH] + (" ..." if len(self.text) > MAX_SHOWN_LENGTH else "") or None
+        if len(self.text) > MAX_SHOWN_LENGTH:
+            return self.text[:MAX_SHOWN_LENGTH] + " ..."
+        return self.text or None
 
     def reference(self) -> dict[str, Any]:
         """Return the fields with which a Finding refers to this statement."""
@@ -59,7 +66,8 @@ class Statement:
 def name_queries(statements: Sequence[Statement], limit: int = 3) -> str:
     ids = list(dict.fromkeys(statement.id for statement in statements))
     more = f" and {len(ids) - limit} more" if len(ids) > limit else ""
-    return f"{'query' if len(ids) == 1 else 'queries'} {', '.join(ids[:limit])}{more}"
+    noun = "query" if len(ids) == 1 else "queries"
+    return f"{noun} {', '.join(ids[:limit])}{more}"
 
 
 def _identifier(token: Token) -> str:
@@ -72,9 +80,11 @@ def identifiers(text: str) -> set[str]:
 
 def table_names(text: str) -> list[Table]:
     """Return the names in the places of tables, with an empty schema if unqualified. Some may be CTEs or functions."""
-    tokens = [*(token for token in tokenize(text) if token.kind != "space"), *[Token("symbol", ";")] * 2]
+    tokens = [token for token in tokenize(text) if token.kind != "space"]
+    tokens += [Token("symbol", ";")] * 2  # The loop looks two tokens ahead.
     names = []
-    in_from, expects_table = [False], False  # `in_from` has an entry for each open parenthesis
+    in_from = [False]  # with one more entry for each open parenthesis
+    expects_table = False
     for token, following, third in zip(tokens, tokens[1:], tokens[2:], strict=False):
         word = token.text.lower()
         if word == "(":
@@ -103,7 +113,7 @@ def repair(text: str) -> str:
     """Rewrite the places in which the grammar takes a literal but no parameter, such as `interval $1`."""
     text = _ARRAY_OPERAND.sub(r"\1\2", text)  # An array of parameters would always be text[].
     text = _TYPED_LITERAL.sub(r"\2::\1", text)
-    return re.sub(r"\b(extract ?\( ?)\$\d+( from)", r"\1epoch\2", text, flags=re.IGNORECASE)
+    return _EXTRACT_FIELD.sub(r"\1epoch\2", text)
 
 
 def with_integer_parameters(text: str) -> str:
@@ -126,10 +136,10 @@ def with_shared_parameters(text: str) -> str:
         parameter_offsets = [offset for offset, word in enumerate(expression) if word == "$"]
         if not parameter_offsets or len(expression) == 1:
             continue
-        for other in range(len(shape)):
-            if shape[other : other + len(expression)] == expression:
+        for repetition in range(len(shape)):
+            if shape[repetition : repetition + len(expression)] == expression:
                 for offset in parameter_offsets:
-                    parts[positions[other + offset]] = parts[positions[start + offset]]
+                    parts[positions[repetition + offset]] = parts[positions[start + offset]]
     return "".join(parts)
 
 

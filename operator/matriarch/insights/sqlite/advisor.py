@@ -28,6 +28,10 @@ _WITHOUT_PLAN = frozenset(
 )
 _CANDIDATE = "new_index"
 _EMPTY_FILTER = re.compile(r"\bwhere\s+1\s*=\s*1\s+(?=order\b|group\b)", re.IGNORECASE)  # as Prisma writes it
+_QUOTED_TEXT = re.compile(r"""["'].*["']""", re.DOTALL)
+_INDEXABLE_CLAUSE = re.compile(r"\b(?:where|on|using|by|distinct|min|max)\b", re.IGNORECASE)
+_PARTIAL_SORT = re.compile(r"LAST (\d+ )?TERM")  # USE TEMP B-TREE FOR LAST 2 TERMS OF ORDER BY
+_EQUALITY_WEIGHT = 3  # An equality outweighs both bounds of a range.
 
 
 class IndexColumn(NamedTuple):
@@ -65,6 +69,17 @@ class _Cost(NamedTuple):
     sorts: float
     selectivity: int  # the more conditions indexes serve, the lower
 
+    def is_less_work_than(self, other: _Cost) -> bool:
+        return (self.scans, self.sorts) < (other.scans, other.sorts)
+
+
+class _Trial(NamedTuple):
+    """A tested index. At the same cost, the narrower one sorts first."""
+
+    cost: _Cost
+    width: int
+    columns: tuple[IndexColumn, ...]
+
 
 def advise(schema: Schema, statements: Sequence[str], should_stop: Callable[[], bool]) -> list[Advice]:
     """Return advice for each statement that has a plan, until `should_stop`. Then return the advice so far."""
@@ -80,7 +95,7 @@ def advise(schema: Schema, statements: Sequence[str], should_stop: Callable[[], 
                 advice.append(_advise_statement(copy, number, statement))
             except (apsw.Error, ValueError) as error:
                 # The message can quote a token of the statement, which may be a literal.
-                message = re.sub(r"""["'].*["']""", "...", str(error), flags=re.DOTALL)
+                message = _QUOTED_TEXT.sub("...", str(error))
                 advice.append(Advice(number, statement, error=message))
     return advice
 
@@ -103,13 +118,16 @@ def _advise_statement(copy: apsw.Connection, number: int, statement: str) -> Adv
     candidates = _candidate_columns(copy, statement)
     before = plan = _plan(copy, statement)
     indexes: list[AdvisedIndex] = []
-    with contextlib.ExitStack() as kept:
-        while len(indexes) < _MAX_INDEXES and any((cost := _cost(plan))[:2]):
-            trials = [(*_best_index(copy, statement, table, names), table) for table, names in candidates.items()]
-            if not trials or (best := min(trials))[0][:2] >= cost[:2]:
+    with contextlib.ExitStack() as stack:
+        while len(indexes) < _MAX_INDEXES:
+            cost = _cost(plan)
+            if not candidates or not (cost.scans or cost.sorts):
                 break
-            new_cost, columns, table = best
-            kept.enter_context(_temporary_index(copy, f"{_CANDIDATE}_{len(indexes) + 1}", table, columns))
+            trials = [(*_best_index(copy, statement, table, names), table) for table, names in candidates.items()]
+            new_cost, columns, table = min(trials)
+            if not new_cost.is_less_work_than(cost):
+                break
+            stack.enter_context(_temporary_index(copy, f"{_CANDIDATE}_{len(indexes) + 1}", table, columns))
             indexes.append(AdvisedIndex(table, columns, avoids_scan=new_cost.scans < cost.scans or cost.scans > 0))
             plan = _plan(copy, statement)
     scanned = tuple(table for table in candidates if _is_scanned(table, statement, plan))
@@ -122,14 +140,13 @@ def _candidate_columns(copy: apsw.Connection, statement: str) -> dict[str, list[
     for action in apsw.ext.query_info(copy, statement, actions=True).actions or ():
         if action.action == apsw.SQLITE_READ and action.table_name and _is_table(copy, action.table_name):
             read.setdefault(action.table_name, {})[action.column_name or ""] = bool(action.trigger_or_view)
-    clauses = re.split(r"\b(?:where|on|using|by|distinct|min|max)\b", statement, maxsplit=1, flags=re.IGNORECASE)
+    clauses = _INDEXABLE_CLAUSE.split(statement, maxsplit=1)
     text = clauses[1] if len(clauses) > 1 else ""
-    return {
-        table: [name for name, in_view in names.items() if name and (in_view or _mentions(text, name))][
-            -_MAX_CANDIDATE_COLUMNS:
-        ]
-        for table, names in read.items()
-    }
+    candidates = {}
+    for table, columns in read.items():
+        names = [name for name, in_view in columns.items() if name and (in_view or _mentions(text, name))]
+        candidates[table] = names[-_MAX_CANDIDATE_COLUMNS:]
+    return candidates
 
 
 def _is_table(copy: apsw.Connection, name: str) -> bool:
@@ -145,12 +162,13 @@ def _best_index(
 ) -> tuple[_Cost, tuple[IndexColumn, ...]]:
     """Try all single columns and pairs, then extend the best index while that helps."""
 
-    def trial(columns: tuple[IndexColumn, ...]) -> tuple[_Cost, int, tuple[IndexColumn, ...]]:
+    def trial(columns: tuple[IndexColumn, ...]) -> _Trial:
         # The rowid cannot be indexed.
         with contextlib.suppress(apsw.SQLError), _temporary_index(copy, _CANDIDATE, table, columns):
-            if not _walks_and_filters(statement, plan := _plan(copy, statement)):
-                return _cost(plan), len(columns), columns
-        return _cost(_plan(copy, statement)), 0, ()
+            plan = _plan(copy, statement)
+            if not _walks_and_filters(statement, plan):
+                return _Trial(_cost(plan), len(columns), columns)
+        return _Trial(_cost(_plan(copy, statement)), width=0, columns=())
 
     def extensions(columns: tuple[IndexColumn, ...]) -> list[tuple[IndexColumn, ...]]:
         directions = (False, True) if columns and _mentions(statement, "desc") else (False,)
@@ -161,9 +179,12 @@ def _best_index(
     best = min(map(trial, itertools.chain(singles, *map(extensions, singles))), default=None)
     if best is None:
         return _cost(_plan(copy, statement)), ()
-    while 2 <= best[1] < _MAX_INDEX_COLUMNS and (longer := min([best, *map(trial, extensions(best[2]))])) != best:
+    while 2 <= best.width < _MAX_INDEX_COLUMNS:
+        longer = min([best, *map(trial, extensions(best.columns))])
+        if longer == best:
+            break
         best = longer
-    return best[0], best[2]
+    return best.cost, best.columns
 
 
 def _walks_and_filters(statement: str, plan: Sequence[str]) -> bool:
@@ -202,20 +223,25 @@ def _cost(plan: Sequence[str]) -> _Cost:
     return _Cost(
         scans=sum(map(_is_scan, plan)),
         sorts=sum(_sorted_share(step) for step in sorts),
-        selectivity=-3 * conditions.count("=?") - conditions.count(">?") - conditions.count("<?"),
+        selectivity=-_EQUALITY_WEIGHT * conditions.count("=?") - conditions.count(">?") - conditions.count("<?"),
     )
 
 
 def _sorted_share(step: str) -> float:
     """A sort by only the last terms of ORDER BY counts less, so that the search finds the way to a longer index."""
-    partial = re.search(r"LAST (\d+ )?TERM", step)
-    return 1 - 1 / (int(partial[1] or 1) + 1) if partial else 1.0
+    partial = _PARTIAL_SORT.search(step)
+    if not partial:
+        return 1.0
+    sorted_terms = int(partial[1] or 1)
+    return 1 - 1 / (sorted_terms + 1)
 
 
 def _is_scanned(table: str, statement: str, plan: Sequence[str]) -> bool:
     """Return whether the plan reads the whole table. A scan in the requested order ends at the LIMIT."""
     if _mentions(statement, "limit") and not _cost(plan).sorts and not _mentions(statement, "where"):
         return False
-    aliases = re.findall(rf"""(?<!\w){re.escape(table)}["`\]]?\s+(?:as\s+)?["`\[]?(\w+)""", statement, re.IGNORECASE)
+    table_with_alias = rf"""(?<!\w){re.escape(table)}["`\]]?\s+(?:as\s+)?["`\[]?(\w+)"""  # "orders" AS o
+    aliases = re.findall(table_with_alias, statement, re.IGNORECASE)
     names = "|".join(map(re.escape, (table, *aliases)))
-    return any(_is_scan(step) and re.match(rf"\w+ (main\.)?({names})( |$)", step, re.IGNORECASE) for step in plan)
+    step_on_table = rf"\w+ (main\.)?({names})( |$)"  # SCAN main.orders
+    return any(_is_scan(step) and re.match(step_on_table, step, re.IGNORECASE) for step in plan)

@@ -13,7 +13,7 @@ from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.files import file_size
 from matriarch.insights.sqlite import collectors
 from matriarch.insights.sqlite.processes import list_processes
-from matriarch.insights.sqlite.reader import Reader, companion
+from matriarch.insights.sqlite.reader import Reader, sidecar_path
 from matriarch.reports.insights import Inspection, Topic, Value
 from matriarch.sql.sqlite.integrity import check_integrity, check_length
 
@@ -39,7 +39,7 @@ def _inspect_size(reader: Reader) -> Inspection:
     rows = (
         (path.name, "database", pages.total * pages.size),
         (path.name, "free pages", pages.free * pages.size),
-        (f"{path.name}-wal", "wal", file_size(companion(path, "-wal"))),
+        (f"{path.name}-wal", "wal", file_size(sidecar_path(path, "-wal"))),
         (str(path.parent), "free on the volume", shutil.disk_usage(path).free),
     )
     return Inspection("size", ("name", "kind", "sizeBytes"), rows)

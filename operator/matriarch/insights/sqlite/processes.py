@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from matriarch.insights.sqlite.reader import companion
+from matriarch.insights.sqlite.reader import sidecar_path
 
 _WAL_WRITE_BYTE, _WAL_READ_BYTES = 120, range(123, 128)  # in the -shm file
 _LOCK = re.compile(r"^\d+: POSIX +ADVISORY +(READ|WRITE) +(\d+) \w+:\w+:(\d+) (\d+) (\d+)$", re.MULTILINE)
@@ -44,7 +44,7 @@ def _target(link: Path) -> Path | None:
 
 def _lock_states(path: Path) -> dict[int, str]:
     # In WAL mode, every connection keeps a shared lock on the database, and transactions lock bytes of the -shm file.
-    shared_memory = companion(path, "-shm")
+    shared_memory = sidecar_path(path, "-shm")
     uses_wal = shared_memory.exists()
     states: dict[int, str] = {}
     with contextlib.suppress(OSError):

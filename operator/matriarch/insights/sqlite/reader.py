@@ -29,7 +29,7 @@ _BUSY_TIMEOUT_MS = 2000
 _STEPS_BETWEEN_POLLS = 10_000
 
 
-def companion(path: Path, suffix: str) -> Path:
+def sidecar_path(path: Path, suffix: str) -> Path:
     """Return the path of the -wal, -shm or -journal file, which lies beside the target of a symbolic link."""
     return Path(f"{path.resolve()}{suffix}")
 
@@ -47,7 +47,7 @@ class Reader:
             self.stop.sleep(0.05 * attempt)
             try:
                 require_file(self.path)
-                uses_wal = companion(self.path, "-wal").exists()
+                uses_wal = sidecar_path(self.path, "-wal").exists()
                 version = self._version()
                 result: T | Exception
                 try:
@@ -84,7 +84,7 @@ class Reader:
     def _version(self) -> tuple[int, int, int] | None:
         """Return a value that changes with every write, or None while the file may be half written."""
         # The database itself is not opened here: closing it would release the locks of this process's connections.
-        with contextlib.suppress(FileNotFoundError), companion(self.path, "-journal").open("rb") as journal:
+        with contextlib.suppress(FileNotFoundError), sidecar_path(self.path, "-journal").open("rb") as journal:
             if any(journal.read(8)):  # SQLite completes this header before it changes the database.
                 return None
         status = self.path.stat()

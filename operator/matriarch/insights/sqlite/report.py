@@ -10,7 +10,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.files import file_size
 from matriarch.insights.sqlite import collectors, rules
 from matriarch.insights.sqlite.advisor import Advice, advise
-from matriarch.insights.sqlite.reader import Reader, companion
+from matriarch.insights.sqlite.reader import Reader, sidecar_path
 from matriarch.reports.insights import Finding, Report, SkippedCheck
 
 MAX_FINDINGS = 200
@@ -34,7 +34,7 @@ def build_report(reader: Reader, queries: Sequence[str]) -> Report:
     unindexed = [key for key in unindexed if advised.isdisjoint((key.table, name) for name in key.columns)]
     findings = [
         *_check_foreign_keys(reader, skipped),
-        *rules.large_wal(name, file_size(companion(reader.path, "-wal"))),
+        *rules.large_wal(name, file_size(sidecar_path(reader.path, "-wal"))),
         *rules.free_pages(name, pages),
         *rules.plan_findings(advice, rows),
         *rules.unindexed_foreign_keys(unindexed, rows),

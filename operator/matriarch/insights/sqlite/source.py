@@ -15,7 +15,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.files import file_size
 from matriarch.common.reasons import Reason
 from matriarch.insights.history import HistoryStore
-from matriarch.insights.sqlite.reader import Reader, companion
+from matriarch.insights.sqlite.reader import Reader, sidecar_path
 from matriarch.reports.activity import Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.reports.insights import History, Inspection, MetricPoint, Report, Topic
 
@@ -91,7 +91,7 @@ class SqliteSource:
         return MetricPoint(
             time.time(),
             self._instance,
-            database_bytes=file_size(self._path) + file_size(companion(self._path, "-wal")),
+            database_bytes=file_size(self._path) + file_size(sidecar_path(self._path, "-wal")),
             volume_used_bytes=used,
             volume_bytes=size,
         )

@@ -51,7 +51,7 @@ class Advisor:
     ) -> None:
         self._planner = planner
         self._probes = probes
-        self._everyone = [*probes, *bystanders]
+        self._all_probes = [*probes, *bystanders]
         self._tables = tables
         self._writes = writes
         self._indexes: dict[Candidate, list[HypotheticalIndex]] = {}  # one for each partition
@@ -62,19 +62,19 @@ class Advisor:
         """Return the advice, then the rejected indexes. Candidates are removed in the given order."""
         for candidate in ordered:
             await self._create(candidate)
-        self._outcomes = await self._evaluate(self._everyone)
-        for candidate in [one for one in self._indexes if one.can_fail]:
+        self._outcomes = await self._evaluate(self._all_probes)
+        for candidate in [index for index in self._indexes if index.can_fail]:
             await self._reject(replace(self._advice(candidate), objection=FAILING_EXPRESSION))
         await self._reject_risky()
         await self._prune()
         await self._prune()  # An index may have stayed only to protect a statement from one that is now removed.
         for probe in self._probes:
             await self._widen(probe, ordered)
-        self._outcomes = await self._evaluate(self._everyone)
+        self._outcomes = await self._evaluate(self._all_probes)
         while True:
             await self._reject_risky()
             advice = [self._writes.weigh(self._advice(candidate)) for candidate in self._indexes]
-            unwanted = next((one for one in advice if one.objection or not one.gains), None)
+            unwanted = next((proposal for proposal in advice if proposal.objection or not proposal.gains), None)
             if unwanted is None:
                 return [*await self._with_requirements(advice), *self._missed_rejections()]
             await self._reject(unwanted)
@@ -152,15 +152,20 @@ class Advisor:
 
     async def _with_requirements(self, advice: Sequence[Advice]) -> list[Advice]:
         """Try each index alone, because a user may apply only one finding."""
-        for one in advice:
-            await self._drop(one.index)
+        for proposal in advice:
+            await self._drop(proposal.index)
         checked = []
-        for one in advice:
-            await self._create(one.index)
-            alone = await self._evaluate(probe for probe in self._everyone if one.index.table in probe.plan.tables())
-            await self._drop(one.index)
-            needed = {used for probe, outcome in alone.items() if outcome.risky for used in self._outcomes[probe].used}
-            checked.append(replace(one, requires=tuple(sorted(needed - {one.index}))))
+        for proposal in advice:
+            await self._create(proposal.index)
+            alone = await self._evaluate(
+                probe for probe in self._all_probes if proposal.index.table in probe.plan.tables()
+            )
+            await self._drop(proposal.index)
+            needed: set[Candidate] = set()
+            for probe, outcome in alone.items():
+                if outcome.risky:
+                    needed |= self._outcomes[probe].used
+            checked.append(replace(proposal, requires=tuple(sorted(needed - {proposal.index}))))
         return checked
 
     def _missed_rejections(self) -> list[Advice]:
@@ -168,6 +173,11 @@ class Advisor:
         costs = {(probe.statement.id, probe.cost): outcome.cost for probe, outcome in self._outcomes.items()}
         missed = []
         for advice in self._rejected.values():
-            gains = [g for g in advice.gains if is_worthwhile(costs[g.statement.id, g.cost_before], g.cost_after or 0)]
-            missed += [replace(advice, gains=gains)] if gains else []
+            gains = []
+            for gain in advice.gains:
+                cost_with_advice = costs[gain.statement.id, gain.cost_before]
+                if is_worthwhile(cost_with_advice, gain.cost_after or 0):
+                    gains.append(gain)
+            if gains:
+                missed.append(replace(advice, gains=gains))
         return missed

@@ -31,6 +31,7 @@ from matriarch.reports.insights import SkippedCheck
 MAX_STATEMENTS = 40
 MAX_CANDIDATES = 200
 MAX_HYPOTHETICAL_INDEXES = 1500  # hypopg takes their OIDs from a small reserved range.
+SOLVED_SHARE = 0.8  # of a statement's cost
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +47,8 @@ async def advise(
     server: Server, database: str, statements: Sequence[Statement], catalog: Catalog, deadline: float
 ) -> tuple[list[Advice], list[SkippedCheck]]:
     """Raise MatriarchError if the statements cannot be planned at all."""
-    planned = sorted((one for one in statements if one.plan and one.plan.scans), key=lambda one: -one.day.total_ms)
+    planned = [statement for statement in statements if statement.plan and statement.plan.scans]
+    planned.sort(key=lambda statement: -statement.day.total_ms)
     costly = list(filter(needs_advice, planned))
     if not costly:
         return [], []
@@ -65,6 +67,7 @@ async def advise(
     candidates, tested = _choose_candidates(testable, facts, catalog)
     surplus = [probe for probe in testable if probe not in tested]
     skip([*(probe.statement for probe in surplus), *costly[MAX_STATEMENTS:]], "too many queries or partitions")
+
     advice: list[Advice] = []
     try:
         if candidates:
@@ -77,33 +80,42 @@ async def advise(
         untested += tested
 
     guesses = _unchecked_advice([*untested, *surplus], advice, facts, catalog)
-    advice += [one if one.objection else writes.weigh(one) for one in guesses]
-    return [
-        replace(
-            one, table_kind=facts.tables[one.index.table].kind, caveats=one.caveats + facts.widths.caveats(one.index)
-        )
-        for one in advice
-    ], skipped
+    advice += [guess if guess.objection else writes.weigh(guess) for guess in guesses]
+    return [_with_table_facts(proposal, facts) for proposal in advice], skipped
+
+
+def _with_table_facts(advice: Advice, facts: _Facts) -> Advice:
+    table_kind = facts.tables[advice.index.table].kind
+    caveats = advice.caveats + facts.widths.caveats(advice.index)
+    return replace(advice, table_kind=table_kind, caveats=caveats)
 
 
 async def _gather(planner: Planner, chosen: list[Statement], planned: list[Statement], catalog: Catalog) -> _Facts:
     probes = await prepare_probes(planner, chosen, catalog)
     names = {table for probe in probes for table in probe.plan.tables()}
-    chosen_ids = {one.id for one in chosen}
-    others = [
-        one
-        for one in planned
-        if one.id not in chosen_ids and is_significant(one) and one.plan and one.plan.tables() & names
-        if one.plan.has("Limit", "Aggregate")
-    ]
-    bystanders = await prepare_probes(planner, others, catalog)
+    chosen_ids = {statement.id for statement in chosen}
+    at_risk = [statement for statement in planned if statement.id not in chosen_ids and _is_at_risk(statement, names)]
+    bystanders = await prepare_probes(planner, at_risk, catalog)
     bystanders += await widest_probes(planner, [*probes, *bystanders])
+
     tables: dict[Table, Scan] = {}
-    for scan in (scan for probe in (*probes, *bystanders) for scan in probe.plan.scans.values() if scan.table in names):
-        tables.setdefault(scan.table, Scan(scan.table)).relations.update(scan.relations)
+    for probe in (*probes, *bystanders):
+        for scan in probe.plan.scans.values():
+            if scan.table in names:
+                tables.setdefault(scan.table, Scan(scan.table)).relations.update(scan.relations)
     columns = {table: await read_columns(planner.connection, table) for table in tables}
-    new = (one for probe in probes for one in probe.candidates if not one.is_covered(catalog.indexes))
-    return _Facts(probes, bystanders, tables, columns, await measure_widths(planner, new, tables, columns))
+
+    candidates = (candidate for probe in probes for candidate in probe.candidates)
+    uncovered = (candidate for candidate in candidates if not candidate.is_covered(catalog.indexes))
+    widths = await measure_widths(planner, uncovered, tables, columns)
+    return _Facts(probes, bystanders, tables, columns, widths)
+
+
+def _is_at_risk(statement: Statement, tables: set[Table]) -> bool:
+    """Return whether a new index on one of `tables` could slow a significant statement down."""
+    if not is_significant(statement) or not statement.plan:
+        return False
+    return bool(statement.plan.tables() & tables) and statement.plan.has("Limit", "Aggregate")
 
 
 def _choose_candidates(probes: Sequence[Probe], facts: _Facts, catalog: Catalog) -> tuple[list[Candidate], list[Probe]]:
@@ -112,26 +124,30 @@ def _choose_candidates(probes: Sequence[Probe], facts: _Facts, catalog: Catalog)
     included = []
     for probe in probes:
         fitting = filter(None, map(facts.widths.fitting, probe.candidates))
-        more = proposals + Counter(one for one in fitting if not one.is_covered(catalog.indexes))
-        parts = sum(len(facts.tables[one.table].relations) for one in more)
-        if len(more) <= MAX_CANDIDATES and parts <= MAX_HYPOTHETICAL_INDEXES:
-            proposals = more
+        extended = proposals + Counter(index for index in fitting if not index.is_covered(catalog.indexes))
+        index_count = sum(len(facts.tables[index.table].relations) for index in extended)
+        if len(extended) <= MAX_CANDIDATES and index_count <= MAX_HYPOTHETICAL_INDEXES:
+            proposals = extended
             included.append(probe)
-    return sorted(proposals, key=lambda one: (-len(one.keys), not one.predicate, proposals[one])), included
+    return sorted(proposals, key=lambda index: (-len(index.keys), not index.predicate, proposals[index])), included
 
 
 def _unchecked_advice(
     untested: Sequence[Probe], estimated: Sequence[Advice], facts: _Facts, catalog: Catalog
 ) -> list[Advice]:
-    advice = [
-        replace(one, index=index)
-        for probe in untested
-        for one in unchecked.filter_advice(probe, catalog)
-        if (index := facts.widths.fitting(one.index)) and not index.is_covered(catalog.indexes)
-        if all(index != other.index for other in estimated)
-    ]
+    estimated_indexes = [estimate.index for estimate in estimated]
+    advice: list[Advice] = []
+    for probe in untested:
+        for guess in unchecked.filter_advice(probe, catalog):
+            index = facts.widths.fitting(guess.index)
+            if index and not index.is_covered(catalog.indexes) and index not in estimated_indexes:
+                advice.append(replace(guess, index=index))
+
     # A search needs no index of its own if a B-tree already removes most of the statement's work.
-    solved = {gain.statement.id for one in estimated if not one.objection for gain in one.gains if gain.share >= 0.8}
+    solved: set[str] = set()
+    for estimate in estimated:
+        if not estimate.objection:
+            solved.update(gain.statement.id for gain in estimate.gains if gain.share >= SOLVED_SHARE)
     for probe in facts.probes:
         if probe.statement.id not in solved:
             advice += unchecked.search_advice(probe, catalog, facts.columns)
