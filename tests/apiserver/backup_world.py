@@ -243,7 +243,7 @@ def task_of(job: Object) -> job_spec.JobSpec:
 
 def backup_result(name: str, **more: Any) -> job_result.Result:
     """Return the backup engine's result for a completed or verified backup."""
-    done = job_result.BackupResult(
+    backup = job_result.BackupResult(
         id=name.split("Z-")[1].split(".", maxsplit=1)[0],
         name=name,
         sequence=1,
@@ -267,7 +267,7 @@ def backup_result(name: str, **more: Any) -> job_result.Result:
         tables=8,
         rows=214_000,
     )
-    fields = {"ok": True, "task": "backup", "reason": reasons.Reason.COMPLETED, "message": "Done.", "backup": done}
+    fields = {"ok": True, "task": "backup", "reason": reasons.Reason.COMPLETED, "message": "Done.", "backup": backup}
     return job_result.Result(**(fields | more))
 
 

@@ -25,7 +25,7 @@ async def create_physical_backup(
     """A complete physical Backup, as its reconciler leaves it."""
     labels = {"labels": {"matriarch.dev/schedule": schedule}} if schedule else {}
     await world.create("Backup", name, {"cluster": "orders", "method": method}, metadata=labels)
-    wanted = {
+    full_status = {
         "phase": "Complete",
         "backupName": backup_file(hour),
         "finishedAt": f"2026-03-01T{hour:02}:10:00Z",
@@ -39,7 +39,7 @@ async def create_physical_backup(
         **status,
     }
     metadata = {"name": name, "namespace": world.namespace}
-    obj = {"kind": "Backup", "metadata": metadata, "status": wanted}
+    obj = {"kind": "Backup", "metadata": metadata, "status": full_status}
     await world.kube.apply_status(obj, manager="matriarch-controller")
 
 
@@ -89,7 +89,7 @@ async def mark_recovered_cluster_available(world: World, name: str, system: str 
 
 
 def recover_result(file: str, *warnings: str) -> Result:
-    done = RecoverResult(
+    details = RecoverResult(
         backup_name=file,
         system_identifier=NEW_SYSTEM,
         timeline=3,
@@ -99,7 +99,7 @@ def recover_result(file: str, *warnings: str) -> Result:
         size=30_000_000,
         wal=48_000_000,
     )
-    return Result(ok=True, task="recover", reason=Reason.COMPLETED, message="ok", recover=done, warnings=warnings)
+    return Result(ok=True, task="recover", reason=Reason.COMPLETED, message="ok", recover=details, warnings=warnings)
 
 
 def verify_result(file: str) -> Result:

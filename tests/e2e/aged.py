@@ -58,8 +58,8 @@ class _Folder:
         }
         store = ("--store", self.url, "--endpoint", self.server.endpoint)
         command = (sys.executable, "-m", "matriarch.cli.main", *arguments, *store)
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
-        assert done.returncode == 0, done.stdout + done.stderr
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        assert result.returncode == 0, result.stdout + result.stderr
 
 
 def age_cluster(cluster: Cluster, server: S3Server) -> AgedCluster:

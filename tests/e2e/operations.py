@@ -49,15 +49,15 @@ def maintenance_window(*, is_open):
 
 def run_maintain(cluster, *arguments):
     command = [sys.executable, "-m", "matriarch.cli.main", "maintain", cluster.name, "-n", cluster.namespace]
-    done = subprocess.run(
+    result = subprocess.run(
         [*command, "-o", "json", "--timeout", "180", *arguments],
         env={**os.environ, "KUBECONFIG": str(cluster.kubectl.kubeconfig)},
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.stdout, done.stderr
-    return json.loads(done.stdout)
+    assert result.stdout, result.stderr
+    return json.loads(result.stdout)
 
 
 def run_drill(kubectl: Kubectl, namespace: str, schedule: str) -> Object:

@@ -308,13 +308,13 @@ def make_box(rootfs: Path, template: Path, version: str = POSTGRES_VERSION) -> B
 
 async def wait_streaming(primary: Member, *members: Member) -> None:
     """Waits until each of `members` streams from `primary`."""
-    wanted = {m.name for m in members}
+    expected_names = {m.name for m in members}
 
     async def all_stream() -> bool:
         senders = await primary.server.queries.replication()
-        return wanted <= {s.application_name for s in senders if s.state == "streaming"}
+        return expected_names <= {s.application_name for s in senders if s.state == "streaming"}
 
-    await eventually(all_stream, f"{wanted} stream from {primary.instance}")
+    await eventually(all_stream, f"{expected_names} stream from {primary.instance}")
 
 
 async def eventually(condition: object, what: str, *, within: float = 60.0) -> Any:

@@ -313,9 +313,9 @@ async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
         return ReplicaConfig(enabled, of.address, box.port, ssl_mode="verify-ca")
 
     files = MemberFiles(home_member.paths.volume / "member")
-    me = Named(home_member.instance, files.ensure_incarnation("claim").id)
+    home_identity = Named(home_member.instance, files.ensure_incarnation("claim").id)
     home_lease = LeaseState(
-        1, me, home_member.instance, mode="alone", system_identifier=status.system_identifier, opened=True
+        1, home_identity, home_member.instance, mode="alone", system_identifier=status.system_identifier, opened=True
     )
     home = Site(home_member, FakeLeaseApi(home_lease), source(away_member, enabled=False))
     away = Site(away_member, FakeLeaseApi(following.initial(away_member.instance)), source(home_member, enabled=True))

@@ -26,7 +26,7 @@ __all__ = ["cluster_world"]
 TLS = {"secretName": "orders-server"}
 
 
-async def value(world: ClusterWorld, secret: str, key: str) -> str:
+async def secret_value(world: ClusterWorld, secret: str, key: str) -> str:
     return pki.text(await world.get("Secret", secret), key)
 
 
@@ -53,24 +53,24 @@ async def test_a_ca_is_trusted_before_its_certificate_is_served(
     assert await reconciled_reason(world) == "SecretMissing"
     await world.reconcile()
     pod = await world.get("Pod", "orders-1")
-    cluster_ca = await value(world, "orders-ca", "ca.crt")
+    cluster_ca = await secret_value(world, "orders-ca", "ca.crt")
 
     values = issue_certificate(ca, dns_names("orders", world.namespace))
     await write_certificate(world, values)
     assert [await reconciled_reason(world) for _ in range(2)] == ["Distributing"] * 2
-    assert await value(world, "orders-1-tls", "server.crt") == ""
+    assert await secret_value(world, "orders-1-tls", "server.crt") == ""
     for secret in ("orders-1-tls", "orders-pooler-tls"):
-        assert await value(world, secret, "server-ca.crt") == cluster_ca + ca.certificate
-        assert await value(world, secret, "ca.crt") == cluster_ca, "only the cluster's CA signs logins"
+        assert await secret_value(world, secret, "server-ca.crt") == cluster_ca + ca.certificate
+        assert await secret_value(world, secret, "ca.crt") == cluster_ca, "only the cluster's CA signs logins"
     for secret in ("orders-app", "orders-backup-tls", "orders-replica-tls"):
-        assert await value(world, secret, "ca.crt") == cluster_ca + ca.certificate
+        assert await secret_value(world, secret, "ca.crt") == cluster_ca + ca.certificate
 
     monkeypatch.setattr(type(world.env), "now", lambda _: datetime.now(UTC) + PROPAGATION_DELAY + timedelta(seconds=1))
     assert await reconciled_reason(world) == "InUse"
     for secret in ("orders-1-tls", "orders-pooler-tls"):
-        assert await value(world, secret, "server.crt") == values["tls.crt"]
-        assert await value(world, secret, "server.key") == values["tls.key"]
-    assert await value(world, "orders-app", "ca.crt") == ca.certificate + cluster_ca
+        assert await secret_value(world, secret, "server.crt") == values["tls.crt"]
+        assert await secret_value(world, secret, "server.key") == values["tls.key"]
+    assert await secret_value(world, "orders-app", "ca.crt") == ca.certificate + cluster_ca
     facts = (await gather(await world.resource(), world.env)).facts
     assert (facts.certificates.refresh, facts.missing) == ((), ())
     assert facts.instances[0].wanted_hash == pod["metadata"]["annotations"]["matriarch.dev/pod-hash"]
@@ -85,7 +85,7 @@ async def test_a_renewal_is_copied_and_a_bad_secret_keeps_the_last_certificate(c
     await write_certificate(world, first)
     await world.create(instances=1, tls=TLS)
     assert await reconciled_reason(world) == "InUse"
-    assert await value(world, "orders-1-tls", "server.crt") == first["tls.crt"]
+    assert await secret_value(world, "orders-1-tls", "server.crt") == first["tls.crt"]
     await write_certificate(world, renewed)
     assert await reconciled_reason(world) == "InUse"
 
@@ -104,7 +104,7 @@ async def test_a_renewal_is_copied_and_a_bad_secret_keeps_the_last_certificate(c
     assert "orders-server" in (await world.condition("OwnCertificate"))["message"]
     await world.kube.delete("Secret", world.namespace, "orders-server")
     assert await reconciled_reason(world) == "SecretMissing"
-    assert await value(world, "orders-1-tls", "server.crt") == renewed["tls.crt"]
+    assert await secret_value(world, "orders-1-tls", "server.crt") == renewed["tls.crt"]
 
 
 async def test_rules_and_locale_reach_the_agents_and_a_bad_line_does_not(cluster_world: ClusterWorld) -> None:
@@ -137,7 +137,7 @@ async def test_agent_that_trusts_only_the_deleted_ca_is_still_reachable(
     await world.create(instances=1)
     await world.reconcile(2)
     for name in ("tls.crt", "tls.key", "ca.crt"):
-        (tmp_path / name).write_text(await value(world, "orders-1-tls", name))
+        (tmp_path / name).write_text(await secret_value(world, "orders-1-tls", name))
     context: ssl.SSLContext = Tls(tmp_path).server
 
     async def status(_: web.BaseRequest) -> web.Response:

@@ -30,16 +30,16 @@ class TestData:
         await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
         await cluster_world.collect_garbage(created["metadata"]["uid"])
         assert await cluster_world.reconcile(2) is None
-        left = await cluster_world.objects()
+        remaining = await cluster_world.objects()
         claims = {("PersistentVolumeClaim", f"orders-{i}") for i in (1, 2, 3)}
-        assert set(left) == {*claims, ("Lease", "orders"), ("Secret", "orders-ca"), ("Secret", "orders-app")}
-        assert all(left[k]["metadata"]["uid"] == before[k]["metadata"]["uid"] for k in left)
+        assert set(remaining) == {*claims, ("Lease", "orders"), ("Secret", "orders-ca"), ("Secret", "orders-app")}
+        assert all(remaining[k]["metadata"]["uid"] == before[k]["metadata"]["uid"] for k in remaining)
 
         recreated = await cluster_world.create()
         await cluster_world.reconcile(2)
         after = await cluster_world.objects()
         assert set(after) == EXPECTED
-        assert all(after[k]["metadata"]["uid"] == before[k]["metadata"]["uid"] for k in left)
+        assert all(after[k]["metadata"]["uid"] == before[k]["metadata"]["uid"] for k in remaining)
         assert pki.text(after["Secret", "orders-app"], "password") == pki.text(
             before["Secret", "orders-app"], "password"
         )
@@ -79,8 +79,8 @@ class TestData:
         assert await cluster_world.get("Lease", "orders") is not None
         await cluster_world.release_claims()
         assert await cluster_world.reconcile() is None
-        left = {k for k in await cluster_world.objects() if k[0] in {"Pod", "PersistentVolumeClaim", "Lease"}}
-        assert left == set()
+        remaining = {k for k in await cluster_world.objects() if k[0] in {"Pod", "PersistentVolumeClaim", "Lease"}}
+        assert remaining == set()
         assert await cluster_world.get("Secret", "orders-ca") is None
 
     async def test_policy_changed_to_delete_takes_effect(self, cluster_world: ClusterWorld) -> None:

@@ -25,8 +25,8 @@ async def test_first_reconcile_creates_all_objects(cluster_world: ClusterWorld) 
     assert set(objects) == EXPECTED
     for (kind, name), obj in objects.items():
         owners = [o["uid"] for o in obj["metadata"].get("ownerReferences") or ()]
-        kept = kind in KEPT or name in KEPT_SECRETS
-        assert owners == ([] if kept else [created["metadata"]["uid"]]), (kind, name)
+        is_kept = kind in KEPT or name in KEPT_SECRETS
+        assert owners == ([] if is_kept else [created["metadata"]["uid"]]), (kind, name)
         for key, value in names.labels("orders").items():
             assert obj["metadata"]["labels"][key] == value
     lease = from_manifest(objects["Lease", "orders"]).state
@@ -119,8 +119,8 @@ async def test_pooler_is_created_updated_and_deleted(cluster_world: ClusterWorld
     await cluster_world.change(pooler={"mode": "rw", "instances": 1, "maxConnections": 20})
     await cluster_world.reconcile(2)
     objects = await cluster_world.objects()
-    gone = {("PodDisruptionBudget", "orders-pooler-rw")}
-    assert {k for k in objects if "pooler" in k[1]} == {k for k in POOLER if not k[1].endswith("-ro")} - gone
+    deleted = {("PodDisruptionBudget", "orders-pooler-rw")}
+    assert {k for k in objects if "pooler" in k[1]} == {k for k in POOLER if not k[1].endswith("-ro")} - deleted
     assert "default_pool_size = 20" in objects["ConfigMap", "orders-pooler"]["data"]["pgbouncer-rw.ini"]
     assert objects["Deployment", "orders-pooler-rw"]["spec"]["replicas"] == 1
 

@@ -65,7 +65,7 @@ async def controller(
         await kube.close()
 
 
-async def until(fn: Callable[[], Awaitable[object]], seconds: float = 60) -> None:
+async def wait_until(fn: Callable[[], Awaitable[object]], seconds: float = 60) -> None:
     """Poll until `fn` returns a true value."""
     async with asyncio.timeout(seconds):
         while not await fn():  # noqa: ASYNC110 - what is waited for happens elsewhere
@@ -80,8 +80,8 @@ async def test_watch_events_trigger_creation_repair_and_cleanup(cluster_world: C
 
     async with controller(cluster_world, "one"):
         await cluster_world.create()
-        await until(pods)
-        await until(cluster_world.status)
+        await wait_until(pods)
+        await wait_until(cluster_world.status)
         deleted = await cluster_world.get("Pod", "orders-2")
         assert deleted is not None
         await cluster_world.kube.delete("Pod", cluster_world.namespace, "orders-2")
@@ -90,19 +90,19 @@ async def test_watch_events_trigger_creation_repair_and_cleanup(cluster_world: C
             found = await cluster_world.get("Pod", "orders-2")
             return found is not None and found["metadata"]["uid"] != deleted["metadata"]["uid"]
 
-        await until(pod_recreated)
+        await wait_until(pod_recreated)
 
         async def metrics_exported() -> bool:
             metrics = METRICS.seen.get((cluster_world.namespace, "orders"))
             return metrics is not None and ("Available", "False", "Creating") in metrics.conditions
 
-        await until(metrics_exported)
+        await wait_until(metrics_exported)
         await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
 
         async def stopped() -> bool:
             return not await cluster_world.kube.list("Pod", cluster_world.namespace)
 
-        await until(stopped)
+        await wait_until(stopped)
         assert (cluster_world.namespace, "orders") not in METRICS.seen
 
 
@@ -115,7 +115,7 @@ async def test_cluster_deleted_during_downtime_is_cleaned_up_at_startup(cluster_
         return not await cluster_world.kube.list("Pod", cluster_world.namespace)
 
     async with controller(cluster_world, "one"):
-        await until(stopped)
+        await wait_until(stopped)
     assert len(await cluster_world.kube.list("PersistentVolumeClaim", cluster_world.namespace)) == 3
 
 
@@ -125,7 +125,7 @@ async def test_a_second_controller_stands_by_and_takes_over(cluster_world: Clust
         return str((lease or {}).get("spec", {}).get("holderIdentity") or "")
 
     async with controller(cluster_world, "one") as (first, stop, health):
-        await until(lambda: _value(health.active))
+        await wait_until(lambda: _value(health.active))
         async with controller(cluster_world, "two") as (_, _, other):
             await asyncio.sleep(2)
             assert not other.active
@@ -133,14 +133,14 @@ async def test_a_second_controller_stands_by_and_takes_over(cluster_world: Clust
             stop.set()
             await asyncio.wait_for(first, 30)
             started = time.monotonic()
-            await until(lambda: _value(other.active), 15)
+            await wait_until(lambda: _value(other.active), 15)
             assert time.monotonic() - started < 10  # a clean exit releases the Lease before it expires
             await cluster_world.create()
 
             async def pods_created() -> bool:
                 return len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
 
-            await until(pods_created)
+            await wait_until(pods_created)
 
 
 async def _value(value: object) -> object:
@@ -149,7 +149,7 @@ async def _value(value: object) -> object:
 
 async def test_controller_sees_its_own_lease_renewals_on_the_watch(cluster_world: ClusterWorld) -> None:
     async with controller(cluster_world, "one") as (_, _, health):
-        await until(lambda: _value(health.active))
+        await wait_until(lambda: _value(health.active))
         echo = health.echo
         assert echo is not None
         for _ in range(8):
@@ -172,7 +172,7 @@ async def test_reinstalled_crds_are_watched_again(cluster_world: ClusterWorld, k
         if when == "before it starts":
             remove()
         async with controller(cluster_world, "one", FlakyDiscovery) as (task, _, health):
-            await until(lambda: _value(health.active))
+            await wait_until(lambda: _value(health.active))
             await asyncio.sleep(3)
             if when == "while it runs":
                 await asyncio.to_thread(remove)  # blocking the event loop this long would lose the Lease
@@ -181,7 +181,7 @@ async def test_reinstalled_crds_are_watched_again(cluster_world: ClusterWorld, k
             assert not task.done()
             await asyncio.sleep(3)
             await cluster_world.create()
-            await until(pods_created, 120)
+            await wait_until(pods_created, 120)
     finally:
         install_crds(kubectl)
 
@@ -192,7 +192,7 @@ async def test_controller_shuts_down_while_discovery_is_unavailable(cluster_worl
             raise self._record_unavailable("no answer")
 
     async with controller(cluster_world, "one", UnavailableDiscovery) as (task, stop, health):
-        await until(lambda: _value(health.active))
+        await wait_until(lambda: _value(health.active))
         await asyncio.sleep(1)
         assert not task.done()
         stop.set()
@@ -247,13 +247,13 @@ async def test_process_serves_its_probes_and_exits_on_sigterm(
             async def active() -> bool:
                 return await http_get("/readyz") == "200 active"
 
-            await until(active, 90)
+            await wait_until(active, 90)
             await cluster_world.create()
 
             async def pods_created() -> bool:
                 return len(await cluster_world.kube.list("Pod", cluster_world.namespace)) == 3
 
-            await until(pods_created)
+            await wait_until(pods_created)
             assert await http_get("/healthz") == "200 ok"
             assert "matriarch_controller_active 1" in await http_get("/metrics")
         process.send_signal(signal.SIGTERM)

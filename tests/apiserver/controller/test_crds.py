@@ -141,9 +141,9 @@ def test_a_good_spec_is_stored_as_it_was_written(
     read = MODELS[kind].model_validate(stored)
     submitted = MODELS[kind].model_validate(obj)
     assert read.spec == submitted.spec  # type: ignore[attr-defined]  # every kind has one
-    again = http.apply(obj, namespace, "git")
-    assert again.code == 200
-    assert again.body["metadata"]["generation"] == 1
+    reapplied = http.apply(obj, namespace, "git")
+    assert reapplied.code == 200
+    assert reapplied.body["metadata"]["generation"] == 1
 
 
 def test_kubectl_diff_of_what_was_applied_is_empty(crds: Kubectl, namespace: str) -> None:
@@ -181,7 +181,7 @@ def test_storage_can_grow(http: Http, namespace: str) -> None:
 def test_storage_shrinks_below_the_volumes_only_if_they_can_be_replaced(http: Http, namespace: str) -> None:
     """Otherwise a storage class without volume expansion would leave the cluster unready forever."""
     http.create(manifest("DatabaseCluster"), namespace)
-    assert _status(http, namespace, {"volumeSize": "10Gi"}, "matriarch-controller") == (200, "")
+    assert _apply_status(http, namespace, {"volumeSize": "10Gi"}, "matriarch-controller") == (200, "")
     assert http.merge(manifest("DatabaseCluster", {"storage": {"size": "20Gi"}}), namespace).code == 200
     assert http.merge(manifest("DatabaseCluster"), namespace).code == 200
     smaller = {"storage": {"size": "9.9Gi"}}
@@ -191,7 +191,7 @@ def test_storage_shrinks_below_the_volumes_only_if_they_can_be_replaced(http: Ht
         assert "from 10Gi to 9.9Gi" in message
     assert http.merge(manifest("DatabaseCluster", smaller), namespace).code == 200
     larger = {"volumeSize": "30Gi"}  # the status must be accepted after a manual expansion too
-    assert _status(http, namespace, larger, "matriarch-controller") == (200, "")
+    assert _apply_status(http, namespace, larger, "matriarch-controller") == (200, "")
 
 
 def test_the_version_can_be_lowered_until_the_data_has_it(http: Http, namespace: str) -> None:
@@ -200,9 +200,12 @@ def test_the_version_can_be_lowered_until_the_data_has_it(http: Http, namespace:
 
     http.create(manifest("DatabaseCluster", {"version": "18"}), namespace)
     status = {"systemIdentifier": "7", "effective": {"version": "17"}}
-    assert _status(http, namespace, status, "matriarch-controller") == (200, "")
+    assert _apply_status(http, namespace, status, "matriarch-controller") == (200, "")
     assert [change_to(version) for version in ("17", 17, 18)] == [200, 200, 200]
-    assert _status(http, namespace, status | {"effective": {"version": "18"}}, "matriarch-controller") == (200, "")
+    assert _apply_status(http, namespace, status | {"effective": {"version": "18"}}, "matriarch-controller") == (
+        200,
+        "",
+    )
     assert [change_to(version) for version in ("17", 17, "18")] == [422, 422, 200]
     [(field, message)] = http.merge(manifest("DatabaseCluster", {"version": "18.1"}), namespace).causes
     assert field == "spec.version"
@@ -221,9 +224,9 @@ def test_status_is_a_subresource_with_a_map_of_conditions(crds: Kubectl, http: H
         "message": "",
         "lastTransitionTime": "2026-11-23T00:00:00Z",
     }
-    response = _status(http, namespace, {"observedGeneration": 1, "conditions": [ready]}, "matriarch-controller")
+    response = _apply_status(http, namespace, {"observedGeneration": 1, "conditions": [ready]}, "matriarch-controller")
     assert response == (200, "")
-    assert _status(http, namespace, {"conditions": [{**ready, "type": "BackupHealthy"}]}, "matriarch-backup") == (
+    assert _apply_status(http, namespace, {"conditions": [{**ready, "type": "BackupHealthy"}]}, "matriarch-backup") == (
         200,
         "",
     )
@@ -231,12 +234,12 @@ def test_status_is_a_subresource_with_a_map_of_conditions(crds: Kubectl, http: H
     assert [c["type"] for c in status["conditions"]] == ["Ready", "BackupHealthy"], "one writer must not drop another's"
     assert status["observedGeneration"] == 1
     crds.run("wait", "-n", namespace, "dbc/orders", "--for=condition=Ready", "--timeout=5s")
-    code, message = _status(http, namespace, {"conditions": [ready, ready]}, "other")
+    code, message = _apply_status(http, namespace, {"conditions": [ready, ready]}, "other")
     assert code >= 400
     assert "duplicate entries for key" in message
 
 
-def _status(http: Http, namespace: str, status: Any, manager: str) -> tuple[int, str]:
+def _apply_status(http: Http, namespace: str, status: Any, manager: str) -> tuple[int, str]:
     obj = {"apiVersion": API_VERSION, "kind": "DatabaseCluster", "metadata": {"name": "orders"}, "status": status}
     answer = http.apply(obj, namespace, manager, status=True)
     return answer.code, "" if answer.code == 200 else answer.body["message"]

@@ -20,8 +20,8 @@ def verdicts() -> dict[str, str]:
     except DevError as e:
         pytest.fail(f"no kstatus to ask: {e}", pytrace=False)
     objects = json.dumps([row.object() for row in ROWS])
-    done = subprocess.run([program], input=objects, text=True, capture_output=True, check=True)
-    return dict(zip((row.what for row in ROWS), (a["status"] for a in json.loads(done.stdout)), strict=True))
+    result = subprocess.run([program], input=objects, text=True, capture_output=True, check=True)
+    return dict(zip((row.what for row in ROWS), (a["status"] for a in json.loads(result.stdout)), strict=True))
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda r: r.what)

@@ -75,8 +75,8 @@ async def test_apply_changes_only_the_fields_of_its_manager(kube: Kube, namespac
     await kube.apply(config_map(namespace, theirs="1"), manager="two")
     found = await kube.apply(config_map(namespace, mine="2"), manager="one")
     assert found["data"] == {"mine": "2", "theirs": "1"}
-    again = await kube.apply(config_map(namespace, mine="2"), manager="one")
-    assert again["metadata"]["resourceVersion"] == found["metadata"]["resourceVersion"]
+    reapplied = await kube.apply(config_map(namespace, mine="2"), manager="one")
+    assert reapplied["metadata"]["resourceVersion"] == found["metadata"]["resourceVersion"]
 
 
 async def test_apply_new_creates_but_never_updates(kube: Kube, namespace: str) -> None:
@@ -141,16 +141,16 @@ async def test_missing_kubeconfig_error_names_the_variable_to_set(tmp_path: obje
 class TestWatch:
     async def test_lists_first_and_follows(self, kube: Kube, namespace: str) -> None:
         await kube.create(config_map(namespace, "old"))
-        seen = asyncio.Queue[tuple[str, str]]()
-        task = asyncio.create_task(_follow(kube, namespace, seen))
-        assert await _next(seen) == ("ADDED", "old")
+        events = asyncio.Queue[tuple[str, str]]()
+        task = asyncio.create_task(_queue_events(kube, namespace, events))
+        assert await _next_event(events) == ("ADDED", "old")
         await kube.create(config_map(namespace, "new"))
-        assert await _next(seen) == ("ADDED", "new")
+        assert await _next_event(events) == ("ADDED", "new")
         await kube.patch("ConfigMap", namespace, "new", {"data": {"x": "1"}})
-        assert await _next(seen) == ("MODIFIED", "new")
+        assert await _next_event(events) == ("MODIFIED", "new")
         await kube.delete("ConfigMap", namespace, "old")
-        assert await _next(seen) == ("DELETED", "old")
-        await _end(task)
+        assert await _next_event(events) == ("DELETED", "old")
+        await _cancel(task)
 
     async def test_filters_by_name(self, kube: Kube, namespace: str) -> None:
         await kube.create(config_map(namespace, "a"))
@@ -164,9 +164,9 @@ class TestWatch:
         self, kube: Kube, namespace: str, api_server: ApiServer
     ) -> None:
         await kube.create(config_map(namespace, "before"))
-        seen = asyncio.Queue[tuple[str, str]]()
-        task = asyncio.create_task(_follow(kube, namespace, seen))
-        assert await _next(seen) == ("ADDED", "before")
+        events = asyncio.Queue[tuple[str, str]]()
+        task = asyncio.create_task(_queue_events(kube, namespace, events))
+        assert await _next_event(events) == ("ADDED", "before")
         await asyncio.to_thread(api_server.stop)
         with pytest.raises(Unavailable):
             await kube.get("ConfigMap", namespace, "before")
@@ -174,10 +174,10 @@ class TestWatch:
         await asyncio.to_thread(api_server.start)
         await kube.delete("ConfigMap", namespace, "before")
         await kube.create(config_map(namespace, "after"))
-        assert await _next(seen) == ("DELETED", "before")
-        assert await _next(seen) == ("ADDED", "after")
+        assert await _next_event(events) == ("DELETED", "before")
+        assert await _next_event(events) == ("ADDED", "after")
         assert not kube.is_unavailable
-        await _end(task)
+        await _cancel(task)
 
     async def test_a_version_that_is_too_old_lists_again(
         self, kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch
@@ -185,7 +185,7 @@ class TestWatch:
         """Differences are delivered as events, including a deletion that the watch missed."""
         await kube.create(config_map(namespace, "gone"))
         await kube.create(config_map(namespace, "stays"))
-        seen = asyncio.Queue[tuple[str, str]]()
+        events = asyncio.Queue[tuple[str, str]]()
         real = kube.stream
         streams = 0
 
@@ -202,14 +202,14 @@ class TestWatch:
                     yield line
 
         monkeypatch.setattr(kube, "stream", stream)
-        task = asyncio.create_task(_follow(kube, namespace, seen))
-        first = {await _next(seen), await _next(seen)}
+        task = asyncio.create_task(_queue_events(kube, namespace, events))
+        first = {await _next_event(events), await _next_event(events)}
         assert first == {("ADDED", "gone"), ("ADDED", "stays")}
-        assert {await _next(seen), await _next(seen)} == {("DELETED", "gone"), ("ADDED", "new")}
+        assert {await _next_event(events), await _next_event(events)} == {("DELETED", "gone"), ("ADDED", "new")}
         await kube.delete("ConfigMap", namespace, "stays")
-        assert await _next(seen) == ("DELETED", "stays")
+        assert await _next_event(events) == ("DELETED", "stays")
         assert streams == 2
-        await _end(task)
+        await _cancel(task)
 
     async def test_inactive_stream_times_out(self, kube: Kube, namespace: str) -> None:
         _, version = await kube.list_with_version("ConfigMap", namespace)
@@ -220,16 +220,16 @@ class TestWatch:
         assert time.monotonic() - started < 10
 
 
-async def _follow(kube: Kube, namespace: str, seen: asyncio.Queue[tuple[str, str]]) -> None:
+async def _queue_events(kube: Kube, namespace: str, seen: asyncio.Queue[tuple[str, str]]) -> None:
     async for event, obj in kube.watch("ConfigMap", namespace, labels={"app": "test"}):
         seen.put_nowait((event, obj["metadata"]["name"]))
 
 
-async def _next(seen: asyncio.Queue[tuple[str, str]]) -> tuple[str, str]:
+async def _next_event(seen: asyncio.Queue[tuple[str, str]]) -> tuple[str, str]:
     return await asyncio.wait_for(seen.get(), 30)
 
 
-async def _end(task: asyncio.Task[None]) -> None:
+async def _cancel(task: asyncio.Task[None]) -> None:
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
 

@@ -42,13 +42,13 @@ async def create_as_user(world: ClusterWorld, kind: str, name: str, **labels: st
         await user.close()
 
 
-async def reason(world: ClusterWorld) -> str:
+async def ready_reason(world: ClusterWorld) -> str:
     ready = await world.condition("Ready")
     assert ready is not None
     return str(ready["reason"])
 
 
-def version(obj: Object | None) -> Any:
+def resource_version(obj: Object | None) -> Any:
     assert obj is not None
     return obj["metadata"]["resourceVersion"]
 
@@ -65,17 +65,17 @@ async def test_new_cluster_does_not_modify_foreign_objects(cluster_world: Cluste
     assert f"{kind} {name} already exists" in stalled["message"]
     await cluster_world.kube.delete("DatabaseCluster", cluster_world.namespace, "orders")
     await cluster_world.reconcile(2)
-    assert version(await cluster_world.get(kind, name)) == version(foreign)
+    assert resource_version(await cluster_world.get(kind, name)) == resource_version(foreign)
 
 
 async def test_creation_starts_when_the_name_is_free(cluster_world: ClusterWorld) -> None:
     await create_as_user(cluster_world, "ServiceAccount", "orders")
     await cluster_world.create()
     await cluster_world.reconcile()
-    assert await reason(cluster_world) == "NameTaken"
+    assert await ready_reason(cluster_world) == "NameTaken"
     await cluster_world.kube.delete("ServiceAccount", cluster_world.namespace, "orders")
     await cluster_world.reconcile(2)
-    assert await reason(cluster_world) == "Creating"
+    assert await ready_reason(cluster_world) == "Creating"
     assert await cluster_world.get("Pod", "orders-3") is not None
 
 
@@ -91,11 +91,13 @@ async def test_running_cluster_is_still_reconciled_despite_a_name_conflict(clust
         await create_as_user(cluster_world, "Service", "orders-rw"),
     ]
     await cluster_world.reconcile(2)
-    assert await reason(cluster_world) == "NameTaken"
+    assert await ready_reason(cluster_world) == "NameTaken"
     assert await cluster_world.get("Pod", "orders-3") is not None
     assert await cluster_world.get("Role", "orders") is not None
     for foreign in foreign_objects:
-        assert version(await cluster_world.get(foreign["kind"], foreign["metadata"]["name"])) == version(foreign)
+        assert resource_version(
+            await cluster_world.get(foreign["kind"], foreign["metadata"]["name"])
+        ) == resource_version(foreign)
     kube.changes = 0
     await cluster_world.reconcile(2)
     assert kube.changes == 0
@@ -115,7 +117,7 @@ async def test_delete_policy_spares_a_foreign_secret_with_a_managed_name(
     await cluster_world.release_claims()
     assert await cluster_world.reconcile() is None
     assert await cluster_world.get("Secret", "orders-ca") is None
-    assert version(await cluster_world.get("Secret", "orders-app")) == version(foreign)
+    assert resource_version(await cluster_world.get("Secret", "orders-app")) == resource_version(foreign)
 
 
 async def test_user_secrets_with_the_cluster_label_are_adopted(cluster_world: ClusterWorld) -> None:
@@ -129,7 +131,7 @@ async def test_user_secrets_with_the_cluster_label_are_adopted(cluster_world: Cl
         await cluster_world.kube.create({"kind": "Secret", "metadata": metadata, "type": kind, "stringData": content})
     await cluster_world.create()
     await cluster_world.reconcile(3)
-    assert await reason(cluster_world) == "Creating"
+    assert await ready_reason(cluster_world) == "Creating"
     app = await cluster_world.get("Secret", "orders-app")
     leaf = await cluster_world.get("Secret", "orders-1-tls")
     assert pki.text(app, "uri").startswith("postgresql://app:theirs@")
@@ -162,13 +164,13 @@ async def test_secret_copied_from_a_source_with_the_same_name_is_not_modified(cl
     await cluster_world.create(replica={"enabled": True, "source": source})
     await cluster_world.reconcile(2)
     assert await cluster_world.get("Pod", "orders-1") is not None
-    assert await reason(cluster_world) == "Creating"
-    assert version(await cluster_world.get("Secret", "orders-replica-tls")) == version(foreign)
+    assert await ready_reason(cluster_world) == "Creating"
+    assert resource_version(await cluster_world.get("Secret", "orders-replica-tls")) == resource_version(foreign)
 
 
 @pytest.mark.parametrize("spec", [{}, {"superuserAccess": True, "pooler": {"mode": "both"}}, {"instances": 1}])
 async def test_conflict_check_covers_every_created_object(cluster_world: ClusterWorld, spec: dict[str, Any]) -> None:
     resource = await cluster_world.create(**spec)
     await cluster_world.reconcile(2)
-    known = ownership.names_of(await gather(resource, cluster_world.env))
-    assert {*known, ("Lease", "orders")} == set(await cluster_world.objects())
+    owned_names = ownership.names_of(await gather(resource, cluster_world.env))
+    assert {*owned_names, ("Lease", "orders")} == set(await cluster_world.objects())

@@ -25,7 +25,7 @@ async def fill_rollout_slots(world: World, began: datetime) -> None:
         await world.kube.apply_status(obj, manager="matriarch-controller")
 
 
-def upgrade(world: World, orders: Orders) -> None:
+def upgrade_operator(world: World, orders: Orders) -> None:
     """Simulate a newer controller process, with none of the previous one's in-memory state."""
     old = world.env
     images = {"17": "localhost/matriarch/postgres:next"}
@@ -42,7 +42,7 @@ async def discover_other_rollouts(orders: Orders) -> None:
 async def test_cluster_waits_for_its_turn_and_stays_ready(world: World) -> None:
     orders = await create_orders_cluster(world)
     await fill_rollout_slots(world, datetime.now(UTC))
-    upgrade(world, orders)
+    upgrade_operator(world, orders)
     before = await orders.condition("Ready")
     await discover_other_rollouts(orders)
     assert await orders.condition("Ready") == before
@@ -61,7 +61,7 @@ async def test_cluster_waits_for_its_turn_and_stays_ready(world: World) -> None:
 async def test_rollout_requested_by_the_user_does_not_wait(world: World, trigger: str) -> None:
     orders = await create_orders_cluster(world)
     await fill_rollout_slots(world, datetime.now(UTC))
-    upgrade(world, orders)
+    upgrade_operator(world, orders)
     await discover_other_rollouts(orders)
     change: Object = {"metadata": {"annotations": {"matriarch.dev/restart": "now"}}}
     if trigger == "spec":
@@ -73,13 +73,13 @@ async def test_rollout_requested_by_the_user_does_not_wait(world: World, trigger
 
 async def test_new_controller_resumes_a_started_rollout(world: World) -> None:
     orders = await create_orders_cluster(world)
-    upgrade(world, orders)
+    upgrade_operator(world, orders)
     await orders.reconcile()
     assert len(orders.gone) == 1
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert cluster["status"]["rollout"]["beganAt"]
     await fill_rollout_slots(world, datetime.now(UTC))
-    upgrade(world, orders)
+    upgrade_operator(world, orders)
     await orders.reconcile()
     assert (await orders.condition("Ready") or ("",) * 3)[1] == "RollingUpdate", "the rollout did not resume"

@@ -39,7 +39,7 @@ async def run_queued(world):
     return await dependants.reconcile_dependants(key, world.env)
 
 
-async def doctor(world, area, name, exit_code=1):
+async def doctor_checks(world, area, name, exit_code=1):
     arguments = ("doctor", area, "orders", "-n", world.namespace)
     result = await asyncio.to_thread(json_output, *arguments, expect=exit_code, KUBECONFIG=os.environ["KUBECONFIG"])
     return [check["result"] for check in result["checks"] if check["name"] == name]
@@ -56,7 +56,7 @@ async def test_a_misspelt_table_is_reported_until_it_is_protected(cluster_world)
     cluster = await world.resource()
     assert ("TablesProtected", "False", "WaitingForTables") in cluster_gauges(cluster).conditions
     assert "notse" in render_status(cluster, world.env.now())
-    assert await doctor(world, "migrations", "protection") == ["fail"]
+    assert await doctor_checks(world, "migrations", "protection") == ["fail"]
     assert (await audit_cluster(world.env, cluster)).findings[0].id == "unprotected-table"
 
     await report(world.env, await world.get("Database", "shop"), Outcome(complete=True))
@@ -87,7 +87,7 @@ async def test_a_failed_task_is_reported_and_a_finding_only_warns(cluster_world)
         await reconcile_maintenance(Key("MaintenanceSchedule", world.namespace, "shop"), world.env)
         await run_queued(world)
         assert (await world.condition("Maintained") or {}).get("reason") == reason
-        assert await doctor(world, "performance", "maintenance") == [result]
+        assert await doctor_checks(world, "performance", "maintenance") == [result]
 
 
 async def test_an_applied_database_stays_ready_during_hibernation(cluster_world):
@@ -98,7 +98,7 @@ async def test_an_applied_database_stays_ready_during_hibernation(cluster_world)
         await world.kube.patch("Database", world.namespace, "shop", {"spec": change})
         await reconcile_database(Key("Database", world.namespace, "shop"), world.env)
         assert status_and_reason(await world.get("Database", "shop"), "Ready") == (ready, "ClusterHibernated")
-    assert await doctor(world, "migrations", "protection", exit_code=0) == ["skip"]
+    assert await doctor_checks(world, "migrations", "protection", exit_code=0) == ["skip"]
 
 
 async def test_a_pod_without_the_current_secrets_of_the_archive_is_recognized(cluster_world):

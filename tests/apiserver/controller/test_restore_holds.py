@@ -45,8 +45,8 @@ async def test_held_cluster_starts_no_pods_and_is_deleted_with_its_volume(cluste
     await world.reconcile()
     await world.release_claims()
     await world.reconcile(2)
-    left = {(k, n) for k, n in await world.objects() if k in ("Lease", "PersistentVolumeClaim")}
-    assert left == set(), "the next restore of this name would be refused"
+    remaining = {(k, n) for k, n in await world.objects() if k in ("Lease", "PersistentVolumeClaim")}
+    assert remaining == set(), "the next restore of this name would be refused"
 
 
 async def test_a_lifted_hold_starts_instances_and_keeps_their_data(cluster_world: ClusterWorld) -> None:

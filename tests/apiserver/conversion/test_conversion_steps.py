@@ -30,10 +30,10 @@ WRITERS = {"mode": "multi-primary", "multiPrimary": {"homeWriter": "w1"}}
 async def start(world, replication=WRITERS):
     spec = {"source": {"store": {"s3": S3}}, "target": {"cluster": "orders", "overrides": {"replication": replication}}}
     await world.kube.create({"kind": "Restore", "metadata": {"name": "in", "namespace": world.namespace}, "spec": spec})
-    return await advance(world)
+    return await advance_restore(world)
 
 
-async def advance(world, member="w1", **of_member):
+async def advance_restore(world, member="w1", **of_member):
     if of_member:
         await world.kube.patch("Restore", world.namespace, f"in-{member}", {"status": of_member}, subresource="status")
     for _ in range(2):
@@ -45,9 +45,9 @@ async def restore_first_member(world, monkeypatch, obstacles):
     monkeypatch.setattr(conversion, "sql", SimpleNamespace(connect=lambda *_: contextlib.nullcontext()))
     monkeypatch.setattr(conversion, "read_obstacles", AsyncMock(return_value=obstacles))
     await start(world)
-    await advance(world, step=conversion.RestoreStep.CREATE, checked={"postgresVersion": "17.2"})
+    await advance_restore(world, step=conversion.RestoreStep.CREATE, checked={"postgresVersion": "17.2"})
     await settle(world)
-    status = await advance(world, phase="Complete")
+    status = await advance_restore(world, phase="Complete")
     await settle(world)
     return status
 
@@ -57,16 +57,16 @@ async def restore_first_member(world, monkeypatch, obstacles):
 async def test_clients_are_admitted_only_after_the_job_has_succeeded(cluster_world, engine, monkeypatch, succeeds):
     world = cluster_world
     await restore_first_member(world, monkeypatch, [])
-    assert await world.get("Job", (await advance(world))["job"])
+    assert await world.get("Job", (await advance_restore(world))["job"])
     assert engine.seen.converting
     assert [serves(member) for member in (await members(world)).values()] == [False, False]
     assert (await world.condition("Available"))["status"] == "False"
     state = conversion.WaitState.SUCCEEDED if succeeds else conversion.WaitState.FAILED
     ended = SimpleNamespace(state=state, reason="ConversionIncomplete", message="")
     monkeypatch.setattr(conversion, "await_job", lambda *_, **__: ended)
-    await advance(world)
+    await advance_restore(world)
     await settle(world)
-    assert (await advance(world))["phase"] == ("Complete" if succeeds else "Failed")
+    assert (await advance_restore(world))["phase"] == ("Complete" if succeeds else "Failed")
     assert [serves(member) for member in (await members(world)).values()] == [succeeds, succeeds]
 
 
@@ -91,7 +91,9 @@ async def test_the_cluster_gets_all_settings_of_the_restore(cluster_world, membe
         "co": {"mode": "sharded", "sharded": sharded},
     }[member]
     await start(cluster_world, replication)
-    await advance(cluster_world, member, step=conversion.RestoreStep.CREATE, checked={"postgresVersion": "17.2"})
+    await advance_restore(
+        cluster_world, member, step=conversion.RestoreStep.CREATE, checked={"postgresVersion": "17.2"}
+    )
     assert (await cluster_world.resource())["spec"]["replication"] == replication
 
 
@@ -103,7 +105,7 @@ async def test_an_existing_cluster_is_left_alone(cluster_world):
 
 async def test_a_bad_backup_creates_no_cluster(cluster_world):
     await start(cluster_world)
-    assert (await advance(cluster_world, phase="Failed"))["error"]["reason"] == "MemberFailed"
+    assert (await advance_restore(cluster_world, phase="Failed"))["error"]["reason"] == "MemberFailed"
     assert await cluster_world.get("DatabaseCluster", "orders") is None
 
 

@@ -26,13 +26,13 @@ SIDECAR = {"name": "logs", "image": "logs:1", "volumeMounts": [{"name": "tmp", "
 VOLUME = {"name": "tmp", "configMap": {"name": "files"}}
 
 
-async def need(world: ClusterWorld, kind: str, name: str) -> Object:
+async def existing_object(world: ClusterWorld, kind: str, name: str) -> Object:
     found = await world.get(kind, name)
     assert found is not None, f"{kind} {name} does not exist"
     return found
 
 
-async def quota(kube: Kube, namespace: str, cpu: str = "16") -> None:
+async def create_quota(kube: Kube, namespace: str, cpu: str = "16") -> None:
     """Create a ResourceQuota, with the status that its controller would write."""
     hard = {"requests.cpu": "4", "limits.cpu": cpu, "requests.memory": "4Gi", "limits.memory": "8Gi"}
     path = f"/api/v1/namespaces/{namespace}/resourcequotas"
@@ -49,7 +49,7 @@ async def start_pooler_pod(world: ClusterWorld) -> None:
         await world.kube.create({"kind": "Pod", "metadata": metadata, "spec": template["spec"]})
 
 
-async def customizable(world: ClusterWorld) -> list[Object]:
+async def customizable_objects(world: ClusterWorld) -> list[Object]:
     return [obj for kind in KINDS for obj in await world.kube.list(kind, world.namespace)]
 
 
@@ -59,27 +59,27 @@ async def test_metadata_follows_the_spec_and_restarts_nothing(cluster_world: Clu
     await world.create(**engine, metadata=[{"labels": {"team": "a", "old": "1"}, "annotations": {"x.io/cost": "7"}}])
     await world.reconcile()
     await start_pooler_pod(world)
-    for obj in await customizable(world):  # from their creation on, for admission policies that require labels
+    for obj in await customizable_objects(world):  # from their creation on, for admission policies that require labels
         assert obj["metadata"]["labels"]["team"] == "a", obj["metadata"]["name"]
         assert obj["metadata"]["annotations"]["x.io/cost"] == "7"
         await world.kube.patch(
             obj["kind"], world.namespace, obj["metadata"]["name"], {"metadata": {"labels": {"by": "hand"}}}
         )
     await world.reconcile()
-    before = {obj["metadata"]["uid"] for obj in await customizable(world)}
+    before = {obj["metadata"]["uid"] for obj in await customizable_objects(world)}
 
     await world.change(metadata=[{"labels": {"team": "b"}}, {"kinds": ["Pod"], "labels": {"team": "c"}}])
     await world.reconcile()
-    for obj in await customizable(world):
+    for obj in await customizable_objects(world):
         assert obj["metadata"]["labels"]["team"] == ("c" if obj["kind"] == "Pod" else "b")
         assert "old" not in obj["metadata"]["labels"]
 
     await world.change(metadata=None)
     await world.reconcile(2)
-    for obj in await customizable(world):
+    for obj in await customizable_objects(world):
         assert obj["metadata"]["labels"].keys() & {"team", "by"} == {"by"}, obj["metadata"]["name"]
         assert not obj["metadata"].get("annotations", {}).keys() & {"x.io/cost", "matriarch.dev/custom-metadata"}
-    assert {obj["metadata"]["uid"] for obj in await customizable(world)} == before
+    assert {obj["metadata"]["uid"] for obj in await customizable_objects(world)} == before
     assert all(d["metadata"]["generation"] == 1 for d in await world.kube.list("Deployment", world.namespace))
     changes = world.kube.changes
     await world.reconcile()
@@ -105,7 +105,7 @@ async def test_a_service_is_exposed_and_withdrawn(cluster_world: ClusterWorld) -
 
     await world.change(services=[public])
     await world.reconcile()
-    service = await need(world, "Service", "orders-rw")
+    service = await existing_object(world, "Service", "orders-rw")
     assert "loadBalancerSourceRanges" not in service["spec"]
     assert service["spec"]["ports"] == services["orders-rw"]["spec"]["ports"]
     await world.change(services=None)
@@ -128,7 +128,7 @@ async def test_a_sidecar_cannot_ask_for_privileges(cluster_world: ClusterWorld) 
         await world.kube.create(manifest, strict=True)
     await world.create(sidecars=[sidecar])  # a client without strict validation loses the unknown fields
     await world.reconcile()
-    container = (await need(world, "Pod", "orders-1"))["spec"]["containers"][1]
+    container = (await existing_object(world, "Pod", "orders-1"))["spec"]["containers"][1]
     assert container["securityContext"] == {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
     assert "hostPort" not in container["ports"][0]
 
@@ -138,7 +138,7 @@ async def test_customized_pods_pass_a_quota_and_the_restricted_policy(
     cluster_world: ClusterWorld, engine: Object
 ) -> None:
     world = cluster_world
-    await quota(world.kube, world.namespace)
+    await create_quota(world.kube, world.namespace)
     variable = {"name": "HTTPS_PROXY", "valueFrom": {"configMapKeyRef": {"name": "proxy", "key": "url"}}}
     shipping = {"stores": [{"name": "disk", "local": {"size": "1Gi"}}]}
     shipping["shipping"] = {"unencrypted": "i-accept-plaintext-backups"} if engine is SQLITE else None
@@ -148,7 +148,7 @@ async def test_customized_pods_pass_a_quota_and_the_restricted_policy(
     await world.reconcile()
     await start_pooler_pod(world)
 
-    *ours, sidecar = (await need(world, "Pod", "orders-1"))["spec"]["containers"]
+    *ours, sidecar = (await existing_object(world, "Pod", "orders-1"))["spec"]["containers"]
     assert [c["name"] for c in ours] == (["sqlite", "litestream"] if engine is SQLITE else ["postgres"])
     assert all(variable in container["env"] for container in ours)
     assert {"name": "extra-tmp", "mountPath": "/mnt/tmp"} in ours[0]["volumeMounts"]
@@ -166,7 +166,7 @@ async def ready_reason(world: World, kind: str, name: str) -> tuple[str, str]:
 
 
 async def test_a_refused_pod_is_reported_at_once_and_job_resources_fix_it(world: World) -> None:
-    await quota(world.kube, world.namespace)
+    await create_quota(world.kube, world.namespace)
     await world.create_cluster()
     await world.create_store_secret()
     await world.create("Backup", "first", {"cluster": "orders"})
@@ -180,7 +180,7 @@ async def test_a_refused_pod_is_reported_at_once_and_job_resources_fix_it(world:
 
 
 async def test_a_job_waits_for_an_exhausted_quota_and_names_it(world: World) -> None:
-    await quota(world.kube, world.namespace, cpu="500m")
+    await create_quota(world.kube, world.namespace, cpu="500m")
     await world.create_cluster(resources=LIMITED)
     await world.create_store_secret()
     await start_backup(world)
@@ -225,7 +225,7 @@ async def test_instances_stay_on_the_architecture_of_their_data(cluster_world: C
     world = cluster_world
     await world.create(instances=2)
     await world.reconcile()
-    (term,) = (await need(world, "Pod", "orders-2"))["spec"]["affinity"]["podAffinity"].popitem()[1]
+    (term,) = (await existing_object(world, "Pod", "orders-2"))["spec"]["affinity"]["podAffinity"].popitem()[1]
     assert term["topologyKey"] == "kubernetes.io/arch"
 
     recorded = {"metadata": {"annotations": {names.ARCHITECTURE: "arm64"}}}
@@ -233,7 +233,7 @@ async def test_instances_stay_on_the_architecture_of_their_data(cluster_world: C
     await world.kube.delete("Pod", world.namespace, "orders-2")
     await world.reconcile()
     assert (await world.status())["architecture"] == "arm64"
-    assert (await need(world, "Pod", "orders-2"))["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
+    assert (await existing_object(world, "Pod", "orders-2"))["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
 
     await world.change(scheduling={"nodeSelector": {"kubernetes.io/arch": "amd64"}})
     await world.reconcile()
@@ -246,10 +246,10 @@ async def test_hibernation_keeps_the_volumes_and_raises_no_alert(cluster_world: 
     await world.create(**engine)
     await world.reconcile(2)
     await world.bind_all()
-    kept = {key: obj["metadata"]["uid"] for key, obj in (await world.objects()).items() if key[0] != "Pod"}
+    uids_before = {key: obj["metadata"]["uid"] for key, obj in (await world.objects()).items() if key[0] != "Pod"}
     await world.change(hibernate=True)
     await world.reconcile(3)
-    assert {key: obj["metadata"]["uid"] for key, obj in (await world.objects()).items()} == kept
+    assert {key: obj["metadata"]["uid"] for key, obj in (await world.objects()).items()} == uids_before
     assert all(d["spec"]["replicas"] == 0 for d in await world.kube.list("Deployment", world.namespace))
     status = await world.status()
     assert status["phase"] == "Hibernated"

@@ -29,7 +29,7 @@ async def test_pod_affinity_is_added_to_the_spread(cluster_world):
     for pod in (await world.get("Pod", "orders-1"), pooler):
         affinity = pod["spec"]["affinity"]
         assert affinity["podAffinity"] == RULES
-        assert [each["weight"] for each in affinity["podAntiAffinity"][PREFERRED]] == [100, 50, 7]
+        assert [term["weight"] for term in affinity["podAntiAffinity"][PREFERRED]] == [100, 50, 7]
         assert EXPRESSION in affinity["podAntiAffinity"][REQUIRED][0]["labelSelector"]["matchExpressions"]
 
     target = {"cluster": "copy", "overrides": {"scheduling": scheduling}}
@@ -49,7 +49,7 @@ async def test_disruption_budgets_can_be_turned_off_and_on(cluster_world):
     for setting in (None, False, True):
         await world.change(disruptionBudget=setting)
         await world.reconcile()
-        found = {each["metadata"]["name"] for each in await world.kube.list("PodDisruptionBudget", world.namespace)}
+        found = {budget["metadata"]["name"] for budget in await world.kube.list("PodDisruptionBudget", world.namespace)}
         assert not found if setting is False else found >= {"orders", "orders-pooler-rw"}
 
 

@@ -21,7 +21,7 @@ AFFINITY = {
 }
 
 
-async def template(world):
+async def pooler_template(world):
     return (await world.get("Deployment", "orders-pooler-rw"))["spec"]["template"]
 
 
@@ -57,22 +57,22 @@ async def test_poolers_inherit_the_placement_until_they_have_their_own(cluster_w
     world = cluster_world
     await world.create(pooler={}, scheduling={"nodeAffinity": AFFINITY, "nodeSelector": {"disk": "ssd"}})
     await world.reconcile(2)
-    inherited = await template(world)
+    inherited = await pooler_template(world)
     assert inherited["spec"]["affinity"]["nodeAffinity"] == AFFINITY
 
     toleration = {"key": "web", "operator": "Equal", "value": "a", "effect": "NoExecute", "tolerationSeconds": 5}
-    own = {"nodeSelector": {"pool": "web"}, "tolerations": [toleration], "priorityClassName": "web"}
-    await world.change(pooler={"scheduling": {**own, "spread": [{"topologyKey": "rack", "rule": "required"}]}})
+    scheduling = {"nodeSelector": {"pool": "web"}, "tolerations": [toleration], "priorityClassName": "web"}
+    await world.change(pooler={"scheduling": {**scheduling, "spread": [{"topologyKey": "rack", "rule": "required"}]}})
     await world.reconcile()
-    pod = (await template(world))["spec"]
-    assert {name: pod[name] for name in own} == own
+    pod = (await pooler_template(world))["spec"]
+    assert {name: pod[name] for name in scheduling} == scheduling
     assert "nodeAffinity" not in pod["affinity"]
     (rack,) = pod["topologySpreadConstraints"]
     assert (rack["topologyKey"], rack["minDomains"], rack["matchLabelKeys"]) == ("rack", 2, ["pod-template-hash"])
 
     await world.change(pooler={"scheduling": None})
     await world.reconcile()
-    assert await template(world) == inherited
+    assert await pooler_template(world) == inherited
 
 
 async def test_only_valid_settings_reach_the_poolers(cluster_world):
@@ -85,7 +85,7 @@ async def test_only_valid_settings_reach_the_poolers(cluster_world):
 
     await world.create(pooler={}, parameters={"ssl_min_protocol_version": "TLSv1.3"})
     await world.reconcile(2)
-    pods = await template(world)
+    pods = await pooler_template(world)
     valid = await settings_after(query_timeout=1.5, log_stats=True)
     assert {"query_timeout = 1.5", "log_stats = 1", "client_tls_protocols = tlsv1.3"} <= set(valid)
 
@@ -96,10 +96,10 @@ async def test_only_valid_settings_reach_the_poolers(cluster_world):
         assert stalled["reason"] == "InvalidSpec"
         assert name in stalled["message"]
         await world.change(pooler={"parameters": {name: None}})
-    assert await template(world) == pods
+    assert await pooler_template(world) == pods
 
     await settings_after(track_extra_parameters="search_path")  # PgBouncer reads it only at its start
-    assert await template(world) != pods
+    assert await pooler_template(world) != pods
 
 
 async def test_values_in_force_do_not_reach_the_agents(cluster_world):

@@ -33,7 +33,7 @@ async def reconcile(world, name):
     return await world.get("Database", name)
 
 
-async def published(world):
+async def published_config(world):
     await world.reconcile(3)
     return json.loads((await world.get("ConfigMap", names.config(world.name)))["data"][KEY])
 
@@ -78,7 +78,7 @@ async def test_a_warning_is_a_condition_and_one_event_until_it_ends(cluster_worl
         assert status_and_reason(found, "CronJobsSeeRows") == ("False", "FilteredByPolicy")
         assert status_and_reason(found, "Ready") == ("True", "Applied")
     assert recorded == [("Warning", "FilteredByPolicy")]
-    assert [each["type"] for each in (await reported())["status"]["conditions"]] == ["Ready"]
+    assert [condition["type"] for condition in (await reported())["status"]["conditions"]] == ["Ready"]
 
 
 @pytest.mark.core
@@ -86,7 +86,7 @@ async def test_the_cluster_preloads_what_is_declared_or_installed(cluster_world)
     await cluster_world.create(parameters={"cron.use_background_workers": "off"})
     await create(cluster_world, "Database", "jobs", {"extensions": [{"name": "pg_cron"}, {"name": "vector"}]})
     await create(cluster_world, "Database", "other", {"cluster": "other", "extensions": [{"name": "pgaudit"}]})
-    document = await published(cluster_world)
+    document = await published_config(cluster_world)
     assert document["extensions_preload"] == [*PRELOAD, "pg_cron"]
     assert document["parameters"] == {
         "cron.database_name": "jobs",
@@ -100,7 +100,7 @@ async def test_the_cluster_preloads_what_is_declared_or_installed(cluster_world)
     for value, libraries in ((installed, ["timescaledb"]), ("{not json", [])):
         patch = {"metadata": {"annotations": {PRELOADED_FOR: value}}}
         await cluster_world.kube.patch("DatabaseCluster", cluster_world.namespace, "orders", patch)
-        assert (await published(cluster_world))["extensions_preload"] == [*PRELOAD, *libraries]
+        assert (await published_config(cluster_world))["extensions_preload"] == [*PRELOAD, *libraries]
 
 
 async def test_a_cluster_that_had_pg_cron_in_a_release_keeps_running_superuser_jobs(cluster_world):
@@ -111,7 +111,7 @@ async def test_a_cluster_that_had_pg_cron_in_a_release_keeps_running_superuser_j
     found = await cluster_world.kube.patch("DatabaseCluster", cluster_world.namespace, "orders", patch)
     cluster = DatabaseCluster.model_validate(found)
     await record_extensions(cluster_world.env, cluster, "jobs", "app", ["pg_cron", "pgaudit"])
-    document = await published(cluster_world)
+    document = await published_config(cluster_world)
     assert document["extensions_preload"] == [*PRELOAD, "pg_cron", "pgaudit"]
     assert "cron.enable_superuser_jobs" not in document["parameters"]
 

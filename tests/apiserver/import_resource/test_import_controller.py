@@ -25,7 +25,7 @@ from tests.specs.api_manifests import manifest
 URL = "postgresql://shop:hunter2@db.invalid/shop"
 
 
-async def report(imports, phase, writable="source"):
+async def report_as_worker(imports, phase, writable="source"):
     _, request = await imports.exchange.read_task()
     status = {"phase": phase, "writable": writable, "retainedWalBytes": 5}
     await imports.exchange.write_report(
@@ -50,13 +50,13 @@ async def test_the_life_of_an_import_between_clusters(imports, world):
     await imports.create_cluster("orders", password="hunter3", pooler={})
     assert await imports.reconcile() == "WorkerUnavailable"
     forward = await imports.route("old")
-    back = await imports.route("orders")
+    reverse_route = await imports.route("orders")
     assert (forward["database"], forward["passwords"]) == ("shop", {"app": "hunter3"})
-    assert back["url"] == f"postgresql://app:hunter2@old-rw.{world.namespace}.svc/shop"
+    assert reverse_route["url"] == f"postgresql://app:hunter2@old-rw.{world.namespace}.svc/shop"
     deployment = await imports.get("Deployment", "shop-import")
     await world.create("Pod", "admitted", {**deployment["spec"]["template"]["spec"]})
 
-    assert await report(imports, "Following") == "Following"
+    assert await report_as_worker(imports, "Following") == "Following"
     before = world.kube.changes
     await imports.reconcile()
     assert world.kube.changes == before
@@ -68,10 +68,10 @@ async def test_the_life_of_an_import_between_clusters(imports, world):
 
     await imports.change(stage="CutOver")
     assert await imports.reconcile() == "Starting"  # the old report does not count
-    assert await report(imports, "CutOver", "target") == "CutOver"
+    assert await report_as_worker(imports, "CutOver", "target") == "CutOver"
     await imports.change(stage="Finished")
     await imports.reconcile()
-    assert [await report(imports, "Finished", "target"), await imports.reconcile()] == ["Finished"] * 2
+    assert [await report_as_worker(imports, "Finished", "target"), await imports.reconcile()] == ["Finished"] * 2
     assert "hunter" not in json.dumps([deployment, target, await imports.get()])
     assert [await imports.get(kind, "shop-import") for kind in ("Secret", "Deployment")] == [None, None]
     assert [await imports.route("old"), await imports.route("orders")] == [forward, None]
@@ -88,7 +88,7 @@ async def test_a_cutover_waits_for_a_rollout_and_a_rollback_does_not(imports, wo
         await imports.create_cluster(name)
     await imports.create()
     await imports.reconcile()
-    await report(imports, "Following")
+    await report_as_worker(imports, "Following")
     status = {"rollout": {"holdingSince": f"{world.env.now():%Y-%m-%dT%H:%M:%SZ}"}}
     await world.kube.patch("DatabaseCluster", world.namespace, "old", {"status": status}, subresource="status")
     await imports.change(stage="CutOver")
@@ -99,7 +99,7 @@ async def test_a_cutover_waits_for_a_rollout_and_a_rollback_does_not(imports, wo
     world.env.ahead[0] = 601
     await imports.reconcile()
     world.env.ahead[0] = 0
-    assert await report(imports, "CutOver", "target") == "CutOver"
+    assert await report_as_worker(imports, "CutOver", "target") == "CutOver"
     await imports.change(stage="RolledBack")
     assert (await imports.reconcile(), (await imports.exchange.read_task())[1].stage) == ("Starting", "RolledBack")
 
@@ -109,7 +109,7 @@ async def test_other_resources_wait(imports, world):
         await imports.create_cluster(name)
     await imports.create()
     await imports.reconcile()
-    await report(imports, "Following")
+    await report_as_worker(imports, "Following")
     await world.kube.create({"kind": "ConfigMap", "metadata": {"name": "sql", "namespace": world.namespace}})
     migration = {"source": {"configMap": {"name": "sql"}}, "backup": {"enabled": False}}
     held = set()
@@ -166,7 +166,7 @@ async def test_deletion_waits_for_the_worker_but_not_for_ever(imports, world):
     await world.create("Secret", "url", stringData={"uri": URL})
     await imports.create(source={"secretName": "url"})
     await imports.reconcile()
-    await report(imports, "Following")
+    await report_as_worker(imports, "Following")
     for kind, name in (("Secret", "url"), ("DatabaseCluster", "orders"), ("Import", "shop")):
         await imports.delete(kind, name)
     assert await imports.reconcile() == "MissingCluster"

@@ -95,7 +95,9 @@ class Running:
     async def wait_reason(self, reason):
         async def has_reason():
             await asyncio.sleep(0.5)
-            return reason in [each["reason"] for each in (await self.imports.get())["status"].get("conditions", ())]
+            return reason in [
+                condition["reason"] for condition in (await self.imports.get())["status"].get("conditions", ())
+            ]
 
         await eventually(has_reason, reason)
 
@@ -145,7 +147,7 @@ async def pooler_of(running, side, cluster, server):
         yield pod
 
 
-async def numbers(server, database="app"):
+async def written_numbers(server, database="app"):
     return [row[0] for row in await server.sql("SELECT number FROM writes ORDER BY 1", database=database)]
 
 
@@ -171,7 +173,7 @@ async def test_both_poolers_switch_and_return_although_the_worker_dies(imports, 
         assert (await running.command("verify"))[0] == 0
         assert await running.command("rollback", "--yes") == (0, "RolledBack")
         assert await running.command("finish", "--yes") == (0, "Finished")
-    assert await numbers(source) == sorted(load.acknowledged)
+    assert await written_numbers(source) == sorted(load.acknowledged)
     assert await source.sql(LEFTOVERS) + await target.sql(LEFTOVERS) == []
 
 
@@ -205,7 +207,7 @@ async def test_the_slot_is_given_up_at_the_cap_and_at_deletion(imports, running,
     await target.server.lifecycle.start_primary()
     await running.wait_reason("ImportSlotLost")
     assert await running.command("start") == (0, "Following")
-    assert await numbers(target) == [-1, 2]
+    assert await written_numbers(target) == [-1, 2]
 
     assert await running.command("cancel", "--yes") == (0, None)
     assert await source.sql(LEFTOVERS, database="store") + await target.sql(LEFTOVERS) == []
@@ -226,11 +228,13 @@ async def test_an_offline_import_is_finished_by_its_deletion(imports, running, o
     await imports.delete()
     await eventually(lambda: running.worker.returncode is not None, "the worker is removed")
     await execute(target, "SET ROLE app; INSERT INTO writes (number) VALUES (3)")
-    assert await numbers(target) == [-1, 2, 3]
+    assert await written_numbers(target) == [-1, 2, 3]
     assert await target.value("SELECT to_regnamespace('matriarch_import')") is None
 
     async def has_event():
-        return "Finished" in [each["reason"] for each in await imports.world.env.kube.list("Event", imports.namespace)]
+        return "Finished" in [
+            event["reason"] for event in await imports.world.env.kube.list("Event", imports.namespace)
+        ]
 
     await eventually(has_event, "the deletion is reported")
 
@@ -243,7 +247,7 @@ async def test_a_source_that_cannot_reach_the_target_stays_writable(imports, run
     await execute(source, "INSERT INTO writes (number) VALUES (2)", "store")
     assert await running.command("cutover", "--yes", "--no-rollback") == (0, "CutOver")
     assert (await imports.get())["spec"]["rollback"]["enabled"] is False
-    assert await numbers(target) == [-1, 2]
+    assert await written_numbers(target) == [-1, 2]
     assert await running.command("rollback", "--yes") == (1, "RollbackUnavailable")
 
 
@@ -277,8 +281,8 @@ async def test_further_database_moves_while_both_databases_take_writes(imports, 
         await store.continues()
         assert await running.command("cutover", "--yes") == (0, "CutOver")
         assert await running.command("finish", "--yes") == (0, "Finished")
-    assert await numbers(target) == application.acknowledged
-    assert await numbers(target, "web-store") == [-1, *store.acknowledged]
+    assert await written_numbers(target) == application.acknowledged
+    assert await written_numbers(target, "web-store") == [-1, *store.acknowledged]
     owners = await target.sql("SELECT tableowner FROM pg_tables WHERE schemaname = 'public'", database="web-store")
     assert {owner for (owner,) in owners} == {"seller"}
     assert await source.sql(LEFTOVERS, database="store") + await target.sql(LEFTOVERS, database="web-store") == []

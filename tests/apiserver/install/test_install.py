@@ -51,20 +51,20 @@ def _helm(*arguments: object) -> subprocess.CompletedProcess[str]:
 
 
 def _template(*arguments: str, release: str = "matriarch") -> list[Object]:
-    done = _helm("template", release, CHART, "--namespace", NAMESPACE, *arguments)
-    assert done.returncode == 0, done.stderr
-    return [obj for obj in yaml.load_all(done.stdout, yaml.CSafeLoader) if obj]
+    result = _helm("template", release, CHART, "--namespace", NAMESPACE, *arguments)
+    assert result.returncode == 0, result.stderr
+    return [obj for obj in yaml.load_all(result.stdout, yaml.CSafeLoader) if obj]
 
 
 def _kustomize(folder: str) -> list[Object]:
-    done = subprocess.run(
+    result = subprocess.run(
         [*kubectl_command(), "kustomize", str(PROJECT / "manifests" / folder)],
         text=True,
         capture_output=True,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
-    return [obj for obj in yaml.load_all(done.stdout, yaml.CSafeLoader) if obj]
+    assert result.returncode == 0, result.stderr
+    return [obj for obj in yaml.load_all(result.stdout, yaml.CSafeLoader) if obj]
 
 
 def _without_tool_metadata(obj: Object) -> Object:
@@ -141,8 +141,8 @@ def test_the_podmonitors_select_the_instances_and_poolers() -> None:
 
 
 def test_strict_helm_lint_passes() -> None:
-    done = _helm("lint", "--strict", CHART)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = _helm("lint", "--strict", CHART)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @pytest.mark.parametrize(
@@ -159,9 +159,9 @@ def test_strict_helm_lint_passes() -> None:
     ],
 )
 def test_a_wrong_value_is_refused_with_its_name(value: str, message: str) -> None:
-    done = _helm("template", "matriarch", CHART, "--set", value)
-    assert done.returncode != 0
-    assert message in done.stderr
+    result = _helm("template", "matriarch", CHART, "--set", value)
+    assert result.returncode != 0
+    assert message in result.stderr
 
 
 def test_values_reach_the_objects() -> None:
@@ -613,10 +613,10 @@ async def test_naming_a_secret_needs_permission_to_read_it(
         resource["metadata"]["namespace"] = accounts
         caller = [f"--kubeconfig={kubectl.kubeconfig}", f"--as=system:serviceaccount:{accounts}:caller"]
         command = [*kubectl_command(), *caller, "apply", "--dry-run=server", "--validate=false", "-f", "-"]
-        done = subprocess.run(command, input=json.dumps(resource), text=True, capture_output=True, check=False)
-        if "ask for get on Secret" in done.stderr:
-            return "Deny" if done.returncode else "Warn"
-        return done.stderr or "Allow"
+        result = subprocess.run(command, input=json.dumps(resource), text=True, capture_output=True, check=False)
+        if "ask for get on Secret" in result.stderr:
+            return "Deny" if result.returncode else "Warn"
+        return result.stderr or "Allow"
 
     async with asyncio.timeout(60):  # a binding takes effect after a short delay
         while submit(role("theirs")) != action:  # noqa: ASYNC110

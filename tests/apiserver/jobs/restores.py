@@ -34,10 +34,10 @@ async def complete_verify_job(world: World, name: str) -> Object:
 
 
 def restore_result(name: str) -> Result:
-    done = RestoreResult(
+    details = RestoreResult(
         backup_id="abcdef2345", backup_name=name, databases=("shop",), tables=8, rows=214_000, sequences=3, amcheck=True
     )
-    return Result(ok=True, task="restore", reason=Reason.COMPLETED, message="ok", restore=done)
+    return Result(ok=True, task="restore", reason=Reason.COMPLETED, message="ok", restore=details)
 
 
 def step_states(restore: Object) -> dict[str, str]:

@@ -46,7 +46,7 @@ DRILL: Object = {
 
 
 def passed_drill_result(backup: Object, **more: Any) -> Result:
-    done = DrillResult(
+    details = DrillResult(
         backup_id=backup["status"]["id"],
         backup_name=backup["status"]["backupName"],
         started="2026-03-01T05:00:00.000Z",
@@ -60,7 +60,7 @@ def passed_drill_result(backup: Object, **more: Any) -> Result:
         newest_transaction="2026-03-01T04:59:19.000Z",
         **{"age": 41.0, **more},
     )
-    return Result(ok=True, task="drill", reason=Reason.COMPLETED, message="It came back in 12 s.", drill=done)
+    return Result(ok=True, task="drill", reason=Reason.COMPLETED, message="It came back in 12 s.", drill=details)
 
 
 async def _skip_drill_of_current_hour(world: World) -> None:

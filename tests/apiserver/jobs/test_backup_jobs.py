@@ -39,12 +39,14 @@ async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
     assert (status["job"], status["attempt"]) == (job["metadata"]["name"], 1)
     assert status_and_reason(backup, "Reconciling") == ("True", "Running")
     await world.complete_job(job, backup_result(status["backupName"]))
-    done = await world.reconcile("Backup", "by-hand")
-    assert done["status"]["phase"] == "Complete"
-    assert done["status"]["observedGeneration"] == 1
-    assert status_and_reason(done, "Ready") == status_and_reason(done, "Complete") == ("True", "Complete")
-    assert status_and_reason(done, "Reconciling") is status_and_reason(done, "Failed") is None
-    assert {k: done["status"][k] for k in ("sizeBytes", "storedBytes", "tables", "rows", "finishedAt", "instance")} == {
+    completed = await world.reconcile("Backup", "by-hand")
+    assert completed["status"]["phase"] == "Complete"
+    assert completed["status"]["observedGeneration"] == 1
+    assert status_and_reason(completed, "Ready") == status_and_reason(completed, "Complete") == ("True", "Complete")
+    assert status_and_reason(completed, "Reconciling") is status_and_reason(completed, "Failed") is None
+    assert {
+        k: completed["status"][k] for k in ("sizeBytes", "storedBytes", "tables", "rows", "finishedAt", "instance")
+    } == {
         "sizeBytes": 300_000_000,
         "storedBytes": 90_000_000,
         "tables": 8,
@@ -248,9 +250,9 @@ async def test_deleted_job_is_recreated_with_the_same_backup_name(world: World) 
     await world.create_cluster()
     backup, job = await start_backup(world)
     await world.kube.delete("Job", world.namespace, job["metadata"]["name"])
-    again = await world.reconcile("Backup", "by-hand")
-    assert again["status"]["attempt"] == 2
-    assert again["status"]["backupName"] == backup["status"]["backupName"]
+    reconciled = await world.reconcile("Backup", "by-hand")
+    assert reconciled["status"]["attempt"] == 2
+    assert reconciled["status"]["backupName"] == backup["status"]["backupName"]
     recreated = (await world.jobs("backup"))[0]
     assert recreated["metadata"]["name"] != job["metadata"]["name"]
     task = task_of(recreated)
@@ -275,8 +277,8 @@ async def test_out_of_memory_error_names_the_job_memory_field(world: World) -> N
     )
     more = {"spec": {"backup": {"jobMemory": "2Gi"}}}
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", more)
-    _, again = await start_backup(world, "next")
-    assert (limit(job), limit(again)) == ("256Mi", "2Gi")
+    _, next_job = await start_backup(world, "next")
+    assert (limit(job), limit(next_job)) == ("256Mi", "2Gi")
 
 
 @pytest.mark.parametrize("crash_before", range(12))
@@ -339,8 +341,8 @@ async def test_job_rejected_by_quota_is_reported_and_retried(world: World) -> No
     assert ready["reason"] == "JobRefused"
     assert "exceeded quota: none" in ready["message"]
     world.kubectl.run("delete", "resourcequota", "none", "-n", world.namespace)
-    again = await world.reconcile("Backup", "by-hand")
-    assert again["status"]["backupName"] == backup["status"]["backupName"]
+    reconciled = await world.reconcile("Backup", "by-hand")
+    assert reconciled["status"]["backupName"] == backup["status"]["backupName"]
     assert len(await world.jobs("backup")) == 1
 
 

@@ -97,14 +97,14 @@ async def test_retention_runs_after_a_successful_backup_and_deletes_expired_back
     )
     await complete_backup(world, second["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
-    (again,) = [j for j in await world.jobs("retain") if j["metadata"]["uid"] != job["metadata"]["uid"]]
+    (second_job,) = [j for j in await world.jobs("retain") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     deleted = (old["status"]["id"],)
     result = Result(ok=True, task="retain", reason=Reason.COMPLETED, message="ok", deleted=deleted, backups=1)
-    await world.complete_job(again, result)
+    await world.complete_job(second_job, result)
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert schedule["status"]["retention"]["deleted"] == 1
-    left = [b["metadata"]["name"] for b in await world.kube.list("Backup", world.namespace)]
-    assert left == [second["metadata"]["name"]]
+    remaining = [b["metadata"]["name"] for b in await world.kube.list("Backup", world.namespace)]
+    assert remaining == [second["metadata"]["name"]]
 
 
 async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backups(world: World) -> None:
@@ -129,9 +129,9 @@ async def test_retention_receives_all_rules_and_pins_and_reports_expiring_backup
     )
     await world.complete_job(job, result)
     for _ in range(2):  # the second reconcile must preserve the status
-        seen = (await world.reconcile("BackupSchedule", "hourly"))["status"]["retention"]
-        assert seen["expiring"] == [{"backup": "backup-1", "after": "2026-01-15T02:00:00Z"}]
-        assert seen["expiringTotal"] == 3
+        retention_status = (await world.reconcile("BackupSchedule", "hourly"))["status"]["retention"]
+        assert retention_status["expiring"] == [{"backup": "backup-1", "after": "2026-01-15T02:00:00Z"}]
+        assert retention_status["expiringTotal"] == 3
 
 
 async def test_denied_deletion_is_reported_and_fails_no_backup(world: World) -> None:

@@ -19,7 +19,7 @@ COPY = ["prepare", "restore"]
 ARCHIVE = {"stores": [S3], "walArchive": {"store": S3["name"]}}
 
 
-def timestamp(seconds: float) -> str:
+def seconds_from_now(seconds: float) -> str:
     return f"{datetime.now(UTC) + timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%SZ}"
 
 
@@ -33,7 +33,7 @@ async def create_cluster(world: World, **spec: object) -> None:
     await world.create_cluster(**spec)
 
 
-async def restored(world: World, steps: list[str], *, state: str = "done", in_place: bool = True) -> None:
+async def record_restore(world: World, steps: list[str], *, state: str = "done", in_place: bool = True) -> None:
     """Record a finished Restore. One with the steps of a physical restore also changes the system identifier."""
     spec = {"source": {"backup": {"name": "old"}}, "target": {"cluster": "orders"}}
     await world.create("Restore", "back", spec | ({"inPlace": {"confirm": "orders"}} if in_place else {}))
@@ -44,7 +44,7 @@ async def restored(world: World, steps: list[str], *, state: str = "done", in_pl
         "back",
         phase="Complete" if state == "done" else "Failed",
         targetUid=cluster["metadata"]["uid"],
-        finishedAt=timestamp(-1),
+        finishedAt=seconds_from_now(-1),
         steps=[{"name": name, "state": state} for name in steps],
     )
     if steps != LOGICAL and state == "done":
@@ -65,10 +65,10 @@ async def reconcile(world: World) -> tuple[list[Object], tuple[str, str] | None]
 async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) -> None:
     await create_cluster(world)
     await create_physical_backup(
-        world, "safety", 2, method="logical", startedAt=timestamp(-1), finishedAt=timestamp(-1)
+        world, "safety", 2, method="logical", startedAt=seconds_from_now(-1), finishedAt=seconds_from_now(-1)
     )
     await world.kube.patch("Backup", world.namespace, "safety", {"metadata": {"annotations": {RESTORE: "back"}}})
-    await restored(world, LOGICAL)
+    await record_restore(world, LOGICAL)
     (first,), health = await reconcile(world)
     assert (first["spec"]["method"], first["spec"]["target"], health) == (
         "logical",
@@ -87,7 +87,7 @@ async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) 
     (job,) = (j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
     await world.complete_job(job, backup_result(second["status"]["backupName"]))
     await reconcile(world)
-    await set_status(world, "Backup", name, startedAt=timestamp(90), finishedAt=timestamp(99))
+    await set_status(world, "Backup", name, startedAt=seconds_from_now(90), finishedAt=seconds_from_now(99))
     world.env.ahead[0] += 900
     backups, health = await reconcile(world)
     assert (len(backups), health[0]) == (2, "True")
@@ -97,17 +97,17 @@ async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) 
 async def test_a_logical_restore_needs_no_backup_if_the_wal_archive_has_a_base(world: World, has_base: bool) -> None:
     await create_cluster(world, backup=ARCHIVE)
     await create_physical_backup(
-        world, "old", 2, method="physical" if has_base else "logical", startedAt=timestamp(-60)
+        world, "old", 2, method="physical" if has_base else "logical", startedAt=seconds_from_now(-60)
     )
-    await restored(world, LOGICAL)
+    await record_restore(world, LOGICAL)
     backups, _ = await reconcile(world)
     assert [b["spec"]["method"] for b in backups] == ([] if has_base else ["physical"])
 
 
 async def test_a_physical_restore_is_backed_up_even_if_the_restore_is_deleted(world: World) -> None:
     await create_cluster(world)
-    await create_physical_backup(world, "safety", hour=2, finishedAt=timestamp(5))
-    await restored(world, IN_PLACE)
+    await create_physical_backup(world, "safety", hour=2, finishedAt=seconds_from_now(5))
+    await record_restore(world, IN_PLACE)
     await world.kube.delete("Restore", world.namespace, "back")
     (backup,), health = await reconcile(world)
     assert (backup["spec"]["method"], health) == ("physical", ("False", "DataReplaced"))
@@ -115,13 +115,13 @@ async def test_a_physical_restore_is_backed_up_even_if_the_restore_is_deleted(wo
 
 async def test_no_backup_follows_a_failed_restore(world: World) -> None:
     await create_cluster(world)
-    await restored(world, IN_PLACE, state="failed")
+    await record_restore(world, IN_PLACE, state="failed")
     assert await reconcile(world) == ([], ("False", "NoBackup"))
 
 
 async def test_a_copy_is_backed_up_once_it_has_a_schedule(world: World) -> None:
     await create_cluster(world)
-    await restored(world, COPY, in_place=False)
+    await record_restore(world, COPY, in_place=False)
     assert await reconcile(world) == ([], ("False", "NoBackup"))
     await world.create("BackupSchedule", "yearly", {"cluster": "orders", "cron": "7 3 1 7 *", "method": "physical"})
     (backup,), health = await reconcile(world)
@@ -170,7 +170,18 @@ async def test_an_archive_without_a_base_gets_one_unless_the_schedule_is_suspend
     assert (backup["metadata"]["labels"][SCHEDULE_LABEL], health) == ("yearly", ("False", "NoBaseBackup"))
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     old = await world.kube.get("Backup", world.namespace, "old")
-    done = {"store": cluster["spec"]["backup"]["stores"][0], "folder": old["status"]["folder"], "id": "new2345abc"}
-    await set_status(world, "Backup", backup["metadata"]["name"], phase="Complete", finishedAt=timestamp(1), **done)
+    completed_status = {
+        "store": cluster["spec"]["backup"]["stores"][0],
+        "folder": old["status"]["folder"],
+        "id": "new2345abc",
+    }
+    await set_status(
+        world,
+        "Backup",
+        backup["metadata"]["name"],
+        phase="Complete",
+        finishedAt=seconds_from_now(1),
+        **completed_status,
+    )
     backups, health = await reconcile(world)
     assert (len(backups), health) == (1, ("True", "BackedUp"))

@@ -31,5 +31,5 @@ async def test_jobs_that_name_a_deleted_claim_are_kept_for_seconds(cluster_world
     assert found is not None
     await delete_claim(cluster_world.namespace, "orders", "orders-2", found["metadata"]["uid"], cluster_world.env)
     jobs = await cluster_world.kube.list("Job", cluster_world.namespace)
-    kept = {job["metadata"]["name"]: job["spec"]["ttlSecondsAfterFinished"] for job in jobs}
-    assert kept == {"its": 10, "other": 300, "shop": 300}
+    ttl_by_job = {job["metadata"]["name"]: job["spec"]["ttlSecondsAfterFinished"] for job in jobs}
+    assert ttl_by_job == {"its": 10, "other": 300, "shop": 300}

@@ -20,31 +20,33 @@ async def test_a_cluster_gets_its_backups_and_keeps_the_rest(cluster_world: Clus
     await cluster_world.create(instances=2, backup={"stores": stores})
     kubeconfig = str(api_server.kubeconfig)  # type: ignore[attr-defined]  # dev.servers.apiserver.ApiServer
     for _ in range(2):
-        done = matriarch("import-settings", "orders", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS)
-        assert done.returncode == 0, done.stderr
-        assert "b" not in done.stdout.split(), "no secret is shown"
+        result = matriarch(
+            "import-settings", "orders", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS
+        )
+        assert result.returncode == 0, result.stderr
+        assert "b" not in result.stdout.split(), "no secret is shown"
     spec = (await cluster_world.resource())["spec"]
     assert (spec["instances"], [s["name"] for s in spec["backup"]["stores"]]) == (2, ["main", "s3"])
     keys = {"BACKUP_ENCRYPTION_KEY": "1" * 64}
-    done = matriarch(
+    result = matriarch(
         "import-settings", "orders", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS, **keys
     )
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr
     key = await cluster_world.get("Secret", "orders-backup-encryption")
     keys = {"BACKUP_ENCRYPTION_KEY": "2" * 64}
-    done = matriarch(
+    result = matriarch(
         "import-settings", "orders", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS, **keys
     )
-    assert done.returncode != 0
-    assert "keys rotate" in done.stderr
+    assert result.returncode != 0
+    assert "keys rotate" in result.stderr
     assert await cluster_world.get("Secret", "orders-backup-encryption") == key
     schedule = await cluster_world.get("BackupSchedule", "orders-s3")
     assert schedule is not None
     assert schedule["spec"]["cluster"] == "orders"
     assert await cluster_world.get("Secret", "orders-backup-s3") is not None
-    done = matriarch("import-settings", "other", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS)
-    assert done.returncode != 0
-    assert "no DatabaseCluster other" in done.stderr
+    result = matriarch("import-settings", "other", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS)
+    assert result.returncode != 0
+    assert "no DatabaseCluster other" in result.stderr
     assert await cluster_world.get("Secret", "other-backup-s3") is None
 
 
@@ -75,9 +77,9 @@ async def test_importing_a_second_file_keeps_the_settings_of_the_first(
     (tmp_path / "local.env").write_text("BACKUP_GCS_KEY_FILE=key.json")
     backup = (*BACKUP, "--env-file", str(tmp_path / "local.env"))
     for files, code in ((BACKUP, 1), (backup, 0), (REPLICATION, 0), (backup, 0), (REPLICATION, 0)):
-        done = matriarch("import-settings", "orders", "-n", cluster_world.namespace, *files, KUBECONFIG=kubeconfig)
-        assert done.returncode == code, done.stderr
-        assert "your-secret" not in done.stdout + done.stderr
+        result = matriarch("import-settings", "orders", "-n", cluster_world.namespace, *files, KUBECONFIG=kubeconfig)
+        assert result.returncode == code, result.stderr
+        assert "your-secret" not in result.stdout + result.stderr
         spec = (await cluster_world.resource())["spec"]
         assert ("backup" in spec) == (code == 0)
     assert (spec["instances"], len(spec["backup"]["stores"])) == (3, 3)

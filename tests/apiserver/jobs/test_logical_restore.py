@@ -78,14 +78,14 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
     assert target is not None
     assert status_and_reason(target, "Restoring") == ("True", "RestoreInProgress")
     await world.complete_job(job, restore_result(restore["status"]["backupName"]))
-    done = await world.reconcile("Restore", "back")
-    assert status_and_reason(done, "Complete") == ("True", "Complete")
-    assert done["status"]["verification"] == {"tables": 8, "rows": 214_000, "differing": [], "amcheck": "ok"}
-    requested_at = datetime.fromisoformat(done["metadata"]["creationTimestamp"])
-    assert done["status"]["rpoSeconds"] == (requested_at - datetime(2026, 3, 1, 2, tzinfo=UTC)).total_seconds()
-    assert 0 <= done["status"]["rtoSeconds"] < 240
-    assert set(step_states(done).values()) == {"done"}
-    assert all(step["startedAt"] <= step["finishedAt"] for step in done["status"]["steps"])
+    completed = await world.reconcile("Restore", "back")
+    assert status_and_reason(completed, "Complete") == ("True", "Complete")
+    assert completed["status"]["verification"] == {"tables": 8, "rows": 214_000, "differing": [], "amcheck": "ok"}
+    requested_at = datetime.fromisoformat(completed["metadata"]["creationTimestamp"])
+    assert completed["status"]["rpoSeconds"] == (requested_at - datetime(2026, 3, 1, 2, tzinfo=UTC)).total_seconds()
+    assert 0 <= completed["status"]["rtoSeconds"] < 240
+    assert set(step_states(completed).values()) == {"done"}
+    assert all(step["startedAt"] <= step["finishedAt"] for step in completed["status"]["steps"])
     assert await world.kube.get("Secret", world.namespace, "again-restore-tls") is None, "the superuser's key remains"
     target = await world.kube.get("DatabaseCluster", world.namespace, "again")
     assert target is not None

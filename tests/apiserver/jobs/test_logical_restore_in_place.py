@@ -36,7 +36,7 @@ POD: Object = {"containers": [{"name": "c", "image": "i", "securityContext": SEC
 FIRST_STEPS = ["check", "verify", "stop-application"]
 
 
-async def workload(world: World, kind: str, name: str, replicas: int, **labels: str) -> None:
+async def create_workload(world: World, kind: str, name: str, replicas: int, **labels: str) -> None:
     template = {
         "metadata": {"labels": {"pod": name}},
         "spec": {"containers": [{"name": "c", "image": "i"}]},
@@ -47,10 +47,10 @@ async def workload(world: World, kind: str, name: str, replicas: int, **labels: 
         {"replicas": replicas, "selector": {"matchLabels": {"pod": name}}, "template": template},
         metadata={"labels": labels},
     )
-    await settle(world, kind, name)
+    await settle_workload(world, kind, name)
 
 
-async def settle(world: World, kind: str, name: str) -> None:
+async def settle_workload(world: World, kind: str, name: str) -> None:
     """Act as the workload's controller: report the desired number of replicas."""
     found = await world.kube.get(kind, world.namespace, name)
     assert found is not None
@@ -58,7 +58,7 @@ async def settle(world: World, kind: str, name: str) -> None:
     await world.kube.patch(kind, world.namespace, name, {"status": status}, subresource="status")
 
 
-async def replicas(world: World) -> dict[str, int]:
+async def workload_replicas(world: World) -> dict[str, int]:
     found = {}
     for kind in application.KINDS:
         for obj in await world.kube.list(kind, world.namespace):
@@ -84,10 +84,10 @@ async def set_up_application(world: World) -> Orders:
     (job,) = await world.jobs("backup")
     await world.complete_job(job, backup_result(backup["status"]["backupName"]))
     assert (await world.reconcile("Backup", "good"))["status"]["phase"] == "Complete"
-    await workload(world, "Deployment", "web", 3, **SHOP)
-    await workload(world, "StatefulSet", "queue", 2, **SHOP)
-    await workload(world, "Deployment", "idle", 0, **SHOP)
-    await workload(world, "Deployment", "other", 5, app="other")
+    await create_workload(world, "Deployment", "web", 3, **SHOP)
+    await create_workload(world, "StatefulSet", "queue", 2, **SHOP)
+    await create_workload(world, "Deployment", "idle", 0, **SHOP)
+    await create_workload(world, "Deployment", "other", 5, app="other")
     return orders
 
 
@@ -104,8 +104,8 @@ async def request_restore(world: World, *, source: Object | None = None, **in_pl
 async def advance_to_closed_gate(world: World, orders: Orders) -> Object:
     """Advance the Restore until the application is stopped and clients are refused."""
     await complete_verify_job(world, "back")
-    await settle(world, "Deployment", "web")
-    await settle(world, "StatefulSet", "queue")
+    await settle_workload(world, "Deployment", "web")
+    await settle_workload(world, "StatefulSet", "queue")
     await world.reconcile("Restore", "back")
     await orders.reconcile()
     return await world.reconcile("Restore", "back")
@@ -115,17 +115,17 @@ async def advance_to_closed_gate(world: World, orders: Orders) -> Object:
 async def test_in_place_restore_step_by_step(world: World) -> None:
     orders = await set_up_application(world)
     await request_restore(world)
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     restore = await complete_verify_job(world, "back")
     assert [s for s, state in step_states(restore).items() if state != "pending"] == FIRST_STEPS
-    assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
-    await settle(world, "Deployment", "web")
+    assert await workload_replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
+    await settle_workload(world, "Deployment", "web")
     restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "stop-application"
     assert "StatefulSet queue" in restore["status"]["steps"][2]["message"]
     await orders.reconcile()
     assert await closed_by(world) == "", "clients are refused while the application is still shutting down"
-    await settle(world, "StatefulSet", "queue")
+    await settle_workload(world, "StatefulSet", "queue")
     restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "close-door"
     assert [b["metadata"]["name"] for b in await world.kube.list("Backup", world.namespace)] == ["good"]
@@ -148,13 +148,13 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     assert task.mode == "in-place"
     await world.complete_job(job, restore_result(restore["status"]["backupName"]))
     assert (await world.reconcile("Restore", "back"))["status"]["step"] == "open-door"
-    assert await replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 0, "queue": 0, "idle": 0, "other": 5}
     await orders.reconcile()
     assert await closed_by(world) == ""
-    done = await world.reconcile("Restore", "back")
-    assert status_and_reason(done, "Complete") == ("True", "Complete")
-    assert set(step_states(done).values()) == {"done"}
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+    completed = await world.reconcile("Restore", "back")
+    assert status_and_reason(completed, "Complete") == ("True", "Complete")
+    assert set(step_states(completed).values()) == {"done"}
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     assert (await world.reconcile("Backup", "meanwhile"))["status"]["phase"] == "Running"
 
 
@@ -170,7 +170,7 @@ async def test_failed_restore_restarts_the_application_and_admits_clients(world:
     await world.reconcile("Backup", safety)
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "SafetyBackupFailed")
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     await orders.reconcile()
     assert await closed_by(world) == ""
 
@@ -187,7 +187,7 @@ async def test_free_space_is_checked_before_the_application_is_stopped(world: Wo
         return
     assert status_and_reason(restore, "Failed") == ("True", "NoRoom")
     assert "spec.storage.size" in restore["status"]["error"]["message"]
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
 async def test_clients_do_not_wait_for_a_job_that_a_quota_refuses(world: World) -> None:
@@ -253,23 +253,23 @@ async def test_deleting_the_restore_restarts_the_application_and_admits_clients(
     if reconciled_kind == "Restore":
         world.env.queue.add(Key("Restore", world.namespace, "back"))
         await world.run()
-        assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+        assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
     await orders.reconcile()
     stalled = await orders.condition("Stalled")
     assert stalled is not None
     assert stalled[1] == "InvalidSpec"
     assert await closed_by(world) == ""
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
 async def test_resync_restarts_the_application_if_a_deletion_before_the_gate_closed_was_missed(world: World) -> None:
     await set_up_application(world)
     await request_restore(world)
     await complete_verify_job(world, "back")
-    assert (await replicas(world))["web"] == 0
+    assert (await workload_replicas(world))["web"] == 0
     await world.kube.delete("Restore", world.namespace, "back")
     await application.restart_workloads(world.env, None)  # as each resync does
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
 async def test_workload_that_cannot_be_restarted_does_not_block_other_cleanup(
@@ -289,10 +289,10 @@ async def test_workload_that_cannot_be_restarted_does_not_block_other_cleanup(
     monkeypatch.setattr(world.kube, "patch", refused)
     await orders.reconcile()
     assert await closed_by(world) == ""
-    assert await replicas(world) == {"web": 0, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 0, "queue": 2, "idle": 0, "other": 5}
     monkeypatch.undo()
     await application.restart_workloads(world.env, world.namespace)
-    assert (await replicas(world))["web"] == 3
+    assert (await workload_replicas(world))["web"] == 3
 
 
 async def test_clients_are_refused_while_a_pod_is_still_replacing_data(world: World) -> None:
@@ -338,9 +338,9 @@ async def test_restore_or_backup_recreated_without_status_does_not_run_again(wor
         await world.kube.delete(kind, world.namespace, name)
         annotations = {"annotations": before["metadata"]["annotations"]}
         await world.create(kind, name, before["spec"], metadata=annotations)
-        again = await world.reconcile(kind, name)
-        assert status_and_reason(again, "Failed") == ("True", "Recreated")
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+        reconciled = await world.reconcile(kind, name)
+        assert status_and_reason(reconciled, "Failed") == ("True", "Recreated")
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
 async def test_leftover_job_of_a_failed_restore_is_deleted(world: World) -> None:
@@ -362,8 +362,8 @@ async def test_restore_waits_for_terminating_application_pods(world: World) -> N
     await world.create("Pod", "web-1", {**POD, "nodeName": "node1"}, metadata={"labels": {"pod": "web"}})
     await world.kube.delete("Pod", world.namespace, "web-1")  # stays terminating, as there is no kubelet
     await complete_verify_job(world, "back")
-    await settle(world, "Deployment", "web")
-    await settle(world, "StatefulSet", "queue")
+    await settle_workload(world, "Deployment", "web")
+    await settle_workload(world, "StatefulSet", "queue")
     restore = await world.reconcile("Restore", "back")
     assert restore["status"]["step"] == "stop-application"
     await world.kube.patch("Pod", world.namespace, "web-1", {"status": {"phase": "Succeeded"}}, subresource="status")
@@ -390,7 +390,7 @@ async def test_restore_started_by_an_older_version_keeps_its_original_steps(worl
     await world.kube.patch("Restore", world.namespace, "back", {"status": status}, subresource="status")
     restore = await complete_verify_job(world, "back")
     assert restore["status"]["step"] == "safety-backup"
-    assert await replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 3, "queue": 2, "idle": 0, "other": 5}
 
 
 async def test_workload_scaled_up_during_the_restore_keeps_its_replicas(world: World) -> None:
@@ -400,7 +400,7 @@ async def test_workload_scaled_up_during_the_restore_keeps_its_replicas(world: W
     await world.kube.patch("Deployment", world.namespace, "web", {"spec": {"replicas": 7}})
     await world.kube.delete("Restore", world.namespace, "back")
     await orders.reconcile()
-    assert await replicas(world) == {"web": 7, "queue": 2, "idle": 0, "other": 5}
+    assert await workload_replicas(world) == {"web": 7, "queue": 2, "idle": 0, "other": 5}
 
 
 async def test_selector_that_matches_nothing_is_reported_before_any_change(world: World) -> None:

@@ -21,12 +21,12 @@ async def start_pod(world, job, status):
     await world.kube.apply_status({"kind": "Job", "metadata": metadata, "status": started}, manager="jobs")
 
 
-def running(*, ready=True):
+def running_pod_status(*, ready=True):
     status = {"name": "backup", "image": "postgres", "imageID": "", "restartCount": 0, "ready": ready}
     return {"phase": "Running", "containerStatuses": [status]}
 
 
-def container(job):
+def container_of(job):
     return job["spec"]["template"]["spec"]["containers"][0]
 
 
@@ -40,36 +40,36 @@ async def test_a_running_backup_outlives_its_first_deadline(world):
     await world.create_store_secret()
     await world.create_cluster()
     _, job = await start_backup(world)
-    await start_pod(world, job, running())
+    await start_pod(world, job, running_pod_status())
     world.env.ahead[0] += 23 * HOUR
     await world.reconcile("Backup", "by-hand")
     (job,) = await world.jobs("backup")
     assert job["spec"]["activeDeadlineSeconds"] > 26 * HOUR
-    assert {"name": "MATRIARCH_STALL_SECONDS", "value": str(24 * HOUR)} in container(job)["env"]
+    assert {"name": "MATRIARCH_STALL_SECONDS", "value": str(24 * HOUR)} in container_of(job)["env"]
 
 
 async def test_a_backup_keeps_its_deadline_in_an_image_without_stall_detection(world):
     await world.create_store_secret()
     await world.create_cluster(image="registry.example/postgres:old")
     _, job = await start_backup(world)
-    await start_pod(world, job, running(ready=False))
+    await start_pod(world, job, running_pod_status(ready=False))
     world.env.ahead[0] += 23 * HOUR
     await world.reconcile("Backup", "by-hand")
     (job,) = await world.jobs("backup")
     assert job["spec"]["activeDeadlineSeconds"] == 24 * HOUR
-    assert "matriarch.common.stalls" in container(job)["readinessProbe"]["exec"]["command"][-1]
+    assert "matriarch.common.stalls" in container_of(job)["readinessProbe"]["exec"]["command"][-1]
 
 
 async def test_a_running_drill_outlives_its_default_timeout(world):
     _, _, job = await start_drill(world, drill={"cron": DRILL["cron"]})
-    await start_pod(world, job, running())
+    await start_pod(world, job, running_pod_status())
     _, job = await drill_after(world, 4 * HOUR)
     assert min(job["spec"]["activeDeadlineSeconds"], task_of(job).drill.timeout) > 7 * HOUR
 
 
 async def test_a_drill_keeps_the_timeout_that_the_user_set(world):
     _, _, job = await start_drill(world, drill={**DRILL, "timeoutSeconds": 4 * HOUR})
-    await start_pod(world, job, running())
+    await start_pod(world, job, running_pod_status())
     _, later = await drill_after(world, 4 * HOUR)
     assert later["spec"]["activeDeadlineSeconds"] == job["spec"]["activeDeadlineSeconds"]
     assert task_of(job).drill.timeout == 4 * HOUR
@@ -94,4 +94,4 @@ async def test_the_memory_of_a_restore_follows_the_number_of_files(world):
     await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": {"cluster": "again"}})
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
-    assert quantity(container(job)["resources"]["limits"]["memory"]) > 2 << 30
+    assert quantity(container_of(job)["resources"]["limits"]["memory"]) > 2 << 30

@@ -27,11 +27,11 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
     result = backup_result(f"{chosen}abcdef")
     assert result.backup is not None
     await world.complete_job(job, replace(result, backup=replace(result.backup, tables=0, rows=0, physical=pages)))
-    done = await world.reconcile("Backup", "files")
-    assert status_and_reason(done, "Complete") == ("True", "Suspect")
-    assert status_and_reason(done, "Suspect") == ("True", "PageChecksums")
-    assert done["status"]["backupName"] == f"{chosen}abcdef"
-    assert done["status"]["physical"] == {
+    completed = await world.reconcile("Backup", "files")
+    assert status_and_reason(completed, "Complete") == ("True", "Suspect")
+    assert status_and_reason(completed, "Suspect") == ("True", "PageChecksums")
+    assert completed["status"]["backupName"] == f"{chosen}abcdef"
+    assert completed["status"]["physical"] == {
         "startLsn": "0/2000028",
         "files": 1000,
         "pages": "suspect",
@@ -39,7 +39,7 @@ async def test_a_physical_backup_runs_beside_a_replica_and_one_with_bad_pages_is
         "badPages": 2,
         "type": "full",
     }
-    assert "tables" not in done["status"]
+    assert "tables" not in completed["status"]
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert status_and_reason(cluster, "BackupHealthy") == ("False", "LastBackupSuspect")

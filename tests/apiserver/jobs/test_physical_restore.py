@@ -86,13 +86,13 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert lease["metadata"]["annotations"][names.DELETION_POLICY] == "Retain"
     assert status_and_reason(restore, "Ready") == ("False", "WaitingForCluster")
     await mark_recovered_cluster_available(world, "again")
-    done = await world.reconcile("Restore", "back")
-    assert status_and_reason(done, "Complete") == ("True", "Complete")
-    status = done["status"]
+    completed = await world.reconcile("Restore", "back")
+    assert status_and_reason(completed, "Complete") == ("True", "Complete")
+    status = completed["status"]
     (message,) = (c["message"] for c in status["conditions"] if c["type"] == "Complete")
     assert "Subscriptions were disabled: shop.s." in message
     assert status["recovered"]["lastCommit"] in message
-    assert status_and_reason(done, "WritesNotRestored") is None
+    assert status_and_reason(completed, "WritesNotRestored") is None
     assert status["recovered"] == {
         "lsn": "0/5000148",
         "timeline": 3,
@@ -278,8 +278,8 @@ async def test_deleting_the_target_cluster_deletes_the_restore_job(world: World)
     assert len(await world.jobs("restore")) == 1
     await world.kube.delete("DatabaseCluster", world.namespace, "again")
     assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "TargetDeleted")
-    left = [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]]
-    assert left == [], "the Job is still restoring a volume of the deleted cluster"
+    remaining_jobs = [j for j in await world.jobs("restore") if "deletionTimestamp" not in j["metadata"]]
+    assert remaining_jobs == [], "the Job is still restoring a volume of the deleted cluster"
 
 
 @pytest.mark.parametrize("crash_before", range(24))

@@ -69,11 +69,11 @@ def in_place(source: Object | None = None, **more: Any) -> Object:
 
 async def complete_safety_backup(world: World, restore: Object) -> Object:
     """Complete the safety Backup, and return the reconciled Restore."""
-    await complete(world, restore["status"]["safetyBackup"], 9)
+    await mark_backup_complete(world, restore["status"]["safetyBackup"], 9)
     return await world.reconcile("Restore", "back")
 
 
-async def complete(world: World, name: str, hour: int) -> None:
+async def mark_backup_complete(world: World, name: str, hour: int) -> None:
     obj = {"kind": "Backup", "metadata": {"name": name, "namespace": world.namespace}}
     finished = f"2026-03-01T{hour:02}:10:00Z"
     status = {"phase": "Complete", "backupName": backup_file(hour), "store": S3, "finishedAt": finished}
@@ -97,7 +97,7 @@ async def request_restore(world: World, **more: Any) -> Object:
     """Create a Restore, and advance it until clients are refused."""
     restore = await verified_restore(world, **more)
     if await world.kube.get("Backup", world.namespace, base_of(restore)) is not None:
-        await complete(world, base_of(restore), 8)
+        await mark_backup_complete(world, base_of(restore), 8)
         await world.reconcile("Restore", "back")
     await reconcile_cluster(Key("DatabaseCluster", world.namespace, "orders"), world.env)
     await apply_gate_config(world)
@@ -135,8 +135,8 @@ async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     status = cluster["status"]
-    behind = {i["name"]: i.get("summariesBehindBytes") for i in status["instanceStatuses"]}
-    assert behind == {"orders-1": None, "orders-2": 5, "orders-3": 1 << 30}
+    summary_lag = {i["name"]: i.get("summariesBehindBytes") for i in status["instanceStatuses"]}
+    assert summary_lag == {"orders-1": None, "orders-2": 5, "orders-3": 1 << 30}
     assert METRICS.clusters[world.namespace, "orders"]["matriarch_wal_summaries_behind_bytes"] == 1 << 30
 
 
@@ -234,12 +234,12 @@ async def test_in_place_restore_step_by_step(world: World) -> None:
     opening = await world.reconcile("Restore", "back")
     assert opening["status"]["step"] == "open-door"
     await orders.reconcile(2)
-    done = await world.reconcile("Restore", "back")
-    assert status_and_reason(done, "Complete") == ("True", "Complete")
-    (message,) = (c["message"] for c in done["status"]["conditions"] if c["type"] == "Complete")
+    completed = await world.reconcile("Restore", "back")
+    assert status_and_reason(completed, "Complete") == ("True", "Complete")
+    (message,) = (c["message"] for c in completed["status"]["conditions"] if c["type"] == "Complete")
     assert f"remain in the folder {world.namespace}/orders-{SYSTEM} of the backup stores" in message
-    assert {s["state"] for s in done["status"]["steps"]} == {"done"}
-    assert done["status"]["recovered"]["systemIdentifier"] == NEW_SYSTEM
+    assert {s["state"] for s in completed["status"]["steps"]} == {"done"}
+    assert completed["status"]["recovered"]["systemIdentifier"] == NEW_SYSTEM
     after = await orders.lease()
     assert after.epoch > before.epoch
     assert (after.replaced, after.filling) == ((SYSTEM,), None)
@@ -259,10 +259,10 @@ async def test_replaced_data_is_reported_until_its_removal_is_confirmed(world: W
     orders = await create_orders_cluster(world)
     await orders.answer(kept=("u-1", "u-2"))
     await orders.reconcile()
-    kept = await orders.condition("ReplacedDataKept")
-    assert kept is not None
-    assert kept[:2] == ("True", "NotConfirmed")
-    assert f"{FORGET_REPLACED}=u-1,u-2" in kept[2]
+    kept_condition = await orders.condition("ReplacedDataKept")
+    assert kept_condition is not None
+    assert kept_condition[:2] == ("True", "NotConfirmed")
+    assert f"{FORGET_REPLACED}=u-1,u-2" in kept_condition[2]
     world.kube.changes = 0
     await orders.reconcile(2)
     assert world.kube.changes == 0, "the same status is written again and again"
@@ -443,7 +443,7 @@ async def test_logical_backups_replace_nothing_without_a_safety_backup(world: Wo
     await create_orders_cluster(world)
     await create_physical_backup(world, "good", hour=2)
     await world.create("Backup", "dump", {"cluster": "orders"})
-    await complete(world, "dump", 3)
+    await mark_backup_complete(world, "dump", 3)
     spec = in_place({"backup": {"name": "dump"}}, inPlace={"skipSafetyBackup": True})
     await world.create("Restore", "back", spec)
     assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "SafetyBackupNeeded")
@@ -455,7 +455,7 @@ async def test_verify_job_uses_the_image_of_the_target_cluster(world: World) -> 
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "image": "example.com/other:1"}
     await world.create("DatabaseCluster", "other", spec)
     await world.create("Backup", "good", {"cluster": "other", "method": "physical"})
-    await complete(world, "good", 2)
+    await mark_backup_complete(world, "good", 2)
     await world.create("Restore", "back", in_place())
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
@@ -520,7 +520,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
                     restored = restored or purpose == "restore"
         for name in (base_of(restore), (restore.get("status") or {}).get("safetyBackup")):
             if name and await world.kube.get("Backup", world.namespace, name) is not None:
-                await complete(world, name, 9)
+                await mark_backup_complete(world, name, 9)
         state = await orders.lease()
         if state.filling is not None and state.filling.done and "orders-1" in await orders.pods():
             assert restored, "the hold was released before the data was restored"

@@ -21,7 +21,7 @@ STORE: Object = {"name": "offsite", "s3": {**S3["s3"], "deleteCredentials": {"se
 SEGMENT = "000000010000000000000009"
 
 
-async def archived(world: World, **archive: Any) -> Object:
+async def create_archiving_cluster(world: World, **archive: Any) -> Object:
     """A cluster that archives to the store, with one complete backup in it."""
     await world.create_store_secret()
     await world.create_cluster(
@@ -47,7 +47,7 @@ async def reconcile_store(world: World) -> tuple[Object, Object]:
     return cluster, (cluster["status"]["backup"].get("stores") or [{}])[0]
 
 
-def wal(**more: Any) -> WalResult:
+def wal_expiry_result(**more: Any) -> WalResult:
     return WalResult(
         **{
             "step": "Mark",
@@ -71,7 +71,7 @@ def maintenance_result(**more: Any) -> Result:
     fields: dict[str, Any] = {
         "backups": 1,
         "head": KnownManifest(id="abc", sha256=SHA, sequence=1),
-        "wal": wal(),
+        "wal": wal_expiry_result(),
         **more,
     }
     return Result(ok=True, task="tend", reason=Reason.COMPLETED, message="Done.", tend=MaintenanceResult(**fields))
@@ -79,7 +79,7 @@ def maintenance_result(**more: Any) -> Result:
 
 @pytest.mark.core
 async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes_marked_wal(world: World) -> None:
-    backup = await archived(world, recoveryWindowDays=7)
+    backup = await create_archiving_cluster(world, recoveryWindowDays=7)
     cluster, store = await reconcile_store(world)
     (job,) = await world.jobs("tend")
     assert status_and_reason(cluster, "WalExpiry") == ("Unknown", "NotYetRun")
@@ -105,7 +105,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
 
     next_run = world.env.now().timestamp() + HOUR
     at = f"{world.env.now().fromtimestamp(next_run, world.env.now().tzinfo):%Y-%m-%dT%H:%M:%S.000Z}"
-    await world.complete_job(job, maintenance_result(wal=wal(again=at)))
+    await world.complete_job(job, maintenance_result(wal=wal_expiry_result(again=at)))
     cluster, store = await reconcile_store(world)
     assert (store["sequence"], store["newestSegment"], store["backups"]) == (1, SEGMENT, 1)
     assert (store["wal"]["goingFiles"], store["wal"]["keptFor"]) == (7, "backup abc")
@@ -119,7 +119,9 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     assert job_task.tend is not None
     assert job_task.tend.expected.head == KnownManifest(id="abc", sha256=SHA, sequence=1)
     assert job_task.tend.expected.wal == SEGMENT
-    await world.complete_job(second, maintenance_result(wal=wal(step="Delete", going=0, deleted=7, deleted_bytes=700)))
+    await world.complete_job(
+        second, maintenance_result(wal=wal_expiry_result(step="Delete", going=0, deleted=7, deleted_bytes=700))
+    )
     _, store = await reconcile_store(world)
     assert (store["wal"]["deletedFiles"], store["wal"]["goingFiles"]) == (7, 0)
     await reconcile_store(world)
@@ -130,7 +132,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
 
 
 async def test_manual_expiry_deletes_nothing(world: World) -> None:
-    await archived(world, expiry="Manual")
+    await create_archiving_cluster(world, expiry="Manual")
     await reconcile_store(world)
     (job,) = await world.jobs("tend")
     job_task = task_of(job).tend
@@ -142,7 +144,7 @@ async def test_manual_expiry_deletes_nothing(world: World) -> None:
 
 
 async def test_replaced_key_is_reported_until_all_backups_can_be_decrypted(world: World) -> None:
-    await archived(world)
+    await create_archiving_cluster(world)
     await reconcile_store(world)
     (first,) = await world.jobs("tend")
     await world.complete_job(first, maintenance_result(other_keys={"aaaaaaaaaaaaaaaa": 3}))
@@ -158,7 +160,7 @@ async def test_replaced_key_is_reported_until_all_backups_can_be_decrypted(world
 
 
 async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(world: World) -> None:
-    await archived(world)
+    await create_archiving_cluster(world)
     await reconcile_store(world)
     (first,) = await world.jobs("tend")
     await world.complete_job(first, maintenance_result())
@@ -169,7 +171,9 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
     loss_message = "Backup abc was the newest here and is gone without a trace."
     await world.complete_job(
         second,
-        maintenance_result(backups=0, head=None, lost=(loss_message,), wal=wal(frozen=loss_message, newest=None)),
+        maintenance_result(
+            backups=0, head=None, lost=(loss_message,), wal=wal_expiry_result(frozen=loss_message, newest=None)
+        ),
     )
     cluster, store = await reconcile_store(world)
     assert status_and_reason(cluster, "StoreIntact") == ("False", "BackupsLost")
@@ -192,7 +196,7 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
         (),
         1,
     )
-    await world.complete_job(third, maintenance_result(backups=0, head=None, wal=wal(newest=None)))
+    await world.complete_job(third, maintenance_result(backups=0, head=None, wal=wal_expiry_result(newest=None)))
     cluster, store = await reconcile_store(world)
     assert status_and_reason(cluster, "StoreIntact") == ("True", "Intact")
     assert "lost" not in store
@@ -201,10 +205,10 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
 
 
 async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(world: World) -> None:
-    await archived(world)
+    await create_archiving_cluster(world)
     await reconcile_store(world)
     gap = GapResult(since="2026-03-01T14:05:00.000Z", until=None, lacking="000000010000000000000007 is missing.")
-    await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
+    await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal_expiry_result(gaps=(gap,))))
     cluster, _ = await reconcile_store(world)
     assert status_and_reason(cluster, "WalContinuous") == ("False", "WalGap")
     message = next(c["message"] for c in cluster["status"]["conditions"] if c["type"] == "WalContinuous")
@@ -215,7 +219,7 @@ async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
     gap = replace(gap, until="2026-03-01T15:00:00.000Z")
-    await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal(gaps=(gap,))))
+    await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal_expiry_result(gaps=(gap,))))
     cluster, _ = await reconcile_store(world)
     assert status_and_reason(cluster, "WalContinuous") == ("True", "EarlierGap")
     world.env.ahead[0] += HOUR + 2
@@ -224,12 +228,12 @@ async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(
 
 
 async def test_archive_is_reported_as_continuous_only_after_a_check(world: World) -> None:
-    await archived(world)
+    await create_archiving_cluster(world)
     for wal_result, expected in (
-        (wal(gaps=None), None),  # by a Job of an older image
-        (wal(gaps=()), ("True", "NoGap")),
-        (wal(gaps=None, unsure="There is no good physical backup."), ("Unknown", "NotKnown")),
-        (wal(gaps=()), ("True", "NoGap")),
+        (wal_expiry_result(gaps=None), None),  # by a Job of an older image
+        (wal_expiry_result(gaps=()), ("True", "NoGap")),
+        (wal_expiry_result(gaps=None, unsure="There is no good physical backup."), ("Unknown", "NotKnown")),
+        (wal_expiry_result(gaps=()), ("True", "NoGap")),
         (None, None),  # the store was emptied
     ):
         await reconcile_store(world)
@@ -241,11 +245,11 @@ async def test_archive_is_reported_as_continuous_only_after_a_check(world: World
 
 
 async def test_expiry_that_stays_frozen_for_days_is_reported(world: World) -> None:
-    await archived(world)
+    await create_archiving_cluster(world)
     for day in range(5):
         await reconcile_store(world)
         await world.complete_job(
-            (await world.jobs("tend"))[-1], maintenance_result(wal=wal(frozen="A manifest is damaged."))
+            (await world.jobs("tend"))[-1], maintenance_result(wal=wal_expiry_result(frozen="A manifest is damaged."))
         )
         cluster, store = await reconcile_store(world)
         assert status_and_reason(cluster, "WalExpiry") == (("True", "Waiting") if day < 3 else ("False", "Frozen"))
@@ -256,7 +260,7 @@ async def test_expiry_that_stays_frozen_for_days_is_reported(world: World) -> No
 
 
 async def test_failed_job_is_retried_with_backoff(world: World) -> None:
-    await archived(world)
+    await create_archiving_cluster(world)
     refused = Result(ok=False, task="tend", reason=Reason.CREDENTIALS_REFUSED, message="The credentials may not.")
     for failures in (1, 2, 3):
         await reconcile_store(world)
@@ -300,7 +304,7 @@ async def test_controller_crash_before_any_write_yields_one_job_per_run(world: W
 
 @pytest.mark.parametrize("field", ["bucket", "prefix"])
 async def test_changing_the_store_location_resets_its_status(world: World, field: str) -> None:
-    await archived(world)
+    await create_archiving_cluster(world)
     await reconcile_store(world)
     await world.complete_job((await world.jobs("tend"))[0], maintenance_result())
     _, store = await reconcile_store(world)

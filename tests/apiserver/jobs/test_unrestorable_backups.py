@@ -13,7 +13,7 @@ from tests.apiserver.jobs.restores import create_cluster_with_backup
 from tests.apiserver.jobs.schedules import advance_clock_to, complete_backup, passed_drill_result, start_drill
 
 
-async def health(world: World, kind: str = "BackupHealthy") -> tuple[str, str] | None:
+async def health_condition(world: World, kind: str = "BackupHealthy") -> tuple[str, str] | None:
     await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
@@ -30,17 +30,17 @@ async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
     _, backup, job = await start_drill(world, cluster={"objectives": {"rpo": "15m"}})
     await world.fail_job(job, failed_result("drill", Reason.RESTORE_FAILED, "psql could not load it."))
     await world.reconcile("BackupSchedule", "hourly")
-    assert await health(world) == ("False", "LastBackupUnrestorable")
-    assert await health(world, "ObjectivesMet") == ("False", "DrillFailed")
+    assert await health_condition(world) == ("False", "LastBackupUnrestorable")
+    assert await health_condition(world, "ObjectivesMet") == ("False", "DrillFailed")
     assert await rollback_check(world, backup["metadata"]["name"]) == "fail"
 
     request = {"metadata": {"annotations": {"matriarch.dev/drill": "again"}}}
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", request)
     await world.reconcile("BackupSchedule", "hourly")
-    (again,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
-    await world.complete_job(again, passed_drill_result(backup))
+    (second_job,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
+    await world.complete_job(second_job, passed_drill_result(backup))
     await world.reconcile("BackupSchedule", "hourly")
-    assert await health(world) == ("True", "BackedUp")
+    assert await health_condition(world) == ("True", "BackedUp")
     assert await rollback_check(world, backup["metadata"]["name"]) == "pass"
     assert await rollback_check(world, "deleted") == "warn"
 
@@ -84,6 +84,6 @@ async def test_a_failed_verification_outlives_its_restore(world: World, reason: 
     await world.fail_job(job, failed_result("verify", reason, "It cannot be read."))
     await world.reconcile("Restore", "first")
     await world.kube.delete("Restore", world.namespace, "first")
-    assert (await health(world))[0] == healthy
+    assert (await health_condition(world))[0] == healthy
     await world.create("Restore", "second", spec)
     assert (await world.reconcile("Restore", "second"))["status"]["step"] == "verify", "a user may still try it"

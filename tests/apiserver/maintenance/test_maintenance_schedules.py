@@ -15,9 +15,9 @@ from tests.apiserver.maintenance.schedules import KIND, reconcile, request_maint
 ON_REQUEST = {"cluster": "orders", "suspend": True}
 
 
-async def names(world, kind):
+async def object_names(world, kind):
     found = await world.kube.list(kind, world.namespace, {"matriarch.dev/job": "maintain"})
-    return {each["metadata"]["name"] for each in found}
+    return {obj["metadata"]["name"] for obj in found}
 
 
 @pytest.mark.parametrize(
@@ -43,11 +43,16 @@ async def test_a_failed_job_is_reported_and_loses_its_access(world):
     (job,) = await world.jobs()
     assert task_of(job).maintain.cleanups[0].table == "a$$b"
     assert "$" not in json.dumps(job["spec"]["template"]["spec"]["containers"][0]["env"])
-    assert await names(world, "Secret") == await names(world, "Role") == {job["metadata"]["name"]}
+    assert await object_names(world, "Secret") == await object_names(world, "Role") == {job["metadata"]["name"]}
     await world.fail_job(job, Result(ok=False, task="maintain", reason="BadSpec", message="Too old."))
     found = await reconcile(world)
     assert status_and_reason(found, "Maintained") == ("False", "TaskFailed")
-    assert await names(world, "Secret") == await names(world, "Role") == await names(world, "RoleBinding") == set()
+    assert (
+        await object_names(world, "Secret")
+        == await object_names(world, "Role")
+        == await object_names(world, "RoleBinding")
+        == set()
+    )
     assert await reconcile(world) == found  # It neither runs again nor writes.
 
 
@@ -60,7 +65,9 @@ async def test_the_job_gets_what_a_rule_states_and_a_certificate_for_row_securit
     await world.create(KIND, "care", {**ON_REQUEST, "cleanup": [rule, stated]})
     await request_maintenance(world, "1 cleanup")
     (job,) = await world.jobs()
-    received = [(each.older_than_days, each.unit, each.time_zone) for each in task_of(job).maintain.cleanups]
+    received = [
+        (cleanup.older_than_days, cleanup.unit, cleanup.time_zone) for cleanup in task_of(job).maintain.cleanups
+    ]
     assert received == [(None, None, None), (0, "seconds", "Asia/Tokyo")]
     secret = await world.kube.get("Secret", world.namespace, job["metadata"]["name"])
     certificate = x509.load_pem_x509_certificate(pki.text(secret, CLEANUP_CERTIFICATE).encode())
@@ -88,4 +95,4 @@ async def test_old_reports_are_deleted_except_the_latest_of_each_task(world):
         found = await request_maintenance(world, words)
     reports = found["status"]["reports"]
     assert [report["request"][0] for report in reports] == ["4", "3", "1"]
-    assert await names(world, "ConfigMap") == {report["configMap"] for report in reports}
+    assert await object_names(world, "ConfigMap") == {report["configMap"] for report in reports}

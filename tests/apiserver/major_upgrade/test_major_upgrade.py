@@ -71,14 +71,17 @@ async def end_job(w, *, succeeded):
 
 
 async def assert_runs(cluster, version):
-    wanted = IMAGE_18 if version == "18" else IMAGE
+    expected_image = IMAGE_18 if version == "18" else IMAGE
     assert [pod["spec"]["containers"][0]["image"] for pod in await cluster.kube.list("Pod", cluster.namespace)] == [
-        wanted
+        expected_image
     ] * 3
     assert json.loads((await cluster.get("ConfigMap", "orders-config"))["data"]["cluster.json"])["version"] == version
     claim = await cluster.get("PersistentVolumeClaim", "orders-2")
     assert claim["metadata"]["annotations"]["matriarch.dev/postgres-version"] == version
-    assert image(cluster.env, (await backup_context.gather(cluster.namespace, "orders", cluster.env)).cluster) == wanted
+    assert (
+        image(cluster.env, (await backup_context.gather(cluster.namespace, "orders", cluster.env)).cluster)
+        == expected_image
+    )
     hold = from_manifest(await cluster.get("Lease", "orders")).state.filling
     assert hold.done if version == "18" else hold is None
 

@@ -20,7 +20,7 @@ async def connection(world, monkeypatch):
     return connection
 
 
-async def declare(world):
+async def create_database(world):
     await world.create("Database", "preview", {"cluster": "orders", "name": "pr_7", "owner": "author"})
     status = {"status": {"owner": "author", "appliedGeneration": 1}}
     await world.kube.patch("Database", world.namespace, "preview", status, subresource="status")
@@ -32,7 +32,7 @@ async def test_the_jobs_and_the_restore_concern_only_the_named_database(world, c
         world, database="pr_7", tool="command", command=["true"], env=[variable], rehearse=True, **RESTORING
     )
     await reconcile_until(world, "WaitingForDatabase")
-    await declare(world)
+    await create_database(world)
     await reconcile_until(world, "Deploying")
     secret = (await world.reconcile("Migration", "shop"))["status"]["job"]
     assert pki.text(await world.kube.get("Secret", world.namespace, secret), "uri").endswith("/pr_7")
@@ -54,18 +54,18 @@ async def test_the_jobs_and_the_restore_concern_only_the_named_database(world, c
 
 async def test_a_database_that_is_created_again_is_migrated_again(world, connection):
     await start_migration(world, database="pr_7", backup={"enabled": False})
-    await declare(world)
+    await create_database(world)
     await reconcile_until(world, "UpToDate", check=migration_result(0))
     await world.kube.delete("Database", world.namespace, "preview")
     await reconcile_until(world, "WaitingForDatabase")
-    await declare(world)
+    await create_database(world)
     assert (await reconcile_until(world, "Checking"))["status"]["run"]["number"] == 2
 
 
 async def test_an_owner_who_controls_the_server_gets_no_login(world, connection):
     connection.fetchval.return_value = True
     await start_migration(world, database="pr_7")
-    await declare(world)
+    await create_database(world)
     await reconcile_until(world, "Refused")
     connection.execute.assert_not_awaited()
 

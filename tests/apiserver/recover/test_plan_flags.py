@@ -32,7 +32,7 @@ async def run(world, api_server, tmp_path):
     return dry_run
 
 
-def steps(output):
+def planned_steps(output):
     return [(step["action"], step["subject"]) for step in json.loads(output)["steps"]]
 
 
@@ -55,8 +55,8 @@ async def test_start_over_plans_again_and_a_dry_run_changes_nothing(world, run, 
 
     await leave_unfinished_plan(world, "site")
     before = await objects()
-    assert steps(run(*command)) == [(Action.PROMOTE_SITE, "earlier")]
-    assert steps(run(*command, "--start-over")) == [(Action.PROMOTE_SITE, "standby")]
+    assert planned_steps(run(*command)) == [(Action.PROMOTE_SITE, "earlier")]
+    assert planned_steps(run(*command, "--start-over")) == [(Action.PROMOTE_SITE, "standby")]
     assert await objects() == before
 
 
@@ -77,7 +77,7 @@ async def test_a_failover_fences_the_cluster_in_the_named_namespace(world, run, 
         planned = run("site", "failover", "standby", "--from", "orders", "--from-namespace", first_site)
     finally:
         await world.kube.delete("DatabaseCluster", first_site, "orders")
-    assert steps(planned) == [(Action.FENCE_SITE, "orders"), (Action.PROMOTE_SITE, "standby")]
+    assert planned_steps(planned) == [(Action.FENCE_SITE, "orders"), (Action.PROMOTE_SITE, "standby")]
 
 
 async def test_a_switchover_from_another_cluster_needs_start_over_and_is_checked_again(world, run):

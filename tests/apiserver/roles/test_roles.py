@@ -184,8 +184,8 @@ async def test_names_stay_names(roles):
 
     await roles.delete("odd")
     assert await roles.reconcile() == {"team": READY}
-    left = await roles.server.sql("SELECT rolname FROM pg_roles WHERE rolname LIKE 'a%' ORDER BY oid")
-    assert [row[0] for row in left] == ["app", group]
+    remaining_roles = await roles.server.sql("SELECT rolname FROM pg_roles WHERE rolname LIKE 'a%' ORDER BY oid")
+    assert [row[0] for row in remaining_roles] == ["app", group]
     assert await roles.get("odd-credentials", "Secret") is None
 
 

@@ -52,26 +52,26 @@ async def agents(world: ClusterWorld) -> AsyncIterator[SimulatedCluster]:
     await kube.close()
 
 
-def advance(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+def advance_clock(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
     monkeypatch.setattr(Env, "now", lambda _: datetime.now(UTC) + timedelta(seconds=seconds))
 
 
-async def check(world: ClusterWorld) -> float | str:
+async def run_health_check(world: ClusterWorld) -> float | str:
     """Run a health check. Return the seconds until the next one, or the name of the cluster that it queued."""
     queue = world.env.queue
     assert world.env.settled[world.key] is not None
     while queue.waiting:
         queue.done(await queue.get())
-    again = await check_health(world.key._replace(kind=KIND), world.env)
-    if again is not None:
-        return again
+    next_check = await check_health(world.key._replace(kind=KIND), world.env)
+    if next_check is not None:
+        return next_check
     queue.done(queued := await asyncio.wait_for(queue.get(), 1))
     return queued.name
 
 
-async def reported(world: ClusterWorld) -> Object:
+async def reported_status(world: ClusterWorld) -> Object:
     """Run a health check and the write that it may queue, and return the status."""
-    assert 0 < await check(world) <= 10
+    assert 0 < await run_health_check(world) <= 10
     if world.env.queue.waiting:
         await run_one(await world.env.queue.get(), world.env)
     return await world.status()
@@ -83,14 +83,14 @@ async def test_a_healthy_cluster_needs_the_api_server_only_to_report_progress(
     with monkeypatch.context() as patch:
         patch.setattr(world.kube, "_call", None)
         polls = len(agents.polls)
-        assert 0 < await check(world) <= 10
+        assert 0 < await run_health_check(world) <= 10
         assert len(agents.polls) == polls + 1
-        advance(patch, 301)
-        assert 0 < await check(world) <= 10
+        advance_clock(patch, 301)
+        assert 0 < await run_health_check(world) <= 10
     for seconds, is_due in ((31, False), (301, True), (332, False), (602, True)):
         before = await world.status()
-        advance(monkeypatch, seconds)
-        after = await reported(world)
+        advance_clock(monkeypatch, seconds)
+        after = await reported_status(world)
         assert (after["instanceStatuses"][0]["lsn"] != before["instanceStatuses"][0]["lsn"]) == is_due
         assert after["conditions"] == before["conditions"]
 
@@ -101,8 +101,8 @@ async def test_lag_is_reported_in_time_and_its_metric_is_always_current(
     monkeypatch.setattr(METRICS, "seen", {(world.namespace, world.name): cluster_gauges(await world.resource())})
     for step, (lag, written) in enumerate(((90.0, 90), (2.0, 2), (3.0, 2)), 1):
         agents.overrides = {"orders-2": {"lag_seconds": lag}}
-        advance(monkeypatch, 30 * step)
-        assert (await reported(world))["instanceStatuses"][1]["lagSeconds"] == written
+        advance_clock(monkeypatch, 30 * step)
+        assert (await reported_status(world))["instanceStatuses"][1]["lagSeconds"] == written
         assert f'replica_lag_seconds{{cluster="orders",namespace="{world.namespace}"}} {lag}' in METRICS.text({}, {})
     await world.kube.delete(*world.key)
     await world.reconcile()
@@ -115,8 +115,8 @@ async def test_an_interval_in_the_spec_is_kept(world: ClusterWorld, monkeypatch:
     await world.reconcile(3)
     for seconds in (29, 58):
         before = await world.status()
-        advance(monkeypatch, seconds)
-        assert (await reported(world))["reportedAt"] > before["reportedAt"]
+        advance_clock(monkeypatch, seconds)
+        assert (await reported_status(world))["reportedAt"] > before["reportedAt"]
 
 
 async def test_health_checks_continue_while_no_worker_is_free(world: ClusterWorld, agents: SimulatedCluster) -> None:
@@ -137,7 +137,7 @@ async def test_health_checks_continue_while_no_worker_is_free(world: ClusterWorl
 async def test_any_other_report_of_an_agent_queues_a_full_reconcile(
     world: ClusterWorld, agents: SimulatedCluster
 ) -> None:
-    assert 0 < await check(world) <= 10
+    assert 0 < await run_health_check(world) <= 10
     for instance, change in (
         ("orders-1", {"door": "closed"}),
         ("orders-1", {"streams": []}),
@@ -148,16 +148,16 @@ async def test_any_other_report_of_an_agent_queues_a_full_reconcile(
         ("orders-3", {"pending_restart": {"max_connections": {"from": "100", "to": "200"}}}),
     ):
         agents.overrides = {instance: change}
-        assert await check(world) == "orders", change
+        assert await run_health_check(world) == "orders", change
     agents.overrides = {}
-    assert 0 < await check(world) <= 10
+    assert 0 < await run_health_check(world) <= 10
 
 
 @pytest.mark.usefixtures("agents")
 async def test_progress_never_overwrites_a_newer_status(world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     await world.kube.patch(*world.key, {"status": {"phase": "FailingOver"}}, subresource="status")
-    advance(monkeypatch, 301)
-    assert (await reported(world))["phase"] == "FailingOver"
+    advance_clock(monkeypatch, 301)
+    assert (await reported_status(world))["phase"] == "FailingOver"
     assert await asyncio.wait_for(world.env.queue.get(), 1) == world.key
 
 
@@ -168,12 +168,12 @@ async def test_a_stuck_cluster_backs_off_until_time_changes_its_status(
     await world.kube.patch(
         "Pod", world.namespace, "orders-1", {"status": {"conditions": [unbound]}}, subresource="status"
     )
-    advance(monkeypatch, 15)
+    advance_clock(monkeypatch, 15)
     await world.reconcile()
-    assert 0 < await check(world) <= 10
+    assert 0 < await run_health_check(world) <= 10
     assert await world.condition("Stalled") is None
-    advance(monkeypatch, 3600)
-    assert await check(world) == "orders"
+    advance_clock(monkeypatch, 3600)
+    assert await run_health_check(world) == "orders"
     await world.reconcile()
     assert await world.condition("Stalled") is not None
 

@@ -88,18 +88,18 @@ async def test_a_volume_that_cannot_grow_is_reported_and_the_size_can_be_set_bac
         )
 
 
-async def delete(world: World) -> None:
+async def delete_cluster(world: World) -> None:
     await world.kube.delete("DatabaseCluster", world.namespace, "notes")
     await reconcile(world)
 
 
 async def test_a_retained_volume_is_adopted_by_sqlite_only(world: World) -> None:
     identifier = (await create_sqlite_cluster(world))["status"]["systemIdentifier"]
-    await delete(world)
+    await delete_cluster(world)
     await world.create("DatabaseCluster", "notes", {"version": "17", "instances": 1, "storage": {"size": "1Gi"}})
     assert status_and_reason(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
     assert await world.kube.get("Pod", world.namespace, "notes-1") is None
-    await delete(world)
+    await delete_cluster(world)
     assert (await create_sqlite_cluster(world))["status"]["systemIdentifier"] == identifier
 
 
@@ -107,10 +107,10 @@ async def test_sqlite_does_not_adopt_a_volume_of_postgresql(world: World) -> Non
     await world.create("DatabaseCluster", "notes", {"version": "17", "instances": 1, "storage": {"size": "1Gi"}})
     await reconcile(world)
     await start_pod(world)
-    await delete(world)
+    await delete_cluster(world)
     await world.create("DatabaseCluster", "notes", SPEC | {"deletionPolicy": "Delete"})
     assert status_and_reason(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
-    await delete(world)
+    await delete_cluster(world)
     assert "deletionTimestamp" not in (await require_object(world, PVC, "notes-1"))["metadata"]
 
 
@@ -120,7 +120,7 @@ async def test_the_policy_delete_removes_the_volume_but_not_a_restored_copy(worl
     if copied:
         other = {"metadata": {"annotations": {"matriarch.dev/deletion-policy-of": "another-uid"}}}
         await world.kube.patch(PVC, world.namespace, "notes-1", other)
-    await delete(world)
+    await delete_cluster(world)
     assert ("deletionTimestamp" not in (await require_object(world, PVC, "notes-1"))["metadata"]) == copied
     assert (await world.kube.get("Secret", world.namespace, "notes-app") is not None) == copied
 

@@ -16,13 +16,13 @@ from tests.apiserver.sqlite_world import create_sqlite_cluster, reconcile, requi
 SHIPPING = {"unencrypted": "i-accept-plaintext-backups"}
 
 
-async def containers(world: World) -> list[str]:
+async def container_names(world: World) -> list[str]:
     return [container["name"] for container in (await require_object(world, "Pod", "notes-1"))["spec"]["containers"]]
 
 
 async def test_shipping_is_opt_in(world: World) -> None:
     assert status_and_reason(await create_sqlite_cluster(world), "Shipping") == ("False", "NotEnabled")
-    assert await containers(world) == ["sqlite"]
+    assert await container_names(world) == ["sqlite"]
 
 
 async def test_a_missing_secret_stops_only_the_shipping(world: World) -> None:
@@ -30,7 +30,7 @@ async def test_a_missing_secret_stops_only_the_shipping(world: World) -> None:
     cluster = await create_sqlite_cluster(world, backup={"stores": [store], "shipping": SHIPPING})
     assert status_and_reason(cluster, "Ready") == ("True", "AllInstancesReady")
     assert status_and_reason(cluster, "Shipping") == ("False", "MissingSecret")
-    assert await containers(world) == ["sqlite"]
+    assert await container_names(world) == ["sqlite"]
 
 
 async def test_a_local_store_is_created_and_mounted(world: World) -> None:
@@ -38,7 +38,7 @@ async def test_a_local_store_is_created_and_mounted(world: World) -> None:
         world, backup={"stores": [{"name": "disk", "local": {"size": "1Gi"}}], "shipping": SHIPPING}
     )
     assert status_and_reason(cluster, "Shipping") == ("False", "Starting")
-    assert await containers(world) == ["sqlite", "litestream"]
+    assert await container_names(world) == ["sqlite", "litestream"]
     claim = await require_object(world, "PersistentVolumeClaim", "notes-store-disk")
     volumes = (await require_object(world, "Pod", "notes-1"))["spec"]["volumes"]
     assert {"claimName": claim["metadata"]["name"]} in [volume.get("persistentVolumeClaim") for volume in volumes]

@@ -17,7 +17,7 @@ ARCHIVE = {"backup": {"stores": [S3], "walArchive": {"enabled": True}}}
 LOGICAL = backup_file(hour=2).replace("physical", "sql.gz")
 
 
-async def prepare(world: World, **spec: object) -> None:
+async def create_cluster_with_backups(world: World, **spec: object) -> None:
     await create_source_cluster(world, **spec)
     await world.create_ca_secret("orders")
     await create_physical_backup(world, "base", hour=1)
@@ -31,7 +31,7 @@ async def start(world: World, name: str, spec: Object, backup: str = "base") -> 
     return await world.reconcile("Restore", name)
 
 
-async def finish(world: World, name: str, purpose: str, result: Result) -> Object:
+async def complete_restore_job(world: World, name: str, purpose: str, result: Result) -> Object:
     await world.complete_job((await world.jobs(purpose))[0], result)
     return await world.reconcile("Restore", name)
 
@@ -40,9 +40,9 @@ async def finish(world: World, name: str, purpose: str, result: Result) -> Objec
     ("backup", "file"), [pytest.param("base", backup_file(hour=1), marks=pytest.mark.core), ("dump", LOGICAL)]
 )
 async def test_tables_are_restored_while_the_cluster_works(world: World, backup: str, file: str) -> None:
-    await prepare(world)
+    await create_cluster_with_backups(world)
     await start(world, "users", TABLES, backup)
-    await finish(world, "users", "verify", verify_result(file))
+    await complete_restore_job(world, "users", "verify", verify_result(file))
 
     (job,) = await world.jobs("tables")
     tables = task_of(job).tables
@@ -54,15 +54,17 @@ async def test_tables_are_restored_while_the_cluster_works(world: World, backup:
     context = await gather(world.namespace, "orders", world.env)
     assert (context.restoring, context.has_live_restore) == (None, True)
 
-    done = await finish(world, "users", "tables", Result(ok=True, task="tables", reason="Completed", message="Copied."))
-    assert [step["name"] for step in done["status"]["steps"]] == ["check", "verify", "tables"]
-    assert done["status"]["phase"] == "Complete"
+    completed = await complete_restore_job(
+        world, "users", "tables", Result(ok=True, task="tables", reason="Completed", message="Copied.")
+    )
+    assert [step["name"] for step in completed["status"]["steps"]] == ["check", "verify", "tables"]
+    assert completed["status"]["phase"] == "Complete"
     assert await world.kube.get("Secret", world.namespace, certificate) is None
     assert await world.jobs("restore") == []
 
 
 async def test_an_undo_holds_retention_and_yields_to_a_restore_in_place(world: World) -> None:
-    await prepare(world, **ARCHIVE)
+    await create_cluster_with_backups(world, **ARCHIVE)
     await start(world, "undo", UNDO)
     (job,) = await world.jobs("undo")
     undo = task_of(job).undo
@@ -75,7 +77,7 @@ async def test_an_undo_holds_retention_and_yields_to_a_restore_in_place(world: W
 
 
 async def test_an_undo_without_confirmation_only_reads(world: World) -> None:
-    await prepare(world, **ARCHIVE)
+    await create_cluster_with_backups(world, **ARCHIVE)
     options = {"transaction": "771", "since": "2026-03-01T02:00:00Z", "limit": 3, "reportTokenSha256": "a" * 64}
     await start(world, "preview", {"undo": options})
     undo = task_of((await world.jobs("undo"))[0]).undo
@@ -83,7 +85,7 @@ async def test_an_undo_without_confirmation_only_reads(world: World) -> None:
 
 
 async def test_a_span_reaches_the_job_only_if_it_is_complete(world: World) -> None:
-    await prepare(world, **ARCHIVE)
+    await create_cluster_with_backups(world, **ARCHIVE)
     since = "2026-03-01T02:00:00.000001+00:00"
     until = "2026-03-01T02:00:00.000002+00:00"
     span = {"all": True, "since": since, "until": until, "tables": ["User"], "confirm": "orders"}
@@ -102,7 +104,7 @@ async def test_a_span_reaches_the_job_only_if_it_is_complete(world: World) -> No
 
 
 async def test_refusals_start_no_job(world: World) -> None:
-    await prepare(world)
+    await create_cluster_with_backups(world)
     role = {"cluster": "orders", "name": "analyst", "preset": "read-only", "schemas": ["old"]}
     await world.create("DatabaseRole", "analyst", role)
     await world.create_cluster("writers", replication={"mode": "multi-primary", "multiPrimary": {"writers": 2}})
@@ -122,16 +124,16 @@ async def test_refusals_start_no_job(world: World) -> None:
 
 
 async def test_a_mistyped_database_fails_before_clients_are_disconnected(world: World) -> None:
-    await prepare(world)
+    await create_cluster_with_backups(world)
     await start(world, "one", {"database": "shpo", "inPlace": {"confirm": "orders/shpo"}}, "dump")
-    failed = await finish(world, "one", "verify", verify_result(LOGICAL))
+    failed = await complete_restore_job(world, "one", "verify", verify_result(LOGICAL))
     assert (failed["status"]["step"], status_and_reason(failed, "Failed")) == ("verify", ("True", "BadSpec"))
 
 
 async def test_the_job_loads_only_the_selected_database(world: World) -> None:
-    await prepare(world)
+    await create_cluster_with_backups(world)
     await start(world, "one", {"database": "shop", "target": {"cluster": "copy"}}, "dump")
-    await finish(world, "one", "verify", verify_result(LOGICAL))
+    await complete_restore_job(world, "one", "verify", verify_result(LOGICAL))
     await world.mark_available("copy")
     await world.create_ca_secret("copy")
     await world.reconcile("Restore", "one")

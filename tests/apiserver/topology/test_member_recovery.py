@@ -93,7 +93,7 @@ async def reconcile(world, kind, name, times=1):
         await RECONCILERS[kind](Key(kind, world.namespace, name), world.env)
 
 
-async def advance(world, store, name):
+async def advance_restore(world, store, name):
     """Reconcile a Restore and run its search Jobs. Return its reason."""
     for _ in range(5):
         await reconcile(world, "Restore", name)
@@ -115,7 +115,7 @@ async def pass_checks(world, *restores):
 async def restore_shard(world, store, name, **in_place):
     target = {"target": {"cluster": "orders-s2"}, "inPlace": {"confirm": "orders-s2", **in_place}}
     await world.create("Restore", name, {"source": SOURCE, **target})
-    return await advance(world, store, name)
+    return await advance_restore(world, store, name)
 
 
 async def start_archives(world, members):
@@ -194,7 +194,7 @@ async def test_the_volumes_of_a_shard_that_is_only_down_are_kept(world, orders, 
     assert await restore_shard(world, store, "hasty", acceptDataLoss=True) == "Stopping"
     await orders.reconcile()
     await shard.reconcile(2)
-    assert await advance(world, store, "hasty") == "TargetHasData"
+    assert await advance_restore(world, store, "hasty") == "TargetHasData"
     await shard.reconcile(2)
     claims = await world.kube.list("PersistentVolumeClaim", world.namespace)
     assert {"deletionTimestamp" in claim["metadata"] for claim in claims} == {False}
@@ -217,9 +217,9 @@ async def test_the_store_supplies_a_large_spec_and_the_point_before_a_time(world
     store.record("later", 1, 3)
     target = {"target": {"cluster": "orders"}, "recoveryTarget": {"time": minutes_ago(5)}}
     await world.create("Restore", "all", {"source": SOURCE, **target})
-    await advance(world, store, "all")
+    await advance_restore(world, store, "all")
     await pass_checks(world, "all-co", "all-s2")
-    await advance(world, store, "all")
+    await advance_restore(world, store, "all")
     copy = ClusterWorld(world.kube, world.env, world.namespace)
     assert len(await world.jobs("locate")) == 2
     assert (await copy.resource())["spec"] == spec
@@ -232,9 +232,9 @@ async def test_a_backup_without_a_record_takes_the_replication_from_the_restore(
     await world.create(
         "Restore", "all", {"source": SOURCE, "target": {"cluster": "copy", "overrides": {"replication": SHARDED}}}
     )
-    await advance(world, store, "all")
+    await advance_restore(world, store, "all")
     await pass_checks(world, "all-co", "all-s1", "all-s2")
-    await advance(world, store, "all")
+    await advance_restore(world, store, "all")
     assert (await world.kube.get("DatabaseCluster", world.namespace, "copy"))["spec"]["replication"] == SHARDED
     assert (await world.kube.get("Restore", world.namespace, "all-s1"))["spec"]["recoveryTarget"] == {"name": "first"}
 

@@ -26,10 +26,10 @@ async def test_members_are_valid_clusters_that_share_the_parents_credentials(clu
     assert (await writer.condition("OwnCertificate"))["status"] == "True"
     assert (await writer.resource())["spec"]["parameters"]["shared_preload_libraries"] == "pglogical,pgaudit"
     for kind in ("app", "superuser"):
-        own = await writer.get("Secret", f"orders-w2-{kind}")
+        writer_secret = await writer.get("Secret", f"orders-w2-{kind}")
         parents = await writer.get("Secret", f"orders-{kind}")
-        assert pki.text(own, "password") == pki.text(parents, "password") != ""
-        assert pki.text(parents, "ca.crt") in pki.text(own, "ca.crt")
+        assert pki.text(writer_secret, "password") == pki.text(parents, "password") != ""
+        assert pki.text(parents, "ca.crt") in pki.text(writer_secret, "ca.crt")
 
 
 async def test_only_active_writers_get_clients_and_a_settled_cluster_is_not_written(cluster_world, engine):

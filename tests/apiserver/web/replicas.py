@@ -98,8 +98,8 @@ def web(api_server: ApiServer, kubectl: Kubectl, tmp_path_factory: pytest.TempPa
     rendered = subprocess.run(
         [*kubectl_command(), "kustomize", str(PROJECT / "manifests/base")], text=True, capture_output=True, check=True
     )
-    ours = "app.kubernetes.io/component=web"
-    kubectl.run("apply", "--server-side", "--force-conflicts", "-l", ours, "-f", "-", stdin=rendered.stdout)
+    web_selector = "app.kubernetes.io/component=web"
+    kubectl.run("apply", "--server-side", "--force-conflicts", "-l", web_selector, "-f", "-", stdin=rendered.stdout)
     config = write_kubeconfig(api_server, kubectl, HOME, "matriarch-web", folder / "kubeconfig")
     log = folder / "log"
     ports = (free_port("127.0.0.1"), free_port("127.0.0.1"))

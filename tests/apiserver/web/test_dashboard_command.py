@@ -36,7 +36,7 @@ async def test_a_client_certificate_shows_query_text_and_starts_a_backup(laptop:
         assert (await dashboard.call(METRICS))[1]["points"][0]["connections"] == 3
         assert (await dashboard.call(BACKUPS, {"action": "create"}))[0] == 202
     assert len(await laptop.world.kube.list("Backup", laptop.world.namespace)) == 1
-    assert [each[TOKEN_HEADER] for each in laptop.monitor.requests if each["scheme"] == "https"] == ["for-query-text"]
+    assert [sent[TOKEN_HEADER] for sent in laptop.monitor.requests if sent["scheme"] == "https"] == ["for-query-text"]
     assert dashboard.key not in str(laptop.monitor.requests)
 
 

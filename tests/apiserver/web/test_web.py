@@ -96,8 +96,8 @@ async def test_requests_use_the_permissions_of_the_caller(world: World, web: Rep
             unknown = await web.request(method, path, token, body)
             assert (unknown.status, unknown.body["reason"]) == (401, "Unauthorized")
             assert unknown.headers["WWW-Authenticate"].startswith("Bearer")
-    elsewhere = await web.request("GET", f"{BACKUPS}?namespace={HOME}", callers.editor)
-    assert elsewhere.status == 403
+    in_other_namespace = await web.request("GET", f"{BACKUPS}?namespace={HOME}", callers.editor)
+    assert in_other_namespace.status == 403
     assert not await world.kube.list("Backup", world.namespace)
 
 
@@ -176,8 +176,8 @@ async def test_a_restore_into_a_new_cluster(world: World, web: Replicas, callers
     request: Object = {"action": "restore", "backupId": "k3vq7m2xw4", "target": "copy", "overrides": {"instances": 1}}
     created = await web.request("POST", BACKUPS, callers.editor, request)
     assert (created.status, created.body["cluster"], created.body["inPlace"]) == (202, "copy", False)
-    taken = await web.request("POST", BACKUPS, callers.editor, {**request, "target": "orders"})
-    assert (taken.status, taken.body["reason"]) == (409, "TargetExists")
+    name_conflict = await web.request("POST", BACKUPS, callers.editor, {**request, "target": "orders"})
+    assert (name_conflict.status, name_conflict.body["reason"]) == (409, "TargetExists")
     misspelt = await web.request("POST", BACKUPS, callers.editor, {**request, "overrides": {"instnces": 1}})
     assert misspelt.status == 400
     assert "instnces" in misspelt.body["message"]
@@ -268,7 +268,7 @@ async def test_command_line_accepts_the_same_backup_ids(world: World, api_server
         "-n",
         world.namespace,
     )
-    done = await asyncio.to_thread(
+    result = await asyncio.to_thread(
         subprocess.run,
         [sys.executable, "-m", "matriarch.cli.main", *arguments],
         env={**os.environ, "KUBECONFIG": str(api_server.kubeconfig), "PYTHONPATH": str(PROJECT / "operator")},
@@ -276,8 +276,8 @@ async def test_command_line_accepts_the_same_backup_ids(world: World, api_server
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
-    created = await world.kube.get("Restore", world.namespace, done.stdout.strip())
+    assert result.returncode == 0, result.stderr
+    created = await world.kube.get("Restore", world.namespace, result.stdout.strip())
     assert created is not None
     assert created["spec"]["source"] == {"backup": {"name": "nightly-1"}}
 

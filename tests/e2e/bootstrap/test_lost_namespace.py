@@ -35,8 +35,8 @@ def shop(kubectl: Kubectl, namespace: str) -> Cluster:
 
 def wait_for_all(shop: Cluster) -> None:
     def ready() -> bool:
-        found = (shop.kubectl.get(each["kind"], each["metadata"]["name"], shop.namespace) for each in DEPENDANTS)
-        return all(has_condition(each, "Ready") for each in found)
+        found = (shop.kubectl.get(obj["kind"], obj["metadata"]["name"], shop.namespace) for obj in DEPENDANTS)
+        return all(has_condition(obj, "Ready") for obj in found)
 
     wait("the cluster's dependants", ready, timeout=TIMEOUT, poll=2, show=shop.describe)
     shop.wait_ready(timeout=TIMEOUT)
@@ -56,7 +56,7 @@ def first_answer(shop: Cluster) -> list[int]:
     return wait("an answer to a client", query, timeout=TIMEOUT, poll=0.5, show=shop.describe)[0]
 
 
-def rotate(shop: Cluster) -> None:
+def rotate_passwords(shop: Cluster) -> None:
     secrets = ("shop-app", "reader-credentials")
     shop.kubectl.run("annotate", "databaserole", "--all", "-n", shop.namespace, "matriarch.dev/rotate=1")
     wait(
@@ -101,7 +101,7 @@ def test_the_same_manifests_bring_the_data_back(kube_cluster: KubeCluster, shop:
     wait_for_all(shop)
     assert shop.status()["bootstrap"]["phase"] == "Empty"
     shop.database().execute("INSERT INTO note VALUES (1); SELECT cron.schedule('nightly', '0 3 * * *', 'SELECT 1')")
-    rotate(shop)
+    rotate_passwords(shop)
     one_shot(kubectl, resource("Backup", "dump", {"cluster": "shop", "target": "primary"}), namespace, timeout=TIMEOUT)
 
     lose_namespace(shop)
@@ -110,7 +110,7 @@ def test_the_same_manifests_bring_the_data_back(kube_cluster: KubeCluster, shop:
     assert kubectl.list("pvc", namespace) == []
     kubectl.apply(key, namespace=namespace)
     check_application(shop, "logical", [1])
-    rotate(shop)
+    rotate_passwords(shop)
     shop.database().execute("INSERT INTO note VALUES (2)")
     wait_archived(shop)
 

@@ -50,7 +50,7 @@ END $$
 pytestmark = [pytest.mark.timeout(SECONDS + 1800), pytest.mark.beside]
 
 
-def schedule(rng: random.Random) -> list[tuple[float, str]]:
+def plan_events(rng: random.Random) -> list[tuple[float, str]]:
     """Return the seconds and names of the events. Kills continue during outages, which end a minute before the loss."""
     events = [(rng.uniform(0.1, 0.5) * SECONDS, "change-bucket")]
     at = 0.0
@@ -152,7 +152,7 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
     with Load(shop.database(), tmp_path / "load.log", clients=1, interval=0.25) as load:
         load.flowing(more=4)
         start = time.monotonic()
-        for at, event in schedule(rng):
+        for at, event in plan_events(rng):
             time.sleep(max(0, start + at - time.monotonic()))
             print(f"{time.strftime('%X')} {event}, with the window {shop.status().get('recoveryWindow')}")
             injected[event] += history.inject(event, rng)
@@ -176,7 +176,7 @@ def test_a_rebuild_has_every_write_before_the_reported_time(history: History, tm
     load.database = shop.database()
     present = load.present()
     boot = time.time() - time.monotonic()
-    acknowledged = {each.id: boot + each.ended / 1e9 for each in load.attempts() if each.outcome == "ok"}
+    acknowledged = {write.id: boot + write.ended / 1e9 for write in load.attempts() if write.outcome == "ok"}
     promised = {key for key, at in acknowledged.items() if at < until}
     print(f"seed {SEED}, {dict(injected)}: the reported time was {lag:.0f} s old")
     print(f"{len(acknowledged)} writes acknowledged, {len(promised)} promised, {len(present)} restored")

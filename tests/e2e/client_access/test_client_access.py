@@ -90,8 +90,8 @@ def test_own_certificate_rules_and_locale_with_backups_and_a_failover(
 
     cluster.database().execute("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     for method in ("physical", "logical"):
-        wanted = resource("Backup", method, {"cluster": "shop", "method": method})
-        assert condition(one_shot(kubectl, wanted, namespace, timeout=240), "Complete")["reason"] == "Complete"
+        backup_manifest = resource("Backup", method, {"cluster": "shop", "method": method})
+        assert condition(one_shot(kubectl, backup_manifest, namespace, timeout=240), "Complete")["reason"] == "Complete"
 
     former = cluster.primary
     kubectl.run("delete", "pod", former, "-n", namespace, "--grace-period=0", "--force")

@@ -32,17 +32,17 @@ pytestmark = [
 ]
 
 
-def example(text):
+def guide_example(text):
     """Return the guide's only code block that contains the text."""
     blocks = re.findall(r"```\w+\n(.*?)```", GUIDE.read_text(), re.DOTALL)
-    (block,) = [each for each in blocks if text in each]
+    (block,) = [code for code in blocks if text in code]
     return textwrap.dedent(block)
 
 
 @pytest.fixture
 def new(kubectl, namespace):
-    manifest = yaml.safe_load(example("kind: DatabaseCluster"))
-    manifest["spec"] |= SMALL | yaml.safe_load(example("hostnossl"))["spec"]
+    manifest = yaml.safe_load(guide_example("kind: DatabaseCluster"))
+    manifest["spec"] |= SMALL | yaml.safe_load(guide_example("hostnossl"))["spec"]
     manifest["spec"]["pooler"]["instances"] = 1
     kubectl.apply(manifest, namespace=namespace)
     return Cluster(kubectl, namespace, "orders")
@@ -60,15 +60,15 @@ def without_tls(database):
     return replace(database, uri=f"{database.uri}?sslmode=disable")
 
 
-def writer(database, log):
+def write_load(database, log):
     return Load(database, log, clients=1, interval=0.1, timeout=40)
 
 
-def acknowledged(*loads):
+def acknowledged_ids(*loads):
     return {attempt.id for load in loads for attempt in load.attempts() if attempt.outcome == "ok"}
 
 
-def stored(database):
+def stored_ids(database):
     return set(database.value("SELECT array_agg(id) FROM outage_writes"))
 
 
@@ -80,7 +80,7 @@ def move(imported, manifests, source, secret, logs):
     target = imported.target
     kubectl = target.kubectl
     source.execute(TABLE)
-    with writer(without_tls(source), logs / "direct") as direct:
+    with write_load(without_tls(source), logs / "direct") as direct:
         direct.flowing(more=5)
         kubectl.apply(*yaml.safe_load_all(manifests), namespace=target.namespace)
         status = imported.reach("Following", timeout=300)
@@ -90,21 +90,21 @@ def move(imported, manifests, source, secret, logs):
         uri = kubectl.secret(secret, target.namespace)["pooler-uri"]
         pooler = Database(uri, kubectl.resolve(uri))
         wait("the pooler's route", lambda: pooler.value("SHOW cluster_name") == "pg", timeout=120, poll=1)
-        with writer(pooler, logs / "pooled") as application:
+        with write_load(pooler, logs / "pooled") as application:
             application.flowing(more=5)
             print(imported.reach("CutOver"))
             application.flowing(more=10)
             direct.stop()
             with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
                 source.execute("DELETE FROM outage_writes")
-            so_far = acknowledged(application)
-            wait("the way back", lambda: so_far <= stored(source), timeout=60, poll=1)
+            so_far = acknowledged_ids(application)
+            wait("the way back", lambda: so_far <= stored_ids(source), timeout=60, poll=1)
             imported.reach("Finished")
             kubectl.delete("import", imported.name, target.namespace)
             application.flowing(more=10)
             application.stop()
     assert [attempt.error for attempt in application.attempts() if attempt.id and attempt.error] == []
-    return acknowledged(direct, application)
+    return acknowledged_ids(direct, application)
 
 
 def test_two_databases_move_under_writes_without_a_loss(new, old, kubectl, namespace, tmp_path):
@@ -112,23 +112,23 @@ def test_two_databases_move_under_writes_without_a_loss(new, old, kubectl, names
     new.wait_ready()
     pooled_database(new)
     assert kubectl.secret("pg-app", namespace).keys() & new.credentials().keys() == SHARED_KEYS
-    plaintext_clients = without_tls(old.database()).rows(example("pg_stat_ssl"))
+    plaintext_clients = without_tls(old.database()).rows(guide_example("pg_stat_ssl"))
     assert [user for _, user, _ in plaintext_clients] == ["app"]
 
-    grants = example("ALTER ROLE")
+    grants = guide_example("ALTER ROLE")
     old.as_superuser("CREATE ROLE wiki LOGIN PASSWORD 'example'; CREATE DATABASE wiki OWNER wiki")
     old.as_superuser(grants + grants.replace("app", "wiki"))
-    in_app = move(Import(new), example("secretName: pg-app"), old.database(), "orders-app", tmp_path / "app")
+    in_app = move(Import(new), guide_example("secretName: pg-app"), old.database(), "orders-app", tmp_path / "app")
 
     uri = f"postgresql://wiki:example@pg-rw.{namespace}/wiki"
     old_wiki = Database(uri, kubectl.resolve(uri))
     kubectl.run("create", "secret", "generic", "old-wiki", "-n", namespace, f"--from-literal=uri={uri}")
-    with writer(without_tls(new.database()), tmp_path / "repointed") as repointed:
+    with write_load(without_tls(new.database()), tmp_path / "repointed") as repointed:
         repointed.flowing(more=5)
-        in_wiki = move(Import(new, "wiki"), example("kind: DatabaseRole"), old_wiki, "wiki-credentials", tmp_path)
+        in_wiki = move(Import(new, "wiki"), guide_example("kind: DatabaseRole"), old_wiki, "wiki-credentials", tmp_path)
         repointed.stop()
     assert [attempt.error for attempt in repointed.attempts() if attempt.id and attempt.error] == []
-    in_app |= acknowledged(repointed)
+    in_app |= acknowledged_ids(repointed)
     for name in ("app", "wiki"):
         assert old.as_superuser(LEFTOVERS, name) + as_superuser(new, LEFTOVERS, database=name) == ""
 
@@ -136,8 +136,8 @@ def test_two_databases_move_under_writes_without_a_loss(new, old, kubectl, names
     uri = kubectl.secret("wiki-credentials", namespace)["uri"]
     wiki = Database(uri, kubectl.resolve(uri))
     print(f"acknowledged: {len(in_app)} in app, {len(in_wiki)} in wiki")
-    assert in_app <= stored(new.database())
-    assert in_wiki <= stored(wiki)
+    assert in_app <= stored_ids(new.database())
+    assert in_wiki <= stored_ids(wiki)
     assert wiki.value("SELECT tableowner FROM pg_tables WHERE tablename = 'outage_writes'") == "wiki"
     with pytest.raises(asyncpg.InvalidAuthorizationSpecificationError):
         without_tls(wiki).value("SELECT 1")

@@ -29,9 +29,9 @@ PLANTED = "planted-4111-1111"
 def start(cluster: Cluster, *arguments: str, **options: Any) -> subprocess.Popen[str]:
     """Run `matriarch VERB … NAME`, with anything from `--` on at the end."""
     split = arguments.index("--") if "--" in arguments else len(arguments)
-    own = [*arguments[:split], cluster.name, "-n", cluster.namespace]
+    cluster_arguments = [*arguments[:split], cluster.name, "-n", cluster.namespace]
     environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig), "PSQLRC": os.devnull}
-    command = [sys.executable, "-m", "matriarch.cli.main", *own, *arguments[split:]]
+    command = [sys.executable, "-m", "matriarch.cli.main", *cluster_arguments, *arguments[split:]]
     return subprocess.Popen(command, env=environment, text=True, start_new_session=True, **options)
 
 
@@ -47,7 +47,7 @@ def run(cluster: Cluster, *arguments: str, stdin: str = "", codes: tuple[int, ..
 
 
 @contextlib.contextmanager
-def running(cluster: Cluster, output: Path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+def running_command(cluster: Cluster, output: Path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     with output.open("w") as file, start(cluster, *arguments, stdin=subprocess.DEVNULL, stdout=file) as process:
         try:
             yield process
@@ -55,7 +55,7 @@ def running(cluster: Cluster, output: Path, *arguments: str) -> Iterator[subproc
             process.terminate()
 
 
-def documents(file: Path) -> list[dict[str, Any]]:
+def read_json_lines(file: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in file.read_text().split("\n")[:-1]]
 
 
@@ -80,7 +80,7 @@ def test_psql_passes_on_commands_input_and_the_exit_code(orders: Cluster) -> Non
 
 def test_ctrl_c_cancels_the_query(orders: Cluster, tmp_path: Path) -> None:
     sleeping = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND usename = 'app'"
-    with running(orders, tmp_path / "psql", "psql", "-c", "SELECT pg_sleep(300)") as process:
+    with running_command(orders, tmp_path / "psql", "psql", "-c", "SELECT pg_sleep(300)") as process:
         wait("the query", lambda: orders.database().value(sleeping) or None, timeout=60)
         os.killpg(process.pid, signal.SIGINT)  # as a terminal does
         assert process.wait(30) == 1
@@ -99,7 +99,7 @@ def test_logs_show_a_statement_that_the_report_hides(orders: Cluster, tmp_path: 
     file = tmp_path / "report.tar.gz"
     assert json.loads(run(orders, "report", "--file", str(file), "-o", "json"))["skipped"] == {}
     with tarfile.open(file) as archive:
-        parts = {each.name.split("/", 1)[1]: archive.extractfile(each).read().decode() for each in archive}
+        parts = {entry.name.split("/", 1)[1]: archive.extractfile(entry).read().decode() for entry in archive}
     assert [len(json.loads(parts[f"{name}.json"])) for name in ("pods", "claims", "leases")] == [3, 3, 1]
     assert json.loads(parts["events.json"])
     assert json.loads(parts["versions.json"])["operatorImages"]
@@ -137,12 +137,12 @@ def test_connect_logs_and_status_follow_a_failover(orders: Cluster, tmp_path: Pa
     server = "SELECT pg_postmaster_start_time() WHERE NOT pg_is_in_recovery()"
     before = orders.primary
     with (
-        running(orders, address, "connect", "--port", "0", "--show-password", "-o", "json") as tunnel,
-        running(orders, logs, "logs", "--follow", "-o", "json"),
-        running(orders, states, "status", "--watch", "-o", "json"),
+        running_command(orders, address, "connect", "--port", "0", "--show-password", "-o", "json") as tunnel,
+        running_command(orders, logs, "logs", "--follow", "-o", "json"),
+        running_command(orders, states, "status", "--watch", "-o", "json"),
     ):
-        wait("the commands", lambda: all(documents(file) for file in (address, logs, states)) or None, timeout=90)
-        url = documents(address)[0]["url"]
+        wait("the commands", lambda: all(read_json_lines(file) for file in (address, logs, states)) or None, timeout=90)
+        url = read_json_lines(address)[0]["url"]
         assert {query(url, server) for _ in range(4)} == {orders.database().value(server)}
 
         first = query(url, server)
@@ -159,11 +159,11 @@ def test_connect_logs_and_status_follow_a_failover(orders: Cluster, tmp_path: Pa
         assert tunnel.poll() is None
 
         def shows_new_primary() -> bool | None:
-            return documents(states)[-1]["status"].get("primary") not in (before, None) or None
+            return read_json_lines(states)[-1]["status"].get("primary") not in (before, None) or None
 
         def starts() -> list[str]:
-            own = [entry for entry in documents(logs) if entry["pod"] == before]
-            return [entry["time"] for entry in own if "starting PostgreSQL" in entry["message"]]
+            pod_entries = [entry for entry in read_json_lines(logs) if entry["pod"] == before]
+            return [entry["time"] for entry in pod_entries if "starting PostgreSQL" in entry["message"]]
 
         wait("the new primary in the status", shows_new_primary, timeout=60)
         wait("the log of the replaced Pod", lambda: any(time > deleted for time in starts()) or None, timeout=150)

@@ -43,9 +43,9 @@ def source(kube_cluster, kubectl, namespace):
 def matriarch(cluster, *arguments):
     command = [sys.executable, "-m", "matriarch.cli.main", *arguments, cluster.name, "-n", cluster.namespace]
     environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def convert(source, method, *options):

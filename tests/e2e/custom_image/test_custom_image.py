@@ -37,13 +37,13 @@ def postgis_image(kube_cluster: KubeCluster) -> str:
         return kube_cluster.load(images.build(images.RECIPES["postgres"]))
 
 
-def maps(cluster: Cluster) -> Database:
+def maps_database(cluster: Cluster) -> Database:
     uri = cluster.credentials()["uri"]
     return Database(urlsplit(uri)._replace(path="/maps").geturl(), cluster.kubectl.resolve(uri))
 
 
 def check_places(cluster: Cluster, *expected: str) -> None:
-    database = maps(cluster)
+    database = maps_database(cluster)
     assert database.rows(NEAR_BERLIN) == [(name,) for name in expected]
     assert "places_location" in str(database.rows(f"EXPLAIN {NEAR_BERLIN}"))
     assert database.value("SELECT round(ST_X(projected)) FROM areas") == 111319
@@ -69,15 +69,15 @@ def test_postgis_survives_a_failover_and_restores(
         timeout=WAIT,
         show=lambda: str(kubectl.get("databases", "maps", namespace)),
     )
-    maps(cluster).execute(OWN_SRID)
-    maps(cluster).execute(PLACES)
+    maps_database(cluster).execute(OWN_SRID)
+    maps_database(cluster).execute(PLACES)
     check_places(cluster, "Berlin")
 
     former = cluster.primary
     kubectl.delete("pod", former, namespace, "--wait=false", "--grace-period=1")
     wait("another primary", lambda: cluster.status().get("primary") not in (None, former) or None, timeout=WAIT)
     cluster.wait_ready(timeout=WAIT)
-    maps(cluster).execute("INSERT INTO places VALUES ('Potsdam', ST_Point(13.06, 52.39, 4326))")
+    maps_database(cluster).execute("INSERT INTO places VALUES ('Potsdam', ST_Point(13.06, 52.39, 4326))")
     check_places(cluster, "Berlin", "Potsdam")
 
     for method in ("logical", "physical"):
@@ -87,5 +87,5 @@ def test_postgis_survives_a_failover_and_restores(
         one_shot(kubectl, restore, namespace, timeout=WAIT)
         copy = Cluster(kubectl, namespace, method)
         copy.wait_ready(timeout=WAIT)
-        maps(copy).execute("INSERT INTO places VALUES ('Spandau', ST_Point(13.2, 52.53, 4326))")
+        maps_database(copy).execute("INSERT INTO places VALUES ('Spandau', ST_Point(13.2, 52.53, 4326))")
         check_places(copy, "Berlin", "Potsdam", "Spandau")

@@ -110,7 +110,7 @@ def test_library_and_passwords_work_through_restores_and_a_drill(kube_cluster, k
             f"Restore {copy}",
             lambda name=copy: has_condition(kubectl.require("restore", name, namespace), "Complete") or None,
             timeout=WAIT,
-            show=lambda: str([each.get("status") for each in kubectl.list("restore", namespace)]),
+            show=lambda: str([restore.get("status") for restore in kubectl.list("restore", namespace)]),
         )
         Cluster(kubectl, namespace, copy).wait_ready(timeout=WAIT)
         assert value(f"{copy}-app", "password") not in ("first", PASSWORD)

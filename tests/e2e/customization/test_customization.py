@@ -70,7 +70,7 @@ def proxy(kube_cluster: KubeCluster) -> Iterator[Proxy]:
         server.shutdown()
 
 
-def core(kind: str, name: str, **fields: object) -> Object:
+def core_object(kind: str, name: str, **fields: object) -> Object:
     return {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, **fields}
 
 
@@ -82,9 +82,9 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key, "proxy": proxy.url}
     kubectl.apply(
-        core("ResourceQuota", "team", spec={"hard": QUOTA}),
-        core("Secret", "s3", stringData=keys),
-        core("ConfigMap", "files", data={"greeting": "hello"}),
+        core_object("ResourceQuota", "team", spec={"hard": QUOTA}),
+        core_object("Secret", "s3", stringData=keys),
+        core_object("ConfigMap", "files", data={"greeting": "hello"}),
         namespace=namespace,
     )
     cluster = Cluster(kubectl, namespace, "shop")
@@ -120,8 +120,10 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     assert any(r.startswith("PUT") and "/wal/" in r for r in proxy.requests)
 
     def teams() -> set[str | None]:
-        ours = "app.kubernetes.io/managed-by=matriarch"
-        found = (o for kind in ("pod", "service", "pvc", "secret") for o in kubectl.list(kind, namespace, ours))
+        managed_selector = "app.kubernetes.io/managed-by=matriarch"
+        found = (
+            o for kind in ("pod", "service", "pvc", "secret") for o in kubectl.list(kind, namespace, managed_selector)
+        )
         return {o["metadata"]["labels"].get("team") for o in found}
 
     def pods() -> set[str]:

@@ -110,8 +110,8 @@ def test_the_samples_survive_a_failover_and_a_physical_restore(kube_cluster, kub
     one_shot(kubectl, backup, namespace, timeout=WAIT)
     target = {"cluster": "copy", "overrides": {"instances": 1}}
     restore = resource("Restore", "copy", {"source": {"backup": {"name": "base"}}, "target": target})
-    again = {"cluster": "copy", "name": "graph", "initSql": "SELECT 1 / 0"}  # The backup records that it has run.
-    kubectl.apply(resource("Database", "graph-copy", again), namespace=namespace)
+    copy_spec = {"cluster": "copy", "name": "graph", "initSql": "SELECT 1 / 0"}  # The backup records that it has run.
+    kubectl.apply(resource("Database", "graph-copy", copy_spec), namespace=namespace)
     one_shot(kubectl, restore, namespace, timeout=WAIT)
     copy = Cluster(kubectl, namespace, "copy")
     recorded = copy.wait_ready(timeout=WAIT)["metadata"]["annotations"][PRELOADED_FOR]

@@ -30,10 +30,10 @@ def laptop(kube_cluster: KubeCluster, nodes: Nodes) -> Iterator[Laptop]:
         yield laptop
 
 
-def make(laptop: Laptop, *arguments: str, timeout: float = 240) -> None:
-    done = laptop.run("make", *arguments, timeout=timeout)
-    print(done.stdout)
-    assert done.returncode == 0
+def run_make(laptop: Laptop, *arguments: str, timeout: float = 240) -> None:
+    result = laptop.run("make", *arguments, timeout=timeout)
+    print(result.stdout)
+    assert result.returncode == 0
 
 
 def test_the_laptop_has_no_root_and_reaches_only_the_api_server(laptop: Laptop, nodes: Nodes) -> None:
@@ -55,7 +55,7 @@ def test_the_laptop_has_no_root_and_reaches_only_the_api_server(laptop: Laptop, 
 
 @pytest.mark.timeout(900)
 def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -> None:
-    make(laptop, "demo", "CLUSTER=existing", timeout=570)
+    run_make(laptop, "demo", "CLUSTER=existing", timeout=570)
 
     assert [has_condition(r, "Complete") for r in kubectl.list("restore", NAMESPACE) if "undo" in r["spec"]] == [True]
     assert has_condition(kubectl.get("restore", "orders-copy", NAMESPACE), "Complete")
@@ -69,12 +69,12 @@ def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -
 
     # A resource outside the demo still needs the operator.
     Cluster(kubectl, "default", "other").apply(instances=1, hibernate=True)
-    make(laptop, "cluster-down", "CLUSTER=existing")
+    run_make(laptop, "cluster-down", "CLUSTER=existing")
     assert kubectl.get("namespace", NAMESPACE) is None
     assert kubectl.list("deployment", install.NAMESPACE, install.OPERATOR)
 
     kubectl.delete("databasecluster", "other", "default")
-    make(laptop, "cluster-down", "CLUSTER=existing")
+    run_make(laptop, "cluster-down", "CLUSTER=existing")
     wait("the end of all Pods", lambda: not kubectl.list("pod"), timeout=60)
 
 
@@ -92,7 +92,7 @@ def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
         for node in nodes.cluster.nodes:
             run("ctr", "-a", node.containerd, "-n", "k8s.io", "images", "tag", "--force", loaded, names[name])
 
-    make(laptop, "install")
+    run_make(laptop, "install")
 
     assert sorted((laptop.home / "kind-images").read_text().split()) == sorted(names.values())
     (operator,) = kubectl.list("deployment", install.NAMESPACE, install.OPERATOR)
@@ -103,10 +103,10 @@ def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
     quickstart = laptop.run(".ci/quickstart", timeout=400)
     assert quickstart.returncode == 0, quickstart.stdout
 
-    make(laptop, "images", "REFRESH=1", "PACKAGES=first second", "PLATFORM=linux/arm64")
+    run_make(laptop, "images", "REFRESH=1", "PACKAGES=first second", "PLATFORM=linux/arm64")
     calls = (laptop.home / "calls").read_text()
     assert "docker pull --platform linux/arm64" in calls
     assert "PACKAGES=first second" in calls
 
-    make(laptop, "cluster-down")
+    run_make(laptop, "cluster-down")
     assert (laptop.home / "kind-clusters").read_text() == ""

@@ -20,10 +20,10 @@ def _force_promote(cluster: Cluster, instance: str) -> tuple[int, str]:
     """Return the command's exit code and its combined output."""
     command = [sys.executable, "-m", "matriarch.cli.main", "promote", cluster.name, instance, "--force", "--yes"]
     environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}
-    done = subprocess.run(
+    result = subprocess.run(
         [*command, "-n", cluster.namespace], env=environment, capture_output=True, text=True, timeout=100, check=False
     )
-    return done.returncode, done.stdout + done.stderr
+    return result.returncode, result.stdout + result.stderr
 
 
 def _force_promote_with_retries(cluster: Cluster, instance: str) -> str:
@@ -68,9 +68,9 @@ def test_forced_promotion_after_losing_a_primary_that_ran_alone(
         assert f"`matriarch promote pair {survivor} --force`" in stalled["message"]
         assert f"{survivor} is primary" in _force_promote_with_retries(pair, survivor)
         pair.wait_primary(survivor)
-        kept = [what for (what,) in pair.database().rows("SELECT what FROM kept")]
+        surviving_rows = [text for (text,) in pair.database().rows("SELECT what FROM kept")]
         # Unless its node is cut off, WAL that the lost primary had already sent can arrive once the network heals.
-        assert kept == ["before"] or (not comes_back and kept == ["before", "alone"])
+        assert surviving_rows == ["before"] or (not comes_back and surviving_rows == ["before", "alone"])
         pair.database().execute("INSERT INTO kept VALUES ('after')")
     finally:
         nodes.heal(survivor_node)
@@ -80,7 +80,7 @@ def test_forced_promotion_after_losing_a_primary_that_ran_alone(
     pair.wait_ready(timeout=240)
     assert wait_condition(pair, "SyncDegraded", "Synchronous", status="False")
     assert pair.primary == survivor
-    assert PodShell(pair, lost).sql("SELECT what FROM kept") == "\n".join([*kept, "after"]), (
+    assert PodShell(pair, lost).sql("SELECT what FROM kept") == "\n".join([*surviving_rows, "after"]), (
         "it follows the new primary"
     )
 

@@ -32,7 +32,7 @@ def _lease(cluster: Cluster) -> Object:
     return cluster.kubectl.require("lease", cluster.name, cluster.namespace)
 
 
-def _state(cluster: Cluster) -> dict[str, Any]:
+def _lease_state(cluster: Cluster) -> dict[str, Any]:
     lease = cluster.kubectl.get("lease", cluster.name, cluster.namespace)
     try:
         return dict(json.loads(lease["metadata"]["annotations"][STATE])) if lease else {}
@@ -48,7 +48,7 @@ def _overwrite_state(cluster: Cluster, state: str) -> None:
 
 def _wait_for_rewrite(cluster: Cluster, above: int, timeout: float = 60) -> dict[str, Any]:
     def newer_state() -> dict[str, Any] | None:
-        state = _state(cluster)
+        state = _lease_state(cluster)
         return state if state.get("epoch", 0) > above else None
 
     return wait("a Lease with a higher epoch", newer_state, timeout=timeout, show=cluster.describe)
@@ -57,7 +57,7 @@ def _wait_for_rewrite(cluster: Cluster, above: int, timeout: float = 60) -> dict
 @pytest.mark.parametrize("fault", ["deleted", "damaged"])
 def test_a_lost_lease_is_written_again_under_load(orders: Cluster, artifacts: Path, fault: str) -> None:
     orders.wait_ready(timeout=300)
-    before = _state(orders)
+    before = _lease_state(orders)
     primary = orders.primary
     with Load(orders.database(), artifacts / f"load-lease-{fault}.log") as load:
         began = load.flowing(more=400)
@@ -84,7 +84,7 @@ def test_lease_rollback_does_not_undo_a_failover(orders: Cluster, nodes: Nodes, 
     failover = Bench(orders, nodes, artifacts / "load").run(FAULTS["pod-delete-now"])
     assert failover.lost == ()
     primary = orders.primary
-    epoch = _state(orders)["epoch"]
+    epoch = _lease_state(orders)["epoch"]
     assert primary != former
     with Load(orders.database(), artifacts / "load-lease-older.log") as load:
         began = load.flowing(more=400)

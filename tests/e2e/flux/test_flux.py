@@ -101,7 +101,7 @@ def repository(nodes, kubectl, flux, release_registry, tmp_path):
 
 
 @contextlib.contextmanager
-def writing(shop, acknowledged):
+def background_writes(shop, acknowledged):
     """Insert orders throughout the block, and add each acknowledged one to the set."""
     database = shop.database()
     started = threading.Event()
@@ -165,7 +165,7 @@ def release_corrected_migration(repository, shop):
     assert shop.get()["metadata"]["generation"] == 1, "Flux and the operator do not undo each other's changes"
 
 
-def prune(repository, shop):
+def remove_shop_from_git(repository, shop):
     repository.git("rm", SHOP, SHOP_NAMESPACE)
     repository.commit("Remove the shop")
 
@@ -175,12 +175,12 @@ def prune(repository, shop):
     wait("the prune", is_pruned, timeout=TIMEOUT, poll=1, show=repository.describe)
 
 
-def revert(repository):
+def revert_last_commit(repository):
     repository.git("revert", "--no-edit", "HEAD")
     repository.wait_applied("shop-application")
 
 
-def volumes(shop):
+def claim_uids(shop):
     return {claim["metadata"]["uid"] for claim in shop.kubectl.list("pvc", "shop", "matriarch.dev/instance")}
 
 
@@ -211,14 +211,14 @@ def test_sample_repository_loses_no_acknowledged_write(repository, kubectl):
     shop = Cluster(kubectl, "shop", "shop")
     acknowledged = set()
     check_first_release(repository, shop)
-    first_volumes = volumes(shop)
+    first_volumes = claim_uids(shop)
 
-    with writing(shop, acknowledged):
+    with background_writes(shop, acknowledged):
         release_failing_migration(repository, shop)
         release_corrected_migration(repository, shop)
-        prune(repository, shop)
-    revert(repository)
-    assert volumes(shop) == first_volumes
+        remove_shop_from_git(repository, shop)
+    revert_last_commit(repository)
+    assert claim_uids(shop) == first_volumes
     assert acknowledged - customers(shop) == set()
 
     # Without its annotation the namespace is pruned too, and only Git and the store remain.
@@ -227,10 +227,10 @@ def test_sample_repository_loses_no_acknowledged_write(repository, kubectl):
     repository.commit("Allow pruning the namespace")
     repository.wait_applied(ROOT)
     repository.wait_applied("shop-application")
-    with writing(shop, acknowledged):
-        prune(repository, shop)
+    with background_writes(shop, acknowledged):
+        remove_shop_from_git(repository, shop)
     wait("the namespace's deletion", lambda: kubectl.get("namespace", "shop") is None, timeout=TIMEOUT, poll=1)
-    revert(repository)
+    revert_last_commit(repository)
     assert acknowledged - customers(shop) == set()
     assert shop.status()["bootstrap"]["method"] == "physical"
     assert not condition(shop.get(), "WritesNotRestored")

@@ -85,7 +85,7 @@ def test_a_cluster_syncs_without_drift_and_keeps_its_data_when_pruned(
         gitops.push(shop, schedule, other)
         gitops.wait_for("Progressing")
         status = gitops.wait_for("Healthy")
-        health = {each["kind"]: each.get("health", {}).get("status") for each in status["resources"]}
+        health = {obj["kind"]: obj.get("health", {}).get("status") for obj in status["resources"]}
         assert health == {"DatabaseCluster": "Healthy", "BackupSchedule": "Healthy", "ConfigMap": None}
         cluster.database().execute("CREATE TABLE kept AS SELECT 42 AS n")
 

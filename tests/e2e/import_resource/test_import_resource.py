@@ -42,7 +42,7 @@ def under_load(scenario, *clusters):
     return asyncio.run(run())
 
 
-def kill(cluster, *selection):
+def kill_pods(cluster, *selection):
     cluster.kubectl.run("delete", "pod", *selection, "-n", cluster.namespace, "--grace-period=0", "--force")
 
 
@@ -58,13 +58,13 @@ def test_a_hosted_database_comes_in_through_a_failover(kubectl, namespace):
     imported.create(source={"secretName": "old-database"})
     target.wait_ready()
     imported.reach("Following")
-    kill(target, "-l", "matriarch.dev/pooler-of=shop")  # a new pooler finds the source by itself
+    kill_pods(target, "-l", "matriarch.dev/pooler-of=shop")  # a new pooler finds the source by itself
     wait("the new poolers", lambda: len(ready_poolers(target)) == 2, timeout=90)
     assert condition(target.get(), "ImportHealthy")["status"] == "True"
 
     def scenario():
         former = target.primary
-        kill(target, former)
+        kill_pods(target, former)
         wait("a new primary", lambda: target.status().get("primary") not in (None, former), timeout=120)
         target.wait_ready()
         wait("a comparison after the failover", lambda: imported.get()["status"].get("verifiedAt"), timeout=90)
@@ -121,7 +121,7 @@ def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl
         imported.request("CutOver")
         phase = "SELECT state FROM matriarch_import.state"
         wait("the cut-over", lambda: json.loads(old.database().value(phase))["phase"] != "Following", timeout=60)
-        kill(new, "-l", "matriarch.dev/import-of=new")
+        kill_pods(new, "-l", "matriarch.dev/import-of=new")
         print(imported.reach("CutOver"))
         uri = old.credentials()["pooler-ro-uri"]
         reader = Database(uri, kubectl.resolve(uri))
@@ -184,7 +184,7 @@ def test_the_first_copy_survives_the_loss_of_the_targets_primary(kubectl, namesp
     imported.create(source={"secretName": "old-database"})
     copying = "SELECT pid FROM pg_stat_progress_copy WHERE relid = to_regclass('slow')"
     wait("the copy", lambda: as_superuser(target, copying, database="app"), timeout=180)
-    kill(target, former)
+    kill_pods(target, former)
     source.execute("INSERT INTO writes (number) VALUES (2)")
     wait("a new primary", lambda: target.status().get("primary") not in (None, former), timeout=120)
     target.wait_ready()

@@ -35,25 +35,25 @@ def test_statements_are_listed_reported_and_cancelled_on_every_instance(orders, 
     )
 
     def sleeping(activity):
-        found = [each for each in (activity or {}).get("statements", ()) if each["waitEvent"] == "Timeout:PgSleep"]
+        found = [row for row in (activity or {}).get("statements", ()) if row["waitEvent"] == "Timeout:PgSleep"]
         return sorted(found, key=lambda each: each["instance"] != orders.primary)
 
     def reported():
         findings = (dashboard.get(orders, viewer, "insights") or {}).get("findings", ())
-        return {each["evidence"]["statementId"] for each in findings if each["id"] == "long-running-query"}
+        return {finding["evidence"]["statementId"] for finding in findings if finding["id"] == "long-running-query"}
 
     def cancel(token, statement):
         return dashboard.request(orders, token, "activity/cancel", {"id": statement["id"]})
 
     with ThreadPoolExecutor(2) as threads:
-        clients = [threads.submit(each.run, sleep_until_cancelled, timeout=200) for each in (primary, replica)]
+        clients = [threads.submit(database.run, sleep_until_cancelled, timeout=200) for database in (primary, replica)]
         wait("two long statements", lambda: len(reported()) == 2, timeout=130, poll=10)
         on_primary, on_replica = sleeping(command())
         assert on_primary["instance"] == orders.primary != on_replica["instance"]
         assert on_replica["query"] == "SELECT pg_sleep($1), $2"
         for token, text in ((viewer, None), (editor, on_replica["query"])):
             listed = sleeping(dashboard.get(orders, token, "activity"))
-            assert [(each["query"], each["summary"]) for each in listed] == [(text, text)] * 2
+            assert [(row["query"], row["summary"]) for row in listed] == [(text, text)] * 2
 
         assert cancel(viewer, on_primary)[0] == 403
         assert command("--cancel", on_replica["id"], "--yes")["ended"]

@@ -99,7 +99,7 @@ def has_setting(cluster: Cluster, name: str, value: str) -> bool | None:
         return None
 
 
-def restarted(cluster: Cluster, before: dict[str, object]) -> bool | None:
+def all_restarted(cluster: Cluster, before: dict[str, object]) -> bool | None:
     """Return True once every instance's PostgreSQL has restarted since `before`."""
     after = start_times(cluster)
     return all(after[name] != before[name] for name in before) or None
@@ -118,7 +118,7 @@ def test_postmaster_parameter_restarts_all_instances_without_losing_writes(
 
         is_applied = partial(has_setting, orders, "max_connections", str(connections))
         wait(f"max_connections {connections}", is_applied, timeout=180, show=orders.describe)
-        wait("all instances restarted", partial(restarted, orders, before), timeout=180, show=orders.describe)
+        wait("all instances restarted", partial(all_restarted, orders, before), timeout=180, show=orders.describe)
         found = orders.wait_ready()
         assert not found["status"].get("pendingRestart")
         load.flowing()

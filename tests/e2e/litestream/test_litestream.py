@@ -38,7 +38,7 @@ def _litestream_image(kube_cluster: dev_cluster.KubeCluster, operator: Operator)
     )
 
 
-def now() -> str:
+def mark_recovery_target() -> str:
     """Return a recovery target that is clear of the writes before and after it."""
     time.sleep(3)
     target = datetime.now(UTC).isoformat()
@@ -65,12 +65,12 @@ def test_restores_to_points_in_time_and_keeps_shipping(kubectl: Kubectl, namespa
     application.sql(NOTES)
     run_to_completion(cluster, "Backup", "base", {"cluster": "notes"})
     application.sql("INSERT INTO notes VALUES ('second')")
-    before_mistake = now()
+    before_mistake = mark_recovery_target()
     application.sql("DELETE FROM notes")
 
     def restore(name: str, **spec: object) -> Object:
-        whole = {"source": {"backup": {"name": "base"}}, "target": {"cluster": "notes"}, **spec}
-        status: Object = run_to_completion(cluster, "Restore", name, whole)["status"]
+        full_spec = {"source": {"backup": {"name": "base"}}, "target": {"cluster": "notes"}, **spec}
+        status: Object = run_to_completion(cluster, "Restore", name, full_spec)["status"]
         return status
 
     future = (datetime.now(UTC) + timedelta(hours=1)).isoformat()
@@ -81,7 +81,7 @@ def test_restores_to_points_in_time_and_keeps_shipping(kubectl: Kubectl, namespa
     assert datetime.fromisoformat(undone["recovered"]["time"]) <= datetime.fromisoformat(before_mistake)
     written = application.sql("INSERT INTO notes VALUES ('third'); SELECT text FROM notes")
     assert written == [["first"], ["second"], ["third"]]
-    before_backup_restore = now()
+    before_backup_restore = mark_recovery_target()
 
     restore("backup", inPlace=IN_PLACE)
     assert application.sql("INSERT INTO notes VALUES ('fourth'); SELECT text FROM notes") == [["first"], ["fourth"]]

@@ -44,13 +44,13 @@ class Caller:
 
     def post_and_wait(self, body: object, path: str = BACKUPS) -> dict[str, Any]:
         """Start an operation, and poll it until it has completed."""
-        status, made = self.request("POST", path, body)
-        assert status == 202, made
+        status, accepted = self.request("POST", path, body)
+        assert status == 202, accepted
 
         def poll() -> dict[str, Any] | None:
-            _, found = self.request("GET", made["watch"])
+            _, found = self.request("GET", accepted["watch"])
             return found if found["state"] in ("Complete", "Failed") else None
 
-        found = wait(f"the end of {made['watch']}", poll, timeout=TIMEOUT)
+        found = wait(f"the end of {accepted['watch']}", poll, timeout=TIMEOUT)
         assert found["state"] == "Complete", found
         return found

@@ -101,7 +101,7 @@ def shop(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, operator: Oper
     prefix = uuid.uuid4().hex[:8]
     labels = {"pod-security.kubernetes.io/enforce": "restricted"}
     kubectl.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}})
-    _credentials(kubectl, namespace, "s3", server)
+    _apply_store_secret(kubectl, namespace, "s3", server)
     cluster = Cluster(kubectl, namespace, "shop")
     stores = [
         s3_store("offsite", BUCKET, server.endpoint, "s3", prefix),
@@ -111,13 +111,13 @@ def shop(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, operator: Oper
     cluster.apply(instances=2, backup={"stores": stores})
     cluster.wait_ready(timeout=TIMEOUT)
 
-    _fill(cluster.database())
+    _load_codepal(cluster.database())
     yield Shop(kubectl, namespace, server, cluster, prefix)
     kubectl.run("delete", "databasecluster", "--all", "-n", namespace, "--ignore-not-found", timeout=120)
     kubectl.run("delete", "namespace", namespace, "--wait=false", timeout=60)
 
 
-def _fill(database: Database) -> None:
+def _load_codepal(database: Database) -> None:
     """Load CodePal's data. Start over after a failover, which can happen on an overloaded machine."""
 
     async def fill(connection: Any) -> None:
@@ -140,7 +140,7 @@ def _fill(database: Database) -> None:
             return
 
 
-def _credentials(kubectl: Kubectl, namespace: str, name: str, server: s3.S3Server) -> None:
+def _apply_store_secret(kubectl: Kubectl, namespace: str, name: str, server: s3.S3Server) -> None:
     values = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     kubectl.apply(
         {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": values}, namespace=namespace
@@ -277,7 +277,7 @@ def test_restore_needs_only_the_store_and_the_correct_key(shop: Shop, namespace:
     backup = shop.backup("for-store")
     expected = fingerprints(shop.cluster.database())
     key = shop.kubectl.secret("shop-backup-key", shop.namespace)["key"]
-    _credentials(shop.kubectl, namespace, "s3", shop.server)
+    _apply_store_secret(shop.kubectl, namespace, "s3", shop.server)
     for name, value in (("right", key), ("wrong", "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=")):
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"key": value}}
         shop.kubectl.apply(secret, namespace=namespace)
@@ -285,17 +285,17 @@ def test_restore_needs_only_the_store_and_the_correct_key(shop: Shop, namespace:
         "s3": s3_store("x", BUCKET, shop.server.endpoint, "s3", shop.prefix)["s3"],
         "cluster": backup["status"]["folder"],
     }
-    elsewhere = Shop(shop.kubectl, namespace, shop.server, Cluster(shop.kubectl, namespace, "rescued"), shop.prefix)
+    other_shop = Shop(shop.kubectl, namespace, shop.server, Cluster(shop.kubectl, namespace, "rescued"), shop.prefix)
     wrong = restore_manifest("wrong", {"store": {**store, "keySecret": {"name": "wrong"}}}, "never")
     shop.kubectl.apply(wrong, namespace=namespace)
-    failed = elsewhere.wait_finished("Restore", "wrong")
+    failed = other_shop.wait_finished("Restore", "wrong")
     assert condition(failed, "Failed")["reason"] == "WrongKey"
     assert backup["status"]["keyId"] in condition(failed, "Failed")["message"]
-    assert elsewhere.get("DatabaseCluster", "never") is None
+    assert other_shop.get("DatabaseCluster", "never") is None
     right = restore_manifest("right", {"store": {**store, "keySecret": {"name": "right"}}}, "rescued")
-    done = one_shot(shop.kubectl, right, namespace, timeout=2 * TIMEOUT)
-    assert done["status"]["backupName"] == backup["status"]["backupName"], "the newest backup must be used"
-    assert fingerprints(elsewhere.cluster.database()) == expected
+    finished = one_shot(shop.kubectl, right, namespace, timeout=2 * TIMEOUT)
+    assert finished["status"]["backupName"] == backup["status"]["backupName"], "the newest backup must be used"
+    assert fingerprints(other_shop.cluster.database()) == expected
 
 
 def test_corrupted_byte_is_detected_before_a_cluster_is_created(shop: Shop) -> None:
@@ -327,7 +327,7 @@ def test_missing_bucket_and_secret_are_named(shop: Shop) -> None:
     ready = wait("the missing Secret named", missing_secret_condition, timeout=60)
     assert "Secret later does not exist" in ready["message"]
     assert (shop.get("Backup", "waits") or {})["status"].get("job") is None
-    _credentials(shop.kubectl, shop.namespace, "later", shop.server)
+    _apply_store_secret(shop.kubectl, shop.namespace, "later", shop.server)
     assert has_condition(shop.wait_finished("Backup", "waits"), "Complete")
 
 
@@ -340,10 +340,10 @@ def test_killing_the_job_pod_during_a_backup_yields_one_backup(shop: Shop) -> No
         shop.kubectl.run("delete", "pod", pod, "-n", shop.namespace, "--grace-period=0", "--force")
     finally:
         shop.server.thaw()
-    done = shop.wait_finished("Backup", "killed")
-    assert has_condition(done, "Complete")
+    finished = shop.wait_finished("Backup", "killed")
+    assert has_condition(finished, "Complete")
     assert len(shop.objects("/manifests/")) == before + 1
-    assert len(shop.objects(done["status"]["id"])) >= 1
+    assert len(shop.objects(finished["status"]["id"])) >= 1
 
 
 def test_s3_killed_in_the_middle_leaves_one_backup(shop: Shop) -> None:
@@ -357,8 +357,8 @@ def test_s3_killed_in_the_middle_leaves_one_backup(shop: Shop) -> None:
         shop.server.stop()
     time.sleep(10)  # long enough for a request to fail, and the one after it
     shop.server.start()
-    done = shop.wait_finished("Backup", "cut-off")
-    assert has_condition(done, "Complete")
+    finished = shop.wait_finished("Backup", "cut-off")
+    assert has_condition(finished, "Complete")
     assert len(shop.objects("/manifests/")) == before + 1
 
 
@@ -398,9 +398,9 @@ def test_schedule_takes_backups_and_deletes_expired_ones(shop: Shop) -> None:
     finally:
         suspend = {"spec": {"suspend": True}}
         shop.kubectl.patch("backupschedule", "minutely", shop.namespace, suspend)
-    kept = [b for b in scheduled_backups() if has_condition(b, "Complete")]
-    assert kept
-    assert shop.objects(kept[-1]["status"]["id"]), "the newest one has to stay"
+    completed_backups = [b for b in scheduled_backups() if has_condition(b, "Complete")]
+    assert completed_backups
+    assert shop.objects(completed_backups[-1]["status"]["id"]), "the newest one has to stay"
     schedule = shop.get("BackupSchedule", "minutely")
     assert (schedule or {})["status"]["retention"]["kept"] >= 1
     by_hand = shop.get("Backup", "by-hand")

@@ -42,7 +42,7 @@ QUERY = (
 )
 
 
-def schedule(cluster, **spec):
+def apply_schedule(cluster, **spec):
     manifest = resource("MaintenanceSchedule", cluster.name, {"cluster": cluster.name, "cleanup": CLEANUP, **spec})
     cluster.kubectl.apply(manifest, namespace=cluster.namespace)
 
@@ -64,7 +64,7 @@ def test_postgresql_waits_for_the_window_and_then_restarts_and_cleans_up(kubectl
     shop.apply(instances=1)
     shop.wait_ready()
     shop.database().execute(POSTGRES_SESSIONS)
-    schedule(shop, window=maintenance_window(is_open=False), holdRestarts=True)
+    apply_schedule(shop, window=maintenance_window(is_open=False), holdRestarts=True)
     shop.patch({"parameters": {"max_connections": "77"}})
     wait("the pending restart", lambda: shop.status().get("pendingRestart"), timeout=120, show=shop.describe)
     shop.wait_ready()
@@ -74,7 +74,7 @@ def test_postgresql_waits_for_the_window_and_then_restarts_and_cleans_up(kubectl
     assert shop.database().value('SELECT count(*) FROM "Session"') == 1210
     assert shop.database().value("SHOW max_connections") != "77"
 
-    schedule(shop, window=maintenance_window(is_open=True), holdRestarts=True)
+    apply_schedule(shop, window=maintenance_window(is_open=True), holdRestarts=True)
     tasks = scheduled_report(shop)
     assert [name for name, task in tasks.items() if task["outcome"] not in ("done", "skipped")] == []
     assert tasks["cleanup"]["gains"] == {"rowsDeleted": 1200}
@@ -100,14 +100,14 @@ def check_that_a_suspended_run_reports_its_work_and_continues(shop):
 
     shop.database().execute(POSTGRES_SESSIONS.replace("BEGIN", "BEGIN PERFORM pg_sleep(0.1);"))
     spec = {"window": maintenance_window(is_open=True)}
-    schedule(shop, **spec, batchSize=1)
+    apply_schedule(shop, **spec, batchSize=1)
     wait("the first deletes", lambda: remaining() < 1208 or None, timeout=180, show=shop.describe)
-    schedule(shop, **spec, suspend=True)
+    apply_schedule(shop, **spec, suspend=True)
     assert wait("the report", reports, timeout=120)[0]["result"] == "Unfinished"
     deleted = run_maintain(shop, "--last")["gains"]["rowsDeleted"]
     assert deleted <= 1210 - remaining() <= deleted + 1  # The stop can come between a commit and its reply.
 
-    schedule(shop, **spec)
+    apply_schedule(shop, **spec)
     assert scheduled_report(shop)["cleanup"]["outcome"] == "done"
     assert remaining() == 10
 
@@ -118,7 +118,7 @@ def test_a_clean_up_sees_all_tenants_and_keeps_a_log_without_an_age(kubectl, nam
     shop.wait_ready()
     shop.database().execute(POSTGRES_SESSIONS + TENANTS_AND_LOG)
     log = {"table": "log", "column": "at", "unit": "seconds"}
-    schedule(shop, suspend=True, cleanup=[*CLEANUP, log, {**log, "olderThanDays": 0, "task": "old-data"}])
+    apply_schedule(shop, suspend=True, cleanup=[*CLEANUP, log, {**log, "olderThanDays": 0, "task": "old-data"}])
 
     (task,) = run_maintain(shop, "--task", "cleanup")["tasks"]
     assert (task["outcome"], task["gains"]) == ("failed", {"rowsDeleted": 1199}), task
@@ -179,7 +179,7 @@ def test_sqlite_is_maintained_on_request_and_by_its_schedule_with_a_drill(kubect
 
     wait("the first backup", backed_up, timeout=180, show=notes.describe)
     kubectl.apply(resource("BackupSchedule", "notes", {**backups, "suspend": True}), namespace=namespace)
-    schedule(notes, window=maintenance_window(is_open=True))
+    apply_schedule(notes, window=maintenance_window(is_open=True))
     tasks = scheduled_report(notes)
     assert [name for name, task in tasks.items() if task["outcome"] not in ("done", "skipped")] == []
     assert sql("SELECT id FROM Session") == [["c"]]

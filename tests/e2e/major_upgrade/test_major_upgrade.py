@@ -37,7 +37,7 @@ def until_upgrade(cluster, **wanted):
     return wait(f"an upgrade with {wanted}", reached, timeout=TIMEOUT, poll=0.3, show=cluster.describe)
 
 
-def retry(cluster, value):
+def request_retry(cluster, value):
     cluster.kubectl.run(
         *("annotate", "dbc", cluster.name, "-n", cluster.namespace, "--overwrite"),
         f"matriarch.dev/retry-upgrade={value}",
@@ -83,7 +83,7 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
         PodShell(cluster, cluster.primary).sql("DROP SCHEMA ag_catalog CASCADE")
 
         # This table is newer than the rehearsal's backup, so pg_upgrade fails only after the instances have stopped.
-        retry(cluster, "1")
+        request_retry(cluster, "1")
         until_upgrade(cluster, retry="1", step="Rehearse")
         cluster.database().execute("CREATE TABLE handlers (run regproc)")
         failed = until_upgrade(cluster, retry="1", phase="Failed")
@@ -93,17 +93,17 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
         assert codepal_digest(cluster) == digest
         cluster.database().execute("DROP TABLE handlers")
 
-        retry(cluster, "2")
+        request_retry(cluster, "2")
         until_upgrade(cluster, retry="2", step="Upgrade")
         stopped = datetime.now(UTC)
         copies = first_write_on_18(cluster)
-        done = until_upgrade(cluster, retry="2", phase="Complete")
+        completed = until_upgrade(cluster, retry="2", phase="Complete")
         load.flowing(more=20)
         load.stop()
         assert load.figures(calm).lost == ()
 
     assert copies >= 1, "a write was acknowledged without a synchronous replica"
-    assert done["reason"] == "Upgraded"
+    assert completed["reason"] == "Upgraded"
     status = cluster.wait_ready()["status"]
     assert (status["effective"]["version"], status["postgresVersion"][:2]) == ("18", "18")
     assert status["leadership"]["mode"] == "quorum"
@@ -112,7 +112,7 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
         cluster.patch({"version": "17"})
 
     wait_archived(cluster)
-    after = kubectl.require("backup", f"codepal-{done['id']}-after", cluster.namespace)["status"]
+    after = kubectl.require("backup", f"codepal-{completed['id']}-after", cluster.namespace)["status"]
     assert after["systemIdentifier"] == status["systemIdentifier"] != old_system
     primary = PodShell(cluster, cluster.primary)
     wait("the old data's removal", lambda: "pgdata." not in primary.run("ls", VOLUME) or None, timeout=60)
@@ -120,7 +120,7 @@ def test_codepal_is_upgraded_under_load_and_failed_attempts_leave_it_on_17(clust
 
     # The backup of 17 and its WAL archive can still be restored.
     spec = {
-        "source": {"backup": {"name": f"codepal-{done['id']}-before"}},
+        "source": {"backup": {"name": f"codepal-{completed['id']}-before"}},
         "target": {"cluster": "before", "overrides": {"instances": 1}},
         "recoveryTarget": {"to": "latest"},
     }

@@ -67,22 +67,22 @@ def wait_for_point(cluster):
 @pytest.fixture
 def restore_elsewhere(kubectl, namespace):
     """Delete the cluster and its Backups, and restore it in a namespace that has only the two Secrets."""
-    elsewhere = f"{namespace}-new"
-    kubectl.run("create", "namespace", elsewhere)
+    new_namespace = f"{namespace}-new"
+    kubectl.run("create", "namespace", new_namespace)
 
     def restore(live):
         for name in ("s3", "shop-backup-key"):
             secret = {**kubectl.require("secret", name, namespace), "metadata": {"name": name}}
-            kubectl.apply(secret, namespace=elsewhere)
+            kubectl.apply(secret, namespace=new_namespace)
         store = {"s3": live.get()["spec"]["backup"]["stores"][0]["s3"], "keySecret": {"name": "shop-backup-key"}}
         kubectl.run("delete", "backupschedule,databasecluster,backup", "--all", "-n", namespace, "--ignore-not-found")
-        copy = Cluster(kubectl, elsewhere, "shop")
+        copy = Cluster(kubectl, new_namespace, "shop")
         source = {"store": {**store, "parent": f"{namespace}/shop"}}
         run(copy, "Restore", "shop", {"source": source, "target": {"cluster": "shop"}})
         return copy
 
     yield restore
-    kubectl.run("delete", "namespace", elsewhere, "--wait=false")
+    kubectl.run("delete", "namespace", new_namespace, "--wait=false")
 
 
 @pytest.mark.parametrize("engine", ["fdw", pytest.param("citus", marks=NEEDS_CITUS)])

@@ -212,7 +212,7 @@ def test_a_restart_waits_for_a_deploy_and_hibernation_for_queued_backups(make_sh
     waits_for("databasecluster", "shop", "Migration shop")
     waits_for("backup", "later", "Migration shop")
     time.sleep(10)  # several reconciles
-    assert [each["pendingRestart"] for each in shop.cluster.status()["instanceStatuses"]] == [True, True]
+    assert [instance["pendingRestart"] for instance in shop.cluster.status()["instanceStatuses"]] == [True, True]
     assert shop.cluster.epoch() == epoch
 
     database.execute("INSERT INTO item VALUES (1)")
@@ -223,7 +223,7 @@ def test_a_restart_waits_for_a_deploy_and_hibernation_for_queued_backups(make_sh
     shop.kubectl.apply(resource("Backup", "last", {"cluster": "shop"}), namespace=shop.namespace)
     shop.cluster.patch({"hibernate": True})
     wait("hibernation", lambda: has_condition(shop.cluster.get(), "Hibernated") or None, timeout=TIMEOUT)
-    assert [has_condition(each, "Complete") for each in shop.kubectl.list("backup", shop.namespace)] == [True] * 3
+    assert [has_condition(backup, "Complete") for backup in shop.kubectl.list("backup", shop.namespace)] == [True] * 3
 
 
 def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):

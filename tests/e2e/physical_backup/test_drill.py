@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 BUCKET = "e2e-drill"
 
 
-def damage(server: S3Server, prefix: str, backup_id: str) -> str:
+def damage_biggest_pack(server: S3Server, prefix: str, backup_id: str) -> str:
     """Change one byte in the middle of the biggest pack."""
     client = server.client()
     found = client.list_objects_v2(Bucket=BUCKET, Prefix=prefix).get("Contents", [])
@@ -88,7 +88,7 @@ def test_drill_reports_metrics_and_fails_for_a_damaged_backup(
     wait_condition(cluster, "ObjectivesMet", "Met", timeout=120)
 
     assert not kubectl.list("pvc", namespace, "matriarch.dev/job=drill")
-    name = damage(server, prefix, last["backupId"])
+    name = damage_biggest_pack(server, prefix, last["backupId"])
     schedule = run_drill(kubectl, namespace, "files")
     last = schedule["status"]["lastDrill"]
     assert (last["result"], last["reason"]) == ("Failed", "ObjectCorrupt"), last

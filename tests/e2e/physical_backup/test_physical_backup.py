@@ -75,11 +75,11 @@ def test_physical_backup_of_a_replica_is_verified_and_restored(
         "--endpoint",
         server.endpoint,
     ]
-    done = subprocess.run(
+    result = subprocess.run(
         [*command, "--backup", status["backupName"]], env=environment, capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "is intact" in done.stdout
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "is intact" in result.stdout
 
     cluster.database().execute("UPDATE t SET m = 'changed' WHERE g <= 100")
     manifest = resource("Backup", "changes", {"cluster": "ledger", "method": "physical", "incremental": {}})

@@ -63,7 +63,7 @@ class Ledger:
         return one_shot(self.kubectl, manifest, self.namespace, timeout=TIMEOUT)
 
 
-def marks(database: Database) -> list[int]:
+def read_marks(database: Database) -> list[int]:
     return [row[0] for row in database.rows("SELECT n FROM marks ORDER BY n")]
 
 
@@ -135,7 +135,7 @@ def test_recovery_to_a_random_time_restores_exactly_the_earlier_commits(ledger: 
     copy = Cluster(ledger.kubectl, ledger.namespace, "copy")
     database = copy.database()  # uses the password in the copy's Secret
     expected = sorted(n for n, at in ledger.commits.items() if at <= target_time)
-    assert marks(database) == expected
+    assert read_marks(database) == expected
     assert database.value("SELECT count(*) FROM bulk") == 50000
     status = restore["status"]
     assert status["rpoSeconds"] == 0
@@ -145,7 +145,7 @@ def test_recovery_to_a_random_time_restores_exactly_the_earlier_commits(ledger: 
     assert copy.status()["systemIdentifier"] == system != ledger.backup["status"]["systemIdentifier"]
     copy.wait_ready(timeout=TIMEOUT)  # the second instance is copied from the first
     database.execute("INSERT INTO marks VALUES (1000)")
-    assert marks(ledger.cluster.database()) == list(range(MARKS)), "the source was touched"
+    assert read_marks(ledger.cluster.database()) == list(range(MARKS)), "the source was touched"
     folder = f"{ledger.namespace}/copy-{system}"
     wait("WAL of the copy in a folder of its own", lambda: ledger.objects(folder) or None, timeout=240)
     after = ledger.objects(ledger.backup["status"]["folder"])
@@ -187,7 +187,7 @@ def test_cancelled_in_place_restore_changes_nothing(ledger: Ledger) -> None:
     kubectl.run("delete", "restore", "given-up", "-n", namespace, timeout=60)
     wait("the cluster to serve", lambda: cluster.status().get("primary"), timeout=TIMEOUT, show=cluster.describe)
     cluster.wait_ready(timeout=TIMEOUT)
-    assert marks(cluster.database()) == [*range(MARKS), 500], "something that was acknowledged is missing"
+    assert read_marks(cluster.database()) == [*range(MARKS), 500], "something that was acknowledged is missing"
     assert cluster.status()["systemIdentifier"] == system
     assert cluster.status()["leadership"]["epoch"] >= before["epoch"]
     primary = PodShell(cluster, cluster.primary)
@@ -242,7 +242,7 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     bulk = kubectl.require("Backup", f"{status['safetyBackup']}-base", namespace)["status"]
     assert (safety["phase"], safety["physical"]["parent"]) == ("Complete", bulk["id"])
     assert status["rtoSeconds"] > 0
-    assert marks(cluster.database()) == expected
+    assert read_marks(cluster.database()) == expected
     assert cluster.database().value("SELECT count(*) FROM bulk") == 50000
     now = cluster.wait_ready(timeout=TIMEOUT)["status"]  # the replica has the old data, and is re-cloned
     assert now["systemIdentifier"] == status["recovered"]["systemIdentifier"] != system
@@ -262,17 +262,19 @@ def test_in_place_recovery_restores_the_state_at_the_target_time(ledger: Ledger)
     assert replaced.value("SELECT max(n) FROM late") >= last_write.result() > 0
     kubectl.delete("databasecluster", "replaced", namespace)
 
-    kept = f"pgdata.before-{uid}"
-    assert kept in PodShell(cluster, primary).run("ls", VOLUME)
+    kept_directory = f"pgdata.before-{uid}"
+    assert kept_directory in PodShell(cluster, primary).run("ls", VOLUME)
     wait("the kept data named", lambda: has_condition(cluster.get(), "ReplacedDataKept") or None, timeout=60)
     switchover_target = next(i for i in cluster.instances() if i != cluster.primary)
     cluster.hand_over(switchover_target)
     cluster.wait_primary(switchover_target)
-    assert marks(cluster.database()) == [*expected, 1000]
+    assert read_marks(cluster.database()) == [*expected, 1000]
     annotation = f"matriarch.dev/forget-replaced={uid}"
     kubectl.run("annotate", "databasecluster", "ledger", "-n", namespace, annotation)
     wait(
-        "the replaced data gone", lambda: kept not in PodShell(cluster, primary).run("ls", VOLUME) or None, timeout=120
+        "the replaced data gone",
+        lambda: kept_directory not in PodShell(cluster, primary).run("ls", VOLUME) or None,
+        timeout=120,
     )
     wait("nothing kept", lambda: not has_condition(cluster.get(), "ReplacedDataKept") or None, timeout=60)
     cluster.wait_ready(timeout=TIMEOUT)
@@ -284,7 +286,7 @@ def test_lost_cluster_is_recovered_to_latest_under_its_old_name(ledger: Ledger) 
         wait(f"{kind} {name} gone", lambda k=kind, n=name: not ledger.kubectl.get(k, n, ledger.namespace), timeout=480)
     before = ledger.objects(ledger.backup["status"]["folder"])
     restore = ledger.restore("to-the-end", "ledger", {"to": "latest"}, backup=ledger.settings())
-    found = marks(ledger.cluster.database())
+    found = read_marks(ledger.cluster.database())
     assert found[:MARKS] == list(range(MARKS))
     assert found[MARKS:] in ([], [500]), "only the cancelled restore's test adds a row"
     status = restore["status"]

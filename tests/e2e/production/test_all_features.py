@@ -73,9 +73,12 @@ class Production:
         def read():
             return self.kubectl.require(kind, name, self.namespace)
 
-        what = f"{condition_type} of {kind} {name}"
+        description = f"{condition_type} of {kind} {name}"
         wait(
-            what, lambda: has_condition(read(), condition_type), timeout=TIMEOUT, show=lambda: str(read().get("status"))
+            description,
+            lambda: has_condition(read(), condition_type),
+            timeout=TIMEOUT,
+            show=lambda: str(read().get("status")),
         )
 
     def wait_ready(self):

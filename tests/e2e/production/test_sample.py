@@ -18,17 +18,17 @@ TIMEOUT = 420
 ALLOCATABLE = {"cpu": "1500m", "memory": "2560Mi"}  # of 2 CPUs and 4 GiB, after the kubelet's reserve and DaemonSets
 
 
-def secret(name, **data):
+def secret_manifest(name, **data):
     return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
 
 
-def requested(pod_spec, resource):
+def total_requests(pod_spec, resource):
     return sum(quantity(container["resources"]["requests"][resource]) for container in pod_spec["containers"])
 
 
 def test_the_production_sample(kube_cluster, kubectl, namespace):
     sample = PROJECT / "manifests/samples/cluster-production.yaml"
-    manifests = {each["kind"]: each for each in yaml.safe_load_all(sample.read_text())}
+    manifests = {obj["kind"]: obj for obj in yaml.safe_load_all(sample.read_text())}
     s3 = kube_cluster.s3()
     store = manifests["DatabaseCluster"]["spec"]["backup"]["stores"][0]["s3"]
     store["endpoint"] = s3.endpoint
@@ -36,8 +36,8 @@ def test_the_production_sample(kube_cluster, kubectl, namespace):
     s3.make_bucket(store["bucket"])
     manifests["MaintenanceSchedule"]["spec"]["window"] = maintenance_window(is_open=False)
     kubectl.apply(
-        secret("orders-s3", ACCESS_KEY_ID=s3.access_key, SECRET_ACCESS_KEY=s3.secret_key),
-        secret("orders-encryption", key=base64.b64encode(os.urandom(32)).decode()),
+        secret_manifest("orders-s3", ACCESS_KEY_ID=s3.access_key, SECRET_ACCESS_KEY=s3.secret_key),
+        secret_manifest("orders-encryption", key=base64.b64encode(os.urandom(32)).decode()),
         *manifests.values(),
         namespace=namespace,
     )
@@ -68,7 +68,7 @@ def test_the_production_sample(kube_cluster, kubectl, namespace):
     drill_pod = kubectl.list("job", namespace, "matriarch.dev/job=drill")[0]["spec"]["template"]["spec"]
     fullest_node = (instance, pooler, pooler, drill_pod)
     for resource, allocatable in ALLOCATABLE.items():
-        assert sum(requested(pod, resource) for pod in fullest_node) <= quantity(allocatable)
+        assert sum(total_requests(pod, resource) for pod in fullest_node) <= quantity(allocatable)
     affinity = manifests["DatabaseCluster"]["spec"]["scheduling"]["nodeAffinity"]
     assert all(pod["affinity"]["nodeAffinity"] == affinity for pod in fullest_node)
 

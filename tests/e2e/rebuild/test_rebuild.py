@@ -27,7 +27,7 @@ pytestmark = pytest.mark.timeout(900 + 600 * REBUILDS)
 
 def sample_manifests(s3):
     sample = PROJECT / "manifests/samples/cluster-production.yaml"
-    manifests = {each["kind"]: each for each in yaml.safe_load_all(sample.read_text())}
+    manifests = {obj["kind"]: obj for obj in yaml.safe_load_all(sample.read_text())}
     spec = manifests["DatabaseCluster"]["spec"]
     spec["storage"]["size"] = "2Gi"
     spec["env"] = [{"name": "AWS_EC2_METADATA_DISABLED", "value": "true"}]

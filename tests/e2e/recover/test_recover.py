@@ -86,16 +86,16 @@ def replica_of(cluster: Cluster) -> str:
 
 
 def overwrite_page(cluster: Cluster, instance: str) -> None:
-    inside = PodShell(cluster, instance)
-    inside.sql("CHECKPOINT")
-    file = inside.sql("SELECT current_setting('data_directory') || '/' || pg_relation_filepath('orders')")
+    shell = PodShell(cluster, instance)
+    shell.sql("CHECKPOINT")
+    file = shell.sql("SELECT current_setting('data_directory') || '/' || pg_relation_filepath('orders')")
     evict = (
         "SELECT pg_buffercache_evict(bufferid) FROM pg_buffercache WHERE relfilenode = pg_relation_filenode('orders')"
     )
-    inside.sql(evict)
-    inside.python(f"f = open({file!r}, 'r+b'); f.seek(8192 + 4000); f.write(b'x' * 2000); f.close()")
+    shell.sql(evict)
+    shell.python(f"f = open({file!r}, 'r+b'); f.seek(8192 + 4000); f.write(b'x' * 2000); f.close()")
     with pytest.raises(KubectlError, match="invalid page"):
-        inside.sql("SELECT sum(length(note)) FROM orders")
+        shell.sql("SELECT sum(length(note)) FROM orders")
 
 
 def signal_instance(cluster: Cluster, instance: str, number: signal.Signals) -> None:
@@ -193,25 +193,25 @@ def test_corruption_of_the_primary_is_restored_into_a_copy_across_an_interruptio
 def test_hardware_forces_a_promotion_after_the_only_current_volume_was_deleted(shop: Shop) -> None:
     cluster = shop.cluster
     lost = cluster.primary
-    left = replica_of(cluster)
+    replica = replica_of(cluster)
     assert actions(recover(cluster, "hardware", "--yes")) == []
     cluster.database().execute("UPDATE orders SET note = note WHERE id = 1")
-    signal_instance(cluster, left, signal.SIGSTOP)
+    signal_instance(cluster, replica, signal.SIGSTOP)
     try:
         wait_condition(cluster, "SyncDegraded", "Alone", status="True")
         signal_instance(cluster, lost, signal.SIGSTOP)
         cluster.kubectl.run("delete", "pvc", lost, "-n", cluster.namespace, "--wait=false")
         cluster.kubectl.run("delete", "pod", lost, "-n", cluster.namespace, "--grace-period=0", "--force")
     finally:
-        signal_instance(cluster, left, signal.SIGCONT)
+        signal_instance(cluster, replica, signal.SIGCONT)
     wait_condition(cluster, "Stalled", "PrimaryMissing", timeout=120)
-    wait("the replica", lambda: PodShell(cluster, left).status().get("role") == "replica", timeout=60)
+    wait("the replica", lambda: PodShell(cluster, replica).status().get("role") == "replica", timeout=60)
 
     report = recover(cluster, "hardware", "--yes")
 
     assert actions(report) == ["force-promotion", "re-clone", "await-primary", "await-ready"]
     assert report["dataLoss"]["seconds"] > 0
-    assert (cluster.primary, count(cluster)) == (left, ROWS)
+    assert (cluster.primary, count(cluster)) == (replica, ROWS)
     assert PodShell(cluster, lost).sql("SELECT count(note) FROM orders") == str(ROWS)
 
 
@@ -305,9 +305,9 @@ def test_site_restores_from_the_store_without_a_replica_cluster(shop: Shop, tmp_
     store = {"s3": status["store"]["s3"], "cluster": status["folder"], "keySecret": status["keySecret"]}
     spec = {"source": {"store": {**store, "method": "physical"}}, "recoveryTarget": {"to": "immediate"}}
     (tmp_path / "restore.yaml").write_text(json.dumps(resource("Restore", "any", spec)))
-    elsewhere = replace(shop.cluster, name="elsewhere")
-    report = recover(elsewhere, "site", "--restore-file", str(tmp_path / "restore.yaml"), "--yes")
-    assert (report["servingCluster"], count(elsewhere)) == ("elsewhere", ROWS // 2)
+    other_cluster = replace(shop.cluster, name="elsewhere")
+    report = recover(other_cluster, "site", "--restore-file", str(tmp_path / "restore.yaml"), "--yes")
+    assert (report["servingCluster"], count(other_cluster)) == ("elsewhere", ROWS // 2)
     assert report["dataLoss"]["seconds"] > 0
 
 

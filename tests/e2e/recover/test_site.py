@@ -32,7 +32,7 @@ def other_namespace(kubectl: Kubectl, operator: Operator) -> Iterator[str]:
     kubectl.run("delete", "namespace", name, "--wait=false")
 
 
-def follow(other: Cluster, *, enabled: bool) -> Object:
+def replica_spec(other: Cluster, *, enabled: bool) -> Object:
     return {"enabled": enabled, "source": {"host": f"orders-rw.{other.namespace}.svc", "secret": {"name": "peer"}}}
 
 
@@ -48,9 +48,9 @@ def copy_certificate(source: Cluster, to: Cluster) -> None:
 def sites(kubectl: Kubectl, namespace: str, other_namespace: str, tmp_path: Path) -> Iterator[Sites]:
     east = Cluster(kubectl, namespace, "orders")
     west = Cluster(kubectl, other_namespace, "orders")
-    east.apply(instances=1, replica=follow(west, enabled=False))
+    east.apply(instances=1, replica=replica_spec(west, enabled=False))
     copy_certificate(east, west)
-    west.apply(instances=1, replica=follow(east, enabled=True))
+    west.apply(instances=1, replica=replica_spec(east, enabled=True))
     copy_certificate(west, east)
     east.wait_ready()
     west.wait_ready()

@@ -51,8 +51,8 @@ def apply_sample(site: Cluster, *, instances: int, replica: bool) -> None:
     database["spec"] |= cluster_manifest(site.name, instances=instances)["spec"]
     database["spec"]["replica"]["enabled"] = replica
     database["spec"]["replica"]["source"]["host"] = address_of_other_site(site)
-    own = f"orders-rw.{site.namespace}.svc.cluster.local"
-    alias["spec"]["externalName"] = address_of_other_site(site) if replica else own
+    service_host = f"orders-rw.{site.namespace}.svc.cluster.local"
+    alias["spec"]["externalName"] = address_of_other_site(site) if replica else service_host
     for manifest in (database, alias):
         site.kubectl.apply(manifest, namespace=site.namespace)
 
@@ -87,9 +87,9 @@ def write_kubeconfig(path: Path, **sites: Cluster) -> Path:
     """Write a kubeconfig that has one context for each site, and no current context."""
     config: Object = {"apiVersion": "v1", "kind": "Config", "clusters": [], "users": [], "contexts": []}
     for name, site in sites.items():
-        own = yaml.safe_load(site.kubectl.run("config", "view", "--minify", "--flatten"))
-        config["clusters"].append(own["clusters"][0] | {"name": name})
-        config["users"].append(own["users"][0] | {"name": name})
+        site_config = yaml.safe_load(site.kubectl.run("config", "view", "--minify", "--flatten"))
+        config["clusters"].append(site_config["clusters"][0] | {"name": name})
+        config["users"].append(site_config["users"][0] | {"name": name})
         config["contexts"].append(
             {"name": name, "context": {"cluster": name, "user": name, "namespace": site.namespace}}
         )

@@ -18,20 +18,20 @@ pytestmark = pytest.mark.timeout(1200)
 Object = dict[str, Any]
 
 
-def site(other: str, namespace: str, *, enabled: bool, **more: Object | str) -> Object:
+def replica_spec(other: str, namespace: str, *, enabled: bool, **more: Object | str) -> Object:
     """`spec.replica` with the cluster `other` of the same namespace as the other site."""
     source = {"host": f"{other}-rw.{namespace}.svc", "secret": {"name": f"{other}-replica-tls"}}
     return {"enabled": enabled, "source": source, **more}
 
 
-def addresses(cluster: Cluster, service: str) -> list[str]:
+def endpoint_addresses(cluster: Cluster, service: str) -> list[str]:
     found = cluster.kubectl.list(
         "endpointslice", cluster.namespace, f"kubernetes.io/service-name={cluster.name}-{service}"
     )
     return [a for s in found for e in s["endpoints"] or [] for a in e["addresses"]]
 
 
-def designated(cluster: Cluster) -> str:
+def designated_primary(cluster: Cluster) -> str:
     return str(cluster.status()["replica"]["designatedPrimary"])
 
 
@@ -46,9 +46,9 @@ def rows(cluster: Cluster, instance: str) -> str:
 
 def wait_rows(cluster: Cluster, number: int, *, timeout: float = 60) -> None:
     for instance in cluster.instances():
-        what = f"{number} rows at {instance}"
+        description = f"{number} rows at {instance}"
         wait(
-            what,
+            description,
             lambda i=instance: rows(cluster, i) == str(number) or None,  # type: ignore[misc]
             timeout=timeout,
             show=cluster.describe,
@@ -70,10 +70,10 @@ def sites(kubectl: Kubectl, namespace: str) -> tuple[Cluster, Cluster]:
     """The three-instance cluster `home` and its two-instance replica `away`. Each names the other as its source."""
     home = Cluster(kubectl, namespace, "home")
     away = Cluster(kubectl, namespace, "away")
-    home.apply(instances=3, replica=site("away", namespace, enabled=False))
+    home.apply(instances=3, replica=replica_spec("away", namespace, enabled=False))
     home.wait_ready(timeout=240)
     home.database().execute("CREATE TABLE t (i int)")
-    away.apply(instances=2, replica=site("home", namespace, enabled=True))
+    away.apply(instances=2, replica=replica_spec("home", namespace, enabled=True))
     away.wait_ready(timeout=240)
     return home, away
 
@@ -88,11 +88,11 @@ def test_the_role_moves_to_the_other_site_and_back(
     assert "primary" not in away.status()
     insert_row(home)
     wait_rows(away, 1)
-    assert addresses(away, "rw") == []
+    assert endpoint_addresses(away, "rw") == []
     for service in ("ro", "r"):
         wait(
             f"both behind -{service}",
-            lambda s=service: len(addresses(away, s)) == 2 or None,  # type: ignore[misc]
+            lambda s=service: len(endpoint_addresses(away, s)) == 2 or None,  # type: ignore[misc]
             timeout=30,
             show=away.describe,
         )
@@ -118,7 +118,7 @@ def test_the_role_moves_to_the_other_site_and_back(
     away.wait_ready(timeout=120)
 
     third = Cluster(home.kubectl, namespace, "third")
-    third.apply(instances=1, replica=site("home", namespace, enabled=True))
+    third.apply(instances=1, replica=replica_spec("home", namespace, enabled=True))
     third.wait_ready(timeout=240)
 
     # Switch sites under load. No acknowledged write may be lost.
@@ -159,10 +159,12 @@ def test_the_role_moves_to_the_other_site_and_back(
 
 def test_designated_primary_can_move_and_promotion_needs_a_token_or_force(sites: tuple[Cluster, Cluster]) -> None:
     home, away = sites
-    before = designated(away)
+    before = designated_primary(away)
     other = next(i for i in away.instances() if i != before)
     away.hand_over(other)
-    wait("the new designated primary", lambda: designated(away) == other or None, timeout=60, show=away.describe)
+    wait(
+        "the new designated primary", lambda: designated_primary(away) == other or None, timeout=60, show=away.describe
+    )
     insert_row(home)
     wait_rows(away, 1)
 
@@ -186,4 +188,4 @@ def test_designated_primary_can_move_and_promotion_needs_a_token_or_force(sites:
         timeout=180,
         show=home.describe,
     )
-    assert rows(home, designated(home)) == "3"
+    assert rows(home, designated_primary(home)) == "3"

@@ -77,10 +77,10 @@ def test_no_change_is_missing_after_a_switchover_and_a_failover(
             load.stop()
             assert load.figures(steady_since).lost == ()
         cluster.wait_ready(timeout=180)
-        kept = {int(r[0]) for r in cluster.database().rows("SELECT id FROM outage_writes")}
-        wait("all changes", lambda: set(consumer.seen()) >= kept or None, timeout=60)
-        seen = consumer.seen()
-        assert set(seen) == kept, "the consumer saw what the cluster kept and no more"
+        stored_ids = {int(r[0]) for r in cluster.database().rows("SELECT id FROM outage_writes")}
+        wait("all changes", lambda: set(consumer.seen()) >= stored_ids or None, timeout=60)
+        consumed = consumer.seen()
+        assert set(consumed) == stored_ids, "the consumer saw what the cluster kept and no more"
     finally:
         consumer.stop()
 

@@ -19,14 +19,14 @@ def client(cluster, secret, key="uri"):
     return Database(uri, cluster.kubectl.resolve(uri))
 
 
-def works(database, query="SELECT 1"):
+def can_query(database, query="SELECT 1"):
     try:
         return database.value(query, timeout=10) is not None
     except (OSError, asyncpg.PostgresError):
         return False
 
 
-def rotate(cluster, role, secret, request):
+def rotate_password(cluster, role, secret, request):
     before = cluster.kubectl.secret(secret, cluster.namespace)["username"]
     cluster.kubectl.patch("databaserole", role, cluster.namespace, {"metadata": {"annotations": {ROTATE: request}}})
     wait("the rotation", lambda: cluster.kubectl.secret(secret, cluster.namespace)["username"] != before, timeout=60)
@@ -57,7 +57,7 @@ def rotate_under_load(cluster):
         try:
             for request in "123":
                 let_all_log_in()
-                rotate(cluster, "owner", "shop-app", request)
+                rotate_password(cluster, "owner", "shop-app", request)
                 targets[:2] = [client(cluster, "shop-app", key) for key in keys]
                 let_all_log_in()
                 targets[2:] = targets[:2]
@@ -82,7 +82,7 @@ def test_rotation_fails_no_login_and_roles_survive_a_failover(kubectl, namespace
     wait(
         "the roles", lambda: all(has_condition(r, "Ready") for r in kubectl.list("databaserole", namespace)), timeout=60
     )
-    wait("the pooler", lambda: works(client(cluster, "analytics-credentials", "pooler-uri")), timeout=90)
+    wait("the pooler", lambda: can_query(client(cluster, "analytics-credentials", "pooler-uri")), timeout=90)
     original = cluster.database()
     original.execute("CREATE TABLE visits (id serial)")
 
@@ -95,9 +95,9 @@ def test_rotation_fails_no_login_and_roles_survive_a_failover(kubectl, namespace
     former = cluster.primary
     kubectl.delete("pod", former, namespace, "--wait=false")
     wait("a new primary", lambda: cluster.status().get("primary") not in (None, former), timeout=120)
-    wait("the application's login", lambda: works(cluster.database()), timeout=60)
+    wait("the application's login", lambda: can_query(cluster.database()), timeout=60)
     cluster.database().execute("CREATE TABLE later AS SELECT count(*) AS visits FROM visits")
-    rotate(cluster, "analytics", "analytics-credentials", "1")
+    rotate_password(cluster, "analytics", "analytics-credentials", "1")
     for key in ("uri", "pooler-uri"):
         assert client(cluster, "analytics-credentials", key).value("SELECT visits FROM later") == written["app"]
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
@@ -127,15 +127,15 @@ def test_roles_and_passwords_survive_a_restore_of_older_data(kube_cluster, kubec
         resource("DatabaseRole", "analytics", {"cluster": "shop", "name": "analytics_user", "preset": "read-only"}),
         namespace=namespace,
     )
-    rotate(cluster, "owner", "shop-app", "1")
+    rotate_password(cluster, "owner", "shop-app", "1")
 
     in_place = {"target": {"cluster": "shop"}, "inPlace": {"confirm": "shop"}}
     for method in methods:
-        wait("the application's login", lambda: works(cluster.database()), timeout=60)
+        wait("the application's login", lambda: can_query(cluster.database()), timeout=60)
         cluster.database().execute("DROP TABLE visits")
         restore = resource("Restore", method, {"source": {"backup": {"name": method}}, **in_place})
         one_shot(kubectl, restore, namespace, timeout=180)
-        wait("the reader", lambda: works(client(cluster, "analytics-credentials"), "TABLE visits"), timeout=60)
+        wait("the reader", lambda: can_query(client(cluster, "analytics-credentials"), "TABLE visits"), timeout=60)
         assert cluster.database().value("SELECT current_user FROM visits") == "app"
         with pytest.raises(asyncpg.InvalidPasswordError):
             original.value("SELECT 1")

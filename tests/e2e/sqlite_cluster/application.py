@@ -63,8 +63,8 @@ class Application:
 def create_sqlite_cluster(
     kubectl: Kubectl, namespace: str, store: Object, **spec: object
 ) -> tuple[Cluster, Application]:
-    whole = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": {"stores": [store]}, **spec}
-    kubectl.apply(resource("DatabaseCluster", "notes", whole), namespace=namespace)
+    full_spec = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": {"stores": [store]}, **spec}
+    kubectl.apply(resource("DatabaseCluster", "notes", full_spec), namespace=namespace)
     cluster = Cluster(kubectl, namespace, "notes")
     cluster.wait_ready(timeout=TIMEOUT)
     return cluster, Application(cluster)

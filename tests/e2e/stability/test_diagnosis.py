@@ -22,13 +22,13 @@ pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 BUSY = "DO $$ BEGIN LOOP PERFORM count(*) FROM (SELECT generate_series(1, 1000000)) x; END LOOP; END $$"
 
 
-def document(cluster, verb):
+def json_output(cluster, verb):
     """Return the command's JSON. Its exit code is 1 if it finds a fault, such as a missing backup."""
     command = [sys.executable, "-m", "matriarch.cli.main", verb, cluster.name, "-n", cluster.namespace, "-o", "json"]
     environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=100, check=False)
-    assert done.returncode in (0, 1), done.stdout + done.stderr
-    return json.loads(done.stdout)
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=100, check=False)
+    assert result.returncode in (0, 1), result.stdout + result.stderr
+    return json.loads(result.stdout)
 
 
 def scrape(cluster, instance):
@@ -90,8 +90,8 @@ def test_slot_that_stays_on_the_old_primary(kubectl, namespace):
     cluster.hand_over("slots-2")
     wait("the warning", lambda: "plain" in warnings() or None, timeout=120, show=cluster.describe)
     assert "protected" not in warnings()
-    checks = document(cluster, "doctor")["checks"]
-    (check,) = (each for each in checks if "pg_drop_replication_slot('plain')" in each["detail"])
+    checks = json_output(cluster, "doctor")["checks"]
+    (check,) = (entry for entry in checks if "pg_drop_replication_slot('plain')" in entry["detail"])
     assert check["result"] == "warn"
     assert scrape(cluster, "slots-1").value("matriarch_replica_slot_inactive_seconds", slot_name="plain") > 0
 
@@ -104,14 +104,14 @@ def test_diagnosis_while_clients_use_up_the_cpu_limit(kubectl, namespace):
     cluster.apply(instances=1, resources={"limits": {"cpu": "300m", "memory": "1Gi"}})
     cluster.wait_ready(timeout=240)
     epoch = cluster.epoch()
-    inside = PodShell(cluster, "busy-1")
+    shell = PodShell(cluster, "busy-1")
     client = shlex.join((*PSQL, "-d", "app", "-c", BUSY))
-    inside.run("sh", "-c", f"for _ in $(seq 20); do {client} >/dev/null 2>&1 & done")
-    wait("20 busy clients", lambda: len(inside.processes("] DO")) == 20 or None, timeout=120)
+    shell.run("sh", "-c", f"for _ in $(seq 20); do {client} >/dev/null 2>&1 & done")
+    wait("20 busy clients", lambda: len(shell.processes("] DO")) == 20 or None, timeout=120)
     for _ in range(3):
-        assert len(document(cluster, "activity")["statements"]) >= 20
+        assert len(json_output(cluster, "activity")["statements"]) >= 20
         metrics = scrape(cluster, "busy-1")
         assert metrics.value("pg_up") == 1
         assert metrics.value("pg_settings_max_connections") == 100
-    assert "findings" in document(cluster, "insights")
+    assert "findings" in json_output(cluster, "insights")
     assert cluster.epoch() == epoch

@@ -32,10 +32,10 @@ with transaction.atomic():
 TABLES = ("wagtailcore_page", "wagtailcore_revision", "journal_articlepage", "journal_event", "wagtailimages_image")
 
 
-def command(cluster: Cluster, verb: str, *arguments: str, expect: int = 0) -> Any:
-    done = matriarch(cluster, verb, cluster.name, *arguments, "-o", "json")
-    assert (done.returncode, bool(done.stdout)) == (expect, True), done.stderr
-    return json.loads(done.stdout)
+def json_output(cluster: Cluster, verb: str, *arguments: str, expect: int = 0) -> Any:
+    result = matriarch(cluster, verb, cluster.name, *arguments, "-o", "json")
+    assert (result.returncode, bool(result.stdout)) == (expect, True), result.stderr
+    return json.loads(result.stdout)
 
 
 def rows(cluster: Cluster, table: str) -> list[object]:
@@ -68,18 +68,18 @@ def test_two_transactions_are_undone_and_a_dropped_table_is_restored(
     update = str(database.value("UPDATE wagtailimages_image SET title = $1 RETURNING txid_current()", PRIVATE))
     database.execute(f"UPDATE wagtailimages_image SET title = 'edited later' {first}")
 
-    listed = command(cluster, "undo", "--since", "1h", "--limit", "1000")["transactions"]
-    assert {delete, update} <= {str(each["id"]) for each in listed}
-    assert command(cluster, "undo", "--transaction", delete, "--apply")["outcome"] == "Applied"
-    stopped = command(cluster, "undo", "--transaction", update, "--apply", expect=1)
+    listed = json_output(cluster, "undo", "--since", "1h", "--limit", "1000")["transactions"]
+    assert {delete, update} <= {str(transaction["id"]) for transaction in listed}
+    assert json_output(cluster, "undo", "--transaction", delete, "--apply")["outcome"] == "Applied"
+    stopped = json_output(cluster, "undo", "--transaction", update, "--apply", expect=1)
     assert (stopped["outcome"], PRIVATE in json.dumps(stopped)) == ("Conflicts", True)
-    command(cluster, "undo", "--transaction", update, "--apply", "--skip-conflicts")
+    json_output(cluster, "undo", "--transaction", update, "--apply", "--skip-conflicts")
     assert database.rows("UPDATE wagtailimages_image SET title = $1 WHERE title = 'edited later' RETURNING id", title)
     assert {table: rows(cluster, table) for table in TABLES} == before
 
     time = datetime.now(UTC).isoformat()
     database.execute("DROP TABLE journal_event")
-    command(cluster, "restore", "--table", "journal_event", "--into-schema", "restored", "--target-time", time)
+    json_output(cluster, "restore", "--table", "journal_event", "--into-schema", "restored", "--target-time", time)
     assert rows(cluster, "restored.journal_event") == before["journal_event"]
 
     assert not load.measure(started).lost
@@ -98,5 +98,5 @@ def test_a_sqlite_table_is_restored_while_the_application_has_the_file_open(
     application.sql(NOTES)
     run_to_completion(cluster, "Backup", "base", {"cluster": "notes"})
     application.sql("UPDATE notes SET text = 'mistake'")
-    command(cluster, "restore", "--table", "notes", "--into-schema", "old")
+    json_output(cluster, "restore", "--table", "notes", "--into-schema", "old")
     assert application.sql("SELECT * FROM notes, old_notes") == [["mistake", "first"]]

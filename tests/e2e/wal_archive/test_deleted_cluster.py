@@ -28,5 +28,5 @@ def test_last_commit_is_archived_before_the_volumes_are_deleted(kube_cluster, ku
     wait("the deletion of the volumes", lambda: not kubectl.list("pvc", namespace), timeout=180)
 
     stored = server.client().list_objects_v2(Bucket=BUCKET, Prefix=f"{namespace}/")["Contents"]
-    files = [each["Key"] for each in stored if "/wal/" in each["Key"] and ".backup" not in each["Key"]]
+    files = [obj["Key"] for obj in stored if "/wal/" in obj["Key"] and ".backup" not in obj["Key"]]
     assert any(segment in name for name in files), (segment, files)

@@ -31,7 +31,7 @@ def test_archive_is_given_up_and_backups_work(garage, kubectl, namespace):
     one_shot(kubectl, resource("Backup", "base", {"cluster": "orders", "method": "physical"}), namespace, timeout=WAIT)
 
     def given_up():
-        return next((each for each in cluster.status()["conditions"] if each["reason"] == "ArchiveGivenUp"), None)
+        return next((entry for entry in cluster.status()["conditions"] if entry["reason"] == "ArchiveGivenUp"), None)
 
     def wal_is_released():
         return cluster.database().value("SELECT last_archived_wal FROM pg_stat_archiver")
@@ -43,4 +43,4 @@ def test_archive_is_given_up_and_backups_work(garage, kubectl, namespace):
 
     wait("PostgreSQL to release its WAL", wal_is_released, timeout=WAIT, show=cluster.describe)
     stored = garage.client().list_objects_v2(Bucket=other_s3.BUCKET)["Contents"]
-    assert [each["Key"] for each in stored if "/wal/" in each["Key"]] == []
+    assert [obj["Key"] for obj in stored if "/wal/" in obj["Key"]] == []

@@ -20,12 +20,12 @@ FAR_KEY = "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8="
 THIRD_KEY = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 
 
-def secret(kubectl: Kubectl, namespace: str, name: str, **values: str) -> None:
+def apply_secret(kubectl: Kubectl, namespace: str, name: str, **values: str) -> None:
     manifest = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": values}
     kubectl.apply(manifest, namespace=namespace)
 
 
-def failure(kubectl: Kubectl, namespace: str, restore: str) -> Object:
+def wait_for_failure(kubectl: Kubectl, namespace: str, restore: str) -> Object:
     """Wait until a Restore fails, and return its Failed condition."""
 
     def failed_condition() -> Object | None:
@@ -46,9 +46,9 @@ def test_each_store_needs_its_own_key_and_recovery_spans_a_key_change(
     server = kube_cluster.s3()
     prefix = uuid.uuid4().hex[:8]
     server.make_bucket(BUCKET)
-    secret(kubectl, namespace, "s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key)
-    secret(kubectl, namespace, "far-key", key=FAR_KEY)
-    secret(kubectl, namespace, "third-key", key=THIRD_KEY)
+    apply_secret(kubectl, namespace, "s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key)
+    apply_secret(kubectl, namespace, "far-key", key=FAR_KEY)
+    apply_secret(kubectl, namespace, "third-key", key=THIRD_KEY)
     near = s3_store("near", BUCKET, server.endpoint, "s3", f"{prefix}/near")
     far = s3_store("far", BUCKET, server.endpoint, "s3", f"{prefix}/far")
     far["encryption"] = {"keySecret": {"name": "far-key"}}
@@ -76,7 +76,7 @@ def test_each_store_needs_its_own_key_and_recovery_spans_a_key_change(
                 kubectl.run("delete", "databasecluster", name, "-n", namespace, timeout=120)
                 continue
             kubectl.apply(restore, namespace=namespace)
-            failed = failure(kubectl, namespace, name)
+            failed = wait_for_failure(kubectl, namespace, name)
             assert (failed["reason"], ids[store] in failed["message"]) == ("WrongKey", True)
 
     # Change the archive store's key. Every Pod is replaced, and the existing objects still use the old key.

@@ -21,14 +21,14 @@ UNREPLICATED = (
 )
 
 
-def writers(cluster, *arguments):
+def run_writers_command(cluster, *arguments):
     command = [sys.executable, "-m", "matriarch.cli.main", "writers", *arguments, "shop", "-n", cluster.namespace]
     environment = os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}
-    done = subprocess.run(
+    result = subprocess.run(
         command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT, check=False
     )
-    print(done.stderr, done.stdout)
-    return done
+    print(result.stderr, result.stdout)
+    return result
 
 
 def test_divergence_is_found_and_repaired(kube_cluster, kubectl, namespace):
@@ -53,13 +53,13 @@ def test_divergence_is_found_and_repaired(kube_cluster, kubectl, namespace):
     psql = ("psql", "-h", "/run/matriarch/pg", "-U", "postgres", "-d", "app", "-c", UNREPLICATED)
     kubectl.run("exec", "-n", namespace, "shop-w2-1", "--", *psql)
 
-    compared = writers(shop, "compare", "-o", "json")
+    compared = run_writers_command(shop, "compare", "-o", "json")
     assert compared.returncode == 1
     assert json.loads(compared.stdout)["result"]["findings"] == [{"table": "item", "type": "Different", "rows": 1}]
     assert condition(shop.get(), "WritersConsistent")["reason"] == "Diverged"
-    assert writers(shop, "repair", "--from", "w1").returncode == 2  # It cannot ask without a terminal.
-    assert writers(shop, "repair", "--from", "w3", "--yes").returncode == 3
-    assert writers(shop, "repair", "--from", "w1", "--yes").returncode == 0
+    assert run_writers_command(shop, "repair", "--from", "w1").returncode == 2  # It cannot ask without a terminal.
+    assert run_writers_command(shop, "repair", "--from", "w3", "--yes").returncode == 3
+    assert run_writers_command(shop, "repair", "--from", "w1", "--yes").returncode == 0
 
     assert has_condition(shop.get(), "WritersConsistent")
     backups = {b["spec"]["cluster"]: b["status"]["phase"] for b in kubectl.list("backup", namespace)}

@@ -54,10 +54,10 @@ async def stalled_client(primary, source, kind="physical"):
 async def write_wal(primary, source, *, megabytes):
     for _ in range(megabytes // 8):
         await primary.sql("SELECT pg_logical_emit_message(false, 'x', repeat('x', 8 << 20), true)")
-        await replayed(primary, source)
+        await wait_replayed(primary, source)
 
 
-async def replayed(primary, source):
+async def wait_replayed(primary, source):
     if source is not primary:
         end = await primary.value("SELECT pg_current_wal_flush_lsn()")
         await eventually(lambda: source.value("SELECT pg_last_wal_replay_lsn() >= $1", end), "the standby replays")
@@ -73,7 +73,7 @@ async def test_a_checkpoint_invalidates_the_slot_of_a_stalled_client(box, role, 
         assert await source.value(SENDER) == sender, "a client that holds nothing up stays connected"
         if source is not primary:  # A restartpoint needs a new checkpoint record.
             await primary.sql("CHECKPOINT")
-            await replayed(primary, source)
+            await wait_replayed(primary, source)
         checkpoint = asyncio.create_task(source.sql("CHECKPOINT"))
 
         async def finished():

@@ -70,7 +70,7 @@ class Case:
     value: str
 
 
-def _numbers(parameter: Parameter) -> list[str]:
+def _numeric_values(parameter: Parameter) -> list[str]:
     assert parameter.least is not None
     assert parameter.greatest is not None
     step = 1
@@ -106,7 +106,7 @@ def _cases() -> list[Case]:
             case "enum":
                 values = [*parameter.words, parameter.words[0].upper(), "maybe", "", "true", "0", "debug"]
             case "integer" | "real":
-                values = _numbers(parameter)
+                values = _numeric_values(parameter)
             case _:
                 values = STRINGS.get(name, [])
         # A parameter that is only reported, or has its place in the control file, cannot be altered at all.
@@ -120,11 +120,11 @@ def test_validation_agrees_with_postgresql(pg_rootfs: Rootfs) -> None:
     lines = [f"ALTER SYSTEM SET {c.name} = '{c.value}';\n\\echo :ERROR" for c in cases]
     answers = pg_rootfs.run(["bash", "-c", SCRIPT], stdin="\n".join(lines) + "\n", timeout=300).split()
     assert len(answers) == len(cases)
-    known = catalogue(POSTGRES_VERSION)
+    catalogued = catalogue(POSTGRES_VERSION)
     refused_by_us = []
     missed_by_us = []
     for case, error in zip(cases, answers, strict=True):
-        parameter = known[case.name]
+        parameter = catalogued[case.name]
         accepted = parameter.problem(case.value) is None
         if error == "false" and not accepted:
             refused_by_us.append(case)
@@ -136,7 +136,7 @@ def test_validation_agrees_with_postgresql(pg_rootfs: Rootfs) -> None:
     assert {"true", "false"} == set(answers)
 
 
-def _minor(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split("."))
 
 
@@ -144,14 +144,14 @@ def test_catalogue_matches_the_server(pg_rootfs: Rootfs) -> None:
     del pg_rootfs  # `text()` needs the image; requesting the fixture gives a clear error without it
     generated: dict[str, str] = {}
     exec(compile(generator.text(), "catalogue", "exec"), generated)
-    theirs = generated["PARAMETERS"].splitlines()
-    ours = catalogue_17.PARAMETERS.splitlines()
-    image = _minor(generated["MADE_FROM"])
-    catalogued = _minor(catalogue_17.MADE_FROM)
+    generated_lines = generated["PARAMETERS"].splitlines()
+    committed_lines = catalogue_17.PARAMETERS.splitlines()
+    image = _parse_version(generated["MADE_FROM"])
+    catalogued = _parse_version(catalogue_17.MADE_FROM)
     assert image >= catalogued, "the image misses an update of PostgreSQL: has its build seen the security archive?"
     if image == catalogued:
-        assert theirs == ours
+        assert generated_lines == committed_lines
     # A minor release may add a parameter, which users get with the next catalogue. None may be removed or changed.
-    assert not set(ours) - set(theirs)
-    gone = set(catalogue_17.TIME_ZONES.split()) - set(generated["TIME_ZONES"].split())
-    assert not gone, "zones that PostgreSQL would refuse"
+    assert not set(committed_lines) - set(generated_lines)
+    removed_zones = set(catalogue_17.TIME_ZONES.split()) - set(generated["TIME_ZONES"].split())
+    assert not removed_zones, "zones that PostgreSQL would refuse"

@@ -33,8 +33,8 @@ async def test_initdb_killed_at_any_time_starts_over(box: Box) -> None:
     one = box.member(1)
     for delay in (0.3, 0.6, 1.0, 1.5):
         await _kill_after(one, delay, "initdb", None)
-        left = sorted(p.name for p in one.paths.volume.iterdir())
-        if "pgdata" in left:
+        remaining = sorted(p.name for p in one.paths.volume.iterdir())
+        if "pgdata" in remaining:
             break  # initdb finished before the kill
     await one.restart_agent()
     if await one.server.datadir.control_data() is None:
@@ -52,9 +52,9 @@ async def test_a_clone_killed_at_any_time_starts_over(box: Box) -> None:
     for delay in (0.4, 0.8, 1.2, 1.6, 2.4):
         await _kill_after(two, delay, "clone", two.upstream(one))
         await two.restart_agent()
-        left = sorted(p.name for p in two.paths.volume.iterdir())
-        assert left in ([], ["pgdata"])
-        if left:
+        remaining = sorted(p.name for p in two.paths.volume.iterdir())
+        assert remaining in ([], ["pgdata"])
+        if remaining:
             break
     else:
         await two.server.cloning.clone(two.upstream(one))
@@ -188,7 +188,7 @@ async def test_inconsistent_clone_cannot_start_as_primary(box: Box) -> None:
 
 
 async def test_a_rewind_killed_half_way_is_never_started(box: Box) -> None:
-    one, two = await _diverged(box)
+    one, two = await _create_diverged_pair(box)
     rewind = box.bin / "pg_rewind"
     original = rewind.read_text()
     # The second run, which changes files, hangs until the test kills the agent.
@@ -214,7 +214,7 @@ async def test_a_rewind_killed_half_way_is_never_started(box: Box) -> None:
 
 
 async def test_a_rewind_that_cannot_work_changes_nothing(box: Box) -> None:
-    one, two = await _diverged(box)
+    one, two = await _create_diverged_pair(box)
     await one.server.lifecycle.start_standby(None)
     position = await one.server.following.vote_position()
     assert await one.server.lifecycle.stop("fast")
@@ -226,7 +226,7 @@ async def test_a_rewind_that_cannot_work_changes_nothing(box: Box) -> None:
     assert _contents(one.paths.pgdata) == before
     await two.server.lifecycle.start_primary()
     segments = sorted((one.paths.pgdata / "pg_wal").glob("00000001*"))
-    kept = [(segment, segment.read_bytes()) for segment in segments]
+    saved_segments = [(segment, segment.read_bytes()) for segment in segments]
     for segment in segments:  # the WAL back to the fork is gone
         segment.unlink()
     before = _contents(one.paths.pgdata)
@@ -234,7 +234,7 @@ async def test_a_rewind_that_cannot_work_changes_nothing(box: Box) -> None:
     assert (result.done, result.unusable, result.refused) == (False, False, False)
     assert result.reason
     assert _contents(one.paths.pgdata) == before
-    for segment, content in kept:
+    for segment, content in saved_segments:
         segment.write_bytes(content)
     await one.server.lifecycle.start_standby(None)
     assert await one.server.following.vote_position() == position
@@ -242,7 +242,7 @@ async def test_a_rewind_that_cannot_work_changes_nothing(box: Box) -> None:
 
 async def test_a_rewind_that_gets_no_connection_can_be_tried_again(box: Box) -> None:
     """Clients that take every connection leave none to an ordinary role."""
-    one, two = await _diverged(box)
+    one, two = await _create_diverged_pair(box)
     await two.sql("ALTER ROLE matriarch_rewind CONNECTION LIMIT 0")
     result = await one.server.cloning.rewind(one.upstream(two))
     assert (result.done, result.unusable, result.refused) == (False, False, True)
@@ -264,7 +264,7 @@ async def test_data_without_checksums_can_be_rewound(box: Box, monkeypatch: pyte
     without = () if POSTGRES_VERSION == "17" else ("--no-data-checksums",)
     monkeypatch.setattr(datadir, "_INITDB", (*(o for o in datadir._INITDB if o != "--data-checksums"), *without))
     box.template = box.root / "template"
-    one, two = await _diverged(box)
+    one, two = await _create_diverged_pair(box)
     assert await two.value("SHOW data_checksums") == "off"
     result = await one.server.cloning.rewind(one.upstream(two))
     assert result.done, result.reason
@@ -283,8 +283,8 @@ async def test_directory_swap_is_completed_after_a_crash(box: Box) -> None:
         (volume / "pgdata.rewinding").write_text("from before\n")
         await two.restart_agent()
         assert (volume / "pgdata" / "mark").read_text() == state[1]
-        left = {p.name for p in volume.iterdir()} - {"pgdata.rewinding"}
-        assert left == {"pgdata"}
+        remaining = {p.name for p in volume.iterdir()} - {"pgdata.rewinding"}
+        assert remaining == {"pgdata"}
     _lay_out(volume, ("pgdata.old", "pgdata.new"))  # an incomplete clone must not become pgdata
     await two.restart_agent()
     assert (volume / "pgdata" / "mark").read_text() == "pgdata.old"
@@ -312,17 +312,17 @@ def _lay_out(volume: Path, names: tuple[str, str]) -> None:
     """Replace the volume's contents with two directories, each with a marker file that holds its name."""
     for path in volume.iterdir():
         path.rename(path.with_name(f"gone-{os.urandom(4).hex()}")) if path.is_dir() else path.unlink()
-    gone = next(volume.glob("gone-*"))
+    discarded_directory = next(volume.glob("gone-*"))
     for other in volume.glob("gone-*"):
-        if other != gone:
+        if other != discarded_directory:
             other.rename(volume.parent / other.name)
-    gone.rename(volume.parent / gone.name)
+    discarded_directory.rename(volume.parent / discarded_directory.name)
     for name in names:
         (volume / name).mkdir()
         (volume / name / "mark").write_text(name)
 
 
-async def _diverged(box: Box) -> tuple[Member, Member]:
+async def _create_diverged_pair(box: Box) -> tuple[Member, Member]:
     """Return a stopped former primary with unreplicated WAL, and the new primary."""
     one = await box.primary()
     two = await box.standby(2, one)

@@ -31,7 +31,7 @@ SELECT NOT EXISTS (SELECT FROM pg_replication_slots WHERE pg_current_wal_lsn() -
 """
 
 
-async def members(box: Box) -> tuple[Member, Member]:
+async def create_members(box: Box) -> tuple[Member, Member]:
     one = await box.primary(parameters=PARAMETERS)
     await one.sql("CREATE TABLE ledger (filler text)")
     two = box.member(2, parameters=PARAMETERS)
@@ -49,7 +49,7 @@ async def write_segments(source: Member, count: int, *, patience: float = 5.0) -
             await eventually(lambda: source.value(KEEPS_UP), "the clone keeps up", within=patience)
 
 
-def prepend(box: Box, tool: str, code: str) -> None:
+def prepend_to_wrapper(box: Box, tool: str, code: str) -> None:
     wrapper = box.bin / tool
     wrapper.write_text(wrapper.read_text().replace("import ctypes", f"import os, sys, time\n{code}\nimport ctypes", 1))
 
@@ -57,7 +57,9 @@ def prepend(box: Box, tool: str, code: str) -> None:
 def hold_verification(box: Box) -> Path:
     """Make the verification create the returned file, and wait until the test removes it."""
     held = box.root / "verifying"
-    prepend(box, "pg_verifybackup", f"open('{held}', 'w').close()\nwhile os.path.exists('{held}'): time.sleep(0.05)")
+    prepend_to_wrapper(
+        box, "pg_verifybackup", f"open('{held}', 'w').close()\nwhile os.path.exists('{held}'): time.sleep(0.05)"
+    )
     return held
 
 
@@ -84,14 +86,14 @@ async def assert_caught_up(one: Member, two: Member) -> None:
 
 
 async def throttled_copy(one: Member, two: Member) -> asyncio.Task[None]:
-    prepend(one.box, "pg_basebackup", "sys.argv.append('--max-rate=8M')")
+    prepend_to_wrapper(one.box, "pg_basebackup", "sys.argv.append('--max-rate=8M')")
     clone = asyncio.create_task(two.server.cloning.clone(two.upstream(one)))
     await eventually(lambda: one.value("SELECT active FROM pg_replication_slots"), "the copy streams WAL")
     return clone
 
 
 async def test_source_writes_five_times_the_slot_limit_in_each_phase(box: Box) -> None:
-    one, two = await members(box)
+    one, two = await create_members(box)
     held = hold_verification(box)
     clone = await throttled_copy(one, two)
     (sender,) = one.children("sending backup")
@@ -119,7 +121,7 @@ async def test_source_writes_five_times_the_slot_limit_in_each_phase(box: Box) -
 
 async def test_clone_needs_no_slot_on_its_source(box: Box) -> None:
     """A replica cluster has none."""
-    one, two = await members(box)
+    one, two = await create_members(box)
     await one.server.slots.ensure_slots({})
     await clone_with_backlog(one, two, 2 * LIMIT_SEGMENTS, slot=False)
     await two.server.lifecycle.start_standby(replace(two.upstream(one), slot=""))
@@ -127,7 +129,7 @@ async def test_clone_needs_no_slot_on_its_source(box: Box) -> None:
 
 
 async def test_receiver_reconnects_and_ends_with_a_promise(box: Box) -> None:
-    one, two = await members(box)
+    one, two = await create_members(box)
     await clone_with_backlog(one, two, LIMIT_SEGMENTS)
     assert await one.value("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots")
     await write_segments(one, LIMIT_SEGMENTS + 2)
@@ -142,7 +144,7 @@ async def test_receiver_reconnects_and_ends_with_a_promise(box: Box) -> None:
 
 async def test_receiver_of_a_dead_agent_is_ended_beside_a_running_server(box: Box) -> None:
     """It would occupy the slot and fill the volume."""
-    one, two = await members(box)
+    one, two = await create_members(box)
     await two.server.cloning.clone(two.upstream(one))
     held = hold_verification(box)
     agent = await cloning_agent(two, "clone", two.upstream(one))
@@ -159,7 +161,7 @@ async def test_receiver_of_a_dead_agent_is_ended_beside_a_running_server(box: Bo
 
 @pytest.mark.parametrize("options", [{"volume": 1 << 50}, {"delayed": True}], ids=["short of space", "delayed"])
 async def test_wal_stays_on_the_source_if_the_clone_cannot_take_it(box: Box, options) -> None:
-    one, two = await members(box)
+    one, two = await create_members(box)
     await clone_with_backlog(one, two, 2, **options)
     newest = await one.value("SELECT pg_walfile_name(pg_current_wal_lsn() - (16 << 20))")
     assert not (two.paths.pgdata / "pg_wal" / newest).exists()
@@ -168,8 +170,8 @@ async def test_wal_stays_on_the_source_if_the_clone_cannot_take_it(box: Box, opt
 
 
 async def test_slot_lost_during_the_copy_is_reported(box: Box) -> None:
-    one, two = await members(box)
-    prepend(box, "pg_basebackup", "sys.argv += ['--status-interval=600']")  # the slot stands still
+    one, two = await create_members(box)
+    prepend_to_wrapper(box, "pg_basebackup", "sys.argv += ['--status-interval=600']")  # the slot stands still
     clone = await throttled_copy(one, two)
     (sender,) = one.children("sending backup")
     os.kill(sender, signal.SIGSTOP)
@@ -181,10 +183,10 @@ async def test_slot_lost_during_the_copy_is_reported(box: Box) -> None:
 
 
 async def test_wal_lost_during_the_verification_is_reported_at_once(box: Box) -> None:
-    one, two = await members(box)
+    one, two = await create_members(box)
     held = hold_verification(box)
     go = box.root / "go"
-    prepend(box, "pg_receivewal", f"while not os.path.exists('{go}'): time.sleep(0.05)")
+    prepend_to_wrapper(box, "pg_receivewal", f"while not os.path.exists('{go}'): time.sleep(0.05)")
     clone = asyncio.create_task(two.server.cloning.clone(two.upstream(one)))
     await eventually(held.exists, "the verification starts")
     await write_segments(one, LIMIT_SEGMENTS + 2, patience=0)

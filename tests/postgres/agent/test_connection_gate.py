@@ -81,12 +81,12 @@ async def test_refusing_gate_rejects_new_and_waiting_clients_immediately(one: Me
 
 async def test_gate_closed_for_restore_rejects_logins_and_ends_sessions(one: Member) -> None:
     await one.server.lifecycle.set_gate("open")
-    inside = await _log_in(one)
-    await inside.execute("BEGIN")
+    open_session = await _log_in(one)
+    await open_session.execute("BEGIN")
     await one.server.lifecycle.set_gate("closed")
     await one.server.following.disconnect_clients()
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
-        await inside.execute("COMMIT")
+        await open_session.execute("COMMIT")
     with pytest.raises(asyncpg.CannotConnectNowError, match="a restore replaces the data"):
         await _log_in(one, timeout=2)
     assert await one.value("SELECT 1") == 1, "the agent can still connect"

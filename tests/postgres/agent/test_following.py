@@ -46,7 +46,7 @@ async def test_cut_stream_takes_effect_immediately_and_persists(box: Box) -> Non
     assert two.children("walreceiver") == []
     assert not (two.paths.stream / "pg_service.conf").exists()
     assert not (two.paths.stream / "tls.key").exists()
-    await eventually(lambda: _senders(one, 0), "the primary sees it")
+    await eventually(lambda: _has_senders(one, 0), "the primary sees it")
     before = await two.server.following.vote_position()
     await one.sql("CREATE TABLE late (i int)")
     await asyncio.sleep(0.5)
@@ -59,7 +59,7 @@ async def test_cut_stream_works_while_a_reader_blocks_replay(box: Box) -> None:
     one = await box.primary(names='ANY 1 ("orders-2-aaaa")')
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t (i int)")
-    await eventually(lambda: _exists(two, "t"), "the table on the standby")
+    await eventually(lambda: _table_exists(two, "t"), "the table on the standby")
     reader = await two.connect()
     await reader.execute("BEGIN; SELECT count(*) FROM t")
     await one.sql("DROP TABLE t")  # acknowledged, and its replay waits for the reader
@@ -76,7 +76,7 @@ async def test_cut_stream_works_while_a_reader_blocks_replay(box: Box) -> None:
     assert status is not None
     assert status.received_lsn == position.lsn > status.replayed_lsn
     assert await two.server.following.end_client_sessions() == 1
-    await eventually(lambda: _replayed(two, position.lsn), "replay resumes")
+    await eventually(lambda: _has_replayed(two, position.lsn), "replay resumes")
     reader.terminate()
 
 
@@ -91,7 +91,7 @@ async def test_primary_detects_replay_lag_of_switchover_target(box: Box, monkeyp
     async with asyncio.timeout(5):  # must not wait for the standby's status message, which is sent every 10 s
         await demotion.await_replay(primary, target)
     monkeypatch.setattr(demotion, "REPLAY_WAIT", 1.0)
-    await eventually(lambda: _exists(two, "t"), "the table on the standby")
+    await eventually(lambda: _table_exists(two, "t"), "the table on the standby")
     reader = await two.connect()
     await reader.execute("BEGIN; SELECT count(*) FROM t")
     await one.sql("DROP TABLE t")
@@ -162,7 +162,7 @@ async def test_attach_follows_another_upstream_live(box: Box) -> None:
     lsn = await one.server.quorum.write_record()
     await two.server.quorum.confirm_flushed(lsn, [three.name], 1)
     assert three.server.postmaster() == postmaster
-    assert await _senders(one, 1)
+    assert await _has_senders(one, 1)
 
 
 async def test_position_after_a_restart_without_upstream(box: Box) -> None:
@@ -219,14 +219,14 @@ async def test_renewed_certificate_is_loaded_without_restart(box: Box) -> None:
 
 
 async def _count(member: Member, rows: int) -> bool:
-    return await _exists(member, "t") and await member.value("SELECT count(*) FROM t") == rows
+    return await _table_exists(member, "t") and await member.value("SELECT count(*) FROM t") == rows
 
 
-async def _exists(member: Member, table: str) -> bool:
+async def _table_exists(member: Member, table: str) -> bool:
     return await member.value("SELECT to_regclass($1)::text", table) is not None
 
 
-async def _senders(member: Member, number: int) -> bool:
+async def _has_senders(member: Member, number: int) -> bool:
     return len(await member.server.queries.replication()) == number
 
 
@@ -234,6 +234,6 @@ async def _startup_waits(member: Member) -> bool:
     return any("waiting" in processes.title(pid) for pid in member.children("startup"))
 
 
-async def _replayed(member: Member, lsn: int) -> bool:
+async def _has_replayed(member: Member, lsn: int) -> bool:
     status = await member.server.queries.status()
     return status is not None and status.replayed_lsn >= lsn

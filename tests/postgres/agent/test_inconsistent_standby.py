@@ -60,7 +60,7 @@ async def _diverged_pair(box: Box) -> tuple[Member, Member, LeaseState]:
     await one.sql("SELECT pg_switch_wal()")
     await one.sql("CREATE TABLE here (i int)")
     end = int(str(await one.value("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")))
-    await eventually(lambda: _received(two, end), "it arrived")
+    await eventually(lambda: _has_received(two, end), "it arrived")
     await two.server.following.cut_stream()
     await one.sql("SELECT pg_logical_emit_message(true, 'm', repeat('x', 100000))", synchronous_commit="local")
     one.kill()
@@ -93,7 +93,7 @@ async def _write(member: Member) -> None:
         session.terminate()
 
 
-async def _received(member: Member, end: int) -> bool:
+async def _has_received(member: Member, end: int) -> bool:
     return bool(await member.value(f"SELECT pg_last_wal_receive_lsn() - '0/0' >= {end}"))
 
 
@@ -148,7 +148,7 @@ async def test_end_of_wal_from_files_matches_recovery(box: Box) -> None:
         end = int(str(await one.value(f"SELECT ({write} - '0/0')::bigint")))
         # The flush position can be a page boundary inside a later record, which recovery does not count.
         flushed = int(str(await one.value("SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint")))
-        await eventually(lambda flushed=flushed: _received(two, flushed), "it arrived")
+        await eventually(lambda flushed=flushed: _has_received(two, flushed), "it arrived")
         reported, found = await _reported_and_scanned_end(two)
         assert reported == found, write
         assert reported.lsn >= end

@@ -87,9 +87,9 @@ async def test_database_settings_of_owner_do_not_affect_agent_sessions(box: Box)
         await session.execute(f"ALTER DATABASE app SET {setting}")
         await session.close()
         await one.server.bootstrap.bootstrap_sql("app", "app", "secret", None, opened=True)
-        async with one.server.handle.sessions.new("idle", 5.0, database="app") as own:
+        async with one.server.handle.sessions.new("idle", 5.0, database="app") as agent_session:
             await asyncio.sleep(0.1)
-            assert await own.fetchval("SELECT current_user::text") == "postgres"
+            assert await agent_session.fetchval("SELECT current_user::text") == "postgres"
 
 
 async def _databases(member: Member) -> set[str]:
@@ -114,7 +114,7 @@ async def test_settings_are_reloaded_or_wait_for_a_restart(box: Box) -> None:
     desired = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB", "max_connections": "60"})
     assert await one.server.lifecycle.configure(desired)
     assert not await one.server.lifecycle.configure(desired)
-    await eventually(lambda: _shows(one, "work_mem", "5MB"), "the new value")
+    await eventually(lambda: _has_setting(one, "work_mem", "5MB"), "the new value")
 
     async def waits() -> bool:
         status = await one.server.queries.status()
@@ -136,13 +136,13 @@ async def test_auto_tuned_size_needs_at_most_one_restart(box: Box, value: str) -
     one = await box.primary(parameters={"shared_buffers": "16MB", **dict.fromkeys(names, value)})
     desired = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB"})
     assert await one.server.lifecycle.configure(desired)
-    await eventually(lambda: _shows(one, "work_mem", "5MB"), "the new value")
+    await eventually(lambda: _has_setting(one, "work_mem", "5MB"), "the new value")
     status = await one.server.queries.status()
     assert status is not None
     assert status.pending_restart == {}, "this would cause a restart loop"
     desired = replace(desired, parameters={**desired.parameters, **dict.fromkeys(names, "256kB")})
     assert await one.server.lifecycle.configure(desired)
-    await eventually(lambda: _pending(one, "256kB", names[0]), "a changed value needs a restart")
+    await eventually(lambda: _is_restart_pending(one, "256kB", names[0]), "a changed value needs a restart")
 
 
 async def test_standby_lowers_limits_only_after_primary(box: Box) -> None:
@@ -152,14 +152,14 @@ async def test_standby_lowers_limits_only_after_primary(box: Box) -> None:
     assert await two.value("SHOW max_connections") == "50"
     raised = replace(two.settings, parameters={"max_connections": "70"})
     assert await two.server.lifecycle.configure(raised)
-    await eventually(lambda: _pending(two, "70"), "the raised value waits for a restart")
+    await eventually(lambda: _is_restart_pending(two, "70"), "the raised value waits for a restart")
     assert await two.server.lifecycle.stop("fast")
     await two.server.lifecycle.start_standby(two.upstream(one))
     await wait_streaming(one, two)
     assert await two.value("SHOW max_connections") == "70"
     lowered = {"max_connections": "30"}
     await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
-    await eventually(lambda: _pending(two, "50"), "as low as the primary allows")
+    await eventually(lambda: _is_restart_pending(two, "50"), "as low as the primary allows")
     assert two.server.handle.limits_raised  # the agent keeps reconfiguring until the primary lowers its limit
     await one.server.lifecycle.configure(replace(one.settings, parameters=lowered))
     assert await one.server.lifecycle.stop("fast")
@@ -167,9 +167,9 @@ async def test_standby_lowers_limits_only_after_primary(box: Box) -> None:
     await wait_streaming(one, two)
     lsn = await one.server.quorum.write_record()
     await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
-    await eventually(lambda: _replayed(two, lsn), "replay continues")
+    await eventually(lambda: _has_replayed(two, lsn), "replay continues")
     await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
-    await eventually(lambda: _pending(two, "30"), "the primary's lower limit applies")
+    await eventually(lambda: _is_restart_pending(two, "30"), "the primary's lower limit applies")
     assert not two.server.handle.limits_raised
 
 
@@ -208,7 +208,7 @@ async def test_a_stop_is_final_before_the_archiver_ends(
     control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
-    await eventually(lambda: _replayed(two, control.checkpoint + 1), "the standby has the last record")
+    await eventually(lambda: _has_replayed(two, control.checkpoint + 1), "the standby has the last record")
     one.kill()
     for pid in processes.working_in(one.paths.pgdata):
         os.kill(pid, signal.SIGKILL)
@@ -315,17 +315,17 @@ def _can_login(member: Member, user: str, password: str) -> bool:
     return False
 
 
-async def _shows(member: Member, name: str, value: str) -> bool:
+async def _has_setting(member: Member, name: str, value: str) -> bool:
     return await member.value("SELECT current_setting($1)", name) == value
 
 
-async def _pending(member: Member, desired: str, name: str = "max_connections") -> bool:
+async def _is_restart_pending(member: Member, desired: str, name: str = "max_connections") -> bool:
     status = await member.server.queries.status()
     waiting = status.pending_restart.get(name) if status is not None else None
     return waiting is not None and waiting.wanted == desired
 
 
-async def _replayed(member: Member, lsn: int) -> bool:
+async def _has_replayed(member: Member, lsn: int) -> bool:
     status = await member.server.queries.status()
     return status is not None and status.replayed_lsn >= lsn
 
@@ -371,7 +371,7 @@ async def test_stop_waits_for_switchover_target_but_not_for_hung_replica(box: Bo
     control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
-    await eventually(lambda: _replayed(two, control.checkpoint + 1), "the target has the last record")
+    await eventually(lambda: _has_replayed(two, control.checkpoint + 1), "the target has the last record")
 
 
 async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> None:
@@ -392,7 +392,9 @@ async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> N
     await one.server.lifecycle.start_primary()
     assert await _limits(one) == ("5", "4")
     await one.server.lifecycle.configure(lowered)
-    await eventually(lambda: _pending(one, "2", "max_prepared_transactions"), "prepared transactions are counted")
+    await eventually(
+        lambda: _is_restart_pending(one, "2", "max_prepared_transactions"), "prepared transactions are counted"
+    )
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
     assert await _limits(one) == ("2", "4")
@@ -408,7 +410,7 @@ async def test_settings_are_not_lowered_below_what_the_data_holds(box: Box) -> N
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name > 'matriarch_2'"
     )
     await one.server.lifecycle.configure(lowered)
-    await eventually(lambda: _pending(one, "0", "max_prepared_transactions"), "nothing is left")
+    await eventually(lambda: _is_restart_pending(one, "0", "max_prepared_transactions"), "nothing is left")
     assert await one.server.lifecycle.stop("fast")
     await one.server.lifecycle.start_primary()
     assert await _limits(one) == ("0", "1")

@@ -32,7 +32,7 @@ async def test_promotion_uses_the_claimed_timeline(box: Box) -> None:
     await one.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS i")
     await two.server.slots.ensure_slots({three.slot: None, one.slot: None})
     one.kill()
-    positions = {m: await _promise(m) for m in (two, three)}
+    positions = {m: await _cut_stream_for_vote(m) for m in (two, three)}
     winner = max(positions, key=lambda m: (positions[m], m.number))
     other = two if winner is three else three
     await winner.server.quorum.set_standby_names(render_names(1, [other.name]))
@@ -40,8 +40,8 @@ async def test_promotion_uses_the_claimed_timeline(box: Box) -> None:
     assert (promotion.timeline, promotion.parent) == (5, 1)
     assert promotion.switch_lsn >= positions[winner].lsn
     assert promotion.line == (Switch(5, 1, promotion.switch_lsn),)
-    again = await winner.server.promotion.promote(5)
-    assert replace(again, lsn=promotion.lsn) == promotion, "only the WAL position may differ"
+    repeated = await winner.server.promotion.promote(5)
+    assert replace(repeated, lsn=promotion.lsn) == promotion, "only the WAL position may differ"
     await winner.server.slots.ensure_slots({other.slot: None})
     await other.server.following.attach(other.upstream(winner), line=promotion.line)
     lsn = await winner.server.quorum.write_record()
@@ -63,19 +63,19 @@ async def test_a_member_with_tombstones_starts_again(box: Box) -> None:
     three = await box.standby(3, one)
     one.kill()
     for member in (two, three):
-        await _promise(member)
+        await _cut_stream_for_vote(member)
     # Crash after writing the tombstones, but before the promotion.
     await two.server.promotion._reserve_timeline(4, 5.0)
-    assert _histories(two) == {2, 3}
+    assert _history_timelines(two) == {2, 3}
     two.kill()
     await two.server.lifecycle.start_standby(None)
-    assert _histories(two) == set()
+    assert _history_timelines(two) == set()
     promotion = await two.server.promotion.promote(4)
     await two.server.slots.ensure_slots({three.slot: None})
     await three.server.following.attach(three.upstream(two), line=promotion.line)
     await wait_streaming(two, three)
     await two.server.quorum.confirm_flushed(await two.server.quorum.write_record(), [three.name], 1)
-    assert _histories(two) == {2, 3, 4} == _histories(three)
+    assert _history_timelines(two) == {2, 3, 4} == _history_timelines(three)
     two.kill()
     three.kill()
     await two.server.lifecycle.start_primary()
@@ -93,7 +93,7 @@ async def test_standby_restarts_after_interrupted_history_fetch(box: Box) -> Non
         (two.paths.pgdata / "pg_wal" / history_file(number)).write_text("# nothing\n")
     await two.server.lifecycle.start_standby(two.upstream(one))
     await wait_streaming(one, two)
-    assert _histories(two) == set()
+    assert _history_timelines(two) == set()
 
 
 async def test_timeline_of_abandoned_branch_is_skipped(box: Box) -> None:
@@ -106,21 +106,21 @@ async def test_timeline_of_abandoned_branch_is_skipped(box: Box) -> None:
     three = await box.standby(3, one)
     lsn = await one.server.quorum.write_record()
     await one.server.quorum.confirm_flushed(lsn, [two.name, three.name], 2)
-    behind = await _promise(three)
+    lagging_position = await _cut_stream_for_vote(three)
     await one.sql("CREATE TABLE more AS SELECT generate_series(1, 1000) AS i")  # two has it, three does not
     lsn = await one.server.quorum.write_record()
     await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
     one.kill()
-    await _promise(two)
+    await _cut_stream_for_vote(two)
     dead = await two.server.promotion.promote(2)
-    assert dead.switch_lsn > behind.lsn
+    assert dead.switch_lsn > lagging_position.lsn
     two.kill()
     text = (two.paths.pgdata / "pg_wal" / history_file(2)).read_text()
     (three.paths.pgdata / "pg_wal" / history_file(2)).write_text(text)
     await three.value("SELECT pg_reload_conf()")  # it looks for the newest timeline whenever it wakes
     await asyncio.sleep(0.5)
     position = await three.server.following.vote_position()
-    assert position == behind
+    assert position == lagging_position
     promotion = await three.server.promotion.promote(3)
     assert promotion.line == (Switch(3, 1, promotion.switch_lsn),)
     assert promotion.switch_lsn < dead.switch_lsn
@@ -140,11 +140,11 @@ async def test_standby_leaves_abandoned_branch_for_another_timeline(box: Box) ->
     one = await box.primary()
     two = await box.standby(2, one)
     three = await box.standby(3, one)
-    await _promise(three)
+    await _cut_stream_for_vote(three)
     await one.sql("CREATE TABLE more (i int)")
     lsn = await one.server.quorum.write_record()
     await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
-    await _promise(two)
+    await _cut_stream_for_vote(two)
     dead = await two.server.promotion.promote(2)
     two.kill()
     text = (two.paths.pgdata / "pg_wal" / history_file(2)).read_text()
@@ -166,11 +166,11 @@ async def test_attached_standby_votes_with_old_timeline_until_past_the_fork(box:
     one = await box.primary(parameters={"max_connections": "50"})
     two = await box.standby(2, one)
     three = await box.standby(3, one)
-    before = await _promise(three)
+    before = await _cut_stream_for_vote(three)
     await one.sql("CREATE TABLE more AS SELECT generate_series(1, 1000) AS i")
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name], 1)
     one.kill()
-    await _promise(two)
+    await _cut_stream_for_vote(two)
     promotion = await two.server.promotion.promote(2)
     await two.server.slots.ensure_slots({three.slot: None})
     assert before.lsn < promotion.switch_lsn
@@ -178,7 +178,7 @@ async def test_attached_standby_votes_with_old_timeline_until_past_the_fork(box:
     await wait_streaming(two, three)
     await two.server.quorum.confirm_flushed(await two.server.quorum.write_record(), [three.name], 1)
     for _ in range(3):
-        await _promise(three)
+        await _cut_stream_for_vote(three)
         assert (await three.server.following.vote_position()).timeline == 2
         three.kill()
         await three.server.lifecycle.start_standby(None)  # replays through the fork
@@ -188,7 +188,7 @@ async def test_attached_standby_votes_with_old_timeline_until_past_the_fork(box:
 async def test_used_timeline_number_is_refused(box: Box) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
-    await _promise(two)
+    await _cut_stream_for_vote(two)
     with pytest.raises(Refused, match="claim a higher one"):
         await two.server.promotion.promote(1)
     status = await two.server.queries.status()
@@ -202,7 +202,7 @@ async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
     two = await box.standby(2, one)
     await one.sql("CREATE TABLE t AS SELECT 1 AS i")
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name], 1)
-    await _promise(two)
+    await _cut_stream_for_vote(two)
     await one.sql("INSERT INTO t SELECT generate_series(100, 5000)")  # not replicated
     one.kill()
     await two.server.quorum.set_standby_names("")
@@ -233,7 +233,7 @@ async def test_an_old_primary_that_has_diverged_is_rewound(box: Box) -> None:
 async def _kill_with_unreplicated_commit(one: Member, two: Member) -> None:
     """Kill the primary after a commit that its successor does not have."""
     await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name], 1)
-    await _promise(two)
+    await _cut_stream_for_vote(two)
     await one.sql("CREATE TABLE lost AS SELECT generate_series(1, 1000) AS i")
     one.kill()
 
@@ -351,7 +351,7 @@ async def test_old_primary_that_ends_at_the_switch_follows_without_rewind(box: B
     control = await one.server.datadir.control_data()
     assert control is not None
     assert control.clean
-    await _promise(two)
+    await _cut_stream_for_vote(two)
     promotion = await two.server.promotion.promote(2)
     await two.server.slots.ensure_slots({one.slot: None})
     await one.server.lifecycle.start_standby(None)
@@ -377,13 +377,13 @@ async def test_switchover_promotes_target_while_it_streams(box: Box) -> None:
     assert parse_lsn(str(await two.value("SELECT pg_current_wal_lsn()::text"))) >= promotion.switch_lsn
 
 
-async def _promise(member: Member) -> WalPosition:
+async def _cut_stream_for_vote(member: Member) -> WalPosition:
     await member.server.following.cut_stream()
     await member.server.following.end_client_sessions()
     return await member.server.following.vote_position()
 
 
-def _histories(member: Member) -> set[int]:
+def _history_timelines(member: Member) -> set[int]:
     return {int(p.name[:8], 16) for p in (member.paths.pgdata / "pg_wal").glob("*.history")}
 
 

@@ -126,10 +126,10 @@ async def test_agent_writes_never_wait_for_voters(box: Box) -> None:
         await primary.server.slots.ensure_slots({"matriarch_2": None})
         await primary.server.quorum.write_record()
         await primary.server.quorum.checkpoint()
-    assert await _canary(primary, 2.0)
+    assert await _canary_succeeds(primary, 2.0)
 
 
-async def _canary(member: Member, within: float) -> bool:
+async def _canary_succeeds(member: Member, within: float) -> bool:
     """Poll a canary as the agent's loop does, and return whether it succeeds in time."""
     with closing(member.server.queries.canary()) as attempt:
         for _ in range(round(within / 0.01)):
@@ -141,21 +141,21 @@ async def _canary(member: Member, within: float) -> bool:
 
 async def test_canary_distinguishes_hung_server_from_connection_limit(box: Box) -> None:
     primary = await box.primary(parameters={"max_connections": "12", "superuser_reserved_connections": "1"})
-    assert await _canary(primary, 2.0)
+    assert await _canary_succeeds(primary, 2.0)
     sessions: list[asyncpg.Connection[asyncpg.Record]] = []
     with suppress(asyncpg.TooManyConnectionsError):
         while len(sessions) < 20:
             sessions.append(await primary.connect())
     assert len(sessions) < 20
-    assert await _canary(primary, 2.0)
+    assert await _canary_succeeds(primary, 2.0)
     for session in sessions:
         await session.close()
     pid = primary.server.postmaster()
     assert pid is not None
     os.kill(pid, signal.SIGSTOP)
-    assert not await _canary(primary, 0.5)
+    assert not await _canary_succeeds(primary, 0.5)
     os.kill(pid, signal.SIGCONT)
-    await eventually(lambda: _canary(primary, 2.0), "the server responds again")
+    await eventually(lambda: _canary_succeeds(primary, 2.0), "the server responds again")
 
 
 async def test_second_stream_with_a_voters_name_is_terminated(box: Box) -> None:
@@ -191,7 +191,7 @@ async def test_member_slots_are_created_advanced_and_dropped(box: Box) -> None:
     lsn = await primary.server.quorum.write_record()
     await primary.server.quorum.confirm_flushed(lsn, [two.name], 1)
     before = {s.name: s.restart_lsn for s in await two.server.slots.member_slots()}
-    await eventually(lambda: _advanced(two, lsn), "the standby's slot moves")
+    await eventually(lambda: _slot_has_advanced(two, lsn), "the standby's slot moves")
     assert all((before[n] or 0) < lsn for n in before)
     # A slot never moves backwards, and an active slot advances on its own.
     await primary.server.slots.ensure_slots({two.slot: 1, "matriarch_3": lsn})
@@ -202,7 +202,7 @@ async def test_member_slots_are_created_advanced_and_dropped(box: Box) -> None:
     assert [s.name for s in await primary.server.slots.member_slots()] == [two.slot]  # an active slot is kept
 
 
-async def _advanced(member: Member, lsn: int) -> bool:
+async def _slot_has_advanced(member: Member, lsn: int) -> bool:
     await member.server.slots.ensure_slots({"matriarch_1": None, "matriarch_3": lsn})
     return {s.name: s.restart_lsn for s in await member.server.slots.member_slots()}["matriarch_3"] == lsn
 
@@ -279,6 +279,6 @@ async def test_server_that_cannot_fork_counts_as_responsive(box: Box) -> None:
     postmaster = primary.server.postmaster()
     assert postmaster is not None
     with _no_more_processes(postmaster):
-        assert await _canary(primary, 2.0)
+        assert await _canary_succeeds(primary, 2.0)
         assert await primary.server.queries.status() is not None
     assert "could not fork" in primary.log.read_text()

@@ -34,7 +34,7 @@ async def ballast(box):
 
 
 @asynccontextmanager
-async def monitored(member, ballast, role):
+async def running_monitor(member, ballast, role):
     """Run the monitor. A standby learns that its primary has 96 MiB free and still accepts writes."""
     status = {"disk": {"total_bytes": SPACE.total_bytes, "free_bytes": 96 * MB}}
     instance = FakeInstance(
@@ -57,7 +57,7 @@ async def monitored(member, ballast, role):
         await asyncio.wait({task})
 
 
-async def replayed(primary, standby):
+async def wait_replayed(primary, standby):
     end = await primary.value("SELECT pg_current_wal_flush_lsn()")
     await eventually(lambda: standby.value("SELECT pg_last_wal_replay_lsn() >= $1", end), "the standby replays")
 
@@ -66,15 +66,15 @@ async def test_standby_that_fills_before_its_primary_replays_the_load_and_the_dr
     primary = await box.primary()
     standby = await box.standby(2, primary)
     await primary.sql("CREATE TABLE big (x text STORAGE PLAIN) WITH (fillfactor = 10)")
-    await replayed(primary, standby)
-    async with monitored(standby, ballast, "standby"):
+    await wait_replayed(primary, standby)
+    async with running_monitor(standby, ballast, "standby"):
         fill_volume(standby, leave=30 * MB)
         await asyncio.sleep(3)  # longer than the poll interval
         await primary.sql("INSERT INTO big SELECT repeat('x', 800) FROM generate_series(1, 5000)")  # 39 MiB
-        await replayed(primary, standby)
+        await wait_replayed(primary, standby)
         assert await standby.value("SELECT count(*) FROM big") == 5000
         await primary.sql("DROP TABLE big")
-        await replayed(primary, standby)
+        await wait_replayed(primary, standby)
     assert "No space left" not in standby.log.read_text()
 
 
@@ -85,8 +85,8 @@ async def test_standby_that_is_short_of_space_removes_its_old_wal(box, ballast):
         await primary.sql(f"CREATE TABLE t{number} ()")
         await primary.sql("SELECT pg_switch_wal()")
     await primary.sql("CHECKPOINT")
-    await replayed(primary, standby)
-    async with monitored(standby, ballast, "standby"):
+    await wait_replayed(primary, standby)
+    async with running_monitor(standby, ballast, "standby"):
         fill_volume(standby, leave=70 * MB)
         await eventually(lambda: ballast.measure()[1] > 100 * MB, "old WAL is removed", within=20)
 
@@ -103,7 +103,7 @@ async def test_autovacuum_of_a_rolled_back_load_leaves_space_for_queries(box, ba
     await primary.sql(f"DO $$ BEGIN {INSERT.format(rows=20_000)}; ROLLBACK; END $$")
     await primary.sql("CHECKPOINT")
     fill_volume(primary, leave=71 * MB)
-    async with monitored(primary, ballast, "primary"):
+    async with running_monitor(primary, ballast, "primary"):
         await primary.sql("ALTER TABLE big RESET (autovacuum_enabled)")
         await eventually(lambda: "terminating autovacuum" in primary.log.read_text(), "autovacuum is stopped")
         assert await primary.value(SORT.format(rows=8000)) == 8000

@@ -65,7 +65,7 @@ async def test_frozen_postmaster_is_detected_and_resumed(box: Box) -> None:
     assert postmaster is not None
     os.kill(postmaster, signal.SIGSTOP)
     lsn = await one.server.quorum.write_record()
-    await eventually(lambda: _replayed(two, lsn), "it streams and answers")
+    await eventually(lambda: _has_replayed(two, lsn), "it streams and answers")
     await eventually(frozen, "the freeze is detected")
     two.server.repair.resume_postmaster()
     await eventually(lambda: _is_false(frozen), "the postmaster resumes")
@@ -117,7 +117,7 @@ async def test_delayed_standby_neither_blocks_vacuum_nor_cancels_readers(box: Bo
     assert await reader.fetchval("SELECT count(*) FROM t") == 1000
     await reader.close()
     lsn = await one.server.quorum.write_record()
-    await eventually(lambda: _replayed(two, lsn), "replay continues after the reader leaves")
+    await eventually(lambda: _has_replayed(two, lsn), "replay continues after the reader leaves")
 
 
 async def _is_false(check: Callable[[], Awaitable[bool]]) -> bool:
@@ -132,7 +132,7 @@ async def test_wal_retained_for_other_members_is_released(box: Box) -> None:
         await one.sql("SELECT pg_switch_wal(), pg_logical_emit_message(false, 'x', repeat('x', 100000))")
     await one.sql("CHECKPOINT")
     lsn = await one.server.quorum.write_record()
-    await eventually(lambda: _replayed(two, lsn), "it is replayed")
+    await eventually(lambda: _has_replayed(two, lsn), "it is replayed")
     before = await two.server.repair.oldest_wal_lsn()
     await two.server.repair.release_retained_wal()
     assert await two.server.slots.member_slots() == []
@@ -159,7 +159,7 @@ async def test_settings_that_prevent_startup_are_identified(box: Box) -> None:
     assert await last_good_config.changed_parameters(agent) == ()
 
 
-async def _replayed(member: Member, lsn: int) -> bool:
+async def _has_replayed(member: Member, lsn: int) -> bool:
     status = await member.server.queries.status()
     return status is not None and status.replayed_lsn >= lsn
 
@@ -212,7 +212,7 @@ def small_volume(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", mount_point], check=True)
 
 
-def _fill(mount_point: Path) -> None:
+def _fill_volume(mount_point: Path) -> None:
     with (mount_point / "greedy").open("ab", buffering=0) as file:
         size = 1 << 20
         while size:
@@ -239,7 +239,7 @@ def test_a_promise_fits_on_a_full_volume(small_volume: Path) -> None:
     total, free, ballast = reserve.measure()
     assert (total, ballast) == (64 << 20, 32 << 20)
     assert free < 32 << 20
-    _fill(small_volume)
+    _fill_volume(small_volume)
     assert reserve.measure()[1] == 0
     bare = MemberFiles(small_volume / "member")
     with pytest.raises(OSError, match="No space left"):

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.timeout(240)
 SAVEPOINTS = 70
 
 
-async def _begin(one: Member, *standbys: Member) -> asyncpg.Connection[asyncpg.Record]:
+async def _begin_overflowed_transaction(one: Member, *standbys: Member) -> asyncpg.Connection[asyncpg.Record]:
     """Open a transaction with overflowed subtransactions that spans each member's latest checkpoint."""
     session = await one.connect()
     await session.execute("BEGIN")
@@ -45,7 +45,7 @@ async def _start(site: Site) -> None:
 async def test_a_replica_follows_before_it_takes_connections(sites: list[Site]) -> None:  # noqa: F811
     one, two, three = sites
     configure_cascading(three, enabled=False)
-    session = await _begin(one.member, two.member)
+    session = await _begin_overflowed_transaction(one.member, two.member)
     await two.crash()
     await insert_rows(one, 3)
     await _start(two)
@@ -63,7 +63,7 @@ async def test_voters_rejoin_after_power_loss(sites: list[Site]) -> None:  # noq
     for site in sites:
         configure_cascading(site, enabled=False, number=1)
     await eventually(lambda: len(one.api.state.voters) == 2, "both vote", within=60)
-    session = await _begin(*(s.member for s in sites))
+    session = await _begin_overflowed_transaction(*(s.member for s in sites))
     for site in sites:
         await site.crash()
     session.terminate()
@@ -82,7 +82,7 @@ async def test_a_former_primary_past_the_fork_is_rewound_before_it_takes_connect
     one, two, three = sites
     configure_cascading(three, enabled=False)
     await insert_rows(one, 3)
-    session = await _begin(one.member)
+    session = await _begin_overflowed_transaction(one.member)
     for site in (two, three):
         await site.wait_row_count(3)
         await site.member.server.following.cut_stream()

@@ -46,7 +46,7 @@ async def test_frozen_summarizer_lags_and_then_catches_up(box: Box) -> None:
     try:
         await _write(one)
         for member in (one, two):  # each has a summarizer of its own, and backups are made from replicas
-            await eventually(lambda m=member: _lagging(m), "the summarizer lags", within=WAKE_TIMEOUT)
+            await eventually(lambda m=member: _is_lagging(m), "the summarizer lags", within=WAKE_TIMEOUT)
     finally:
         for pid in stuck:
             os.kill(pid, signal.SIGCONT)
@@ -69,7 +69,14 @@ async def test_status_includes_lag_for_controller_but_not_for_peers(
         box.ca.issue(name, tmp_path / name)
     monkeypatch.setattr(api, "PORT", port := free_port("127.0.0.1"))
     monkeypatch.setattr(api, "PROBES", free_port("127.0.0.1"))
-    served = api.Api(_instance(one), Tls(one.paths.secret), elect=_noop, won=_noop, switchover=_noop, restart=_noop)
+    served = api.Api(
+        _instance(one),
+        Tls(one.paths.secret),
+        elect=_write_segments,
+        won=_write_segments,
+        switchover=_write_segments,
+        restart=_write_segments,
+    )
     await served.start()
     try:
         async with aiohttp.ClientSession() as session:
@@ -93,7 +100,7 @@ async def test_status_includes_lag_for_controller_but_not_for_peers(
 def _instance(member: Member) -> Instance:
     """Build an `Instance` with only the parts that the status route needs."""
     unused: Any = None
-    leases = Leases(unused, "orders", "n", {}, keep=_noop)
+    leases = Leases(unused, "orders", "n", {}, keep=_write_segments)
     env = Environment("orders", "n", member.instance, member.address, "pod", "node", "claim")
     files = MemberFiles(member.paths.volume / "member")
     instance = Instance(env, files, unused, leases, unused, unused, member.server, unused, unused)
@@ -101,7 +108,7 @@ def _instance(member: Member) -> Instance:
     return instance
 
 
-def _noop(*_: object) -> None: ...
+def _write_segments(*_: object) -> None: ...
 
 
 async def _write(member: Member) -> None:
@@ -111,13 +118,13 @@ async def _write(member: Member) -> None:
 
 
 async def _caught_up(member: Member) -> bool:
-    behind = await member.server.queries.summarizer_lag()
-    return behind is not None and behind < SEGMENT_SIZE
+    lag_bytes = await member.server.queries.summarizer_lag()
+    return lag_bytes is not None and lag_bytes < SEGMENT_SIZE
 
 
-async def _lagging(member: Member) -> bool:
-    behind = await member.server.queries.summarizer_lag()
-    return behind is not None and behind >= 3 * SEGMENT_SIZE
+async def _is_lagging(member: Member) -> bool:
+    lag_bytes = await member.server.queries.summarizer_lag()
+    return lag_bytes is not None and lag_bytes >= 3 * SEGMENT_SIZE
 
 
 async def test_summarizer_sleeping_after_error_exits_before_planned_stop(box: Box) -> None:

@@ -35,15 +35,15 @@ async def _rows(member: Member) -> list[int]:
 
 
 async def _waiting_pid(member: Member) -> int:
-    await eventually(lambda: _waits(member), "a commit waits")
+    await eventually(lambda: _has_waiting_session(member), "a commit waits")
     return int((await member.sql(WAITING))[0]["pid"])
 
 
-async def _waits(member: Member) -> bool:
+async def _has_waiting_session(member: Member) -> bool:
     return bool(await member.sql(WAITING))
 
 
-async def _gone(member: Member, pid: int) -> None:
+async def _wait_session_ended(member: Member, pid: int) -> None:
     async def has_ended() -> bool:
         return not await member.sql("SELECT 1 FROM pg_stat_activity WHERE pid = $1", pid)
 
@@ -58,7 +58,7 @@ async def _cancel_in_the_wait(member: Member, session: asyncpg.Connection[asyncp
     with pytest.raises(LOST):
         await work
     assert session.is_closed()
-    await _gone(member, pid)
+    await _wait_session_ended(member, pid)
 
 
 @pytest.mark.core
@@ -102,11 +102,11 @@ async def _psql_cancelled(member: Member) -> subprocess.CompletedProcess[str]:
 
 
 async def test_psql_sees_a_lost_connection(one: Member) -> None:
-    done = await _psql_cancelled(one)
-    assert done.returncode == 2  # psql's exit code for a lost connection
-    assert "INSERT" not in done.stdout
-    assert "closed the connection unexpectedly" in done.stderr
-    assert "canceling wait" not in done.stderr
+    result = await _psql_cancelled(one)
+    assert result.returncode == 2  # psql's exit code for a lost connection
+    assert "INSERT" not in result.stdout
+    assert "closed the connection unexpectedly" in result.stderr
+    assert "canceling wait" not in result.stderr
     assert "canceling wait for synchronous replication" in one.log.read_text()
     assert "so that the client takes the outcome as unknown" in one.log.read_text()
 
@@ -178,6 +178,6 @@ async def test_without_the_library_the_answer_is_a_success_with_a_warning(box: B
     await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
     await one.server.quorum.set_standby_names(UNSATISFIABLE)
     assert await one.server.quorum.probe_sync_rep()
-    done = await _psql_cancelled(one)
-    assert (done.returncode, "INSERT 0 1" in done.stdout) == (0, True)
-    assert "canceling wait for synchronous replication" in done.stderr
+    result = await _psql_cancelled(one)
+    assert (result.returncode, "INSERT 0 1" in result.stdout) == (0, True)
+    assert "canceling wait for synchronous replication" in result.stderr

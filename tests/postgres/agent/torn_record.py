@@ -24,9 +24,9 @@ async def crash_mid_record(one: Member, *standbys: Member) -> int:
     try:
         await session.execute("BEGIN")
         for _ in range(5):
-            here = await _lsn(one, "pg_current_wal_insert_lsn")
-            end = (here // SEGMENT_SIZE + 1) * SEGMENT_SIZE
-            await one.sql(f"SELECT pg_logical_emit_message(true, 'm', repeat('x', {end - here - 100_000}))")
+            insert_lsn = await _lsn(one, "pg_current_wal_insert_lsn")
+            end = (insert_lsn // SEGMENT_SIZE + 1) * SEGMENT_SIZE
+            await one.sql(f"SELECT pg_logical_emit_message(true, 'm', repeat('x', {end - insert_lsn - 100_000}))")
             length = f"({end} - (pg_current_wal_insert_lsn() - '0/0'))::int + 2000"
             await session.execute(f"SELECT pg_logical_emit_message(false, 'm', repeat('x', {length}))")
             if await _kill_if_received_exactly(end, one, standbys):

@@ -86,7 +86,7 @@ def measure(read, store):
         tracemalloc.stop()
 
 
-def bucket(server, prefix):
+def bucket_spec(server, prefix):
     return StoreSpec(s3=S3Store(bucket="aged", prefix=prefix, endpoint=server.endpoint, credentials=""))
 
 
@@ -94,11 +94,11 @@ def run_job(real, store, task, prefix=FOLDER):
     name = kind_of(task).task
     cluster = ClusterIdentity(namespace="prod", name="orders", uid="new")
     with serving(store, FOLDER) as server:
-        spec = JobSpec(task=name, cluster=cluster, store=bucket(server, prefix), keys=("k",), **{name: task})
+        spec = JobSpec(task=name, cluster=cluster, store=bucket_spec(server, prefix), keys=("k",), **{name: task})
         return asyncio.run(Job(spec, real.config.key_folder).run()), server.requests
 
 
-def choose(store, target):
+def chosen_backup_id(store, target):
     return choose_backup(store, KEYS, target, ArchiveReader(store, KEYS).since)[0].body.id
 
 
@@ -157,9 +157,9 @@ def test_recovered_server_writes_and_backs_up_again(real, old, place):
     finally:
         server.stop()
     assert overview.read_recent(store, KEYS)[1].backups[0].is_good
-    again = volume_in(place)
-    physical_restore(store, again / "data")
-    server = start_restored_server(again)
+    second_volume = volume_in(place)
+    physical_restore(store, second_volume / "data")
+    server = start_restored_server(second_volume)
     try:
         assert [row[0] for row in server.sql("SELECT n FROM marks ORDER BY n")] == [*MARKS, 9]
     finally:
@@ -183,7 +183,7 @@ def test_undo_lists_only_as_far_back_as_it_searches(old, place):
     history = read_archive(old, KEYS).histories[TIMELINE]
     live = SimpleNamespace(system=int(origin.system_identifier), major=origin.major, timeline=TIMELINE, history=history)
     with serving(old, FOLDER) as server:
-        wal = ArchivedWal(RecoverySource(bucket(server, FOLDER), KEYS, place), live, place)
+        wal = ArchivedWal(RecoverySource(bucket_spec(server, FOLDER), KEYS, place), live, place)
         assert_reads_only_the_newest(server.requests)
         assert wal.first_missing(old.segments[-200]) == wal.last + 1
         assert len(wal.stored) < 1000
@@ -195,7 +195,7 @@ def test_an_old_target_is_found_by_bisection(old, number):
     body = old.manifests[number].body
     for target in (Target("time", body.finished), Target("lsn", body.physical.stop_lsn)):
         old.requests.clear()
-        assert choose(old, target) == body.id
+        assert chosen_backup_id(old, target) == body.id
         assert old.requests["get manifests"] < 100
     old.requests.clear()
     assert catalog.find(old, f"{body.started[:10]}-{body.id}").body.id == body.id
@@ -206,7 +206,7 @@ def test_an_old_target_is_found_by_bisection(old, number):
 def test_choice_passes_any_number_of_bad_backups(changeable):
     for manifest in (changeable.manifests[24], changeable.manifests[48], changeable.manifests[-1]):
         changeable.delete(manifest.body.object.path)
-    assert choose(changeable, LATEST) == changeable.manifests[23].body.id
+    assert chosen_backup_id(changeable, LATEST) == changeable.manifests[23].body.id
 
 
 def test_a_backup_without_data_is_neither_recommended_nor_chosen_by_from_store(real, changeable):
@@ -221,8 +221,8 @@ def test_a_backup_without_data_is_neither_recommended_nor_chosen_by_from_store(r
 
 def test_an_old_gap_is_listed_and_recoveries_start_after_it(changeable):
     changeable.delete(gap := changeable.key_of(changeable.segments[305]))
-    assert choose(changeable, LATEST) == changeable.manifests[-1].body.id
-    assert choose(changeable, Target("name", "release")) == changeable.manifests[31].body.id
+    assert chosen_backup_id(changeable, LATEST) == changeable.manifests[-1].body.id
+    assert chosen_backup_id(changeable, Target("name", "release")) == changeable.manifests[31].body.id
     _, found = overview.read_everything(changeable, KEYS)
     assert len(found.windows) == 2
     assert [each.lacking.split()[0] in gap for each in found.gaps] == [True]

@@ -131,13 +131,15 @@ def test_a_server_stops_at_once_while_nothing_can_be_archived(place: Path, store
     began = time.monotonic()
     server.stop()
     assert time.monotonic() - began < 5
-    kept = pending_wal_files(server)
-    assert kept
+    pending = pending_wal_files(server)
+    assert pending
     archiver.start()
-    wait_until(lambda: archiver.status()["stored"] == len(kept), "the remaining WAL is stored while PostgreSQL is down")
+    wait_until(
+        lambda: archiver.status()["stored"] == len(pending), "the remaining WAL is stored while PostgreSQL is down"
+    )
     server.start()
     try:
-        wait_until(lambda: not pending_wal_files(server) & kept, "the restarted server marks that WAL as archived")
+        wait_until(lambda: not pending_wal_files(server) & pending, "the restarted server marks that WAL as archived")
     finally:
         server.stop()
         archiver.stop()

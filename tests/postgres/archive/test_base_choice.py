@@ -73,8 +73,8 @@ def test_target_before_the_newest_backup_selects_an_older_backup(
         assert [first in w for w in checked.warnings] == ([True] if target.kind == "name" else [])
         volume = volume_in(place)
         recover = RecoverTask(backup=expected_backup, restore_id=UID, volume=str(volume), moment=target)
-        done = run(JobSpec(task="recover", recover=recover, **job_fields))
-        assert done.ok, done.message
+        result = run(JobSpec(task="recover", recover=recover, **job_fields))
+        assert result.ok, result.message
         assert inspect_volume(volume)[0] == list(range(marks))
 
     args = ["--store", str(tmp_path / "store"), "--wal-archive", "--to-directory"]

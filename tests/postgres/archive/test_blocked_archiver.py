@@ -27,12 +27,12 @@ pytestmark = pytest.mark.timeout(240)
 STOP = 30.0  # seconds; a push that is not answered would take 60
 
 
-def ready(member: Member) -> set[str]:
+def pending_wal_files(member: Member) -> set[str]:
     folder = member.paths.pgdata / "pg_wal" / "archive_status"
     return {f.name.removesuffix(".ready") for f in folder.glob("*.ready")}
 
 
-async def switch(member: Member, times: int) -> None:
+async def switch_wal(member: Member, times: int) -> None:
     for n in range(times):
         await member.sql(f"CREATE TABLE t{n}_{time.monotonic_ns()} (i int)")
         await member.sql("SELECT pg_switch_wal()")
@@ -41,12 +41,12 @@ async def switch(member: Member, times: int) -> None:
 async def test_switchover_and_failover_do_not_wait_for_a_missing_archiver(box: Box) -> None:
     one = await box.primary(archive="on")
     two = await box.standby(2, one, archive="on")
-    older = ready(one)
-    await switch(one, 3)
+    older = pending_wal_files(one)
+    await switch_wal(one, 3)
     assert await one.value("SHOW archive_mode") == "always"
-    finished = {n for n in ready(one) - older if len(n) == 24}
+    finished = {n for n in pending_wal_files(one) - older if len(n) == 24}
     assert len(finished) >= 2
-    await eventually(lambda: finished <= ready(two), "the replica also retains the unarchived segments")
+    await eventually(lambda: finished <= pending_wal_files(two), "the replica also retains the unarchived segments")
 
     began = time.monotonic()
     assert await one.server.lifecycle.stop("fast")
@@ -55,28 +55,28 @@ async def test_switchover_and_failover_do_not_wait_for_a_missing_archiver(box: B
     promotion = await two.server.promotion.promote(5)
     assert time.monotonic() - began < STOP
     assert promotion.line == (Switch(5, 1, promotion.switch_lsn),)
-    assert finished <= ready(two)  # the new primary will store what the old one did not
-    assert "00000005.history" in ready(two)
+    assert finished <= pending_wal_files(two)  # the new primary will store what the old one did not
+    assert "00000005.history" in pending_wal_files(two)
     await two.server.slots.ensure_slots({one.slot: None})
     await one.server.lifecycle.start_standby(one.upstream(two), line=promotion.line)
     await wait_streaming(two, one)
 
     await two.server.quorum.set_standby_names("")
-    await switch(two, 2)
+    await switch_wal(two, 2)
     await eventually(
-        lambda: {n for n in ready(two) if n.startswith("00000005000")} <= ready(one),
+        lambda: {n for n in pending_wal_files(two) if n.startswith("00000005000")} <= pending_wal_files(one),
         "the former primary retains the new timeline's segments",
     )
     two.kill()
     began = time.monotonic()
-    again = await one.server.promotion.promote(6)
+    second_promotion = await one.server.promotion.promote(6)
     assert time.monotonic() - began < STOP
-    assert [s.timeline for s in again.line] == [5, 6]
-    assert finished <= ready(one)
+    assert [s.timeline for s in second_promotion.line] == [5, 6]
+    assert finished <= pending_wal_files(one)
 
 
 @asynccontextmanager
-async def archiving(member: Member, folder: Path, *, leads: bool) -> AsyncIterator[Archiver]:
+async def running_archiver(member: Member, folder: Path, *, leads: bool) -> AsyncIterator[Archiver]:
     """Run an archiver on the member's WAL. The test calls it directly, and PostgreSQL does not."""
 
     def open_repository(system: int) -> WalRepository:
@@ -92,10 +92,10 @@ async def archiving(member: Member, folder: Path, *, leads: bool) -> AsyncIterat
             await task
 
 
-async def refusals(member: Member, archiver: Archiver) -> dict[str, str]:
+async def push_pending_files(member: Member, archiver: Archiver) -> dict[str, str]:
     """Push all ready files in PostgreSQL's order, and return the reason for each refused file."""
     found = {}
-    for name in sorted(ready(member), key=lambda n: (not n.endswith(".history"), n)):
+    for name in sorted(pending_wal_files(member), key=lambda n: (not n.endswith(".history"), n)):
         file = (member.paths.pgdata / "pg_wal" / name).stat()
         answer = await archiver.push(name, file.st_dev, file.st_ino)
         if answer.word != "ok":
@@ -111,7 +111,7 @@ async def test_files_that_replicas_mark_ready_at_a_failover_cause_no_conflict(bo
     """
     one = await box.primary(archive="on")
     others = [await box.standby(n, one, archive="on") for n in (2, 3, 4)]
-    await switch(one, 2)
+    await switch_wal(one, 2)
     await one.sql("CREATE TABLE seen (i int)")
     two, three, four = others
     lsn = await one.value("SELECT pg_current_wal_flush_lsn()::text")
@@ -121,8 +121,8 @@ async def test_files_that_replicas_mark_ready_at_a_failover_cause_no_conflict(bo
         os.kill(pid, signal.SIGSTOP)  # no replica receives the WAL that follows
     await one.sql("SELECT pg_logical_emit_message(false, 'unseen', repeat('x', 100000))")
     await one.sql("SELECT pg_switch_wal()")
-    async with archiving(one, tmp_path, leads=True) as archiver:
-        assert await refusals(one, archiver) == {}
+    async with running_archiver(one, tmp_path, leads=True) as archiver:
+        assert await push_pending_files(one, archiver) == {}
     one.kill()
 
     promotion = await two.server.promotion.promote(5)
@@ -132,27 +132,29 @@ async def test_files_that_replicas_mark_ready_at_a_failover_cause_no_conflict(bo
         await member.server.following.attach(member.upstream(two))
         await wait_streaming(two, member)
     await two.server.quorum.set_standby_names("")
-    await switch(two, 2)
-    last = sorted(n for n in ready(two) if n.startswith("00000005") and len(n) == 24)[-1]
-    async with archiving(two, tmp_path, leads=True) as archiver:
-        assert await refusals(two, archiver) == {}
+    await switch_wal(two, 2)
+    last = sorted(n for n in pending_wal_files(two) if n.startswith("00000005") and len(n) == 24)[-1]
+    async with running_archiver(two, tmp_path, leads=True) as archiver:
+        assert await push_pending_files(two, archiver) == {}
     for member in (three, four):
-        await eventually(lambda m=member: {last, fork, "00000004.history"} <= ready(m), "the files are marked ready")
-        async with archiving(member, tmp_path, leads=False) as archiver:
-            assert await refusals(member, archiver) == {}
+        await eventually(
+            lambda m=member: {last, fork, "00000004.history"} <= pending_wal_files(m), "the files are marked ready"
+        )
+        async with running_archiver(member, tmp_path, leads=False) as archiver:
+            assert await push_pending_files(member, archiver) == {}
             assert archiver.report().reason == ""
 
 
 async def test_disabling_archiving_releases_wal_before_the_restart(box: Box) -> None:
     one = await box.primary(archive="on")
-    await switch(one, 3)
-    assert len(ready(one)) >= 3
+    await switch_wal(one, 3)
+    assert len(pending_wal_files(one)) >= 3
     await one.server.lifecycle.configure(replace(one.settings, archive="off"))
     status = await one.server.queries.status()
     assert status is not None
     assert "archive_mode" in status.pending_restart
-    await switch(one, 1)  # wakes PostgreSQL's archiver up
-    await eventually(lambda: not ready(one), "nothing is held back any more", within=90)
+    await switch_wal(one, 1)  # wakes PostgreSQL's archiver up
+    await eventually(lambda: not pending_wal_files(one), "nothing is held back any more", within=90)
     assert await one.server.lifecycle.stop("fast")
     one.settings = replace(one.settings, archive="off")
     await one.server.lifecycle.start_primary()
@@ -166,4 +168,4 @@ async def test_end_segment_makes_committed_wal_ready_for_archiving(box: Box) -> 
     committed = await one.value("SELECT pg_current_wal_lsn()::text")
     end = await one.server.quorum.end_segment()
     assert end > parse_lsn(committed)
-    assert segment_name(1, end - 1) in ready(one)
+    assert segment_name(1, end - 1) in pending_wal_files(one)

@@ -37,7 +37,7 @@ def insert_lsn(server):
     return parse_lsn(server.sql("SELECT pg_current_wal_insert_lsn()::text")[0][0])
 
 
-def emit(server, size):
+def emit_message(server, size):
     server.sql(f"SELECT pg_logical_emit_message(false, '', repeat('x', {size}))")
 
 
@@ -45,22 +45,24 @@ def fill_segment(server, leave):
     """Write WAL until exactly `leave` bytes of a segment are left."""
     message_overhead = 54
     for _ in range(30):
-        left = -insert_lsn(server) % SEGMENT_SIZE
-        if left == leave:
+        bytes_left = -insert_lsn(server) % SEGMENT_SIZE
+        if bytes_left == leave:
             return
-        is_last_page = 500 < left < PAGE_SIZE
-        emit(server, left - leave - message_overhead if is_last_page else max(left * 99 // 100 - 4000, 1000))
+        is_last_page = 500 < bytes_left < PAGE_SIZE
+        emit_message(
+            server, bytes_left - leave - message_overhead if is_last_page else max(bytes_left * 99 // 100 - 4000, 1000)
+        )
     pytest.fail("other WAL was always written in between")
 
 
 def test_no_segment_that_postgresql_writes_counts_as_damaged(server):
     folder = WalDirectory(server.folder / "data")
     server.sql("CREATE TABLE t AS SELECT g, md5(g::text) FROM generate_series(1, 200000) g")
-    emit(server, 2 * SEGMENT_SIZE)  # One segment has no beginning of a record.
+    emit_message(server, 2 * SEGMENT_SIZE)  # One segment has no beginning of a record.
     for leave in (8, 16, 24):  # The switch record spans two segments, or just fits.
         fill_segment(server, leave)
         server.sql("SELECT pg_switch_wal()")
-    emit(server, 10 << 20)  # The crash cuts this record off.
+    emit_message(server, 10 << 20)  # The crash cuts this record off.
     server.stop(signal.SIGQUIT)
     server.start()
     server.sql("SELECT pg_switch_wal()")
@@ -71,7 +73,7 @@ def test_no_segment_that_postgresql_writes_counts_as_damaged(server):
     assert [name for name in finished if first_invalid_record(name, folder.read(name)) is not None] == []
 
 
-async def archive(root, store, system, name, content):
+async def archive_file(root, store, system, name, content):
     """Archive one file as an instance of its own would, and return the response to PostgreSQL."""
     data = DataFolder(root / "pgdata", system=system)
     data.write(name.text, content)
@@ -94,7 +96,7 @@ def test_the_good_copy_is_archived_whichever_instance_comes_first(server, tmp_pa
         for copies in permutations((good, damage(good))):
             store = MemoryStore()
             for content in copies:
-                assert asyncio.run(archive(tmp_path / "volume", store, system, name, content)) == "ok", kind
+                assert asyncio.run(archive_file(tmp_path / "volume", store, system, name, content)) == "ok", kind
                 shutil.rmtree(tmp_path / "volume")
                 is_bad_copy_stored = wal_repository(store, system=system).get(name) not in (None, good)
                 assert not is_bad_copy_stored or kind == "changed byte", kind

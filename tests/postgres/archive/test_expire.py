@@ -79,9 +79,9 @@ def test_old_wal_expires_and_the_retained_backup_replays_to_the_end(
     assert run(repository)[0] is WalRetentionStep.MARK
     run(repository)
     begin = segment_name(1, expire.plan_expiry(repository, [KEY], None).archive.backups[0].start)
-    left = [s.name.text for s in read_listing(repository).files]
-    assert left == [n for n in names if n[:24] >= begin]
-    assert 3 <= len(left) < len(names)
+    remaining = [s.name.text for s in read_listing(repository).files]
+    assert remaining == [n for n in names if n[:24] >= begin]
+    assert 3 <= len(remaining) < len(names)
     assert run(repository)[0] in (WalRetentionStep.UNMARK, WalRetentionStep.NOTHING)
     assert repository.get(expire.MARK) is None
     assert restorable(repository, [KEY]).recovery.reaches == (second_reach,)

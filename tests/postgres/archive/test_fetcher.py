@@ -44,13 +44,13 @@ def archiver(place: Path, store: StoreSpec, tools: Path) -> Iterator[Archiver]:
 
 
 def fetch(client: Path, archiver: Archiver, name: object, target: Path, *, seconds: int = 20) -> tuple[int, str]:
-    done = subprocess.run(
+    result = subprocess.run(
         [client, "--socket", archiver.config.socket, "--timeout", str(seconds), "fetch", str(name), str(target)],
         check=False,
         capture_output=True,
         text=True,
     )
-    return done.returncode, done.stderr
+    return result.returncode, result.stderr
 
 
 def test_fetch_returns_only_the_file_with_the_exact_name(client: Path, archiver: Archiver, place: Path) -> None:
@@ -124,16 +124,16 @@ def test_recovery_stops_at_a_damaged_object_and_resumes_after_repair(place: Path
         archiver.stop()
     keys = [e.key for e in archiver.store.list("wal") if len(Path(e.key).name.partition(".")[0]) == 24]
     victim = [k for k in sorted(keys) if "backup" not in k][-4]
-    whole = archiver.store.get(victim)
-    assert whole is not None
-    archiver.store.put(victim, whole[:-1])
+    original = archiver.store.get(victim)
+    assert original is not None
+    archiver.store.put(victim, original[:-1])
     fetcher = archiver.fetch_mode(place / "f", place / "r" / "data").start()
     restored = start_recovery(place / "r", fetcher)
     with pytest.raises(AssertionError):  # PostgreSQL exits before it accepts a connection
         restored.start()
     restored.process = None
     assert "is damaged" in (place / "r" / "log").read_text()
-    archiver.store.put(victim, whole)
+    archiver.store.put(victim, original)
     restored.start()
     try:
         wait_until(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")

@@ -121,9 +121,20 @@ def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base)
     fetcher = archiver.fetch_mode(place / "f", server.folder / "data").start()
     try:
         for name, time in (("idle", idle), ("between", between)):
-            where = ("--store", str(place / "store"), "--to-directory", str(place / name / "data"), "--wal-archive")
+            restore_options = (
+                "--store",
+                str(place / "store"),
+                "--to-directory",
+                str(place / name / "data"),
+                "--wal-archive",
+            )
             matriarch(
-                "restore", *where, "--restore-command", fetcher.command("fetch"), "--target-time", time.isoformat()
+                "restore",
+                *restore_options,
+                "--restore-command",
+                fetcher.command("fetch"),
+                "--target-time",
+                time.isoformat(),
             )
         server.sql("INSERT INTO marks VALUES (3)", SWITCH)
         wait_until(lambda: not pending_wal_files(server), "a later write is archived")

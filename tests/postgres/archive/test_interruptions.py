@@ -28,7 +28,7 @@ from tests.postgres.backup.bed import Postgres, s3_spec
 KEPT = "wal_keep_size = 4GB"  # nothing is recycled, so that everything can be compared in the end
 
 
-def compare(server: Postgres, archiver: Archiver) -> int:
+def compare_archived_files(server: Postgres, archiver: Archiver) -> int:
     """Compare every file that is marked as archived with its stored copy, and return their number."""
     repository = archiver.repository()
     compared = 0
@@ -75,7 +75,7 @@ def test_archived_wal_survives_random_sigkills(place: Path, store: StoreSpec) ->
             archiver.start()
         writer.join()
         wait_until(lambda: not pending_wal_files(server), "all is archived in the end", within=120)
-        assert compare(server, archiver) >= 40
+        assert compare_archived_files(server, archiver) >= 40
         assert kills >= 5
     finally:
         writer.join()
@@ -114,7 +114,7 @@ def test_archiving_resumes_after_the_store_stops_and_hangs(place: Path, tmp_path
         own_server.thaw()
         server.sql("SELECT pg_switch_wal()")
         wait_until(lambda: not pending_wal_files(server), "all is archived in the end", within=150)
-        assert compare(server, archiver) >= 6
+        assert compare_archived_files(server, archiver) >= 6
         status = archiver.status()
         assert (status["pending"], status["error"], status["oldest_pending"]) == (0, "", 0.0)
     finally:

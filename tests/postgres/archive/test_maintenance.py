@@ -36,7 +36,7 @@ def expected_state(found: MaintenanceResult) -> ExpectedStore:
     return ExpectedStore(head=found.head, wal=found.wal.newest if found.wal is not None else None)
 
 
-def segments(store: Store) -> list[str]:
+def segment_names(store: Store) -> list[str]:
     return [file.name.text for file in read_listing(store).segment_files]
 
 
@@ -70,21 +70,21 @@ def test_wal_expiry_survives_kills_and_pauses_while_an_object_is_lost(
 ) -> None:
     _, archiver, backups = fill_store(place, store)
     repository = archiver.store
-    seen = maintain(repository, ExpectedStore(backups=tuple(backups)))
-    assert seen.lost == ()
-    assert seen.wal is not None
-    assert (seen.wal.step, seen.wal.frozen, seen.backups) == ("Mark", None, 2)
-    assert seen.wal.again is not None
-    assert seen.head == backups[1]
+    report = maintain(repository, ExpectedStore(backups=tuple(backups)))
+    assert report.lost == ()
+    assert report.wal is not None
+    assert (report.wal.step, report.wal.frozen, report.backups) == ("Mark", None, 2)
+    assert report.wal.again is not None
+    assert report.head == backups[1]
     reaches = restorable(repository, [KEY]).recovery.reaches
-    all_names = segments(repository)
-    assert seen.wal.newest == all_names[-1]
+    all_names = segment_names(repository)
+    assert report.wal.newest == all_names[-1]
 
     # Retention deletes the first backup. It has a tombstone, so it is not reported as lost.
     first = next(m for m in catalog.read_catalog(repository).manifests if m.body.id == backups[0].id)
     catalog.delete_backup(repository, first)
     monkeypatch.setattr(wal_retention, "DELETION_DELAY", timedelta(minutes=-1))  # S3 timestamps have whole seconds
-    expected = replace(expected_state(seen), backups=tuple(backups))
+    expected = replace(expected_state(report), backups=tuple(backups))
 
     # While an object is missing, no WAL is deleted and the mark is removed.
     hidden = repository.get(f"manifests/{backups[1].sequence:010d}-{backups[1].id}.json")
@@ -95,7 +95,7 @@ def test_wal_expiry_survives_kills_and_pauses_while_an_object_is_lost(
     assert after_loss.wal is not None
     assert (after_loss.wal.step, after_loss.wal.deleted) == ("Unmark", 0)
     assert backups[1].id in (after_loss.wal.frozen or "")
-    assert segments(repository) == all_names
+    assert segment_names(repository) == all_names
     repository.put(f"manifests/{backups[1].sequence:010d}-{backups[1].id}.json", hidden)
 
     deleted = kills = 0
@@ -114,12 +114,12 @@ def test_wal_expiry_survives_kills_and_pauses_while_an_object_is_lost(
         deleted += found.wal.deleted
         if found.wal.step in ("Nothing", "Unmark"):
             break
-    left = segments(repository)
+    remaining = segment_names(repository)
     begin = restorable(repository, [KEY]).recovery.reaches
     assert begin == tuple(r for r in reaches if r.backup == backups[1].id)
     assert kills > 1
-    assert 2 <= len(left) < len(all_names)
-    assert left == all_names[-len(left) :]
+    assert 2 <= len(remaining) < len(all_names)
+    assert remaining == all_names[-len(remaining) :]
     assert all(backups[1].id == r.backup for r in begin)
     # A dry run changes nothing.
     dry = maintain(repository, expected, delete=False)
@@ -141,18 +141,18 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
         assert found is not None
         return found.step, found.frozen or ""
 
-    all_names = segments(repository)
+    all_names = segment_names(repository)
     assert expiry_step("uid-a") == ("Mark", "")
     for uid, other, step in (("uid-b", "uid-a", "Unmark"), ("uid-a", "uid-b", "Nothing")):
         found, frozen_reason = expiry_step(uid)
         assert found == step
         assert f"(UID {other})" in frozen_reason
-        done = expire.retain(repository, (KEY,), Retention(count=1), None, uid)
-        assert (done.deleted, done.frozen) == ((), frozen_reason)
-    assert segments(repository) == all_names
+        result = expire.retain(repository, (KEY,), Retention(count=1), None, uid)
+        assert (result.deleted, result.frozen) == ((), frozen_reason)
+    assert segment_names(repository) == all_names
     monkeypatch.setattr(sharing, "GONE_AFTER", timedelta(minutes=-1))
     assert [expiry_step("uid-b")[0] for _ in range(2)] == ["Mark", "Delete"]
-    assert len(segments(repository)) < len(all_names)
+    assert len(segment_names(repository)) < len(all_names)
     assert expire.retain(repository, (KEY,), Retention(count=1), None, "uid-b").deleted == (backups[0].id,)
 
 
@@ -176,12 +176,12 @@ def test_missing_segment_is_an_open_gap_until_a_later_backup_exists(
         manifest = next(m for m in catalog.read_catalog(repository).manifests if m.body.id == backup.id)
         assert manifest.body.physical is not None
         after = min(name for name in files if name > manifest.body.physical.wal[-1])
-        kept = repository.get(files[after])
-        assert kept is not None
+        original = repository.get(files[after])
+        assert original is not None
         repository.delete(files[after])
         assert gaps() == [(f"{after} is missing.", is_open)]
         if is_open:
-            repository.put(files[after], kept)
+            repository.put(files[after], original)
     # The gap is no longer reported once the backup that precedes it is deleted.
     catalog.delete_backup(
         repository, next(m for m in catalog.read_catalog(repository).manifests if m.body.id == backups[0].id)

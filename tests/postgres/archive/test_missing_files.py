@@ -60,13 +60,13 @@ def test_missing_segment_or_history_file_blocks_recovery(place: Path, store: Sto
     full_segments = [k for k in segments if "backup" not in k and "partial" not in k]
     # Test the history file first: a rewritten object gets a newer timestamp, which moves the archive's apparent end.
     for victim in (history, full_segments[-2]):
-        whole = repository.get(victim)
-        assert whole is not None
+        original = repository.get(victim)
+        assert original is not None
         repository.delete(victim)
         name = Path(victim).name.removesuffix(".zst.enc")
         assert any(name in gap for gap in restorable(repository, [KEY]).recovery.gaps), name
         for target in targets:
             assert name in refusal(target), (name, target)
-        repository.put(victim, whole)
+        repository.put(victim, original)
         for target in targets:
             require_route(read_archive(repository, (KEY,)), opened.body, target)

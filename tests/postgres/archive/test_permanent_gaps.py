@@ -69,11 +69,11 @@ def world(intact, tmp_path, monkeypatch):
     return replace(intact, archiver=Archiver(config, intact.archiver.folder))
 
 
-def segments(world, timeline):
+def segments_on_timeline(world, timeline):
     return [file for file in read_listing(world.archiver.store).segment_files if file.name.timeline == timeline]
 
 
-def drill(world, place):
+def run_drill(world, place):
     config = world.archiver.config
     task = DrillTask(backup="latest", method="physical", folder=str(place), archive=True, gap_patience=0.0)
     spec = JobSpec(task="drill", cluster=CLUSTER, store=config.store, keys=("k",), drill=task)
@@ -84,10 +84,10 @@ def drill(world, place):
     ("timeline", "index"), [(1, -2), (1, -1), (2, 0)], ids=["middle", "last of a timeline", "first of the next"]
 )
 def test_every_recovery_names_the_gap(world, place, timeline, index):
-    gap = segments(world, timeline)[index]
-    last = segments(world, 2)[-1]
+    gap = segments_on_timeline(world, timeline)[index]
+    last = segments_on_timeline(world, 2)[-1]
     world.archiver.store.delete(gap.key)
-    assert gap.name.text in drill(world, place).message
+    assert gap.name.text in run_drill(world, place).message
     just_lost = world.run(LATEST, None)
     assert gap.name.text in (just_lost.warnings[0] if just_lost.ok else just_lost.message)
 
@@ -108,7 +108,7 @@ def test_every_recovery_names_the_gap(world, place, timeline, index):
 
 
 def test_a_skipped_last_segment_of_an_idle_cluster_is_a_gap(world):
-    last = segments(world, 2)[-1]
+    last = segments_on_timeline(world, 2)[-1]
     write_idle_record(world.archiver.repository(), IdleRecord(following(last.name, 1)[0].text, datetime.now(UTC)))
     assert world.run(LATEST, None).ok
     world.archiver.store.delete(last.key)
@@ -118,11 +118,11 @@ def test_a_skipped_last_segment_of_an_idle_cluster_is_a_gap(world):
 
 
 def test_a_damaged_record_fails_a_restore_and_a_drill(world, place):
-    name = segments(world, 2)[1].name
+    name = segments_on_timeline(world, 2)[1].name
     repository = world.archiver.repository()
     data = bytearray(repository.get(name))
     data[70] ^= 0xFF  # in the first record
     repository.put(name, data, overwrite=True)
-    for result in (world.run(LATEST, volume_in(place)), drill(world, place)):
+    for result in (world.run(LATEST, volume_in(place)), run_drill(world, place)):
         assert not result.ok
         assert format_lsn(name.start) in result.message

@@ -43,20 +43,20 @@ def insert(server: Postgres, numbers: range) -> None:
 def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
     kind: str, place: Path, tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    where = str(tmp_path / "store")
+    store_address = str(tmp_path / "store")
     if kind == "local":
         (tmp_path / "store").mkdir()
     elif kind == "azure":
-        where = f"azure://{azurite.ACCOUNT}/backups/to-a-second"
+        store_address = f"azure://{azurite.ACCOUNT}/backups/to-a-second"
         monkeypatch.setenv("AZURE_STORAGE_CONNECTION_STRING", request.getfixturevalue("azure_server").connection_string)
         monkeypatch.delenv("AZURE_STORAGE_SERVICE_ENDPOINT", raising=False)
     else:
-        where = "gs://backups/to-a-second"
+        store_address = "gs://backups/to-a-second"
         google: GcsServer = request.getfixturevalue("gcsserver")
         monkeypatch.setenv("STORAGE_EMULATOR_HOST", google.endpoint)
     server = Postgres(place / "p").create()
     server.stop()
-    store = parse_store(where, None)
+    store = parse_store(store_address, None)
     archiver = Archiver.create(place / "a", store, server.folder / "data")
     configure_archiving(server, archiver, "track_commit_timestamp = on")
     archiver.start()
@@ -79,7 +79,7 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
         archiver.stop()
 
     def restore(folder: Path, *args: str, code: int = 0) -> str:
-        data = ["--store", where, "--to-directory", str(folder / "data"), "--wal-archive"]
+        data = ["--store", store_address, "--to-directory", str(folder / "data"), "--wal-archive"]
         # The client is in the image's file system, where it is not on the PATH of this machine.
         fetch = f"{CLIENT} --socket {wal_socket(folder / 'data')} --timeout 30 fetch %f %p"
         return matriarch("restore", *data, "--restore-command", fetch, *args, code=code)
@@ -103,7 +103,16 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
     ):
         restore(folder, *args)
         fetcher = subprocess.Popen(
-            [sys.executable, "-m", "matriarch.cli.main", "wal", "--store", where, "--directory", str(folder / "data")],
+            [
+                sys.executable,
+                "-m",
+                "matriarch.cli.main",
+                "wal",
+                "--store",
+                store_address,
+                "--directory",
+                str(folder / "data"),
+            ],
             env={**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()},
         )
         restored = start_restored_server(folder)

@@ -51,7 +51,7 @@ def subscribed(place: Path) -> tuple[Postgres, StoreSpec]:
     return server, store
 
 
-def recovered(
+def run_recovery(
     store: StoreSpec, place: Path, *, replaced: ClusterIdentity | None = None
 ) -> tuple[Result, list[tuple[object, ...]]]:
     """Run the recovery Job. Return its result and the subscriptions of the recovered server."""
@@ -71,8 +71,8 @@ def recovered(
     result = asyncio.run(Job(spec, str(keys)).run())
     assert result.ok, result.message
     assert asyncio.run(Job(spec, str(keys)).run()) == result  # as if the first result was lost
-    (made,) = volume.glob("pgdata*")
-    made.rename(volume / "data")
+    (data_directory,) = volume.glob("pgdata*")
+    data_directory.rename(volume / "data")
     with (volume / "data" / "postgresql.conf").open("a") as file:
         file.write(f"unix_socket_directories = '{volume}'\n")
     server = Postgres(volume).start()
@@ -89,7 +89,7 @@ STAGING = ClusterIdentity(namespace="staging", name="orders", uid="2222-3333", s
 def test_copy_disables_subscriptions_and_detaches_them_from_their_slots(
     subscribed: tuple[Postgres, StoreSpec], place: Path, replaced: ClusterIdentity | None
 ) -> None:
-    result, found = recovered(subscribed[1], place, replaced=replaced)
+    result, found = run_recovery(subscribed[1], place, replaced=replaced)
     assert found == [("s", False, None)]
     (warning,) = result.warnings
     assert "shop.s" in warning
@@ -102,8 +102,8 @@ def test_in_place_recovery_disables_subscriptions_and_keeps_their_slots(
 ) -> None:
     store = subscribed[1]
     system = catalog.find(open_store(store), "latest").body.origin.system_identifier
-    own = replace(STAGING, system_identifier=system) if known == "system" else replace(STAGING, uid=CLUSTER.uid)
-    result, found = recovered(store, place, replaced=own)
+    identity = replace(STAGING, system_identifier=system) if known == "system" else replace(STAGING, uid=CLUSTER.uid)
+    result, found = run_recovery(store, place, replaced=identity)
     assert found == [("s", False, "orders")]
     (warning,) = result.warnings
     assert "shop.s" in warning
@@ -119,6 +119,6 @@ def test_a_database_that_an_import_closed_is_reported(place: Path) -> None:
         physical_backup(open_store(store), server)
     finally:
         server.stop()
-    (warning,) = recovered(store, place)[0].warnings
+    (warning,) = run_recovery(store, place)[0].warnings
     assert "shop" in warning
     assert "matriarch_import.reopen()" in warning

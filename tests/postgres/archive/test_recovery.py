@@ -83,24 +83,24 @@ def test_random_target_time_restores_exactly_the_earlier_commits(world: World) -
     assert checked.backup is not None
     assert checked.backup.name == world.opened.body.file
     volume = volume_in(world.place)
-    done = world.run(target, volume)
-    assert done.ok, done.message
-    assert done.recover is not None
+    result = world.run(target, volume)
+    assert result.ok, result.message
+    assert result.recover is not None
     expected = world.until(moment)
     if expected:
-        assert done.recover.last_commit is not None
-        reached = datetime.fromisoformat(done.recover.last_commit)
+        assert result.recover.last_commit is not None
+        reached = datetime.fromisoformat(result.recover.last_commit)
         assert abs(reached - max(world.commits[n] for n in expected)) < timedelta(milliseconds=5)
     assert sorted(p.name for p in volume.iterdir()) == ["lock", "pgdata"], "the recovery left files behind"
     assert restored_by((volume / "pgdata" / MARK).read_text()) == UID
     marks, server = inspect_volume(volume)
     assert marks == expected
     assert server["stamps"] == len(expected), "commit timestamps must be restored"
-    assert server["system"] == done.recover.system_identifier != world.opened.body.origin.system_identifier
-    assert (server["timeline"], server["recovering"]) == (done.recover.timeline, False)
+    assert server["system"] == result.recover.system_identifier != world.opened.body.origin.system_identifier
+    assert (server["timeline"], server["recovering"]) == (result.recover.timeline, False)
 
-    again = world.run(target, volume)  # a Job whose result was lost
-    assert again.recover == done.recover
+    repeated = world.run(target, volume)  # a Job whose result was lost
+    assert repeated.recover == result.recover
     other = world.run(target, volume, restore_id="another")
     assert (other.reason, exit_code(other)) == (Reason.TARGET_NOT_EMPTY, Exit.REFUSED)
     assert inspect_volume(volume)[0] == expected
@@ -117,15 +117,15 @@ def test_random_target_time_restores_exactly_the_earlier_commits(world: World) -
 )
 def test_recovery_stops_at_other_kinds_of_target(world: World, moment: RecoveryTarget, expected: range) -> None:
     volume = volume_in(world.place)
-    done = world.run(moment, volume)
-    assert done.ok, done.message
-    assert done.recover is not None
+    result = world.run(moment, volume)
+    assert result.ok, result.message
+    assert result.recover is not None
     marks, server = inspect_volume(volume)
     assert marks == list(expected)
-    assert server["timeline"] == done.recover.timeline > 1
+    assert server["timeline"] == result.recover.timeline > 1
     physical = world.opened.body.physical
     assert physical is not None
-    assert parse_lsn(done.recover.lsn) >= parse_lsn(physical.stop_lsn)
+    assert parse_lsn(result.recover.lsn) >= parse_lsn(physical.stop_lsn)
 
 
 def test_unreachable_target_is_refused_and_nothing_is_written(world: World) -> None:
@@ -140,8 +140,8 @@ def test_unreachable_target_is_refused_and_nothing_is_written(world: World) -> N
         (RecoveryTarget(kind="lsn", value="0/1"), Reason.TARGET_TOO_EARLY),
         (RecoveryTarget(kind="time", value="2026-13-01T00:00:00Z"), Reason.BAD_SPEC),
     ):
-        for where in (None, volume):
-            refused = world.run(moment, where)
+        for destination in (None, volume):
+            refused = world.run(moment, destination)
             assert (refused.reason, exit_code(refused)) == (reason, Exit.REFUSED), refused.message
     altered = world.run(RecoveryTarget(), volume, manifest_sha256="00" * 32)
     assert (altered.reason, exit_code(altered)) == (Reason.MANIFEST_CORRUPT, Exit.CORRUPT)
@@ -151,20 +151,20 @@ def test_unreachable_target_is_refused_and_nothing_is_written(world: World) -> N
 def test_corrupt_segment_is_reported_by_name_and_not_retried(world: World) -> None:
     store = world.archiver.store
     victim = max(e.key for e in store.list("wal/00000001") if "backup" not in e.key and "partial" not in e.key)
-    whole = store.get(victim)
-    assert whole is not None
-    at = len(whole) // 2
+    original = store.get(victim)
+    assert original is not None
+    at = len(original) // 2
     volume = volume_in(world.place)
     store.delete(victim)
-    store.put(victim, whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
+    store.put(victim, original[:at] + bytes([original[at] ^ 1]) + original[at + 1 :])
     try:
-        done = world.run(RecoveryTarget(kind="latest"), volume)
+        result = world.run(RecoveryTarget(kind="latest"), volume)
     finally:
         store.delete(victim)
-        store.put(victim, whole)
-    assert (done.reason, exit_code(done)) == (Reason.OBJECT_CORRUPT, Exit.CORRUPT), done.message
-    assert Path(victim).name.partition(".")[0] in done.message
-    assert "is damaged" in done.message
+        store.put(victim, original)
+    assert (result.reason, exit_code(result)) == (Reason.OBJECT_CORRUPT, Exit.CORRUPT), result.message
+    assert Path(victim).name.partition(".")[0] in result.message
+    assert "is damaged" in result.message
     assert not (volume / "pgdata").exists()
 
 
@@ -172,12 +172,12 @@ def test_corrupt_segment_is_reported_by_name_and_not_retried(world: World) -> No
 def test_damaged_owner_file_does_not_block_a_restore(world: World, how: str) -> None:
     """By the damaged file, every history file belongs to another system. But the backups record the system too."""
     store = world.archiver.store
-    whole = store.get(OWNER)
-    assert whole is not None
+    original = store.get(OWNER)
+    assert original is not None
     system = world.opened.body.origin.system_identifier.encode()
     other = system[:-1] + (b"1" if system.endswith(b"0") else b"0")
     store.delete(OWNER)
-    store.put(OWNER, whole.replace(system, other) if how == "another digit" else b"~" + whole[1:])
+    store.put(OWNER, original.replace(system, other) if how == "another digit" else b"~" + original[1:])
     try:
         for backup in ("latest", world.opened.body.file):
             checked = world.run(RecoveryTarget(kind="latest"), None, backup=backup)
@@ -185,7 +185,7 @@ def test_damaged_owner_file_does_not_block_a_restore(world: World, how: str) -> 
             assert "on timeline 2" in checked.message
     finally:
         store.delete(OWNER)
-        store.put(OWNER, whole)
+        store.put(OWNER, original)
 
 
 def test_target_after_the_last_archived_commit_is_not_reached(world: World) -> None:
@@ -206,13 +206,13 @@ def test_source_wal_position_makes_a_target_after_the_last_commit_reachable(worl
     checked = world.run(target, None, written=world.ended)
     assert checked.ok, checked.message
     volume = volume_in(world.place)
-    done = world.run(target, volume, written=world.ended)
-    assert done.ok, done.message
-    assert done.recover is not None
-    assert done.recover.last_commit is not None
-    reached = datetime.fromisoformat(done.recover.last_commit)
+    result = world.run(target, volume, written=world.ended)
+    assert result.ok, result.message
+    assert result.recover is not None
+    assert result.recover.last_commit is not None
+    reached = datetime.fromisoformat(result.recover.last_commit)
     assert abs(reached - max(world.commits.values())) < timedelta(milliseconds=5)
-    assert parse_lsn(done.recover.lsn) >= parse_lsn(world.ended.lsn)
+    assert parse_lsn(result.recover.lsn) >= parse_lsn(world.ended.lsn)
     assert inspect_volume(volume)[0] == list(range(24))
 
 
@@ -221,10 +221,10 @@ def test_commits_after_the_target_are_not_replayed(world: World) -> None:
     commits = sorted(world.commits.items(), key=lambda c: c[1])
     (_, before), (_, after) = commits[-2:]
     volume = volume_in(world.place)
-    done = world.run(
+    result = world.run(
         RecoveryTarget(kind="time", value=(before + (after - before) / 2).isoformat()), volume, written=world.ended
     )
-    assert done.ok, done.message
+    assert result.ok, result.message
     assert inspect_volume(volume)[0] == list(range(23))
 
 
@@ -252,12 +252,12 @@ def test_killed_recovery_leaves_no_partial_data_directory(world: World) -> None:
         _end_postmaster(volume / "pgdata.new")  # a container ends with its first process
         if (volume / "pgdata").exists():
             break
-    done = world.run(target, volume)
-    assert done.ok, done.message
+    result = world.run(target, volume)
+    assert result.ok, result.message
     assert kills or (volume / "pgdata" / MARK).exists()
     assert inspect_volume(volume)[0] == list(range(24))
-    assert done.recover is not None
-    assert json.loads((volume / "pgdata" / MARK).read_text())["result"]["timeline"] == done.recover.timeline
+    assert result.recover is not None
+    assert json.loads((volume / "pgdata" / MARK).read_text())["result"]["timeline"] == result.recover.timeline
 
 
 def test_in_place_recovery_reuses_existing_data_without_changing_it(world: World) -> None:
@@ -271,17 +271,17 @@ def test_in_place_recovery_reuses_existing_data_without_changing_it(world: World
     target = RecoveryTarget(kind="name", value="half")
     refused = world.run(target, volume, restore_id="other")
     assert refused.reason == Reason.TARGET_NOT_EMPTY, "existing data requires replaces=True"
-    done = world.run(target, volume, restore_id="other", replaces=True)
-    assert done.ok, done.message
-    assert done.recover is not None
-    assert done.recover.reused > 50 << 20, "unchanged data was downloaded"
+    result = world.run(target, volume, restore_id="other", replaces=True)
+    assert result.ok, result.message
+    assert result.recover is not None
+    assert result.recover.reused > 50 << 20, "unchanged data was downloaded"
     assert _digests(volume / "pgdata") == before
     assert sorted(p.name for p in volume.iterdir() if p.name.startswith("pgdata")) == [
         "pgdata",
         "pgdata.restored-other",
     ]
-    again = world.run(target, volume, restore_id="other", replaces=True)
-    assert again.recover == done.recover, "a repeated Job must report the same result"
+    repeated = world.run(target, volume, restore_id="other", replaces=True)
+    assert repeated.recover == result.recover, "a repeated Job must report the same result"
     (volume / "pgdata").rename(volume / "pgdata.before-other")
     (volume / "pgdata.restored-other").rename(volume / "pgdata")
     assert inspect_volume(volume)[0] == list(range(12))

@@ -47,11 +47,11 @@ def test_recovery_restores_up_to_a_gap_at_the_end_of_the_archive(
     store = archiver.store
     hole = files[3]
     victim = next(e.key for e in store.list("wal") if hole in e.key)
-    whole = store.get(victim)
-    assert whole is not None
+    original = store.get(victim)
+    assert original is not None
     store.delete(victim)
 
-    late = threading.Timer(2, store.put, (victim, whole))  # an upload that was still in flight
+    late = threading.Timer(2, store.put, (victim, original))  # an upload that was still in flight
     late.start()
     checked = world.run(RecoveryTarget(kind="latest"), None)
     late.join()
@@ -67,11 +67,11 @@ def test_recovery_restores_up_to_a_gap_at_the_end_of_the_archive(
     assert f"{hole} is not in the archive" in checked.warnings[0]
     for target in (RecoveryTarget(kind="latest"), RecoveryTarget(kind="lsn", value=format_lsn(segment_start(hole)))):
         volume = volume_in(place)
-        done = world.run(target, volume)
-        assert done.ok, done.message
+        result = world.run(target, volume)
+        assert result.ok, result.message
         assert inspect_volume(volume)[0] == [0, 1, 2]
-        assert done.recover is not None
-        assert hole in done.recover.not_restored if target.kind == "latest" else not done.recover.not_restored
+        assert result.recover is not None
+        assert hole in result.recover.not_restored if target.kind == "latest" else not result.recover.not_restored
     assert files[4] in world.run(RecoveryTarget(), None).not_restored, "the latest backup, without its WAL"
     assert not world.run(RecoveryTarget(), None, backup=opened.body.id).not_restored
 

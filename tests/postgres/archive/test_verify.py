@@ -55,8 +55,8 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
     place.mkdir()
     server = Postgres(place / "p").create()
     server.stop()
-    where = StoreSpec(local=LocalStore(path=str(root), prefix=PREFIX))
-    archiver = Archiver.create(place / "a", where, server.folder / "data").start()
+    store_spec = StoreSpec(local=LocalStore(path=str(root), prefix=PREFIX))
+    archiver = Archiver.create(place / "a", store_spec, server.folder / "data").start()
     configure_archiving(server, archiver)
     server.start()
     try:
@@ -100,7 +100,7 @@ def verify(store: Path | str, *args: str, key: Kek | None = KEY) -> Result:
 
 
 @contextmanager
-def flipped(file: Path, at: int) -> Iterator[None]:
+def flipped_byte(file: Path, at: int) -> Iterator[None]:
     before = file.read_bytes()
     changed = bytearray(before)
     changed[at] ^= 1
@@ -113,14 +113,14 @@ def flipped(file: Path, at: int) -> Iterator[None]:
 
 
 def test_verify_reads_all_clusters_below_a_prefix(world: World) -> None:
-    done = verify(world.root)
-    assert done.exit_code == 0, done.output
-    assert f"{world.root}/prod/orders:" in done.stdout
-    assert f"{world.root}/prod/other:" in done.stdout
-    assert "4 of 4 backups are intact: verified every byte of them" in done.stdout
-    (whole, files) = re.findall(r"(\d+) of (\d+) WAL files are intact", done.stdout)[0]
+    result = verify(world.root)
+    assert result.exit_code == 0, result.output
+    assert f"{world.root}/prod/orders:" in result.stdout
+    assert f"{world.root}/prod/other:" in result.stdout
+    assert "4 of 4 backups are intact: verified every byte of them" in result.stdout
+    (whole, files) = re.findall(r"(\d+) of (\d+) WAL files are intact", result.stdout)[0]
     assert whole == files == str(len(list((world.folder / "wal").glob("*/*"))))
-    assert "Any point in time from 20" in done.stdout
+    assert "Any point in time from 20" in result.stdout
     (report, other) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
     assert (report["whole"], len(report["backups"]), len(other["backups"])) == (True, 4, 1)
     assert verify(world.folder, key=OTHER).exit_code == 0, "the added key must decrypt every object"
@@ -136,15 +136,15 @@ def test_verify_works_from_the_root_of_a_bucket(
         remote_store.put(entry.key, source_store.get(entry.key) or b"")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3server.access_key)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3server.secret_key)
-    where = ("s3://everything", "--endpoint", s3server.endpoint, "--max-rate", "900Mi")
-    done = verify(*where)
-    assert done.exit_code == 0, done.output
-    assert "s3://everything/prod/other:" in done.stdout
+    store_options = ("s3://everything", "--endpoint", s3server.endpoint, "--max-rate", "900Mi")
+    result = verify(*store_options)
+    assert result.exit_code == 0, result.output
+    assert "s3://everything/prod/other:" in result.stdout
     segment = world.largest("wal/00000001/" + "[0-9A-F]" * 24 + ".zst.enc").relative_to(world.root)
-    with flipped(bucket / segment, -20):
-        done = verify(*where)
-    assert done.exit_code == 1
-    assert segment.name in done.stderr
+    with flipped_byte(bucket / segment, -20):
+        result = verify(*store_options)
+    assert result.exit_code == 1
+    assert segment.name in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -169,23 +169,23 @@ def test_a_changed_byte_is_found(world: World, pattern: str) -> None:
     size = file.stat().st_size
     slots, seal = (max(0, file.read_bytes().find(name)) for name in (b'"wrapped"', b'"hmac"'))
     for at in {0, slots + 15, seal + 15, random.randrange(size), size - 1}:
-        with flipped(file, at):
-            done = verify(world.folder)
-        assert done.exit_code == 1, f"byte {at} of {file}: {done.output}"
+        with flipped_byte(file, at):
+            result = verify(world.folder)
+        assert result.exit_code == 1, f"byte {at} of {file}: {result.output}"
         expected_texts = (file.name, "was written without its key")  # the second message names the backup instead
-        assert any(text in done.output for text in expected_texts), f"byte {at}: {done.output}"
+        assert any(text in result.output for text in expected_texts), f"byte {at}: {result.output}"
 
 
 def test_report_shows_how_damage_limits_recovery(world: World) -> None:
     names = sorted(p for p in (world.folder / "wal/00000001").iterdir() if re.fullmatch(r"[0-9A-F]{24}\..*", p.name))
     segments = [p for p in names if p.name.count(".") == 2]
-    with flipped(segments[-1], -20):
-        done = verify(world.folder)
-    (line,) = [line for line in done.stderr.splitlines() if line.startswith("damaged: wal/")]
+    with flipped_byte(segments[-1], -20):
+        result = verify(world.folder)
+    (line,) = [line for line in result.stderr.splitlines() if line.startswith("damaged: wal/")]
     assert segments[-1].name in line
     assert re.search(r"Recovery from backup \S+, \S+ cannot continue past 20\S+ \(0/[0-9A-F]+\)", line), line
-    assert f"{segments[-1].name[:24]} is damaged" in done.stdout
-    with flipped(world.largest("physical/{full}/*.pack*"), -20):
+    assert f"{segments[-1].name[:24]} is damaged" in result.stdout
+    with flipped_byte(world.largest("physical/{full}/*.pack*"), -20):
         report = json.loads(verify(world.folder, "-o", "json").stdout)
     assert {b["id"] for b in report["backups"] if b["fault"]} == {world.ids["full"], world.ids["changes"]}
     assert report["recovery"]["windows"] == []
@@ -195,30 +195,30 @@ def test_report_shows_how_damage_limits_recovery(world: World) -> None:
 def test_changed_owner_file_or_key_slot_is_found(world: World, at: int) -> None:
     owner = world.folder / ownership.OWNER
     system = owner.read_bytes().index(b'"system_identifier":"') + 21
-    with flipped(owner, system + at if at else 0):
-        done = verify(world.folder)
-        assert done.exit_code == 1
-        assert "damaged: owner.json" in done.stderr
-        assert "damaged: wal/" not in done.stderr, "the backups also record the system identifier"
-    with flipped(world.largest(f"keys/*/{OTHER.id}.json"), at):
+    with flipped_byte(owner, system + at if at else 0):
+        result = verify(world.folder)
+        assert result.exit_code == 1
+        assert "damaged: owner.json" in result.stderr
+        assert "damaged: wal/" not in result.stderr, "the backups also record the system identifier"
+    with flipped_byte(world.largest(f"keys/*/{OTHER.id}.json"), at):
         assert verify(world.folder, key=KEY).exit_code == (1 if at == 0 else 0) or at
         assert verify(world.folder, key=OTHER).exit_code == 1
 
 
 def test_verify_without_a_key_reports_the_skipped_checks(world: World) -> None:
-    done = verify(world.folder, key=None)
-    assert done.exit_code == 1
-    assert "not checked: the content of 4 backups is encrypted, and no key was given" in done.stderr
-    assert "damaged" not in done.output
+    result = verify(world.folder, key=None)
+    assert result.exit_code == 1
+    assert "not checked: the content of 4 backups is encrypted, and no key was given" in result.stderr
+    assert "damaged" not in result.output
     for pattern in ("logical/*{plain}.sql*", "physical/{full}/map*"):
-        with flipped(world.largest(pattern), -20):
+        with flipped_byte(world.largest(pattern), -20):
             assert "damaged" in verify(world.folder, key=None).stdout
 
 
 def test_quick_mode_reads_only_the_newest_backup(world: World) -> None:
-    with flipped(world.largest("logical/*{plain}.sql*"), -20):
+    with flipped_byte(world.largest("logical/*{plain}.sql*"), -20):
         quick = verify(world.folder, "--quick")
         assert quick.exit_code == 0, quick.output
         assert "No other backup and no WAL was read" in quick.stderr
-    with flipped(world.largest("logical/*{apart}/before.sql*"), -20):
+    with flipped_byte(world.largest("logical/*{apart}/before.sql*"), -20):
         assert verify(world.folder, "--quick").exit_code == 1

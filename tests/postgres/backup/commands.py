@@ -14,15 +14,15 @@ from tests.postgres.backup.bed import KEY
 def matriarch(*args: str, code: int = 0, stderr: bool = False) -> str:
     """Run the CLI. Return its stdout, or its stderr if a failure is expected or `stderr` is set."""
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "matriarch.cli.main", *args],
         env=environment,
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == code, done.stdout + done.stderr
-    return done.stdout if code == 0 and not stderr else done.stderr
+    assert result.returncode == code, result.stdout + result.stderr
+    return result.stdout if code == 0 and not stderr else result.stderr
 
 
 SCRIPT = Path(__file__).parents[3] / "docs" / "recovery" / "matriarch-decrypt.py"

@@ -114,25 +114,25 @@ class FaultProxy:
             if not head:
                 return
             length = 0
-            kept = head[:1]
+            kept_lines = head[:1]
             for line in head[1:]:
                 name, _, value = line.partition(b":")
                 match name.lower():
                     case b"content-length":
                         length = int(value)
-                        kept.append(line)
+                        kept_lines.append(line)
                     case b"expect":
                         client.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
                     case b"connection":
                         pass
                     case _:
-                        kept.append(line)
+                        kept_lines.append(line)
             body = incoming.read(length)
         method, target, _ = head[0].decode().split(" ")
         fault = self._fault_for(Request(method, target))
         answer = b""
         if fault in (None, Fault.LATE_ERROR, Fault.LOST, Fault.CUT, Fault.CUT_HEAD, Fault.STALLED):
-            answer = self._pass_on(b"".join((*kept, b"Connection: close\r\n\r\n", body)))
+            answer = self._pass_on(b"".join((*kept_lines, b"Connection: close\r\n\r\n", body)))
         match fault:
             case Fault.RESET:
                 client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))

@@ -88,8 +88,8 @@ class Google(FaultProxy):
 
 
 def _answer(status: str, received: int = 0) -> bytes:
-    known = f"Range: bytes=0-{received - 1}\r\n" if received else ""
-    return f"HTTP/1.1 {status}\r\n{known}Content-Length: 0\r\nConnection: close\r\n\r\n".encode()
+    range_header = f"Range: bytes=0-{received - 1}\r\n" if received else ""
+    return f"HTTP/1.1 {status}\r\n{range_header}Content-Length: 0\r\nConnection: close\r\n\r\n".encode()
 
 
 class Tokens:

@@ -39,13 +39,13 @@ def logged_content(server: Postgres) -> dict[str, object]:
     """
     found: dict[str, object] = {}
     for (name,) in server.sql("SELECT datname FROM pg_database WHERE datallowconn"):
-        done = subprocess.run(
+        result = subprocess.run(
             ["pg_dump", "--no-unlogged-table-data", "-d", f"host={server.folder} user=postgres dbname={name}"],
             check=True,
             capture_output=True,
             text=True,
         )
-        found[name] = RESTRICT_LINE.sub("", done.stdout)
+        found[name] = RESTRICT_LINE.sub("", result.stdout)
     logged = "SELECT relname FROM pg_class WHERE relpersistence = 'p' AND relname ~ '^t[0-9]+$'"
     for (table,) in server.sql(logged):
         found[f"{table} by index"] = server.sql(
@@ -58,8 +58,8 @@ def logged_content(server: Postgres) -> dict[str, object]:
 
 def assert_checksums_valid(data: Path) -> None:
     """Run pg_checksums on the data directory of a stopped server."""
-    done = subprocess.run(["pg_checksums", "--check", "-D", str(data)], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    result = subprocess.run(["pg_checksums", "--check", "-D", str(data)], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 class Workload:

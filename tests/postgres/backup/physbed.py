@@ -74,7 +74,7 @@ def background_writes(server: Postgres, table: str = "ledger") -> Iterator[list[
     server.sql(
         f"DROP TABLE IF EXISTS {table}", f"CREATE TABLE {table} (id bigint PRIMARY KEY, n int NOT NULL, filler text)"
     )
-    done: list[int] = []
+    acknowledged: list[int] = []
     stop = threading.Event()
 
     async def run() -> None:
@@ -85,13 +85,13 @@ def background_writes(server: Postgres, table: str = "ledger") -> Iterator[list[
                 number += 1
                 await session.execute(f"INSERT INTO {table} SELECT $1::bigint, 0, repeat(md5($1::text), 20)", number)
                 await session.execute(f"UPDATE {table} SET n = n + 1 WHERE id = $1", max(1, number // 2))
-                done.append(number)
+                acknowledged.append(number)
         await session.close()
 
     thread = threading.Thread(target=lambda: asyncio.run(run()))
     thread.start()
     try:
-        yield done
+        yield acknowledged
     finally:
         stop.set()
         thread.join()

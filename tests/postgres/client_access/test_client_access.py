@@ -59,7 +59,7 @@ async def test_rules_allow_and_reject_clients_but_not_the_operator(box: Box) -> 
     assert one.server.postmaster() == postmaster
 
 
-def mount(member: Member, values: dict[str, str], cluster_ca: str) -> None:
+def mount_certificate(member: Member, values: dict[str, str], cluster_ca: str) -> None:
     (member.paths.secret / "server.crt").write_text(values["tls.crt"])
     (member.paths.secret / "server.key").write_text(values["tls.key"])
     (member.paths.secret / "server-ca.crt").write_text(values["ca.crt"] + cluster_ca)
@@ -74,7 +74,7 @@ async def test_clients_and_replicas_verify_an_own_certificate_whose_ca_signs_no_
     postmaster = one.server.postmaster()
     cluster_ca = (one.paths.secret / "ca.crt").read_text()
     for member in (one, two):
-        mount(member, issue_certificate(ca, ["db.example.com", "*.orders-members.test.svc"]), cluster_ca)
+        mount_certificate(member, issue_certificate(ca, ["db.example.com", "*.orders-members.test.svc"]), cluster_ca)
     (tmp_path / "ca.crt").write_text(ca.certificate)
     verified = f"host=db.example.com sslmode=verify-full sslrootcert={tmp_path}/ca.crt"
     assert await one.server.lifecycle.reload_tls()

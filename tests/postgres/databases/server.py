@@ -59,8 +59,8 @@ class Managed:
         """Apply the spec in full, check that a second pass changes nothing, and return the changed subjects."""
         outcome = self.attempt(**spec)
         assert outcome.pending == [], outcome
-        again = self.attempt(**spec)
-        assert (again.changed, again.pending) == ([], []), again
+        second_outcome = self.attempt(**spec)
+        assert (second_outcome.changed, second_outcome.pending) == ([], []), second_outcome
         return outcome.changed
 
     def sql(self, *statements: str, user: str = "app") -> list[tuple[Any, ...]]:

@@ -57,7 +57,7 @@ def create(database, layout=LAYOUTS["plain"], **spec):
     database.sql("INSERT INTO t VALUES (1, 'ann', 'hunter1')")
 
 
-def logged(database, *statements):
+def last_logged_value(database, *statements):
     """Run the statements, check the whole log for secrets, and return the last entry's new values."""
     rows = database.sql(*statements, "SELECT new_values, l::text FROM audit.audit_log l ORDER BY id")
     assert not [entry for _, entry in rows if "hunter" in entry]
@@ -74,20 +74,20 @@ def write(table, column):
 def test_a_migration_exposes_nothing(database, layout, change):
     migration, table, column = CHANGES[change]
     create(database, LAYOUTS[layout])
-    assert logged(database, f"{migration}; {write(table, column)}")["id"] == 2
+    assert last_logged_value(database, f"{migration}; {write(table, column)}")["id"] == 2
     for audit in (AUDIT, {**AUDIT, "tables": [table, "other"]}):
         assert {item.verdict.reason for item in database.attempt(audit=audit).pending} <= {"WaitingForTables"}
-        assert logged(database, write(table, column))["id"] == 2
+        assert last_logged_value(database, write(table, column))["id"] == 2
 
 
 @pytest.mark.parametrize(("before", "after"), [(SWAP, "SELECT"), ("SELECT", SWAP)], ids=["before", "after"])
 def test_a_logical_restore_keeps_the_redaction_without_the_operator(database, target, tmp_path, before, after):
     create(database)
-    logged(database, before)
+    last_logged_value(database, before)
     store = local_store(tmp_path / "store")
     make_backup(store, database.server)
     restore_backup(store, target)
-    assert logged(Managed(target, database.name), after, write("t", "name"))["id"] == 2
+    assert last_logged_value(Managed(target, database.name), after, write("t", "name"))["id"] == 2
 
 
 def test_a_hypertable_keeps_the_redaction_in_old_and_new_chunks(preloaded):
@@ -98,10 +98,12 @@ def test_a_hypertable_keeps_the_redaction_in_old_and_new_chunks(preloaded):
         f"{LAYOUTS['plain']}; SELECT create_hypertable('t', by_range('id', 1)); INSERT INTO t VALUES (0)",
         **spec,
     )
-    logged(preloaded, "ALTER TABLE t ADD copy text")
+    last_logged_value(preloaded, "ALTER TABLE t ADD copy text")
     preloaded.apply(audit=AUDIT, **spec)
-    logged(preloaded, "UPDATE t SET copy = secret, secret = NULL; UPDATE t SET name = NULL; ALTER TABLE t DROP copy")
-    assert logged(preloaded, RENAME, write("t", "hash")) == {"id": 2, "name": None, "hash": "[redacted]"}
+    last_logged_value(
+        preloaded, "UPDATE t SET copy = secret, secret = NULL; UPDATE t SET name = NULL; ALTER TABLE t DROP copy"
+    )
+    assert last_logged_value(preloaded, RENAME, write("t", "hash")) == {"id": 2, "name": None, "hash": "[redacted]"}
 
 
 def test_a_transaction_that_is_older_than_the_rename_exposes_nothing(database):
@@ -113,27 +115,29 @@ def test_a_transaction_that_is_older_than_the_rename_exposes_nothing(database):
 
     create(database)
     in_loop(run())
-    assert logged(database)["id"] == 2
+    assert last_logged_value(database)["id"] == 2
 
 
 def test_lost_marks_hide_every_column(database):
     create(database)
-    entry = logged(database, "REVOKE ALL ON t FROM matriarch_audit", SWAP, write("t", "name"))
+    entry = last_logged_value(database, "REVOKE ALL ON t FROM matriarch_audit", SWAP, write("t", "name"))
     assert set(entry.values()) == {"[redacted]"}
 
 
 def test_a_renamed_column_is_logged_at_once_and_a_new_one_after_the_next_pass(database):
     create(database)
-    entry = logged(database, "ALTER TABLE t ADD age int; ALTER TABLE t RENAME name TO nick; UPDATE t SET age = 30")
+    entry = last_logged_value(
+        database, "ALTER TABLE t ADD age int; ALTER TABLE t RENAME name TO nick; UPDATE t SET age = 30"
+    )
     assert entry == {"id": 1, "nick": "ann", "secret": "[redacted]", "age": "[redacted]"}
     assert database.apply(audit=AUDIT) == []
-    assert logged(database, "UPDATE t SET age = 31, secret = NULL")["age"] == 31
+    assert last_logged_value(database, "UPDATE t SET age = 31, secret = NULL")["age"] == 31
 
 
 def test_a_table_without_redacted_columns_logs_a_new_column_at_once(database):
     database.sql("CREATE TABLE t (id int)")
     database.apply(audit={"tables": ["t"]})
-    assert logged(database, "ALTER TABLE t ADD age int; INSERT INTO t VALUES (1, 30)")["age"] == 30
+    assert last_logged_value(database, "ALTER TABLE t ADD age int; INSERT INTO t VALUES (1, 30)")["age"] == 30
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
@@ -145,16 +149,16 @@ def test_a_moved_value_stays_redacted_before_and_after_the_next_pass(database, l
     database.sql("ALTER TABLE t ADD hash text DEFAULT 'none', ADD age int")
     if seen_before:
         database.apply(audit=AUDIT)
-    logged(database, migration, "UPDATE t SET name = 'bob'", write("t", column))
+    last_logged_value(database, migration, "UPDATE t SET name = 'bob'", write("t", column))
     database.apply(audit=AUDIT)
-    assert logged(database, write("t", column), "UPDATE t SET age = 30")["age"] == 30
+    assert last_logged_value(database, write("t", column), "UPDATE t SET age = 30")["age"] == 30
 
 
 def test_a_converted_value_stays_redacted_if_the_migration_empties_the_original(database):
     create(database)
-    logged(database, "ALTER TABLE t ADD hash text; UPDATE t SET hash = left(secret, 6), secret = NULL")
+    last_logged_value(database, "ALTER TABLE t ADD hash text; UPDATE t SET hash = left(secret, 6), secret = NULL")
     database.apply(audit=AUDIT)
-    assert logged(database, "UPDATE t SET name = 'bob'")["hash"] == "[redacted]"
+    assert last_logged_value(database, "UPDATE t SET name = 'bob'")["hash"] == "[redacted]"
 
 
 def test_two_transactions_move_values_into_the_same_column(database):
@@ -172,7 +176,7 @@ def test_two_transactions_move_values_into_the_same_column(database):
     database.sql("INSERT INTO t VALUES (2, 'bob', 'hunter2')", "ALTER TABLE t ADD hash text")
     database.apply(audit=AUDIT)
     in_loop(run())
-    assert logged(database, "UPDATE t SET name = NULL")["hash"] == "[redacted]"
+    assert last_logged_value(database, "UPDATE t SET name = NULL")["hash"] == "[redacted]"
 
 
 @pytest.mark.core
@@ -180,24 +184,27 @@ def test_the_spec_may_get_the_new_name_before_the_migration(database):
     create(database)
     audit = {**AUDIT, "redact": ["hash"]}
     database.attempt(audit=audit)
-    logged(database, write("t", "secret"), RENAME, write("t", "hash"))
+    last_logged_value(database, write("t", "secret"), RENAME, write("t", "hash"))
     database.apply(audit=audit)
-    assert logged(database, "UPDATE t SET name = 'bob'") == {"id": 2, "name": "bob", "hash": "[redacted]"}
+    assert last_logged_value(database, "UPDATE t SET name = 'bob'") == {"id": 2, "name": "bob", "hash": "[redacted]"}
 
 
 @pytest.mark.core
 def test_withheld_columns_are_logged_once_the_replacement_is_listed(database):
     create(database)
-    assert logged(database, f"{REPLACE}, ADD age int", "UPDATE t SET age = 30")["age"] == "[redacted]"
+    assert last_logged_value(database, f"{REPLACE}, ADD age int", "UPDATE t SET age = 30")["age"] == "[redacted]"
     database.apply(audit={**AUDIT, "redact": ["secret", "hash"]})
-    assert logged(database, "UPDATE t SET hash = 'hunter2'")["age"] == 30
+    assert last_logged_value(database, "UPDATE t SET hash = 'hunter2'")["age"] == 30
 
 
 def test_the_reported_statement_releases_withheld_columns(database):
     create(database)
     database.sql("ALTER TABLE t DROP secret, ADD age int")
     (pending,) = database.attempt(audit=AUDIT).pending
-    assert logged(database, re.search("GRANT .*;", pending.verdict.message)[0], "UPDATE t SET age = 30")["age"] == 30
+    assert (
+        last_logged_value(database, re.search("GRANT .*;", pending.verdict.message)[0], "UPDATE t SET age = 30")["age"]
+        == 30
+    )
     assert database.apply(audit=AUDIT) == []
 
 
@@ -206,7 +213,7 @@ def test_a_column_that_leaves_the_list_is_logged_again(database, redact):
     create(database)
     database.sql("DELETE FROM t")
     database.apply(audit={**AUDIT, "redact": redact})
-    assert logged(database, "INSERT INTO t VALUES (1, 'ann', 'open')")["secret"] == "open"
+    assert last_logged_value(database, "INSERT INTO t VALUES (1, 'ann', 'open')")["secret"] == "open"
 
 
 @pytest.mark.parametrize("seen_missing", [False, True])
@@ -218,33 +225,36 @@ def test_a_rebuilt_table_exposes_nothing(database, seen_missing):
     database.sql("ALTER TABLE rebuilt RENAME TO t")
     for _ in range(2):
         pending = database.attempt(audit=AUDIT).pending
-        logged(database, write("t", "hash"))
+        last_logged_value(database, write("t", "hash"))
         assert pending
     database.apply(audit={**AUDIT, "redact": ["secret", "hash"]})
-    assert logged(database, write("t", "hash"))["id"] == 2
+    assert last_logged_value(database, write("t", "hash"))["id"] == 2
 
 
 def test_a_backfilled_copy_stays_redacted_when_the_application_switches_to_it(database):
     create(database)
-    logged(database, "ALTER TABLE t ADD hash text, ADD note text; UPDATE t SET hash = secret, note = 'open'")
+    last_logged_value(database, "ALTER TABLE t ADD hash text, ADD note text; UPDATE t SET hash = secret, note = 'open'")
     database.apply(audit=AUDIT)
-    assert logged(database, "UPDATE t SET hash = 'hunter2'; UPDATE t SET secret = NULL, id = 2")["note"] == "open"
+    assert (
+        last_logged_value(database, "UPDATE t SET hash = 'hunter2'; UPDATE t SET secret = NULL, id = 2")["note"]
+        == "open"
+    )
 
 
 def test_a_column_that_matches_by_chance_stays_logged(database):
     create(database)
     database.sql("ALTER TABLE t ADD note text")
     database.apply(audit=AUDIT)
-    logged(database, "UPDATE t SET note = 'open'; UPDATE t SET note = secret")
+    last_logged_value(database, "UPDATE t SET note = 'open'; UPDATE t SET note = secret")
     database.apply(audit=AUDIT)
-    assert logged(database, "INSERT INTO t (note) VALUES ('open')")["note"] == "open"
+    assert last_logged_value(database, "INSERT INTO t (note) VALUES ('open')")["note"] == "open"
 
 
 def test_a_value_inside_a_newer_column_is_redacted(database):
     create(database)
     database.sql("ALTER TABLE t ADD j jsonb, ADD a text[], ADD l text GENERATED ALWAYS AS (lower(secret)) STORED")
     database.apply(audit=AUDIT)
-    entry = logged(
+    entry = last_logged_value(
         database,
         "UPDATE t SET secret = 'hunter-ONE'",
         "UPDATE t SET j = jsonb_build_object('password', secret), a = ARRAY[secret]",

@@ -18,19 +18,19 @@ pytestmark = pytest.mark.timeout(240)
 ODD = "a\"b'c;\n\\000 $$ {x} %s é"
 
 
-def sample(name):
+def sample_spec(name):
     spec = yaml.safe_load((PROJECT / "manifests/samples" / name).read_text())["spec"]
     return {key: value for key, value in spec.items() if key != "cluster"}
 
 
 def test_the_sample_creates_a_database_with_its_locale_and_tables(plain_server):
     catalog = Managed(plain_server, "catalog")
-    catalog.apply(**sample("database.yaml"))
+    catalog.apply(**sample_spec("database.yaml"))
 
     assert catalog.sql("SELECT x FROM unnest(ARRAY['z', 'ä', 'b']) x ORDER BY x") == [("ä",), ("b",), ("z",)]
     assert catalog.sql("SELECT tableowner FROM pg_tables WHERE tablename = 'products'") == [("app",)]
     assert catalog.sql("SELECT '[0,3]'::vector <-> '[4,0]'") == [(5.0,)]
-    assert catalog.attempt(**sample("database.yaml")).locale_difference is None
+    assert catalog.attempt(**sample_spec("database.yaml")).locale_difference is None
     assert catalog.attempt(locale="C").locale_difference is not None
     assert in_loop(drop_database("catalog", catalog.connect)) is None
     assert "catalog" not in plain_server.databases()
@@ -119,7 +119,7 @@ def test_failed_init_sql_leaves_nothing_and_can_be_corrected(database, rest):
 
 def test_the_owner_can_use_the_extensions_that_need_a_library(preloaded):
     listed = [{"name": name} for name in ("timescaledb", "age", "pg_cron", "pg_partman")]
-    init = sample("database-timescaledb.yaml")["initSql"] + sample("database-age.yaml")["initSql"].replace(
+    init = sample_spec("database-timescaledb.yaml")["initSql"] + sample_spec("database-age.yaml")["initSql"].replace(
         "DATABASE graph", "DATABASE tools"
     )
     spec = {"extensions": listed, "initSql": init, "audit": {"tables": ["readings"], "pgaudit": ["ddl", "role"]}}

@@ -39,36 +39,36 @@ UNAFFECTED = {
 }
 
 
-def schedule(database, name, command, when="0 0 30 2 *", user="app"):
+def schedule_job(database, name, command, when="0 0 30 2 *", user="app"):
     database.sql(f"SELECT cron.schedule('{name}', '{when}', $job${command}$job$)", user=user)
 
 
-def reported(database, **spec):
+def reported_jobs(database, **spec):
     """Return the names of the jobs in the condition. They leave the Database ready."""
     outcome = database.attempt(**spec)
     assert overall_verdict(outcome).reason == "Applied"
-    conditions = [each for each in extra_conditions(outcome, protects_tables=True) if each.status == "False"]
-    assert [each.type for each in conditions] in ([], ["CronJobsSeeRows"])
-    return {name for each in conditions for name in re.findall(r"(\w+) \(on notes\)", each.message)}
+    conditions = [entry for entry in extra_conditions(outcome, protects_tables=True) if entry.status == "False"]
+    assert [condition.type for condition in conditions] in ([], ["CronJobsSeeRows"])
+    return {name for condition in conditions for name in re.findall(r"(\w+) \(on notes\)", condition.message)}
 
 
 def test_only_the_jobs_that_miss_rows_are_reported(preloaded):
     preloaded.apply(**SPEC)
     preloaded.sql(HELPERS, "SELECT")
     for name, command in (FILTERED | UNAFFECTED).items():
-        schedule(preloaded, name, command)
-    assert reported(preloaded, **SPEC) == set(FILTERED)
-    assert reported(preloaded, **SPEC | row_security_spec("true", roles=["app"])) == set()
+        schedule_job(preloaded, name, command)
+    assert reported_jobs(preloaded, **SPEC) == set(FILTERED)
+    assert reported_jobs(preloaded, **SPEC | row_security_spec("true", roles=["app"])) == set()
     preloaded.sql("ALTER ROLE app SET app.tenant = 'ann'", user="postgres")
-    assert reported(preloaded, **SPEC) == set()
+    assert reported_jobs(preloaded, **SPEC) == set()
 
 
 def test_a_job_of_a_role_that_bypasses_policies_deletes_the_rows(preloaded):
     preloaded.apply(**SPEC)
     grants = [{"tables": ["notes"], "privileges": ["DELETE"]}, {"schema": "cron", "privileges": ["SELECT"]}]
     apply_role(preloaded, "janitor", grants=grants, bypassRowSecurity=True)
-    schedule(preloaded, "purge", "DELETE FROM notes", "1 seconds", user="janitor")
-    assert reported(preloaded, **SPEC) == set()
+    schedule_job(preloaded, "purge", "DELETE FROM notes", "1 seconds", user="janitor")
+    assert reported_jobs(preloaded, **SPEC) == set()
     while preloaded.sql("TABLE notes", user="postgres"):
         time.sleep(0.2)
 
@@ -78,7 +78,7 @@ def test_a_job_is_reported_for_the_database_in_which_it_runs(preloaded):
     spec = {"initSql": TABLE, **row_security_spec()}
     other.apply(**spec)  # pg_cron's database does not exist yet.
     preloaded.apply(**SPEC)
-    assert reported(other, **spec) == set()
+    assert reported_jobs(other, **spec) == set()
     job = "SELECT cron.schedule_in_database('purge', '0 0 30 2 *', 'DELETE FROM notes', 'other', 'app')"
     preloaded.sql(job, user="postgres")
-    assert (reported(other, **spec), reported(preloaded, **SPEC)) == ({"purge"}, set())
+    assert (reported_jobs(other, **spec), reported_jobs(preloaded, **SPEC)) == ({"purge"}, set())

@@ -27,13 +27,16 @@ ADDITIONS = {
 }
 
 
-def tenants(database, table, user="app"):
+def visible_tenants(database, table, user="app"):
     return {row[0] for row in database.sql(AS_ANN, f"SELECT tenant FROM {table}", user=user)}
 
 
 def assert_isolated(database, table, user="app"):
     """The user sees only Ann's rows in the table, which also has Bob's, and can write no others."""
-    assert (tenants(database, table, "postgres"), tenants(database, table, user)) == ({"ann", "bob"}, {"ann"})
+    assert (visible_tenants(database, table, "postgres"), visible_tenants(database, table, user)) == (
+        {"ann", "bob"},
+        {"ann"},
+    )
     assert database.sql(AS_ANN, f"DELETE FROM {table} WHERE tenant = 'bob' RETURNING id", user=user) == []
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
         database.sql(AS_ANN, f"UPDATE {table} SET tenant = 'bob'", user=user)
@@ -53,9 +56,9 @@ def test_existing_partitions_get_and_lose_the_policies_of_their_table(database, 
         for user in ("app", "clerk"):
             assert_isolated(database, table, user)
     database.apply(**row_security_spec("tenant = 'bob'"))
-    assert tenants(database, '"Leaf"') == {"bob"}
+    assert visible_tenants(database, '"Leaf"') == {"bob"}
     database.apply(rowSecurity=[{"table": "notes", "enabled": False}])
-    assert (tenants(database, '"Leaf"'), database.sql("TABLE pg_policy")) == ({"ann", "bob"}, [])
+    assert (visible_tenants(database, '"Leaf"'), database.sql("TABLE pg_policy")) == ({"ann", "bob"}, [])
 
 
 @pytest.mark.parametrize("addition", ADDITIONS)
@@ -105,7 +108,7 @@ def test_each_kind_of_policy_is_copied(database):
     ]
     database.apply(rowSecurity=[{"table": "notes", "policies": policies}])
     assert_isolated(database, "early")
-    assert tenants(database, "early", "reader") == {"ann", "bob"}
+    assert visible_tenants(database, "early", "reader") == {"ann", "bob"}
     database.sql("INSERT INTO early VALUES (4, 'ann')")
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
         database.sql("INSERT INTO early VALUES (5, 'ann')")
@@ -114,9 +117,9 @@ def test_each_kind_of_policy_is_copied(database):
         database.sql(f"ALTER POLICY {copy} ON early TO PUBLIC")
 
     database.apply(**row_security_spec("to_jsonb(notes) ->> 'tenant' = 'ann'"))
-    assert tenants(database, "notes") == {"ann"}
+    assert visible_tenants(database, "notes") == {"ann"}
     with pytest.raises(asyncpg.InsufficientPrivilegeError):
-        tenants(database, "early")
+        visible_tenants(database, "early")
 
 
 def test_a_partition_with_policies_or_an_entry_of_its_own_keeps_them(database):
@@ -125,11 +128,11 @@ def test_a_partition_with_policies_or_an_entry_of_its_own_keeps_them(database):
     database.apply(rowSecurity=[entry])
     database.sql("CREATE POLICY own ON early USING (tenant = 'bob')")
     assert database.apply(rowSecurity=[entry]) == []
-    assert tenants(database, "early") == tenants(database, '"Leaf"') == {"bob"}
+    assert visible_tenants(database, "early") == visible_tenants(database, '"Leaf"') == {"bob"}
     database.apply(rowSecurity=[entry, {**entry, "table": "Leaf"}])
     assert_isolated(database, '"Leaf"')
     database.apply(rowSecurity=[entry, {"table": "Leaf", "enabled": False}])
-    assert tenants(database, '"Leaf"') == {"ann", "bob"}
+    assert visible_tenants(database, '"Leaf"') == {"ann", "bob"}
 
 
 def test_lifting_force_on_the_table_shows_the_rows_of_its_partitions(database):
@@ -177,7 +180,7 @@ def test_pg_partman_sees_all_rows_and_its_partitions_are_protected(preloaded):
             break
         time.sleep(0.1)
     preloaded.sql("INSERT INTO notes_p20 VALUES (21, 'ann'), (22, 'bob')", user="postgres")
-    assert tenants(preloaded, "notes_p20") == set()
+    assert visible_tenants(preloaded, "notes_p20") == set()
     assert preloaded.sql("CALL partman.run_maintenance_proc()", "SELECT to_regclass('notes_p30') IS NOT NULL")[0][0]
     assert preloaded.apply(**spec) == []
 
@@ -188,12 +191,12 @@ def test_a_hypertable_is_reported_and_a_grant_does_not_reach_its_chunks(preloade
     assert warnings(preloaded.attempt(**spec)) == [("PartitionsProtected", "False")]
     preloaded.sql(AS_ANN, "ALTER TABLE notes ADD title text", "INSERT INTO notes VALUES (3, 'ann'), (50, 'ann')")
     apply_role(preloaded, "clerk", grants=[{"tables": ["notes"], "privileges": ["SELECT"]}])
-    assert tenants(preloaded, "notes", "clerk") == {"ann"}
+    assert visible_tenants(preloaded, "notes", "clerk") == {"ann"}
     chunks = preloaded.sql("SELECT show_chunks('notes')::text")
     assert len(chunks) == 2
     for (chunk,) in chunks:
         with pytest.raises(asyncpg.InsufficientPrivilegeError):
-            tenants(preloaded, chunk, "clerk")
+            visible_tenants(preloaded, chunk, "clerk")
 
     # The reason for the report. Once TimescaleDB accepts this, chunks can get the policies too.
     with pytest.raises(asyncpg.FeatureNotSupportedError):

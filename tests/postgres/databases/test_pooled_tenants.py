@@ -60,7 +60,7 @@ def url(pooler):
     return f"postgresql://{':'.join(LOGIN)}@127.0.0.1:{pooler.port}/app?sslmode=require"
 
 
-async def tenants(client, query="TABLE notes"):
+async def visible_tenants(client, query="TABLE notes"):
     try:
         return [tenant for (tenant,) in await client.fetch(query)]
     except (asyncpg.UndefinedTableError, asyncpg.InvalidCursorNameError):
@@ -74,16 +74,16 @@ async def test_no_client_inherits_a_tenant(pooler, reload):
         first = await pooler.connect(*LOGIN)
         second = await pooler.connect(*LOGIN)
         await first.execute(leave)
-        assert await tenants(second, read) == ["ann"], leave
+        assert await visible_tenants(second, read) == ["ann"], leave
 
         await reload(reset=True)
-        assert await tenants(second, read) == [], f"left before the reset was on: {leave}"
+        assert await visible_tenants(second, read) == [], f"left before the reset was on: {leave}"
         backend = await second.fetchval("SELECT pg_backend_pid()")
         await first.execute(leave)
-        assert await tenants(second, read) == [], leave
+        assert await visible_tenants(second, read) == [], leave
         await first.execute(leave)
         await first.close()
-        assert await tenants(await pooler.connect(*LOGIN), read) == [], leave
+        assert await visible_tenants(await pooler.connect(*LOGIN), read) == [], leave
         assert tuple(await second.fetchrow("SELECT pg_backend_pid(), current_user")) == (backend, "app")
 
 
@@ -93,10 +93,10 @@ async def test_session_mode_keeps_the_tenant_until_its_client_leaves(pooler, rel
     for leave, read in LEAKS:
         first = await pooler.connect(*LOGIN)
         await first.execute(leave)
-        assert await tenants(first, read) == ["ann"]
+        assert await visible_tenants(first, read) == ["ann"]
         await first.close()
         second = await pooler.connect(*LOGIN)
-        assert (await tenants(second, read), await second.fetchval("SELECT current_user")) == ([], "app")
+        assert (await visible_tenants(second, read), await second.fetchval("SELECT current_user")) == ([], "app")
         await second.close()
 
 
@@ -113,7 +113,7 @@ async def test_a_connection_whose_reset_failed_is_not_used_again(pair, pooler, r
     await blocker.close()
     async with asyncio.timeout(20):
         second = await pooler.connect(*LOGIN)
-        assert await tenants(second) == []
+        assert await visible_tenants(second) == []
     assert await second.fetchval("SELECT pg_backend_pid()") != backend
 
 
@@ -126,10 +126,10 @@ async def test_prepared_statements_and_startup_parameters_keep_working(pooler, r
         for number in range(30):
             async with client.transaction():
                 await client.execute("SELECT set_config('app.tenant', $1, true)", tenant)
-                assert await tenants(client) == [tenant]
+                assert await visible_tenants(client) == [tenant]
             assert tuple(await client.fetchrow("SELECT $1::int, current_setting('timezone')", number)) == (number, zone)
 
-    await asyncio.gather(*(work(*each) for each in [("ann", "Asia/Tokyo"), ("bob", "Europe/Oslo")] * 3))
+    await asyncio.gather(*(work(*tenant) for tenant in [("ann", "Asia/Tokyo"), ("bob", "Europe/Oslo")] * 3))
 
 
 async def test_a_prisma_application_keeps_working(pooler, reload):

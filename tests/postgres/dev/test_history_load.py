@@ -30,7 +30,7 @@ def database(member: Member) -> Database:
     return Database(f"postgresql://app:secret@{member.address}:{member.box.port}/app", {})
 
 
-async def history(load: Load) -> tuple[list[Op], Final]:
+async def stop_and_read_history(load: Load) -> tuple[list[Op], Final]:
     ops = await asyncio.to_thread(load.stop)
     return ops, await asyncio.to_thread(final, load.database)
 
@@ -43,13 +43,14 @@ async def test_crash_recovery_causes_no_violations(box: Box, tmp_path: Path) -> 
         await asyncio.sleep(0.3)
         await one.server.lifecycle.start_primary()
         await asyncio.to_thread(load.flowing, more=600)
-        ops, final_state = await history(load)
+        ops, final_state = await stop_and_read_history(load)
     assert {op.workload for op in ops if op.ok} == WORKLOADS
     assert check(ops, final_state).violations == ()
 
-    gone = next(op.value for op in ops if op.workload == "set" and op.ok)
+    lost_value = next(op.value for op in ops if op.workload == "set" and op.ok)
     found = check(
-        ops, replace(final_state, sets={**final_state.sets, "set": [v for v in final_state.sets["set"] if v != gone]})
+        ops,
+        replace(final_state, sets={**final_state.sets, "set": [v for v in final_state.sets["set"] if v != lost_value]}),
     )
     assert [(v.workload, v.rule) for v in found.violations] == [("set", "lost")]
 
@@ -65,7 +66,7 @@ async def test_waits_for_replication_that_time_out_are_unknown(box: Box, tmp_pat
         await asyncio.sleep(1.5)
         os.kill(receiver, signal.SIGCONT)
         await asyncio.to_thread(load.flowing, more=300)
-        ops, final_state = await history(load)
+        ops, final_state = await stop_and_read_history(load)
     impatient = [op for op in ops if op.workload == "cancel" and op.outcome == "info"]
     assert any("WARNING" in op.error for op in impatient)
     assert not any("WARNING" in op.error for op in ops if op.workload != "cancel")

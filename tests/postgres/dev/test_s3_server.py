@@ -48,27 +48,27 @@ def test_put_is_refused_when_the_object_exists(server: S3Server) -> None:
 def _upload(server: S3Server, key: str, parts: list[bytes]) -> tuple[str, list[dict[str, object]]]:
     client = server.client()
     upload = client.create_multipart_upload(Bucket=BUCKET, Key=key)["UploadId"]
-    done = []
+    uploaded_parts = []
     for number, body in enumerate(parts, 1):
         response = client.upload_part(Bucket=BUCKET, Key=key, UploadId=upload, PartNumber=number, Body=body)
-        done.append({"PartNumber": number, "ETag": response["ETag"]})
-    return upload, done
+        uploaded_parts.append({"PartNumber": number, "ETag": response["ETag"]})
+    return upload, uploaded_parts
 
 
 def test_multipart_upload_appears_whole_and_only_once(server: S3Server) -> None:
     client = server.client()
     parts = [b"a" * PART, b"b" * 1000]
-    upload, done = _upload(server, "large", parts)
+    upload, uploaded_parts = _upload(server, "large", parts)
     with pytest.raises(ClientError):
         client.head_object(Bucket=BUCKET, Key="large")
     client.complete_multipart_upload(
-        Bucket=BUCKET, Key="large", UploadId=upload, MultipartUpload={"Parts": done}, IfNoneMatch="*"
+        Bucket=BUCKET, Key="large", UploadId=upload, MultipartUpload={"Parts": uploaded_parts}, IfNoneMatch="*"
     )
     assert client.get_object(Bucket=BUCKET, Key="large")["Body"].read() == b"".join(parts)
-    second, done = _upload(server, "large", [b"c" * PART, b"d"])
+    second, uploaded_parts = _upload(server, "large", [b"c" * PART, b"d"])
     with pytest.raises(ClientError) as e:
         client.complete_multipart_upload(
-            Bucket=BUCKET, Key="large", UploadId=second, MultipartUpload={"Parts": done}, IfNoneMatch="*"
+            Bucket=BUCKET, Key="large", UploadId=second, MultipartUpload={"Parts": uploaded_parts}, IfNoneMatch="*"
         )
     assert _status_code(e) == 412
     client.abort_multipart_upload(Bucket=BUCKET, Key="large", UploadId=second)

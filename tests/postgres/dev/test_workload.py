@@ -146,7 +146,7 @@ def start_client(server: Server, tmp_path: Path) -> Iterator[Callable[[], Client
         client.kill()
 
 
-async def ids(connection: Any, run: Run) -> set[int]:
+async def stored_ids(connection: Any, run: Run) -> set[int]:
     rows = await connection.fetch("SELECT id FROM outage_writes WHERE id >= $1 AND id < $2", *run.bounds)
     return {row["id"] for row in rows}
 
@@ -174,7 +174,7 @@ async def test_client_detects_outage_and_lost_writes(
     stopped = await client.stop()
     connection = await server.connect()
     with client.log.open() as lines:
-        outcome = figures(parse(lines), await ids(connection, client.run), fault=killed, until=stopped)
+        outcome = figures(parse(lines), await stored_ids(connection, client.run), fault=killed, until=stopped)
     await connection.close(timeout=5)
     assert bool(outcome.lost) is not durable
     assert outcome.gap.seconds >= 0.5
@@ -204,7 +204,7 @@ async def test_a_cancelled_wait_for_replication_is_no_acknowledgement(
     await client.stop()
     with client.log.open() as lines:
         attempts = parse(lines)
-    present = await ids(connection, client.run)
+    present = await stored_ids(connection, client.run)
     await connection.close(timeout=5)
     warned = [a for a in attempts if a.error.startswith("WARNING")]
     assert warned, "expected a success with a warning"
@@ -266,8 +266,8 @@ async def test_benchmark_sees_an_outage_of_new_connections(server: Server, conne
         strike=lambda: admin.execute("ALTER ROLE writer NOLOGIN"), heal=lambda: admin.execute("ALTER ROLE writer LOGIN")
     )
     bench = Bench(cluster, None, tmp_path, new_connections=True)
-    seen = await asyncio.to_thread(bench.run, Fault("no-logins", "", lambda _: no_logins, hold=8))
+    measurement = await asyncio.to_thread(bench.run, Fault("no-logins", "", lambda _: no_logins, hold=8))
     assert bench.healed
-    assert seen.lost == ()
-    assert seen.new_connection_gap is not None
-    assert seen.gap.seconds < 5 < seen.new_connection_gap
+    assert measurement.lost == ()
+    assert measurement.new_connection_gap is not None
+    assert measurement.gap.seconds < 5 < measurement.new_connection_gap

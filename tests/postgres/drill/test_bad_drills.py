@@ -34,7 +34,7 @@ from tests.postgres.drill.drillbed import ArchivingServer, run_checked_drill
 pytestmark = pytest.mark.timeout(240)
 
 
-def refused(result: Result, reason: Reason, *texts: str) -> None:
+def assert_refused(result: Result, reason: Reason, *texts: str) -> None:
     assert (result.ok, result.reason, result.retryable) == (False, reason, False), result.message
     for text in texts:
         assert text in result.message
@@ -45,7 +45,7 @@ def failed_depth(store: StoreSpec, backup: OpenedManifest) -> Depth | None:
     return failure and failure.depth
 
 
-def flip(path: Path) -> None:
+def flip_bit(path: Path) -> None:
     data = bytearray(path.read_bytes())
     data[len(data) // 2] ^= 0x10
     path.write_bytes(data)
@@ -60,11 +60,11 @@ def folder_store(tmp_path: Path) -> StoreSpec:
 def test_damaged_or_missing_dump_fails_the_drill(folder_store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(folder_store), source)
     path = tmp_path / "store" / backup.body.object.path
-    flip(path)
-    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, path.name)
+    flip_bit(path)
+    assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, path.name)
     assert failed_depth(folder_store, backup) is Depth.READ
     path.unlink()
-    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_MISSING, path.name)
+    assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_MISSING, path.name)
 
 
 def test_damaged_or_deleted_physical_backup_fails_the_drill(
@@ -73,13 +73,13 @@ def test_damaged_or_deleted_physical_backup_fails_the_drill(
     store = open_store(folder_store)
     backup = physical_backup(store, source)
     pack = max((tmp_path / "store" / "physical" / backup.body.id).glob("*.pack.*"), key=lambda p: p.stat().st_size)
-    flip(pack)
-    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, pack.name)
-    again = run_checked_drill(folder_store, tmp_path / "drill", backup, manifest_sha256="0" * 64)
-    refused(again, Reason.MANIFEST_CORRUPT, "altered or rolled back")
+    flip_bit(pack)
+    assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.OBJECT_CORRUPT, pack.name)
+    second_result = run_checked_drill(folder_store, tmp_path / "drill", backup, manifest_sha256="0" * 64)
+    assert_refused(second_result, Reason.MANIFEST_CORRUPT, "altered or rolled back")
     catalog.delete_backup(store, backup.manifest)
     make_backup(store, source)  # the drill must not use this backup instead
-    refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.BACKUP_NOT_FOUND)
+    assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.BACKUP_NOT_FOUND)
 
 
 def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_path: Path) -> None:
@@ -90,13 +90,13 @@ def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_
         server.sql("CREATE DATABASE app")
         empty_message = "the server was empty"
         backup = make_backup(store, server, servers=[server.server()])
-        refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
+        assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
         backup = physical_backup(store, server)
-        refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
+        assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
         server.sql("CREATE TABLE t AS SELECT 1 AS i", database="app")
         for backup in (physical_backup(store, server), make_backup(store, server, servers=[server.server()])):
-            done = run_checked_drill(folder_store, tmp_path / "drill", backup)
-            assert done.ok, done.message
+            drill_result = run_checked_drill(folder_store, tmp_path / "drill", backup)
+            assert drill_result.ok, drill_result.message
     finally:
         server.stop()
 
@@ -117,7 +117,7 @@ def test_index_inconsistent_with_its_table_fails_heapallindexed(
     finally:
         server.stop()
     result = run_checked_drill(folder_store, tmp_path / "drill", backup, amcheck="heapallindexed")
-    refused(result, Reason.VERIFICATION_FAILED, "pg_amcheck", "t_f_idx")
+    assert_refused(result, Reason.VERIFICATION_FAILED, "pg_amcheck", "t_f_idx")
     assert run_checked_drill(folder_store, tmp_path / "drill", backup).ok
     assert failed_depth(folder_store, backup) is Depth.HEAPALLINDEXED
 
@@ -137,7 +137,7 @@ def test_a_dump_that_does_not_load_is_not_restored_as_the_newest(
             database="app",
         )
         backup = make_backup(store, server, servers=[server.server()])
-        refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.RESTORE_FAILED)
+        assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.RESTORE_FAILED)
         assert failed_depth(folder_store, backup) is Depth.RESTORE
         task = RestoreTask(backup="latest", mode="in-place", restore_id="r")
         with pytest.raises(Refused) as refusal:
@@ -156,7 +156,7 @@ def archived(place: Path, s3server: S3Server, tmp_path: Path) -> Iterator[Archiv
         archived.stop()
 
 
-def raw(store: Store, key: str) -> bytes:
+def read_object(store: Store, key: str) -> bytes:
     with store.read(key) as pieces:
         return b"".join(bytes(p) for p in pieces)
 
@@ -176,10 +176,10 @@ def test_an_earlier_base_backup_replaces_a_damaged_one_if_wal_connects_them(
         return choose_backup(store, (KEY,), LATEST, ArchiveReader(store, (KEY,)).since)[0].body.id
 
     key = next(e.key for e in store.list(f"physical/{second.body.id}") if ".pack." in e.key)
-    intact = raw(store, key)
+    intact = read_object(store, key)
     store.put(key, intact[:-1] + bytes([intact[-1] ^ 1]))
     assert chosen() == second.body.id
-    refused(run_checked_drill(archived.spec, tmp_path / "drill", second), Reason.OBJECT_CORRUPT)
+    assert_refused(run_checked_drill(archived.spec, tmp_path / "drill", second), Reason.OBJECT_CORRUPT)
     assert chosen() == first.body.id
     for segment in archived.segments():
         store.delete(archived.key(segment))
@@ -206,23 +206,23 @@ def test_missing_or_damaged_wal_fails_the_drill(archived: ArchivingServer, tmp_p
 
     middle = archived.key(archived.segments()[-2])
     last = archived.key(archived.segments()[-1])
-    kept = raw(store, middle)
+    original = read_object(store, middle)
     store.delete(middle)
     name = middle.rpartition("/")[2].partition(".")[0]
-    refused(run_checked_drill(archived.spec, folder, backup, archive=True), Reason.WAL_MISSING, name)
+    assert_refused(run_checked_drill(archived.spec, folder, backup, archive=True), Reason.WAL_MISSING, name)
 
-    damaged = bytearray(kept)
+    damaged = bytearray(original)
     damaged[len(damaged) // 2] ^= 0x10
     store.put(middle, bytes(damaged), if_absent=True)
-    refused(run_checked_drill(archived.spec, folder, backup, archive=True), Reason.OBJECT_CORRUPT, name)
+    assert_refused(run_checked_drill(archived.spec, folder, backup, archive=True), Reason.OBJECT_CORRUPT, name)
     assert failed_depth(archived.spec, backup) is None
     store.delete(middle)
-    store.put(middle, kept, if_absent=True)
+    store.put(middle, original, if_absent=True)
 
     # No later file reveals that the last segment is missing, but the cluster knows how far it has archived.
     store.delete(last)
     name = last.rpartition("/")[2].partition(".")[0]
-    refused(
+    assert_refused(
         run_checked_drill(archived.spec, folder, backup, archive=True, archived_to=ends[-1]),
         Reason.WAL_MISSING,
         name,
@@ -331,5 +331,5 @@ def test_drill_refuses_an_unencrypted_backup_without_showing_the_key(
 ) -> None:
     backup = make_backup(local_store(tmp_path / "store"), source, key=None)
     result = run_checked_drill(folder_store, tmp_path / "drill", backup)
-    refused(result, Reason.UNENCRYPTED)
+    assert_refused(result, Reason.UNENCRYPTED)
     assert KEY.secret.hex() not in result.to_json()

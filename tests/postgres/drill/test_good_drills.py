@@ -34,7 +34,7 @@ from tests.postgres.drill.drillbed import (
 pytestmark = pytest.mark.timeout(240)
 
 
-def q(name: str, sql: str, database: str = "app", expect: str | None = None) -> DrillQuery:
+def drill_query(name: str, sql: str, database: str = "app", expect: str | None = None) -> DrillQuery:
     return DrillQuery(name=name, sql=sql, database=database, expect=expect)
 
 
@@ -42,17 +42,20 @@ def q(name: str, sql: str, database: str = "app", expect: str | None = None) -> 
 def test_logical_backup_is_loaded_compared_and_queried(store: StoreSpec, source: Postgres, tmp_path: Path) -> None:
     backup = make_backup(open_store(store), source)
     rows = source.sql("SELECT count(*) FROM shop.everything", database="app")[0][0]
-    queries = (q("rows", "SELECT count(*) FROM shop.everything;", expect=str(rows)), q("there", "SELECT true"))
+    queries = (
+        drill_query("rows", "SELECT count(*) FROM shop.everything;", expect=str(rows)),
+        drill_query("there", "SELECT true"),
+    )
     result = run_checked_drill(store, tmp_path / "drill", backup, queries=queries)
     assert result.ok, result.message
-    done = result.drill
-    assert done is not None
-    assert (done.backup_id, done.databases, done.queries) == (backup.body.id, 2, 2)
-    assert done.tables == backup.body.tables
-    assert done.replay > 0
-    assert done.checks > 0
-    assert datetime.fromisoformat(done.newest_transaction) == datetime.fromisoformat(backup.body.started)
-    assert done.age < 120
+    details = result.drill
+    assert details is not None
+    assert (details.backup_id, details.databases, details.queries) == (backup.body.id, 2, 2)
+    assert details.tables == backup.body.tables
+    assert details.replay > 0
+    assert details.checks > 0
+    assert datetime.fromisoformat(details.newest_transaction) == datetime.fromisoformat(backup.body.started)
+    assert details.age < 120
 
 
 def test_restored_database_settings_do_not_fail_the_drill(store: StoreSpec, place: Path, tmp_path: Path) -> None:
@@ -147,19 +150,19 @@ def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archiving
     (commit,) = server.sql("SELECT pg_xact_commit_timestamp(xmin) FROM marks WHERE n = 5001")[0]
     end = archived.switch()
     queries = (
-        q("all", "SELECT count(*) FROM marks", "postgres", "5001"),
-        q(
+        drill_query("all", "SELECT count(*) FROM marks", "postgres", "5001"),
+        drill_query(
             "alone",
             "SELECT current_setting('listen_addresses') = '' AND current_setting('archive_mode') = 'off'"
             " AND current_setting('shared_preload_libraries') = ''",
             "postgres",
         ),
-        q(
+        drill_query(
             "nothing-goes-out",
             "SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type LIKE 'logical repl%'",
             "postgres",
         ),
-        q("subscribed", "SELECT subenabled FROM pg_subscription", "postgres"),
+        drill_query("subscribed", "SELECT subenabled FROM pg_subscription", "postgres"),
     )
     result = run_checked_drill(
         archived.spec,
@@ -171,16 +174,16 @@ def test_physical_backup_is_restored_and_all_wal_is_replayed(archived: Archiving
         amcheck="heapallindexed",
     )
     assert result.ok, result.message
-    done = result.drill
-    assert done is not None
-    assert datetime.fromisoformat(done.newest_transaction) >= commit - timedelta(milliseconds=1)
-    assert done.tables == 3
-    assert done.timeline == 2
-    assert done.download > 0
-    assert done.replay > 0
+    details = result.drill
+    assert details is not None
+    assert datetime.fromisoformat(details.newest_transaction) >= commit - timedelta(milliseconds=1)
+    assert details.tables == 3
+    assert details.timeline == 2
+    assert details.download > 0
+    assert details.replay > 0
     # Without the archive, only the backup's own data is restored.
     result = run_checked_drill(
-        archived.spec, tmp_path / "drill", backup, queries=(q("none", queries[0].sql, "postgres", "0"),)
+        archived.spec, tmp_path / "drill", backup, queries=(drill_query("none", queries[0].sql, "postgres", "0"),)
     )
     assert result.ok, result.message
 
@@ -215,11 +218,11 @@ def test_cli_runs_a_drill_with_local_programs(source: Postgres, tmp_path: Path) 
     backup = make_backup(local_store(place), source)
     work_folder = tmp_path / "room"
     work_folder.mkdir()
-    where = ("--store", str(place), "--folder", str(work_folder))
-    output = matriarch("drill", *where, "--query", "SELECT 'app' = current_database()")
+    options = ("--store", str(place), "--folder", str(work_folder))
+    output = matriarch("drill", *options, "--query", "SELECT 'app' = current_database()")
     assert backup.body.file in output
     assert "1 query found no fault" in output
-    output = matriarch("drill", *where, "--query", "SELECT false", code=1)
+    output = matriarch("drill", *options, "--query", "SELECT false", code=1)
     assert "Query 1 failed" in output
     assert find_leftovers(work_folder) == []
     assert "SCHEDULE" in matriarch("drill", "nightly", "--store", str(place), code=2)

@@ -49,7 +49,7 @@ async def router_for(target, tmp_path):
     sides = {"target": SideAccess(cluster_endpoint(target), tmp_path / "target")}
 
     def create(*running):
-        pods = [PoolerPod("target", "pooler", HOST, port=each.control_port) for each in running]
+        pods = [PoolerPod("target", "pooler", HOST, port=process.control_port) for process in running]
         return poolers.PoolerRouter(http, sides, lambda: pods, lambda: None, 3.0)
 
     async with aiohttp.ClientSession() as http:

@@ -242,13 +242,13 @@ def test_stored_results_and_warnings_are_reported_whatever_the_databases_setting
     """)
     result = volume.upgrade()
     assert result.ok, result
-    own = " ".join(warning for warning in result.warnings if not warning.startswith("pg_upgrade"))
+    own_warnings = " ".join(warning for warning in result.warnings if not warning.startswith("pg_upgrade"))
     expected = {f"risky_{name}" for name in ("domain", "check", "words", "upper", "parts", "view")}
-    assert set(re.findall(r"(?:risky|safe)_\w+", own)) == expected
+    assert set(re.findall(r"(?:risky|safe)_\w+", own_warnings)) == expected
     unicode, extensions = (warning for warning in result.warnings if warning.startswith("pg_upgrade"))
     assert "public.risky_view" in unicode
     version = parse_version(volume.image.run(["postgres", "--version"]))
-    assert (f"PostgreSQL {version} " in own) == (version.minor < MINIMUM_MINORS[18])
+    assert (f"PostgreSQL {version} " in own_warnings) == (version.minor < MINIMUM_MINORS[18])
     assert 'ALTER EXTENSION "citext" UPDATE' in extensions
     assert not (volume.path / NEW / "pg_upgrade_output.d").exists()
     advice = """

@@ -37,8 +37,10 @@ class Volume:
 
     def upgrade(self, system=None):
         task = UpgradeTask(action="upgrade", upgrade_id="upgrade-1", source=17, target=18, volume=VOLUME)
-        own = str(int.from_bytes((self.path / "pgdata/global/pg_control").read_bytes()[:8], "little"))
-        cluster = ClusterIdentity(namespace="prod", name="orders", uid="1", system_identifier=system or own)
+        system_identifier = str(int.from_bytes((self.path / "pgdata/global/pg_control").read_bytes()[:8], "little"))
+        cluster = ClusterIdentity(
+            namespace="prod", name="orders", uid="1", system_identifier=system or system_identifier
+        )
         environment = {"MATRIARCH_JOB": JobSpec(task="upgrade", cluster=cluster, upgrade=task).to_json()}
         command = self.image.command(["python", "-m", "matriarch.recovery.job"], data=self.path, env=environment)
         before = self.digest()

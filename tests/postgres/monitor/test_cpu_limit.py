@@ -10,7 +10,7 @@ from matriarch.agent.monitoring import NICE
 BUSY = "DO $$ BEGIN LOOP PERFORM count(*) FROM (SELECT generate_series(1, 1000000)) x; END LOOP; END $$"
 
 
-def limit(group, pid, nice):
+def limit_process(group, pid, nice):
     (group / "cgroup.procs").write_text(str(pid))
     os.setpriority(os.PRIO_PROCESS, pid, nice)
 
@@ -24,8 +24,8 @@ async def test_metrics_activity_and_report_with_20_busy_clients_and_300m(primary
     with cgroups.temporary("cpu") as group:
         (group / ("cpu.max" if cgroups.is_v2() else "cpu.cfs_quota_us")).write_text("30000")
         for pid in (primary.server.postmaster(), *primary.children("postgres")):
-            limit(group, pid, 19)
-        limit(group, monitor.process.pid, NICE)
+            limit_process(group, pid, 19)
+        limit_process(group, monitor.process.pid, NICE)
         load = asyncio.gather(*(client.execute(BUSY) for client in clients), return_exceptions=True)
         await asyncio.sleep(2)
         try:

@@ -87,10 +87,10 @@ async def test_a_new_instance_gets_the_history_of_one_that_is_lost(box, primary,
     )
     assert (await first.get("/v1/history/rows", tls=as_pooler))[0] == 401
     assert (await first.get("/v1/report", tls=as_peer))[0] == 401
-    assert [(await first.get("/v1/activity", tls=each))[0] for each in (as_pooler, as_peer)] == [401, 200]
+    assert [(await first.get("/v1/activity", tls=context))[0] for context in (as_pooler, as_peer)] == [401, 200]
 
     first.stop()
-    assert any(primary.instance in each["check"] for each in (await second.get("/v1/report"))[1]["skipped"])
+    assert any(primary.instance in skip["check"] for skip in (await second.get("/v1/report"))[1]["skipped"])
     primary.kill()
     shutil.rmtree(primary.paths.volume / "monitor")
     first = start_monitor(primary, peers={replica.instance: replica.address})

@@ -64,6 +64,11 @@ def wait_for_exit(process, exit_code):
 def summarize_findings(findings):
     """Return each finding as (reason, table, column, values of the keys...)."""
     return {
-        (each["reason"], each["table"], each["column"], *(value for key in each["keys"] for value in key.values()))
-        for each in findings
+        (
+            finding["reason"],
+            finding["table"],
+            finding["column"],
+            *(value for key in finding["keys"] for value in key.values()),
+        )
+        for finding in findings
     }

@@ -137,7 +137,7 @@ def test_everything_without_a_translation_is_listed(databases):
 
     notices = databases.move("--create-schema", "--skip", "k.v")["notices"]
 
-    assert sorted(each["table"] for each in notices if each["reason"] == "NotTranslated") == list("abcdefghjklm")
+    assert sorted(notice["table"] for notice in notices if notice["reason"] == "NotTranslated") == list("abcdefghjklm")
     assert databases.postgres("SELECT * FROM e, m") == [(2, 4, "text", 7)]
 
 

@@ -11,7 +11,7 @@ def create_columns(databases, *columns):
 
 
 def problems(databases, *arguments):
-    return {each["table"]: each["reason"] for each in databases.move(*arguments, exit_code=1)["problems"]}
+    return {problem["table"]: problem["reason"] for problem in databases.move(*arguments, exit_code=1)["problems"]}
 
 
 def test_money_needs_a_currency_with_two_decimal_places(databases):

@@ -43,11 +43,11 @@ def test_ambiguous_numbers_stop_the_check_until_their_unit_is_stated(databases):
 
     for options in ([], ["--round", "*", "--no-verify"]):
         problems = databases.move(*options, exit_code=1)["problems"]
-        assert sorted((each["reason"], each["column"]) for each in problems) == [
+        assert sorted((problem["reason"], problem["column"]) for problem in problems) == [
             ("AmbiguousUnit", f"c{n}") for n in range(len(cases))
         ]
-        assert all(f"--unit t.{each['column']}=" in each["message"] for each in problems)
-    assert {each["column"] for each in databases.move("--unit=*=s", exit_code=1)["problems"]} == {"c0", "c1"}
+        assert all(f"--unit t.{problem['column']}=" in problem["message"] for problem in problems)
+    assert {problem["column"] for problem in databases.move("--unit=*=s", exit_code=1)["problems"]} == {"c0", "c1"}
 
     databases.move("--unit=t=seconds", "--unit=t.c0=microseconds", "--unit=t.c1=s", "--unit=t.c2=julian-days")
     assert_stored(databases, cases)
@@ -109,7 +109,9 @@ def test_values_that_postgresql_would_alter_need_round(databases):
 
     problems = databases.move("--no-verify", "--round", "t.c1", exit_code=1)["problems"]
 
-    assert {each["column"] for each in problems if f"--round t.{each['column']}" in each["message"]} == columns - {"c1"}
+    assert {
+        problem["column"] for problem in problems if f"--round t.{problem['column']}" in problem["message"]
+    } == columns - {"c1"}
     assert summarize_findings(databases.move("--round", "t")["notices"]) == {
         ("Rounded", "t", name, 1) for name in columns
     }

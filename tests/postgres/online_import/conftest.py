@@ -55,10 +55,10 @@ def server(programs: Callable[[int], Path]) -> Iterator[Callable[..., LocalServe
         return started[-1].initialize(settings)
 
     yield start
-    for each in started:
-        each.stop()
-    for each in started:
-        log = (each.folder / "log").read_text()
+    for local_server in started:
+        local_server.stop()
+    for local_server in started:
+        log = (local_server.folder / "log").read_text()
         assert PASSWORD not in log
         assert "SCRAM-SHA-256$" not in log
 

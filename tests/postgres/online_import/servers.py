@@ -262,6 +262,6 @@ async def refusal_reason(operation: Awaitable[object]) -> str:
 
 async def findings_by_reason(pair: Pair, severity: str, **options: Any) -> dict[str, str]:
     """Return the check's messages of one severity, by reason."""
-    found = [each for each in (await pair.importer(**options).check()).findings if each.severity == severity]
+    found = [finding for finding in (await pair.importer(**options).check()).findings if finding.severity == severity]
     print(*found, sep="\n")
-    return {each.reason: " ".join(str(f) for f in found if f.reason == each.reason) for each in found}
+    return {finding.reason: " ".join(str(f) for f in found if f.reason == finding.reason) for finding in found}

@@ -41,10 +41,10 @@ async def test_what_the_source_withdraws_is_withdrawn_on_the_target(pair):
             return False
         return True
 
-    logins = [await logs_in(*each) for each in (("rotated", "second"), ("chosen", "second"), ("dropped", "first"))]
-    kept = await target.column("""VALUES (has_database_privilege('web', current_database(), 'CREATE')),
+    logins = [await logs_in(*login) for login in (("rotated", "second"), ("chosen", "second"), ("dropped", "first"))]
+    privileges = await target.column("""VALUES (has_database_privilege('web', current_database(), 'CREATE')),
                                   (pg_has_role('web', 'chosen', 'USAGE')), (current_setting('jit') = 'off')""")
-    assert (logins, kept) == ([True, True, False], [False] * 3)
+    assert (logins, privileges) == ([True, True, False], [False] * 3)
 
 
 async def test_access_that_only_the_targets_existing_roles_keep_is_named(pair):

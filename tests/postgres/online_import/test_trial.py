@@ -79,7 +79,7 @@ async def test_only_the_databases_roles_arrive_and_differences_are_named(pair):
 async def test_the_settings_of_a_superuser_need_consent(pair):
     pair.source.login = "postgres"
     pair.source.server.sql(f"ALTER ROLE postgres IN DATABASE {pair.source.name} SET timezone = 'America/Chicago'")
-    (finding,) = (each for each in (await pair.importer().check()).findings if each.severity == "consent")
+    (finding,) = (entry for entry in (await pair.importer().check()).findings if entry.severity == "consent")
     await pair.target.execute(finding.fix.partition(": ")[2], "postgres")
     await pair.importer().start()
     assert not [text for text in (await pair.importer().cutover()).warnings if "TimeZone" in text]

@@ -196,10 +196,10 @@ def test_the_main_extension_tests_pass_on_18(image: rootfs.Rootfs) -> None:
     )
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *tests]
-    done = subprocess.run(
+    result = subprocess.run(
         command, cwd=PROJECT, env=environment | {"TEST_POSTGRES": "18"}, capture_output=True, text=True, check=False
     )
-    assert f"{len(tests)} passed" in done.stdout, done.stdout[-4000:] + done.stderr
+    assert f"{len(tests)} passed" in result.stdout, result.stdout[-4000:] + result.stderr
 
 
 @pytest.mark.parametrize("form", ["plain", "directory"])

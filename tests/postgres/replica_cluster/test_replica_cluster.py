@@ -40,7 +40,7 @@ async def clone_from_source(box: Box, number: int, source: Member) -> Member:
     mount_source_secret(member, box.ca)
     await member.server.cloning.clone(external_upstream(member, source))
     await member.server.lifecycle.start_standby(external_upstream(member, source))
-    await eventually(lambda: _streams(member), f"{member.instance} streams from the source")
+    await eventually(lambda: _is_streaming(member), f"{member.instance} streams from the source")
     return member
 
 
@@ -62,7 +62,7 @@ async def promote(member: Member, claim: int) -> None:
     await member.server.promotion.promote(claim)
 
 
-async def _streams(member: Member) -> bool:
+async def _is_streaming(member: Member) -> bool:
     status = await member.server.queries.status()
     return status is not None and status.receiver is not None and status.receiver.status == "streaming"
 
@@ -97,7 +97,7 @@ async def test_cutting_the_stream_also_removes_source_credentials(box: Box) -> N
     assert two.children("walreceiver") == []
     assert not (two.paths.stream / "pg_service.conf").exists()
     await two.server.following.attach(external_upstream(two, one))
-    await eventually(lambda: _streams(two), "it streams again")
+    await eventually(lambda: _is_streaming(two), "it streams again")
 
 
 async def test_identify_returns_source_status_or_connection_error(box: Box) -> None:
@@ -133,16 +133,16 @@ async def test_external_server_can_be_followed_with_a_password(box: Box) -> None
     two.paths = replace(two.paths, source=folder)
     two.server = two.new_agent()
     upstream = external_upstream(two, one, role="copier")
-    await eventually(lambda: _identifies(two, upstream), "the password is accepted")
+    await eventually(lambda: _can_identify(two, upstream), "the password is accepted")
     await two.server.cloning.clone(upstream)
     await two.server.lifecycle.start_standby(upstream)
-    await eventually(lambda: _streams(two), "it streams")
+    await eventually(lambda: _is_streaming(two), "it streams")
     (folder / "password").write_text("wrong")
     with pytest.raises(Unavailable, match="password authentication failed"):
         await two.server.source.identify(upstream)
 
 
-async def _identifies(member: Member, upstream: Upstream) -> bool:
+async def _can_identify(member: Member, upstream: Upstream) -> bool:
     try:
         await member.server.source.identify(upstream)
     except Unavailable:
@@ -157,7 +157,7 @@ async def test_a_failover_of_the_source_is_followed(box: Box) -> None:
     four = await clone_cascading(box, 4, three)
     lsn = await one.server.quorum.write_record()
     await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
-    await eventually(lambda: _replayed(three, lsn), "the replica cluster has replayed all WAL")
+    await eventually(lambda: _has_replayed(three, lsn), "the replica cluster has replayed all WAL")
     one.kill()
     await promote(two, 5)
     source_status = await three.server.source.identify(external_upstream(three, two))
@@ -181,7 +181,7 @@ async def test_writes_lost_in_source_failover_are_rewound_on_both_instances(box:
     await one.sql("CREATE TABLE lost AS SELECT generate_series(1, 1000) AS i")
     lsn = await one.server.quorum.write_record()
     for member in (three, four):
-        await eventually(lambda m=member: _replayed(m, lsn), "the WAL that the voter lacks is replayed")
+        await eventually(lambda m=member: _has_replayed(m, lsn), "the WAL that the voter lacks is replayed")
     one.kill()
     await promote(two, 4)
     await two.sql("CREATE TABLE kept AS SELECT 1 AS i")
@@ -218,7 +218,7 @@ async def test_old_primary_follows_without_rewind_after_clean_stop(box: Box) -> 
     control = await one.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
-    await eventually(lambda: _replayed(two, control.checkpoint + 1), "the shutdown's checkpoint is replayed")
+    await eventually(lambda: _has_replayed(two, control.checkpoint + 1), "the shutdown's checkpoint is replayed")
     await two.server.following.cut_stream()
     position = await two.server.following.vote_position()
     assert position.timeline == control.timeline
@@ -259,6 +259,6 @@ def _lease() -> LeaseState:
     return LeaseState(epoch=1, holder=None, bootstrap="orders-2", mode="follow")
 
 
-async def _replayed(member: Member, lsn: int) -> bool:
+async def _has_replayed(member: Member, lsn: int) -> bool:
     status = await member.server.queries.status()
     return status is not None and status.replayed_lsn >= lsn

@@ -236,8 +236,8 @@ async def test_cascading_instance_takes_over_as_designated_primary(sites: tuple[
 
     home.configure_replica(enabled=True)
     token = await home.wait_demoted()
-    for each in (two, three):
-        each.configure_replica(enabled=False, token=token)
+    for site in (two, three):
+        site.configure_replica(enabled=False, token=token)
     await two.wait_primary()
     await eventually(lambda: two.api.state.mode == "quorum", "it has a voter again", within=40)
     await two.member.sql("INSERT INTO t VALUES (4)")
@@ -271,9 +271,9 @@ async def test_replicas_restart_when_source_raises_max_connections(
     await home.start()
     await home.wait_primary()
     await home.member.sql("INSERT INTO t VALUES (2)")
-    for each in (two, three):
-        await each.wait_row_count(2, within=60)
-        assert await each.member.value("SHOW max_connections") == "150"
+    for site in (two, three):
+        await site.wait_row_count(2, within=60)
+        assert await site.member.value("SHOW max_connections") == "150"
     await two.wait_following()
     await eventually(lambda: _streams_from(two, three), "the third follows the second again", within=30)
     assert two.api.state.holder == two.instance.me
@@ -290,8 +290,8 @@ async def test_no_instance_keeps_wal_that_the_designated_primary_has(
     written = await home.member.server.quorum.write_record()
 
     async def slot_advanced() -> bool:
-        kept = {s.name: s.restart_lsn for s in await three.member.server.slots.member_slots()}
-        return (kept.get(two.member.slot) or 0) >= written
+        slot_positions = {s.name: s.restart_lsn for s in await three.member.server.slots.member_slots()}
+        return (slot_positions.get(two.member.slot) or 0) >= written
 
     await eventually(slot_advanced, "the slot for the second instance advances", within=15)
 

@@ -60,9 +60,9 @@ async def test_archive_only_replica_follows_and_can_be_force_promoted(far: Remot
     assert await away.count() == 6
     await away.member.sql("INSERT INTO t VALUES (6)")
     await away.member.sql("SELECT pg_switch_wal()")
-    own = f"{away.api.state.timeline:08X}"
+    own_timeline = f"{away.api.state.timeline:08X}"
     await eventually(
-        lambda: any(n[:8] == own and len(n) == 24 for n in far.replica_wal_files()), "its archive", within=60
+        lambda: any(n[:8] == own_timeline and len(n) == 24 for n in far.replica_wal_files()), "its archive", within=60
     )
     assert far.source_wal_files() == before, "nothing is written to the source's folder"
 
@@ -223,8 +223,8 @@ async def test_cascading_instance_takes_over_archive_replay(far: RemoteSite, box
     await far.insert_row(4)
     await far.wait_row_count(4, two)
     assert three.instance.report.site["replays"]
-    for each in (two, three):
-        each.configure_replica(enabled=False, forced=True)
+    for site in (two, three):
+        site.configure_replica(enabled=False, forced=True)
     await three.wait_primary()
     await three.member.sql("INSERT INTO t VALUES (5)")
     await far.wait_row_count(5, two)

@@ -151,22 +151,22 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     consumer.follow(winner)
     await winner.sql("INSERT INTO t SELECT generate_series(1000001, 1000100)")
     await eventually(lambda: 1000100 in consumer.seen(), "the changes after the failover arrive")
-    kept = [r["i"] for r in await winner.sql("SELECT i FROM t ORDER BY i")]
-    assert set(acknowledged) <= set(kept)
-    seen = consumer.seen()
-    assert sorted(seen) == kept, "the consumer saw exactly what the cluster kept"
-    assert seen == sorted(seen), "in order"
+    stored_ids = [r["i"] for r in await winner.sql("SELECT i FROM t ORDER BY i")]
+    assert set(acknowledged) <= set(stored_ids)
+    consumed = consumer.seen()
+    assert sorted(consumed) == stored_ids, "the consumer saw exactly what the cluster kept"
+    assert consumed == sorted(consumed), "in order"
 
 
 async def _write(member: Member, first: int) -> list[int]:
     """Insert rows one by one until the server dies. Return the acknowledged ones."""
-    done: list[int] = []
+    acknowledged: list[int] = []
     session = await member.connect()
     with suppress(Exception):
         for i in range(first, first + 100000):
             await session.execute(f"INSERT INTO t VALUES ({i})")
-            done.append(i)
-    return done
+            acknowledged.append(i)
+    return acknowledged
 
 
 async def test_a_consumer_sees_nothing_that_k_voters_have_not_flushed(box: Box, consumer: Consumer) -> None:

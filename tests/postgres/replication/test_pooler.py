@@ -165,10 +165,10 @@ async def test_a_switchover_ends_pooled_sessions_and_holds_new_ones(
     service.target = None
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
         await asyncio.wait_for(client.fetchval("SELECT 1"), 2.0)
-    again = asyncio.create_task(pooler.connect(timeout=20))
+    reconnecting = asyncio.create_task(pooler.connect(timeout=20))
     await two.server.promotion.promote(2)
     service.target = two
-    assert await (await again).fetchval("SELECT current_setting('cluster_name')") == "orders-2"
+    assert await (await reconnecting).fetchval("SELECT current_setting('cluster_name')") == "orders-2"
 
 
 async def test_hold_times_out_without_a_new_primary(
@@ -203,11 +203,11 @@ async def test_the_first_login_after_an_outage_succeeds(
         await pooler.connect()
     await one.server.lifecycle.start_primary()
     service.target = one
-    await eventually(lambda: _idle(pooler), "PgBouncer is connected again")
+    await eventually(lambda: _has_idle_server(pooler), "PgBouncer is connected again")
     assert await (await pooler.connect()).fetchval("SELECT 1") == 1
 
 
-async def _idle(pooler: Pooler) -> bool:
+async def _has_idle_server(pooler: Pooler) -> bool:
     return any(server["state"] == "idle" for server in await pooler.servers())
 
 
@@ -220,7 +220,7 @@ async def test_failover_disconnects_busy_clients_and_keeps_idle_ones(
     idle = await pooler.connect()
     assert await idle.fetchval("SELECT 1") == 1
     sleeping = asyncio.create_task(busy.execute("SELECT pg_sleep(60)"))
-    await eventually(lambda: _active(one), "it sleeps")
+    await eventually(lambda: _has_sleeping_query(one), "it sleeps")
     service.target = None
     await two.server.promotion.promote(2)
     service.target = two
@@ -230,7 +230,7 @@ async def test_failover_disconnects_busy_clients_and_keeps_idle_ones(
     assert await asyncio.wait_for(idle.fetchval("SELECT current_setting('cluster_name')"), 5.0) == "orders-2"
 
 
-async def _active(member: Member) -> bool:
+async def _has_sleeping_query(member: Member) -> bool:
     return bool(
         await member.sql("SELECT 1 FROM pg_stat_activity WHERE query LIKE '%pg_sleep(60)%' AND usename = 'app'")
     )
@@ -321,7 +321,7 @@ async def pod(
         print((box.root / "pooler.log").read_text()[-6000:])
 
 
-async def _ready() -> bool:
+async def _is_ready() -> bool:
     try:
         reader, writer = await asyncio.open_connection("127.0.0.1", 7080)
         writer.write(b"GET /readyz HTTP/1.0\r\n\r\n")
@@ -337,7 +337,7 @@ async def test_pod_pauses_on_agent_request_and_shuts_down_gracefully(
 ) -> None:
     one, two = pair
     service, program = pod
-    await eventually(_ready, "the pooler is ready")
+    await eventually(_is_ready, "the pooler is ready")
     client = await asyncpg.connect(
         host="127.0.0.60", port=5432, user="app", password="secret", database="app", ssl="require"
     )
@@ -366,7 +366,7 @@ async def test_pod_pauses_on_agent_request_and_shuts_down_gracefully(
 
     program.terminate()
     await asyncio.sleep(0.2)
-    assert not await _ready()
+    assert not await _is_ready()
     assert await client.fetchval("SELECT 1") == 1  # connected clients may finish
     await client.close()
     assert await asyncio.to_thread(program.wait, 10) == 0

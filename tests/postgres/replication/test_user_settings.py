@@ -37,7 +37,7 @@ async def pair(box):
     return primary, await box.standby(2, primary, parameters=parameters, archive="ready")
 
 
-async def admits(port, version, *, ciphers="DEFAULT", curve=None):
+async def can_log_in(port, version, *, ciphers="DEFAULT", curve=None):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -70,10 +70,10 @@ async def test_strict_tls_admits_our_connections_and_no_weaker_client(box, pair,
         write_settings(pooler.folder, pooler.port, service, "transaction", client_tls=client_tls(parameters))
         await pooler.console.query("RELOAD")
         for port in (pooler.port, box.port):
-            assert await admits(port, new)
-            assert not await admits(port, new, curve="prime256v1")
-            assert not await admits(port, old, ciphers="AES128")
-            assert await admits(port, old) is (minimum == "TLSv1.2")
+            assert await can_log_in(port, new)
+            assert not await can_log_in(port, new, curve="prime256v1")
+            assert not await can_log_in(port, old, ciphers="AES128")
+            assert await can_log_in(port, old) is (minimum == "TLSv1.2")
 
 
 async def test_the_values_in_force_are_those_of_a_replica(pair):

@@ -155,7 +155,7 @@ class Pipeline:
             if documents == rows:
                 return
             await asyncio.sleep(0.5)
-        wrong = [each for each in rows.keys() | documents.keys() if rows.get(each) != documents.get(each)]
+        wrong = [row_id for row_id in rows.keys() | documents.keys() if rows.get(row_id) != documents.get(row_id)]
         raise AssertionError(f"{len(wrong)} documents differ, such as {wrong[:5]}; {self.worker.report()}")
 
     async def write(self, rows: int, per_second: int, stop: asyncio.Event) -> float:

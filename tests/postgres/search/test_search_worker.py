@@ -217,11 +217,11 @@ async def test_only_its_own_index_is_used_or_deleted(pipeline):
     await pipeline.start()
     await pipeline.wait_in_sync()
     pipeline.worker.kill()
-    own = pipeline.source
+    original_source = pipeline.source
     pipeline.source = replace(pipeline.source, resource="test/other")
     await pipeline.start_worker().wait_reason("IndexTaken")
     pipeline.worker.kill()
-    pipeline.source = own
+    pipeline.source = original_source
     await pipeline.start_worker(delete=True).wait_reason("IndexDeleted")
     assert engine.request("GET", f"{path}*") == {}
 

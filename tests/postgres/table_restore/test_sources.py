@@ -38,7 +38,7 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
         make_backup(local_store(store), source, key=None, task={"form": form})
     target.sql("CREATE DATABASE other")
     names = [name for (name,) in source.sql(TABLES, database="app")]
-    done = json_output(
+    report = json_output(
         "restore",
         "--store",
         store,
@@ -60,8 +60,8 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
 
         return in_loop(read())
 
-    assert len(done["tables"]) == len(names) > 5
-    for table in done["tables"]:
+    assert len(report["tables"]) == len(names) > 5
+    for table in report["tables"]:
         assert rows(target, "other", table["copy"]) == rows(source, "app", table["source"]), table
     assert list((tmp_path / "scratch").iterdir()) == []
 

@@ -53,7 +53,7 @@ def test_timeline_switches_before_and_after_the_mistake(place):
         promote(site)
         site.commit("UPDATE t SET a = 2 WHERE id = 100")
 
-        assert [each.rows for each in site.transactions(since)] == [50, 1]
+        assert [transaction.rows for transaction in site.transactions(since)] == [50, 1]
         span = run.Span(since, datetime.now(UTC), ("t",), ("a",), database="app")
         assert site.undo(span, apply=False).reverted == 51
         assert site.undo(xid).reverted == 50
@@ -70,7 +70,7 @@ def test_long_ids_long_records_gaps_and_another_clusters_store(place, shared_sit
         xid = site.commit("""DELETE FROM t WHERE id <= 10;
                              SELECT pg_logical_emit_message(true, '', repeat('x', 40000000));
                              DELETE FROM t WHERE id <= 20""")
-        assert [(each.id, each.rows) for each in site.transactions(since)] == [(xid, 20)]
+        assert [(transaction.id, transaction.rows) for transaction in site.transactions(since)] == [(xid, 20)]
         edited = site.commit("UPDATE t SET b = 1 WHERE id = 50")
         site.switch_wal()
         site.commit("UPDATE t SET a = 1")
@@ -145,7 +145,7 @@ def test_on_postgresql_18():
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/postgres/undo"]
     command += ["-k", "every_kind_of_table or each_conflict or only_the_audit_trail"]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-    done = subprocess.run(
+    result = subprocess.run(
         command, env=environment | {"TEST_POSTGRES": "18"}, capture_output=True, text=True, check=False
     )
-    assert "3 passed" in done.stdout, done.stdout[-4000:] + done.stderr
+    assert "3 passed" in result.stdout, result.stdout[-4000:] + result.stderr

@@ -27,9 +27,9 @@ INVOICES = """
 
 
 def matriarch(site, *arguments, code=0, user="postgres"):
-    done = CliRunner().invoke(app, [*site.arguments(user), *map(str, arguments)], catch_exceptions=False)
-    assert done.exit_code == code, done.output
-    return done
+    result = CliRunner().invoke(app, [*site.arguments(user), *map(str, arguments)], catch_exceptions=False)
+    assert result.exit_code == code, result.output
+    return result
 
 
 @pytest.mark.core
@@ -59,8 +59,10 @@ def test_a_cascading_delete_is_listed_previewed_and_undone_once(site):
     assert site.sql("TABLE outbox") == []
 
     site.commit("DELETE FROM invoices WHERE id = 1")  # on purpose this time
-    again = json.loads(matriarch(site, "--transaction", xid, "--apply", "--skip-conflicts", "-o", "json").stdout)
-    assert again["outcome"] == "AlreadyUndone"
+    second_report = json.loads(
+        matriarch(site, "--transaction", xid, "--apply", "--skip-conflicts", "-o", "json").stdout
+    )
+    assert second_report["outcome"] == "AlreadyUndone"
     assert site.rows() == damaged
 
 
@@ -99,7 +101,7 @@ def test_an_archive_in_s3(place, s3server):
         command += ["--endpoint", s3server.endpoint, "--key-file", str(cluster.archiver.folder / "keys/k"), "--apply"]
         login = {"AWS_ACCESS_KEY_ID": s3server.access_key, "AWS_SECRET_ACCESS_KEY": s3server.secret_key}
         runner = CliRunner(env=login | {"AWS_EC2_METADATA_DISABLED": "true"})
-        done = runner.invoke(app, command, catch_exceptions=False)
-        assert cluster.postgres.sql("TABLE t") == [(1,)], done.output
+        result = runner.invoke(app, command, catch_exceptions=False)
+        assert cluster.postgres.sql("TABLE t") == [(1,)], result.output
     finally:
         cluster.stop()

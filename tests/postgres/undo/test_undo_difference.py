@@ -111,7 +111,7 @@ def test_a_long_prepared_transaction_with_subtransactions_among_others(site, mon
     site.sql("VACUUM FULL t")
     site.backup()
 
-    listed = [(each.database, each.tables[0].table, each.rows) for each in site.transactions(since, 2)]
+    listed = [(entry.database, entry.tables[0].table, entry.rows) for entry in site.transactions(since, 2)]
     assert listed == [("app", "public.t", 151), ("postgres", "public.elsewhere", 20)]
     with pytest.raises(Refused, match=f"--transaction {xid}"):
         site.undo(xid + 1)

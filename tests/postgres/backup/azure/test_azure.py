@@ -57,7 +57,7 @@ def use_every_call(store: AzureBlob) -> None:
     assert (store.get("small"), store.get("large")) == (None, b"0123456789")
 
 
-def refusal(spec: AzureStore) -> Refused:
+def error_of_check(spec: AzureStore) -> Refused:
     with pytest.raises(Refused) as error:
         AzureBlob(spec).check()
     return error.value
@@ -79,7 +79,7 @@ def test_bad_settings_are_refused_with_a_reason(tls_server: AzuriteServer, tmp_p
     def spec(credential: str | None = None) -> AzureStore:
         return azure_spec(tls_server, tmp_path / "c", "p", credential)
 
-    assert refusal(replace(spec(), container="missing")).reason == "BucketMissing"
+    assert error_of_check(replace(spec(), container="missing")).reason == "BucketMissing"
     for credential in (
         WRONG_KEY,
         "fill-in",
@@ -87,11 +87,11 @@ def test_bad_settings_are_refused_with_a_reason(tls_server: AzuriteServer, tmp_p
         tls_server.sas_token("backups", permissions="w"),
         tls_server.connection_string.replace(f":{tls_server.port}", f":{free_port('127.0.0.1')}"),
     ):
-        assert refusal(spec(credential)).reason == "CredentialsRefused"
-    assert refusal(replace(spec(), credentials="")).reason == "CredentialsMissing"
+        assert error_of_check(spec(credential)).reason == "CredentialsRefused"
+    assert error_of_check(replace(spec(), credentials="")).reason == "CredentialsMissing"
     untrusted = spec()
     (tmp_path / "c" / "ca.crt").unlink()
-    assert refusal(untrusted).reason == "StoreRefused"
+    assert error_of_check(untrusted).reason == "StoreRefused"
 
 
 def test_a_missing_container_is_not_a_missing_object(azure_server: AzuriteServer, tmp_path: Path) -> None:
@@ -229,7 +229,7 @@ def test_workload_identity(tls_server: AzuriteServer, tmp_path: Path, monkeypatc
         threading.Thread(target=service.serve_forever, args=(0.05,)).start()
         try:
             token_file.write_text("untrusted")
-            assert refusal(spec).reason == "CredentialsRefused"
+            assert error_of_check(spec).reason == "CredentialsRefused"
             token_file.write_text("trusted")
             use_every_call(AzureBlob(spec))
         finally:

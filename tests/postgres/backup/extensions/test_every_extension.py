@@ -24,8 +24,8 @@ SETTINGS = {
 
 def run_script(server: Postgres, *parts: str) -> None:
     command = ["psql", "-Xqb", "-v", "ON_ERROR_STOP=1", server.url("app")]
-    done = subprocess.run(command, input=";\n".join(parts), text=True, capture_output=True, timeout=300, check=False)
-    assert done.returncode == 0, done.stderr
+    result = subprocess.run(command, input=";\n".join(parts), text=True, capture_output=True, timeout=300, check=False)
+    assert result.returncode == 0, result.stderr
 
 
 def read_all(server: Postgres) -> dict[str, str]:

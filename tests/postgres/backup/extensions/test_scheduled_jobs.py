@@ -53,8 +53,8 @@ def test_jobs_run_again_after_a_restore_in_place(ticking: Postgres, store: Local
     ticking.sql("UPDATE note SET body = 'overwritten'", "SELECT cron.unschedule('tick')", database="app", user="app")
     (ticking.folder / "data" / CLOSED).write_text("closed")
     tracker = ProgressTracker()
-    done = restore_backup(store, ticking, mode="in-place", gate_closed=True, tracker=tracker)
-    assert (done.kept, tracker.warnings, ticking.databases()) == ((), [], ["app", "postgres"])
+    result = restore_backup(store, ticking, mode="in-place", gate_closed=True, tracker=tracker)
+    assert (result.kept, tracker.warnings, ticking.databases()) == ((), [], ["app", "postgres"])
     assert value(ticking, "SELECT body FROM note") == "original"
     restored = value(ticking, TICKS)
     wait_until(lambda: value(ticking, TICKS) != restored, "the restored job runs")

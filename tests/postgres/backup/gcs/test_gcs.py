@@ -45,7 +45,7 @@ def service() -> Iterator[Tokens]:
         yield found
 
 
-def secured(server: GcsServer, folder: Path) -> Gcs:
+def open_over_tls(server: GcsServer, folder: Path) -> Gcs:
     """Open the store over TLS, with the credentials in `folder`."""
     assert server.ca_file is not None
     folder.mkdir(exist_ok=True)
@@ -53,7 +53,7 @@ def secured(server: GcsServer, folder: Path) -> Gcs:
     return Gcs(gcs_spec(server, "backups", credentials=str(folder)), outage=2.0)
 
 
-def refusal(store: Gcs) -> MatriarchError:
+def error_of_check(store: Gcs) -> MatriarchError:
     with pytest.raises(MatriarchError) as error:
         store.check()
     return error.value
@@ -63,7 +63,7 @@ def test_service_account_key_authenticates_with_one_token(
     tls_server: GcsServer, service: Tokens, tmp_path: Path
 ) -> None:
     service.key_file(tmp_path / "c")
-    store = secured(tls_server, tmp_path / "c")
+    store = open_over_tls(tls_server, tmp_path / "c")
     store.check()
     store.put("a/b", b"one", if_absent=True)
     upload = store.upload("big", estimate=0)
@@ -77,13 +77,13 @@ def test_credential_errors_have_a_reason_and_do_not_quote_the_key(
     tls_server: GcsServer, service: Tokens, tmp_path: Path
 ) -> None:
     secret = service.key_file(tmp_path / "c", unknown_account=True).read_text()
-    error = refusal(secured(tls_server, tmp_path / "c"))
+    error = error_of_check(open_over_tls(tls_server, tmp_path / "c"))
     assert (type(error), error.reason) == (Refused, "CredentialsRefused")
     assert "PRIVATE KEY" not in str(error)
 
     for text in ("", "no JSON", "[]", '{"type": "service_account"}', secret.replace("BEGIN PRIVATE", "BEGIN PUBLIC")):
         (tmp_path / "c" / "key.json").write_text(text)
-        error = refusal(secured(tls_server, tmp_path / "c"))
+        error = error_of_check(open_over_tls(tls_server, tmp_path / "c"))
         assert (type(error), error.reason) == (Refused, "CredentialsRefused"), text[:20]
         assert "key.json" in str(error)
         assert "PRIVATE" not in str(error)
@@ -92,7 +92,7 @@ def test_credential_errors_have_a_reason_and_do_not_quote_the_key(
     service.key_file(tmp_path / "c")
     service.unavailable = True
     with pytest.raises(Unavailable) as unavailable:
-        secured(tls_server, tmp_path / "c").get("x")
+        open_over_tls(tls_server, tmp_path / "c").get("x")
     assert unavailable.value.reason == "StoreUnavailable"
 
 
@@ -102,7 +102,7 @@ def test_absent_credentials_are_reported(
     monkeypatch.delenv("GOOGLE_APPLICATION_CREDENTIALS", raising=False)
     monkeypatch.setenv("NO_GCE_CHECK", "true")
     monkeypatch.setenv("CLOUDSDK_CONFIG", str(tmp_path))
-    assert refusal(Gcs(gcs_spec(tls_server, "backups"))).reason == "CredentialsMissing"
+    assert error_of_check(Gcs(gcs_spec(tls_server, "backups"))).reason == "CredentialsMissing"
 
 
 def test_credentials_are_not_sent_without_tls(gcsserver: GcsServer, service: Tokens, tmp_path: Path) -> None:
@@ -112,21 +112,21 @@ def test_credentials_are_not_sent_without_tls(gcsserver: GcsServer, service: Tok
 
 
 def test_missing_bucket_is_reported_by_name(gcsserver: GcsServer) -> None:
-    error = refusal(gcs_store(gcsserver, "no-such-bucket"))
+    error = error_of_check(gcs_store(gcsserver, "no-such-bucket"))
     assert (type(error), error.reason) == (Refused, "BucketMissing")
     assert "no-such-bucket" in str(error)
 
 
 def test_untrusted_certificate_is_refused(tls_server: GcsServer, service: Tokens, tmp_path: Path) -> None:
     service.key_file(tmp_path / "c")
-    error = refusal(Gcs(gcs_spec(tls_server, "backups", credentials=str(tmp_path / "c"))))
+    error = error_of_check(Gcs(gcs_spec(tls_server, "backups", credentials=str(tmp_path / "c"))))
     assert isinstance(error, Refused)
     assert "not trusted" in str(error)
 
 
 def test_invalid_endpoint_is_refused() -> None:
     for endpoint in ("http://", "nonsense", "localhost:4443", "ftp://x"):
-        error = refusal(Gcs(GcsStore(bucket="backups", endpoint=endpoint, credentials="")))
+        error = error_of_check(Gcs(GcsStore(bucket="backups", endpoint=endpoint, credentials="")))
         assert (type(error), error.reason) == (Refused, "StoreRefused")
 
 
@@ -216,11 +216,11 @@ open_store(StoreSpec(s3=S3Store(bucket="b", endpoint="http://127.0.0.1:1", crede
 open_store(StoreSpec(local=LocalStore(path="/x")))
 print([m for m in sys.modules if m.startswith(("google", "requests", "matriarch.repository.stores.gcs"))])
 """
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program],
         capture_output=True,
         text=True,
         check=True,
         env={"PYTHONPATH": "operator", "PATH": "/usr/bin", "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"},
     )
-    assert done.stdout.strip() == "[]"
+    assert result.stdout.strip() == "[]"

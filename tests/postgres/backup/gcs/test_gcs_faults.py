@@ -75,10 +75,10 @@ def test_transient_fault_changes_no_result(name: str, google: Google, fresh: Cal
     for at, fault in fault_rounds(requests, TRANSIENT):
         direct, store = fresh()
         google.inject(at, fault)
-        got = call(store)
+        outcome = call(store)
         assert len(google.faulted) == 1, (at, fault)
         google.clear_faults()
-        assert got == expected, (at, fault)
+        assert outcome == expected, (at, fault)
         assert contents(direct) == objects, (at, fault)
 
 
@@ -135,19 +135,19 @@ def test_object_of_another_writer_is_not_mistaken_for_our_own(
     direct, store = fresh()
     other = SMALL[::-1]
     pass_on = Google._pass_on
-    done = threading.Event()
+    finished = threading.Event()
 
     def replaced(proxy: Google, request: bytes) -> bytes:
         answer = pass_on(proxy, request)
-        if proxy.faulted and not done.is_set():
-            done.set()
+        if proxy.faulted and not finished.is_set():
+            finished.set()
             direct.put(key, other)
         return answer
 
     monkeypatch.setattr(Google, "_pass_on", replaced)
     google.inject(1, fault, matching=creates_object)
     assert upload(key, SMALL)(store) == "exists"  # type: ignore[arg-type]  # works with any store
-    assert done.is_set()
+    assert finished.is_set()
     assert direct.get(key) == other
 
 

@@ -48,7 +48,7 @@ def store(request: pytest.FixtureRequest, two_backups: Path, s3server: S3Server,
     return copy_store(two_backups, request.param, s3server, tmp_path)
 
 
-def refused(
+def assert_refused(
     store: Store, target: Postgres, reason: str, *, backup: str = "latest", **options: object
 ) -> MatriarchError:
     """Assert that a restore and a verification fail with the same error, and return it."""
@@ -74,7 +74,7 @@ def data_file(store: Store) -> Path:
     return store_directory(store) / catalog.find(store, "latest").body.object.path
 
 
-def flip(path: Path, position: int) -> None:
+def flip_bit(path: Path, position: int) -> None:
     data = bytearray(path.read_bytes())
     data[position] ^= 0x40
     path.write_bytes(data)
@@ -82,9 +82,9 @@ def flip(path: Path, position: int) -> None:
 
 def test_any_changed_byte_in_the_object_is_detected(store: Store, target: Postgres) -> None:
     path = data_file(store)
-    whole = path.read_bytes()
+    original = path.read_bytes()
     rng = random.Random(1)
-    header = int.from_bytes(whole[16:20], "big")
+    header = int.from_bytes(original[16:20], "big")
     named = [
         0,
         8,
@@ -97,33 +97,33 @@ def test_any_changed_byte_in_the_object_is_detected(store: Store, target: Postgr
         header,
         header + 3,
         header + 20,
-        len(whole) - 17,
-        len(whole) - 1,
+        len(original) - 17,
+        len(original) - 1,
     ]
     before = target.state()
     more = 40 if isinstance(store, LocalDirectory) else 5
-    for position in (*named, *(rng.randrange(len(whole)) for _ in range(more))):
-        flip(path, position)
+    for position in (*named, *(rng.randrange(len(original)) for _ in range(more))):
+        flip_bit(path, position)
         with pytest.raises((Corrupt, Refused)) as error:
             restore_backup(store, target, backup="latest")
         assert error.value.reason == "ObjectCorrupt", position
-        path.write_bytes(whole)
+        path.write_bytes(original)
     assert target.state() == before
     restore_backup(store, target, amcheck=False)
 
 
 def test_any_changed_byte_in_the_manifest_is_detected(store: Store, target: Postgres) -> None:
     path = store_directory(store) / catalog.find(store, "latest").key
-    whole = path.read_bytes()
+    original = path.read_bytes()
     rng = random.Random(2)
     before = target.state()
     more = 60 if isinstance(store, LocalDirectory) else 10
-    for position in (0, 1, len(whole) - 1, *(rng.randrange(len(whole)) for _ in range(more))):
-        flip(path, position)
+    for position in (0, 1, len(original) - 1, *(rng.randrange(len(original)) for _ in range(more))):
+        flip_bit(path, position)
         with pytest.raises(Corrupt) as error:
             restore_backup(store, target, backup="latest")
         assert error.value.reason == "ManifestCorrupt", position
-        path.write_bytes(whole)
+        path.write_bytes(original)
     assert target.state() == before
 
 
@@ -146,7 +146,7 @@ def test_altered_or_missing_object_is_refused(
     path = data_file(store)
     (other,) = (p for p in path.parent.iterdir() if p != path)
     damage(path, other)
-    error = refused(store, target, reason)
+    error = assert_refused(store, target, reason)
     assert path.name in str(error)
 
 
@@ -154,7 +154,7 @@ def test_manifest_under_another_name_is_refused(store: Store, target: Postgres) 
     """An attacker without the key tries to pass off an old backup as the newest."""
     first, second = sorted((store_directory(store) / "manifests").iterdir())
     second.write_bytes(first.read_bytes())
-    refused(store, target, "ManifestCorrupt")
+    assert_refused(store, target, "ManifestCorrupt")
 
 
 def test_manifest_forged_without_the_key_is_refused(store: Store, target: Postgres) -> None:
@@ -166,43 +166,43 @@ def test_manifest_forged_without_the_key_is_refused(store: Store, target: Postgr
     outer["body"]["object"]["text_size"] -= 1
     outer["sha256"] = hashlib.sha256(canonical(outer["body"])).hexdigest()
     path.write_bytes(canonical(outer))
-    assert "written without its key" in str(refused(store, target, "ManifestCorrupt"))
+    assert "written without its key" in str(assert_refused(store, target, "ManifestCorrupt"))
 
 
 def test_unencrypted_backup_cannot_silently_replace_an_encrypted_one(
     source: Postgres, store: Store, target: Postgres
 ) -> None:
     make_backup(store, source, key=None)
-    assert "not encrypted" in str(refused(store, target, "Unencrypted"))
+    assert "not encrypted" in str(assert_refused(store, target, "Unencrypted"))
     restore_backup(store, target, allow_unencrypted=True, amcheck=False)
 
 
 def test_missing_manifest_is_reported(store: Store, target: Postgres) -> None:
     manifest = catalog.find(store, "latest")
     (store_directory(store) / manifest.key).unlink()
-    refused(store, target, "ManifestMissing", backup=manifest.body.id)
+    assert_refused(store, target, "ManifestMissing", backup=manifest.body.id)
     # The other, intact backup is now the latest.
     assert catalog.find(store, "latest").body.id != manifest.body.id
 
 
 def test_a_damaged_newest_manifest_is_not_skipped(store: Store, target: Postgres) -> None:
-    flip(store_directory(store) / catalog.find(store, "latest").key, 100)
-    refused(store, target, "ManifestCorrupt")
+    flip_bit(store_directory(store) / catalog.find(store, "latest").key, 100)
+    assert_refused(store, target, "ManifestCorrupt")
     assert len(catalog.read_catalog(store).broken) == 1
 
 
 def test_rolled_back_store_is_detected(store: Store, target: Postgres) -> None:
     """The Backup's status records the digest of its manifest."""
-    refused(store, target, "ManifestCorrupt", manifest_sha256="0" * 64)
+    assert_refused(store, target, "ManifestCorrupt", manifest_sha256="0" * 64)
 
 
 @pytest.mark.core
 def test_wrong_or_missing_key_is_refused(store: Store, target: Postgres) -> None:
     wrong = Kek.of(bytes(32))
-    message = str(refused(store, target, "WrongKey", keys=(wrong,)))
+    message = str(assert_refused(store, target, "WrongKey", keys=(wrong,)))
     assert wrong.id in message
     assert KEY.id in message
-    assert KEY.id in str(refused(store, target, "KeyMissing", keys=()))
+    assert KEY.id in str(assert_refused(store, target, "KeyMissing", keys=()))
     with pytest.raises(Refused) as error:
         restore_backup(store, target, backup="backup-2001-01-01")
     assert error.value.reason == "BackupNotFound"

@@ -162,13 +162,13 @@ def test_a_server_with_tables_in_postgres_keeps_its_roles(
 
 
 def test_the_url_names_the_restored_database(empty: Postgres, store: LocalDirectory) -> None:
-    where = ("--store", store.address)
+    store_options = ("--store", store.address)
     empty.sql(CUSTOMERS)
-    matriarch("backup", "--url", empty.url(), *where)
-    matriarch("restore", "--to", empty.url("shop"), "--no-amcheck", *where)
+    matriarch("backup", "--url", empty.url(), *store_options)
+    matriarch("restore", "--to", empty.url("shop"), "--no-amcheck", *store_options)
     assert empty.sql(COUNT, database="shop") == [(3,)]
     empty.sql("DELETE FROM customer", database="shop")
-    assert "has 0 rows" in matriarch("verify", "--against", empty.url("shop"), *where, code=1)
+    assert "has 0 rows" in matriarch("verify", "--against", empty.url("shop"), *store_options, code=1)
 
 
 def test_the_database_in_the_url_is_never_ignored(cluster: Postgres, empty: Postgres, store: LocalDirectory) -> None:

@@ -110,8 +110,8 @@ def test_functions_called_while_loading_rows_resolve_unqualified_names(
     make_backup(store, target, servers=[target.server()], task={"form": form} if form == "directory" else {})
     restore_backup(store, target, mode="in-place")
     assert count_rows(target) == 500
-    kept = "SELECT datname, setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase"
-    assert target.sql(kept) == [("odd", ['search_path="a, b", public'])]
+    settings_query = "SELECT datname, setconfig FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase"
+    assert target.sql(settings_query) == [("odd", ['search_path="a, b", public'])]
 
 
 @pytest.mark.parametrize("whose", ["ALTER ROLE keeper", "ALTER SYSTEM"])

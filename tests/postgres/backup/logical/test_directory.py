@@ -161,19 +161,19 @@ def store(backup_folder: Path, tmp_path: Path) -> LocalDirectory:
     return local_store(tmp_path / "store")
 
 
-def parts(store: LocalDirectory, kind: str) -> list[Path]:
+def part_files(store: LocalDirectory, kind: str) -> list[Path]:
     found: tuple[Part, ...] = manifest_reader.open_manifest(store, catalog.find(store, "latest"), [KEY]).details.parts
     return [Path(store.address) / p.object.path for p in found if p.kind == kind]
 
 
-def flip(path: Path, _: Path) -> None:
+def flip_bit(path: Path, _: Path) -> None:
     data = bytearray(path.read_bytes())
     data[-20] ^= 4
     path.write_bytes(data)
 
 
 DAMAGE = [
-    pytest.param(flip, "ObjectCorrupt", id="a changed bit"),
+    pytest.param(flip_bit, "ObjectCorrupt", id="a changed bit"),
     pytest.param(lambda p, _: p.write_bytes(p.read_bytes()[:-1]), "ObjectCorrupt", id="cut"),
     pytest.param(lambda p, other: p.write_bytes(other.read_bytes()), "ObjectCorrupt", id="another part"),
     pytest.param(lambda p, _: p.unlink(), "ObjectMissing", id="gone"),
@@ -186,8 +186,8 @@ def test_altered_or_missing_part_is_refused(
     store: LocalDirectory, target: Postgres, kind: str, damage: Callable[[Path, Path], object], reason: str
 ) -> None:
     """Both a restore and a verification detect the damage, before the target is changed."""
-    path = parts(store, kind)[0]
-    damage(path, parts(store, "rows")[1])
+    path = part_files(store, kind)[0]
+    damage(path, part_files(store, "rows")[1])
     before = target.state()
     with pytest.raises(Corrupt, match=path.name) as error:
         restore_backup(store, target)
@@ -196,7 +196,7 @@ def test_altered_or_missing_part_is_refused(
     opened = manifest_reader.find_trusted(store, "latest", (KEY,), allow_unencrypted=False)
     with pytest.raises(Corrupt, match=path.name):
         loader.check_object(store, opened, ProgressTracker(), StopFlag())
-    assert catalog.is_complete(store, opened.manifest) == (damage is flip)
+    assert catalog.is_complete(store, opened.manifest) == (damage is flip_bit)
 
 
 @pytest.mark.parametrize("kind", ["rows", "after"])
@@ -204,7 +204,7 @@ def test_damage_between_the_check_and_the_load_is_detected(
     store: LocalDirectory, target: Postgres, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
     monkeypatch.setattr(restore, "check_object", lambda *_: {})
-    flip(parts(store, kind)[-1], Path())
+    flip_bit(part_files(store, kind)[-1], Path())
     before = target.state()
     with pytest.raises(Corrupt) as error:
         restore_backup(store, target)
@@ -217,9 +217,9 @@ def test_in_place_restore_replaces_the_existing_database(store: LocalDirectory, 
     target.sql("CREATE TABLE old (i int)", database="big")
     with pytest.raises(Refused, match="not empty"):
         restore_backup(store, target)
-    done = restore_backup(store, target, mode="in-place", keep_old=True, restore_id="2")
+    result = restore_backup(store, target, mode="in-place", keep_old=True, restore_id="2")
     assert target.sql("SELECT count(*), sum(i) FROM a", database="big") == [(20000, 200010000)]
-    assert target.sql("SELECT count(*) FROM old", database=done.kept[0]) == [(0,)]
+    assert target.sql("SELECT count(*) FROM old", database=result.kept[0]) == [(0,)]
     assert restore_backup(store, target, mode="in-place", keep_old=True, restore_id="2").already_done
 
 
@@ -307,7 +307,7 @@ def test_rows_that_get_lost_on_the_way_fail_the_backup(
 
 def test_killed_job_leaves_only_intact_backups(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:
     """The Job's next attempt results in exactly one backup, and the sweeper removes the leftovers."""
-    where = local_store(tmp_path / "store")
+    job_store = local_store(tmp_path / "store")
     server = ServerSpec(hosts=(str(source.folder),), tls=None)
     duration = 0.0
     for kill in (1.5, 0.3, 0.5, 0.7, 0.9, 1.0):  # fractions of the first run's duration
@@ -316,7 +316,7 @@ def test_killed_job_leaves_only_intact_backups(source: Postgres, target: Postgre
         spec = JobSpec(
             task="backup",
             cluster=CLUSTER,
-            store=StoreSpec(local=LocalStore(path=where.address)),
+            store=StoreSpec(local=LocalStore(path=job_store.address)),
             keys=("k",),
             server=server,
             backup=task,
@@ -331,18 +331,18 @@ def test_killed_job_leaves_only_intact_backups(source: Postgres, target: Postgre
             process.kill()
             process.wait()
             duration = duration or time.monotonic() - began
-            for manifest in catalog.read_catalog(where).manifests:
-                assert catalog.is_complete(where, manifest)
+            for manifest in catalog.read_catalog(job_store).manifests:
+                assert catalog.is_complete(job_store, manifest)
         assert process.returncode == 0
-        assert [names.is_attempt_of(m.name, name) for m in catalog.read_catalog(where).manifests].count(True) == 1
-    whole = {m.body.name for m in catalog.read_catalog(where).manifests}
+        assert [names.is_attempt_of(m.name, name) for m in catalog.read_catalog(job_store).manifests].count(True) == 1
+    complete_names = {m.body.name for m in catalog.read_catalog(job_store).manifests}
     hour_ago = time.time() - 3600
-    for path in Path(where.address).rglob("*"):
+    for path in Path(job_store.address).rglob("*"):
         os.utime(path, (hour_ago, hour_ago))
-    catalog.sweep(where)
-    assert {key.split("/")[1] for key in keys_in(where, "logical")} == whole
-    assert [u.key for u in where.unfinished()] == keys_in(where, "running") == []
-    assert restore_backup(where, target).rows == 20002
+    catalog.sweep(job_store)
+    assert {key.split("/")[1] for key in keys_in(job_store, "logical")} == complete_names
+    assert [u.key for u in job_store.unfinished()] == keys_in(job_store, "running") == []
+    assert restore_backup(job_store, target).rows == 20002
 
 
 def test_delete_removes_all_parts_and_the_manifest(store: LocalDirectory) -> None:

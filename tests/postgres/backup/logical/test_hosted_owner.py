@@ -361,8 +361,8 @@ def test_kept_rows_stay_hidden_from_roles_that_read_all_data(hosted: Hosted) -> 
     hosted.provider("CREATE ROLE analyst IN ROLE pg_read_all_data")
     hosted.owner("ALTER TABLE orders ENABLE ROW LEVEL SECURITY")
     hosted.back_up()
-    (kept,) = hosted.restore(keep_old=True)[0].kept_schemas
-    query = f"SELECT count(*) FROM {kept}.orders"
+    (kept_schema,) = hosted.restore(keep_old=True)[0].kept_schemas
+    query = f"SELECT count(*) FROM {kept_schema}.orders"
     assert (hosted.owner(query), hosted.provider("SET ROLE analyst", query)) == ([(2,)], [(0,)])
 
 
@@ -379,8 +379,8 @@ def test_overwritten_large_objects_are_kept(hosted: Hosted) -> None:
     hosted.back_up()
     hosted.owner("SELECT lo_put(7, 0, 'newer'), lo_put(7, 3000000, 'end')")
     newer = hosted.owner("SELECT md5(lo_get(7))")
-    kept = hosted.restore(keep_old=True)[0].kept_schemas[0]
-    query = f"SELECT md5(string_agg(data, '' ORDER BY start)) FROM {kept}.large_objects WHERE loid = 7"
+    kept_schema = hosted.restore(keep_old=True)[0].kept_schemas[0]
+    query = f"SELECT md5(string_agg(data, '' ORDER BY start)) FROM {kept_schema}.large_objects WHERE loid = 7"
     assert (hosted.owner(query), hosted.owner("SELECT lo_get(7)")) == (newer, [(b"old",)])
 
 

@@ -120,15 +120,15 @@ def test_nothing_is_replaced_after_the_connection_gate_reopens(store: LocalDirec
 
 def test_replaced_database_can_be_kept(store: LocalDirectory, shop: Postgres) -> None:
     result = restore_backup(store, shop, mode="in-place", keep_old=True)
-    (kept,) = result.kept
-    assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
+    (kept_database,) = result.kept
+    assert shop.sql("SELECT count(*) FROM t", database=kept_database) == [(500,)]
     # The next backup skips the kept database, and only superusers can connect to it.
     opened = make_backup(store, shop, servers=[shop.server()])
     assert [d.name for d in opened.details.databases] == ["shop"]
     with pytest.raises(asyncpg.TooManyConnectionsError):
-        shop.sql("SELECT 1", database=kept, user="keeper")
+        shop.sql("SELECT 1", database=kept_database, user="keeper")
     # It is backed up again once it has its old name and accepts connections.
-    shop.sql("DROP DATABASE shop", "CREATE DATABASE other", f'ALTER DATABASE "{kept}" RENAME TO shop')
+    shop.sql("DROP DATABASE shop", "CREATE DATABASE other", f'ALTER DATABASE "{kept_database}" RENAME TO shop')
     opened = make_backup(store, shop, servers=[shop.server()])
     assert [d.name for d in opened.details.databases] == ["other"]
     assert any("allow no connections" in w and "shop" in w for w in opened.body.warnings)
@@ -144,8 +144,8 @@ def test_database_that_a_safety_backup_would_skip_is_not_replaced(
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql("CREATE DATABASE legacy ALLOW_CONNECTIONS false")  # the restore does not touch it
     if why == "kept":
-        (kept,) = restore_backup(store, shop, mode="in-place", amcheck=False, keep_old=True).kept
-        shop.sql("DROP DATABASE shop", f'ALTER DATABASE "{kept}" RENAME TO shop')
+        (kept_database,) = restore_backup(store, shop, mode="in-place", amcheck=False, keep_old=True).kept
+        shop.sql("DROP DATABASE shop", f'ALTER DATABASE "{kept_database}" RENAME TO shop')
     else:
         shop.sql(f"ALTER DATABASE shop {why}")
     with pytest.raises(Refused, match='ALTER DATABASE "shop" ALLOW_CONNECTIONS true CONNECTION LIMIT -1') as error:
@@ -183,22 +183,22 @@ def test_replaced_database_is_kept_if_a_logical_backup_would_be_incomplete(
 ) -> None:
     (shop.folder / "data" / CLOSED).write_text("closed")
     shop.sql(*LACKING[what], database="shop")
-    done = restore_backup(store, shop, mode="in-place", amcheck=False, gate_closed=True)
+    result = restore_backup(store, shop, mode="in-place", amcheck=False, gate_closed=True)
     assert count_rows(shop) == 1000
-    (kept,) = done.kept
-    assert done.unsaved == f"{kept} ({description})"
-    assert shop.sql("SELECT count(*) FROM t", database=kept) == [(500,)]
+    (kept_database,) = result.kept
+    assert result.unsaved == f"{kept_database} ({description})"
+    assert shop.sql("SELECT count(*) FROM t", database=kept_database) == [(500,)]
     # The next restore drops a database that a backup covers, and leaves the kept one alone.
-    again = restore_backup(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
-    assert (again.kept, again.unsaved) == ((), "")
-    assert shop.databases() == ["postgres", "shop", kept]
+    repeated = restore_backup(store, shop, restore_id="next", mode="in-place", amcheck=False, gate_closed=True)
+    assert (repeated.kept, repeated.unsaved) == ((), "")
+    assert shop.databases() == ["postgres", "shop", kept_database]
 
 
 def test_second_run_of_a_finished_restore_only_reports_the_result(store: LocalDirectory, shop: Postgres) -> None:
     first = restore_backup(store, shop, mode="in-place", restore_id="one", amcheck=False)
     shop.sql("INSERT INTO t VALUES (2000, 'written after the switch')", database="shop")
-    again = restore_backup(store, shop, mode="in-place", restore_id="one", amcheck=False)
-    assert again == replace(first, already_done=True)
+    repeated = restore_backup(store, shop, mode="in-place", restore_id="one", amcheck=False)
+    assert repeated == replace(first, already_done=True)
     assert count_rows(shop) == 1001
     assert not restore_backup(store, shop, mode="in-place", restore_id="two", amcheck=False).already_done
     assert count_rows(shop) == 1000
@@ -247,9 +247,9 @@ def test_killed_restore_completes_on_the_next_run(
         result = Result.from_json((tmp_path / "job" / "termination-log").read_text())
         assert result.ok
         assert count_rows(shop) == 1000
-        left = shop.databases()
-        assert [n for n in left if n.startswith("matriarch_restore_")] == []
-        assert len(left) == 3  # postgres, shop and what it replaced
+        remaining = shop.databases()
+        assert [n for n in remaining if n.startswith("matriarch_restore_")] == []
+        assert len(remaining) == 3  # postgres, shop and what it replaced
 
 
 def test_kill_during_the_switch_leaves_the_old_database_open(

@@ -98,17 +98,17 @@ def test_crash_between_any_two_store_calls_is_recoverable(tmp_path: Path, source
         except Crash:
             pass
         store = local_store(folder)
-        known = catalog.read_catalog(store)
-        assert known.broken == ()
-        for manifest in known.manifests:  # every listed backup must be intact
+        store_catalog = catalog.read_catalog(store)
+        assert store_catalog.broken == ()
+        for manifest in store_catalog.manifests:  # every listed backup must be intact
             assert_backup_intact(store)
             assert manifest.body.file == NAME
-        again = make_backup(store, source, task={"name": NAME, "databases": (small,)})
+        retried = make_backup(store, source, task={"name": NAME, "databases": (small,)})
         assert_backup_intact(store)
         assert keys_in(store, "logical") == [f"logical/{NAME}"]
-        assert keys_in(store, "manifests") == [again.manifest.key]
-        if known.manifests:
-            assert again.manifest.sha256 == known.manifests[0].sha256
+        assert keys_in(store, "manifests") == [retried.manifest.key]
+        if store_catalog.manifests:
+            assert retried.manifest.sha256 == store_catalog.manifests[0].sha256
         last += 1
     assert last > 10
 
@@ -194,7 +194,7 @@ def test_the_manifest_of_an_attempt_that_lost_its_object_does_not_count(
     assert_backup_intact(store)
 
 
-def job(
+def start_job(
     spec: JobSpec, folder: Path, program: tuple[str, ...] = ("-m", "matriarch.backup.job")
 ) -> subprocess.Popen[bytes]:
     folder.mkdir(exist_ok=True)
@@ -208,7 +208,7 @@ def job(
         )
 
 
-def result(folder: Path) -> Result:
+def read_result(folder: Path) -> Result:
     return Result.from_json((folder / "termination-log").read_text())
 
 
@@ -224,7 +224,7 @@ def backup_spec(source: Postgres, store: StoreSpec, **task: Any) -> JobSpec:
 
 
 @contextmanager
-def blocked(source: Postgres, database: str) -> Iterator[None]:
+def locked_table(source: Postgres, database: str) -> Iterator[None]:
     """Lock a table in another session, so that the dump blocks partway through."""
     holder = subprocess.Popen(
         ["psql", "-X", "-q", "-d", f"host={source.folder} user=postgres dbname={database}"],
@@ -256,14 +256,14 @@ def test_killed_job_leaves_no_backup_and_its_retry_succeeds(
     folder = tmp_path / "store"
     store = local_store(folder)
     spec = backup_spec(source, StoreSpec(local=LocalStore(path=str(folder))), databases=(small,))
-    with blocked(source, small):
-        process = job(spec, tmp_path / "job")
+    with locked_table(source, small):
+        process = start_job(spec, tmp_path / "job")
         eventually(lambda: any(u.key.startswith("logical/") for u in store.unfinished()))
         process.send_signal(number)
         code = process.wait(30)
     if number == signal.SIGTERM:
         assert code == job_spec.Exit.CANCELLED
-        found = result(tmp_path / "job")
+        found = read_result(tmp_path / "job")
         assert (found.ok, found.reason, found.retryable) == (False, "Cancelled", True)
         assert list(store.unfinished()) == []
         assert keys_in(store) == []
@@ -275,9 +275,9 @@ def test_killed_job_leaves_no_backup_and_its_retry_succeeds(
             == [(0,)]
         )
     )
-    process = job(spec, tmp_path / "job")
+    process = start_job(spec, tmp_path / "job")
     assert process.wait(60) == 0
-    assert result(tmp_path / "job").ok
+    assert read_result(tmp_path / "job").ok
     assert_backup_intact(store)
 
 
@@ -293,14 +293,14 @@ def test_job_with_a_hanging_store_reports_cancellation_before_it_is_killed(
             matching=lambda r: r.method == "PUT" and "/logical/" in r.target,
         )
         store = StoreSpec(s3=s3_spec(proxy.server, "backups", tmp_path / "credentials", prefix="never-answers"))
-        with job(backup_spec(source, store, databases=(small,)), tmp_path / "job", short_shutdown) as process:
+        with start_job(backup_spec(source, store, databases=(small,)), tmp_path / "job", short_shutdown) as process:
             try:
                 eventually(lambda: proxy.faulted)
                 process.terminate()
                 assert process.wait(faultproxy.HELD - 5) == job_spec.Exit.CANCELLED
             finally:
                 process.kill()
-    found = result(tmp_path / "job")
+    found = read_result(tmp_path / "job")
     assert (found.ok, found.reason, found.retryable) == (False, "Cancelled", True)
     assert "was not responding" in found.message
 
@@ -308,10 +308,10 @@ def test_job_with_a_hanging_store_reports_cancellation_before_it_is_killed(
 def test_second_run_of_a_finished_job_reports_the_first_result(tmp_path: Path, source: Postgres, small: str) -> None:
     spec = backup_spec(source, StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), databases=(small,))
     (tmp_path / "store").mkdir()
-    assert job(spec, tmp_path / "job").wait(60) == 0
-    first = result(tmp_path / "job")
-    assert job(spec, tmp_path / "job").wait(60) == 0
-    assert result(tmp_path / "job") == first
+    assert start_job(spec, tmp_path / "job").wait(60) == 0
+    first = read_result(tmp_path / "job")
+    assert start_job(spec, tmp_path / "job").wait(60) == 0
+    assert read_result(tmp_path / "job") == first
     assert first.backup is not None
     assert first.backup.name == NAME
     assert [(d.name, d.owner) for d in first.backup.databases] == [(small, "postgres")]
@@ -346,19 +346,19 @@ def test_refusals_reach_the_result_and_the_exit_code(
     tmp_path: Path, source: Postgres, small: str, s3server: S3Server
 ) -> None:
     found = s3_spec(s3server, "no-such-bucket", tmp_path / "c")
-    assert job(backup_spec(source, StoreSpec(s3=found), databases=(small,)), tmp_path / "job").wait(60) == 20
-    assert result(tmp_path / "job").reason == "BucketMissing"
+    assert start_job(backup_spec(source, StoreSpec(s3=found), databases=(small,)), tmp_path / "job").wait(60) == 20
+    assert read_result(tmp_path / "job").reason == "BucketMissing"
     spec = backup_spec(source, StoreSpec(local=LocalStore(path=str(tmp_path / "none"))), databases=(small,))
     environment = {**job_environment(spec, tmp_path / "job", None)}
     (tmp_path / "job" / "keys" / "k").unlink(missing_ok=True)
     code = subprocess.run([sys.executable, "-m", "matriarch.backup.job"], env=environment, check=False).returncode
-    assert (code, result(tmp_path / "job").reason) == (20, "KeyMissing")
+    assert (code, read_result(tmp_path / "job").reason) == (20, "KeyMissing")
     environment["MATRIARCH_JOB"] = json.dumps({"task": "backup"})
     code = subprocess.run([sys.executable, "-m", "matriarch.backup.job"], env=environment, check=False).returncode
-    assert (code, result(tmp_path / "job").reason) == (20, "BadSpec")
+    assert (code, read_result(tmp_path / "job").reason) == (20, "BadSpec")
 
 
-def age(path: Path, by: timedelta) -> None:
+def backdate(path: Path, by: timedelta) -> None:
     then = time.time() - by.total_seconds()
     os.utime(path, (then, then))
 
@@ -368,7 +368,7 @@ def test_sweeper_removes_only_abandoned_objects(tmp_path: Path, source: Postgres
     store = local_store(folder)
     complete = make_backup(store, source, task={"databases": (small,)})
     old = timedelta(hours=49)
-    age(folder / complete.body.object.path, old)
+    backdate(folder / complete.body.object.path, old)
 
     def leftover(backup_id: str, *, marker: timedelta | None, by: timedelta) -> list[Path]:
         name = NAME.replace("k3vq7m2xw4", backup_id)
@@ -377,10 +377,10 @@ def test_sweeper_removes_only_abandoned_objects(tmp_path: Path, source: Postgres
         upload.write(b"x")
         paths = [folder / "logical" / name, Path(next(u.id for u in store.unfinished() if backup_id in u.key))]
         for path in paths:
-            age(path, by)
+            backdate(path, by)
         if marker is not None:
             store.put(catalog.marker_key(backup_id), b"{}")
-            age(folder / catalog.marker_key(backup_id), marker)
+            backdate(folder / catalog.marker_key(backup_id), marker)
         return paths
 
     running = leftover("aaaaaaaaaa", marker=timedelta(minutes=2), by=old)  # a very long backup that is still running
@@ -389,7 +389,7 @@ def test_sweeper_removes_only_abandoned_objects(tmp_path: Path, source: Postgres
     forgotten = leftover("dddddddddd", marker=None, by=old)
     foreign_file = folder / "logical" / "notes.txt"
     foreign_file.write_text("somebody else's")
-    age(foreign_file, old)
+    backdate(foreign_file, old)
 
     for lacks in (None, lambda _: True):  # the store may have lost manifests, or is known to have
         catalog.sweep(store, lacks)
@@ -403,16 +403,16 @@ def test_sweeper_removes_only_abandoned_objects(tmp_path: Path, source: Postgres
 
     # An unreadable manifest might refer to any of these objects.
     (folder / "manifests" / "0000000009-eeeeeeeeee.json").write_text("{")
-    age(running[0], old)
+    backdate(running[0], old)
     (folder / catalog.marker_key("aaaaaaaaaa")).unlink()
     assert catalog.sweep(store) == []
 
 
 def test_a_running_backup_survives_a_sweep_at_any_moment(tmp_path: Path, source: Postgres, small: str) -> None:
     store = local_store(tmp_path / "store")
-    with blocked(source, small):
+    with locked_table(source, small):
         spec = backup_spec(source, StoreSpec(local=LocalStore(path=str(tmp_path / "store"))), databases=(small,))
-        process = job(spec, tmp_path / "job")
+        process = start_job(spec, tmp_path / "job")
         eventually(lambda: any(u.key.startswith("logical/") for u in store.unfinished()))
         assert catalog.sweep(store) == []
     assert process.wait(60) == 0
@@ -428,12 +428,12 @@ def test_deleting_a_backup_is_atomic(tmp_path: Path, source: Postgres, small: st
         dying.last = last
         with suppress(Crash):
             catalog.delete_backup(dying, opened.manifest)
-        known = catalog.read_catalog(store)
-        if known.manifests:
+        store_catalog = catalog.read_catalog(store)
+        if store_catalog.manifests:
             loader.check_object(store, opened, ProgressTracker(), StopFlag())
-            catalog.delete_backup(store, known.manifests[0])
+            catalog.delete_backup(store, store_catalog.manifests[0])
         for path in (folder / "logical").iterdir():
-            age(path, timedelta(minutes=20))
+            backdate(path, timedelta(minutes=20))
         catalog.sweep(store)
         assert keys_in(store, "logical", "manifests") == []
         with pytest.raises(MatriarchError):

@@ -44,7 +44,7 @@ def differences(server: Postgres, database: str, expected: LargeObjects) -> list
     return in_loop(run())
 
 
-def read(server: Postgres, database: str) -> LargeObjects:
+def read_large_objects(server: Postgres, database: str) -> LargeObjects:
     async def run() -> LargeObjects:
         session = await server.server().connect(database)
         try:
@@ -82,7 +82,7 @@ def test_backup_with_whole_object_hashes_is_compared_the_same_way(
     source: Postgres, films: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fingerprint, "MAX_SINGLE_HASH_BYTES", 1 << 20)
-    recorded = read(source, films)
+    recorded = read_large_objects(source, films)
     assert (recorded.count, recorded.piece) == (4, None)
     monkeypatch.setattr(fingerprint, "MAX_SINGLE_HASH_BYTES", 10_000)
     assert differences(source, films, recorded) == []

@@ -53,7 +53,7 @@ def text_of(folder: Path, source: Postgres, *databases: str) -> str:
     return (folder / opened.body.object.path).read_text(encoding="latin-1")
 
 
-def parts(text: str) -> tuple[dict[str, str], Counter[str]]:
+def split_dump(text: str) -> tuple[dict[str, str], Counter[str]]:
     """Split a dump into its rows, keyed by unquoted COPY header, and the counts of all other lines."""
     rows = {head.replace('"', ""): body for head, body in _ROWS.findall(text)}
     assert len(rows) == len(_ROWS.findall(text))
@@ -68,11 +68,11 @@ def parts(text: str) -> tuple[dict[str, str], Counter[str]]:
 def test_the_text_is_what_pg_dump_would_have_written(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    ours = parts(text_of(tmp_path / "apart", source, name))
+    our_dump = split_dump(text_of(tmp_path / "apart", source, name))
     monkeypatch.setattr(large_tables, "LEAST", 1 << 60)
-    pg_dumps = parts(text_of(tmp_path / "alone", source, name))
-    assert ours == pg_dumps
-    assert ours[0]
+    pg_dumps = split_dump(text_of(tmp_path / "alone", source, name))
+    assert our_dump == pg_dumps
+    assert our_dump[0]
 
 
 def test_restored_server_matches_the_source(source: Postgres, target: Postgres, tmp_path: Path, big: str) -> None:

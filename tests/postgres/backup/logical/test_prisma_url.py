@@ -66,7 +66,7 @@ def test_backup_compare_and_restore(secure: Postgres, target: Postgres, tmp_path
     assert target.sql("SELECT count(*) FROM shop.t", database="app") == [(100,)]
 
 
-def show(url: str, setting: str) -> str:
+def show_setting(url: str, setting: str) -> str:
     async def run() -> str:
         async with Server.from_url(url).session("app", name="test") as session:
             return await session.fetchval(f"SHOW {setting}")
@@ -77,10 +77,10 @@ def show(url: str, setting: str) -> str:
 @pytest.mark.parametrize("parameters", ["sslaccept=strict", "sslaccept=strict&sslcert={ca}", "sslcert={ca}"])
 def test_an_untrusted_server_is_refused(secure: Postgres, parameters: str) -> None:
     with pytest.raises(Refused) as error:
-        show(tls_url(secure, parameters.format(ca=secure.folder / "other" / "ca.crt")), "ssl")
+        show_setting(tls_url(secure, parameters.format(ca=secure.folder / "other" / "ca.crt")), "ssl")
     assert error.value.reason == "CredentialsRefused"
 
 
 def test_accept_invalid_certs_and_options(secure: Postgres) -> None:
     parameters = f"sslaccept=accept_invalid_certs&sslcert={secure.folder}/other/ca.crt&options=-c%20work_mem%3D5MB"
-    assert show(tls_url(secure, parameters), "work_mem") == "5MB"
+    assert show_setting(tls_url(secure, parameters), "work_mem") == "5MB"

@@ -25,16 +25,16 @@ def test_restore_of_100_tables_needs_about_as_few_round_trips_as_pg_restore(targ
     archive = subprocess.check_output(["pg_dump", "--format=custom", target.url("wide")])
 
     target.sql(*EMPTY_DATABASE)
-    with count_traffic(target.folder) as theirs:
-        subprocess.run(["pg_restore", "--dbname", theirs.url("wide", user)], input=archive, check=True)
+    with count_traffic(target.folder) as baseline_traffic:
+        subprocess.run(["pg_restore", "--dbname", baseline_traffic.url("wide", user)], input=archive, check=True)
     if mode == "new":
         target.sql(*EMPTY_DATABASE)
-    with count_traffic(target.folder) as ours:
+    with count_traffic(target.folder) as restore_traffic:
         task = RestoreTask(backup="latest", mode=mode, restore_id="r")
-        server = Server.from_url(ours.url("postgres", user))
+        server = Server.from_url(restore_traffic.url("postgres", user))
         result = in_loop(restore(RestoreRequest(store=store, servers=[server], keys=(KEY,), task=task)))
 
-    print(f"round trips as {user}, {mode}: {ours.round_trips}; pg_restore: {theirs.round_trips}")
+    print(f"round trips as {user}, {mode}: {restore_traffic.round_trips}; pg_restore: {baseline_traffic.round_trips}")
     assert (result.tables, result.rows, result.amcheck) == (100, 500, user == "postgres")
     assert target.dump("wide") == original
-    assert result.tables < ours.round_trips <= 1.2 * theirs.round_trips
+    assert result.tables < restore_traffic.round_trips <= 1.2 * baseline_traffic.round_trips

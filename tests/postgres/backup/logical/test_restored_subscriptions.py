@@ -22,14 +22,14 @@ def test_subscription_workers_do_not_block_the_switch(store: LocalDirectory, sho
         database="shop",
     )
     try:
-        done = restore_backup(store, shop, mode="in-place", amcheck=False)
+        result = restore_backup(store, shop, mode="in-place", amcheck=False)
         assert count_rows(shop) == 1000
-        (kept,) = done.kept  # only this database refers to the slot, which the backup does not know
-        assert (done.subscriptions, done.left) == ("", f"{kept}.s")
-        again = restore_backup(store, shop, mode="in-place", amcheck=False)
-        assert (again.kept, again.left) == (done.kept, done.left)
-        assert shop.sql(SUBSCRIPTIONS) == [(kept, False, "s")]
-        shop.sql("ALTER SUBSCRIPTION s SET (slot_name = NONE)", "DROP SUBSCRIPTION s", database=kept)
+        (kept_database,) = result.kept  # only this database refers to the slot, which the backup does not know
+        assert (result.subscriptions, result.left) == ("", f"{kept_database}.s")
+        repeated = restore_backup(store, shop, mode="in-place", amcheck=False)
+        assert (repeated.kept, repeated.left) == (result.kept, result.left)
+        assert shop.sql(SUBSCRIPTIONS) == [(kept_database, False, "s")]
+        shop.sql("ALTER SUBSCRIPTION s SET (slot_name = NONE)", "DROP SUBSCRIPTION s", database=kept_database)
         assert restore_backup(store, shop, mode="in-place", amcheck=False).kept == ()
     finally:
         shop.sql("ALTER SYSTEM RESET wal_retrieve_retry_interval", "SELECT pg_reload_conf()")
@@ -57,24 +57,24 @@ def test_copy_restored_over_other_data_does_not_use_the_slot_of_its_source(
         source.sql("DROP DATABASE news WITH (FORCE)")
     target.sql("CREATE DATABASE news")
     target.sql(CREATE_SUBSCRIPTION.replace("s'", "staging'"), database="news")
-    done = restore_backup(store, target, mode="in-place", amcheck=False)
-    (kept,) = done.kept
-    assert target.sql(SUBSCRIPTIONS) == [("news", False, None), (kept, False, "staging")]
-    assert (done.subscriptions, done.own, done.left) == ("news.s", False, f"{kept}.s")
-    for name in ("news", kept):
+    result = restore_backup(store, target, mode="in-place", amcheck=False)
+    (kept_database,) = result.kept
+    assert target.sql(SUBSCRIPTIONS) == [("news", False, None), (kept_database, False, "staging")]
+    assert (result.subscriptions, result.own, result.left) == ("news.s", False, f"{kept_database}.s")
+    for name in ("news", kept_database):
         target.sql("ALTER SUBSCRIPTION s SET (slot_name = NONE)", "DROP SUBSCRIPTION s", database=name)
 
 
 def test_only_one_subscription_keeps_the_slot_of_the_publisher(store: LocalDirectory, shop: Postgres) -> None:
     shop.sql(CREATE_SUBSCRIPTION, "ALTER SUBSCRIPTION s ENABLE", database="shop")
     make_backup(store, shop, servers=[shop.server()])
-    done = restore_backup(store, shop, mode="in-place", amcheck=False, keep_old=True)
-    assert done.subscriptions == "shop.s"
-    assert shop.sql(SUBSCRIPTIONS) == [("shop", False, "s"), (*done.kept, False, None)]
+    result = restore_backup(store, shop, mode="in-place", amcheck=False, keep_old=True)
+    assert result.subscriptions == "shop.s"
+    assert shop.sql(SUBSCRIPTIONS) == [("shop", False, "s"), (*result.kept, False, None)]
     shop.sql("ALTER SUBSCRIPTION s SET (slot_name = NONE)", "DROP SUBSCRIPTION s", database="shop")
     shop.sql("DROP DATABASE shop WITH (FORCE)")
-    done = restore_backup(store, shop, amcheck=False, restore_id="again")
-    assert done.subscriptions == "shop.s"
+    result = restore_backup(store, shop, amcheck=False, restore_id="again")
+    assert result.subscriptions == "shop.s"
     assert shop.sql(SUBSCRIPTIONS)[0] == ("shop", False, None)
     for name in ("shop", *(row[0] for row in shop.sql(SUBSCRIPTIONS) if row[0] != "shop")):
         shop.sql("DROP SUBSCRIPTION s", database=name)

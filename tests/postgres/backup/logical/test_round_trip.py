@@ -125,8 +125,8 @@ _SHARED = (
 
 def test_retention_keeps_the_newest_backup(store: Store, source: Postgres) -> None:
     old, new = (make_backup(store, source, task={"databases": ("app",)}) for _ in range(2))
-    done = expire.retain(store, (KEY,), Retention(count=1), None)
-    assert (done.deleted, done.kept, done.frozen) == ((old.body.id,), 1, None)
+    retention_result = expire.retain(store, (KEY,), Retention(count=1), None)
+    assert (retention_result.deleted, retention_result.kept, retention_result.frozen) == ((old.body.id,), 1, None)
     assert keys_in(store, "logical") == [new.body.object.path]
     assert keys_in(store, "manifests") == [new.manifest.key]
     assert len(keys_in(store, "tombstones")) == 1

@@ -27,17 +27,17 @@ from tests.postgres.pgbox import Box, Member
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     """Simulate the cluster's DNS with a mapping from name to address."""
-    known: dict[str, str] = {}
+    addresses: dict[str, str] = {}
     resolve: Callable[..., Any] = socket.getaddrinfo
 
     def lookup(host: Any, *args: Any, **more: Any) -> Any:
-        return resolve(known.get(host, host), *args, **more)
+        return resolve(addresses.get(host, host), *args, **more)
 
     monkeypatch.setattr(socket, "getaddrinfo", lookup)
-    return known
+    return addresses
 
 
-def server(box: Box, member: Member, role: str, folder: Path, names: dict[str, str]) -> Server:
+def tls_server(box: Box, member: Member, role: str, folder: Path, names: dict[str, str]) -> Server:
     box.ca.issue(role, folder)
     names[member.instance] = member.address
     spec = ServerSpec(hosts=(member.instance,), port=box.port, user=role, tls=str(folder))
@@ -61,7 +61,7 @@ async def test_backup_survives_a_store_stall_longer_than_tcp_user_timeout(
             time.sleep(pauses.pop())
 
     monkeypatch.setattr(Packer, "write", slow)
-    reader = server(box, one, "matriarch_backup", tmp_path / "backup-tls", names)
+    reader = tls_server(box, one, "matriarch_backup", tmp_path / "backup-tls", names)
     request = engine.BackupRequest(
         store=local_store(tmp_path / "store"),
         servers=[reader],
@@ -89,7 +89,7 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     while not await two.value(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'"):
         pass
     store = local_store(tmp_path / "store")
-    readers = [server(box, m, "matriarch_backup", tmp_path / "backup-tls", names) for m in (two, one)]
+    readers = [tls_server(box, m, "matriarch_backup", tmp_path / "backup-tls", names) for m in (two, one)]
     request = engine.BackupRequest(
         store=store,
         servers=readers,
@@ -105,20 +105,20 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     assert warnings == ()
 
     await one.sql("DELETE FROM t")
-    writer = server(box, one, "postgres", tmp_path / "restore-tls", names)
+    writer = tls_server(box, one, "postgres", tmp_path / "restore-tls", names)
     task = RestoreTask(backup="latest", mode="in-place", restore_id="r")
-    again = RestoreRequest(store=store, servers=[writer], keys=(KEY,), task=task)
-    done = await restore.restore(again)
-    assert done.rows == 1001
+    restore_request = RestoreRequest(store=store, servers=[writer], keys=(KEY,), task=task)
+    result = await restore.restore(restore_request)
+    assert result.rows == 1001
     assert await one.value("SELECT count(*) FROM t") == 1000
     # The next backup may still connect.
     replaced, _ = await engine.backup(replace(request, servers=readers[1:], prefer="any"))
     assert replaced.body.rows == 1001
 
     # A replica cannot be the target of a restore.
-    reader = server(box, two, "postgres", tmp_path / "restore-tls", names)
+    reader = tls_server(box, two, "postgres", tmp_path / "restore-tls", names)
     with pytest.raises(Refused) as refused:
-        await restore.restore(replace(again, servers=[reader], task=replace(task, restore_id="s")))
+        await restore.restore(replace(restore_request, servers=[reader], task=replace(task, restore_id="s")))
     assert refused.value.reason == "TargetIsReplica"
 
 
@@ -126,7 +126,7 @@ async def test_connection_requires_matching_server_and_client_certificates(
     box: Box, tools: Path, tmp_path: Path, names: dict[str, str]
 ) -> None:
     one = await box.primary()
-    good = server(box, one, "matriarch_backup", tmp_path / "tls", names)
+    good = tls_server(box, one, "matriarch_backup", tmp_path / "tls", names)
     names["orders-9"] = one.address
 
     async def refusal(changed: Server) -> MatriarchError:

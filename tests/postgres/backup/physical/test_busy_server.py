@@ -80,7 +80,7 @@ def throttled_during(action: Callable[[], object]) -> ProgressTracker:
     return ProgressTracker(throttle=throttle)
 
 
-def restored(store, primary: Postgres, cleanup: ExitStack) -> Postgres:
+def restore_and_start(store, primary: Postgres, cleanup: ExitStack) -> Postgres:
     folder = primary.folder.parent / "restored"
     physical_restore(store, folder / "data")
     server = start_restored_server(folder)
@@ -109,7 +109,7 @@ def test_backup_finishes_while_the_server_writes_five_times_the_slot_limit(prima
     assert len(physical.wal) >= SEGMENTS
     assert not (source.folder / "data" / "pg_wal" / physical.wal[0]).exists()
     assert source.sql("SELECT FROM pg_replication_slots") == []
-    server = restored(store, primary, cleanup)
+    server = restore_and_start(store, primary, cleanup)
     assert server.sql(ROWS) == primary.sql(ROWS)
     amcheck(server)
 
@@ -119,7 +119,7 @@ def test_backup_starts_although_the_last_checkpoint_is_beyond_the_slot_limit(pri
     for _ in range(LIMIT_SEGMENTS + 2):
         primary.sql("INSERT INTO ledger (filler) VALUES ('x')", "SELECT pg_switch_wal()")
     physical_backup(store, primary)
-    assert restored(store, primary, cleanup).sql(ROWS) == primary.sql(ROWS)
+    assert restore_and_start(store, primary, cleanup).sql(ROWS) == primary.sql(ROWS)
 
 
 def test_slot_is_replaced_if_it_is_lost_before_any_wal(primary, store, cleanup):
@@ -129,7 +129,7 @@ def test_slot_is_replaced_if_it_is_lost_before_any_wal(primary, store, cleanup):
         write_segments(primary, primary, LIMIT_SEGMENTS + 2)
 
     physical_backup(store, primary, tracker=throttled_during(lose_slot))
-    assert restored(store, primary, cleanup).sql(ROWS) == primary.sql(ROWS)
+    assert restore_and_start(store, primary, cleanup).sql(ROWS) == primary.sql(ROWS)
 
 
 @pytest.mark.parametrize("stalls", ["before the read", "after the read"])

@@ -101,13 +101,13 @@ def test_chain_taken_under_load_restores_from_s3(
     store = s3_store(s3server, "backups", tmp_path / "c", prefix=f"incremental-{tmp_path.name}")
     server.sql("CREATE TABLE quiet AS SELECT g AS id, repeat(md5(g::text), 8) FROM generate_series(1, 60000) g")
     try:
-        with background_writes(server) as done:
+        with background_writes(server) as acknowledged:
             full, info = incremental_backup(store, server)
             assert (info.type, info.because) == ("full", "There is no physical backup in the store to build on.")
-            while len(done) < 200:
+            while len(acknowledged) < 200:
                 time.sleep(0.05)
             first, _ = incremental_backup(store, server)
-            before = len(done)
+            before = len(acknowledged)
             second, info = incremental_backup(store, server)
         assert (info.parent, info.full, info.increments) == (first.body.id, full.body.id, 2)
         assert second.body.physical is not None
@@ -201,11 +201,11 @@ def pack_of(folder: Path, backup: OpenedManifest, number: int = 0) -> Path:
 def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
     chain: tuple[Store, list[OpenedManifest]], tmp_path: Path, damage: str, link: int
 ) -> None:
-    store, made = chain
+    store, backups = chain
     file = {
-        "manifest": tmp_path / "store" / made[link].manifest.key,
-        "map": tmp_path / "store" / made[link].body.object.path,
-        "pack": pack_of(tmp_path, made[link]),
+        "manifest": tmp_path / "store" / backups[link].manifest.key,
+        "map": tmp_path / "store" / backups[link].body.object.path,
+        "pack": pack_of(tmp_path, backups[link]),
     }[damage.partition(" ")[0]]
     content = file.read_bytes()
     file.unlink()
@@ -213,24 +213,24 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
         file.write_bytes(content[:-9] + bytes([content[-9] ^ 1]) + content[-8:])
     elif damage.endswith("cut"):
         file.write_bytes(content[:-1])
-    with pytest.raises((Corrupt, Refused), match=made[link].body.id):
-        physical_restore(store, tmp_path / "new", backup=made[2].body.id)
+    with pytest.raises((Corrupt, Refused), match=backups[link].body.id):
+        physical_restore(store, tmp_path / "new", backup=backups[2].body.id)
     assert not (tmp_path / "new").exists()
-    with pytest.raises((Corrupt, Refused), match=made[link].body.id):
-        unpacking.verify(store, made[2], ProgressTracker(), StopFlag(), keys=(KEY,))
-    found = run_verify_job(tmp_path / "store", tmp_path / "keys", made[2])
+    with pytest.raises((Corrupt, Refused), match=backups[link].body.id):
+        unpacking.verify(store, backups[2], ProgressTracker(), StopFlag(), keys=(KEY,))
+    found = run_verify_job(tmp_path / "store", tmp_path / "keys", backups[2])
     assert not found.ok
-    assert made[link].body.id in found.message
-    known = catalog.read_catalog(store)
+    assert backups[link].body.id in found.message
+    store_catalog = catalog.read_catalog(store)
     if damage != "map altered":  # that is detected only when the map is read
-        assert made[2].body.id in {b.id for b in inspect_backups(store, known, [KEY]) if b.defects}
-        good = {f.id: f.good for f in expire.gather_facts(store, known, [KEY], Retention())}
-        assert not good[made[2].body.id]
+        assert backups[2].body.id in {b.id for b in inspect_backups(store, store_catalog, [KEY]) if b.defects}
+        good = {f.id: f.good for f in expire.gather_facts(store, store_catalog, [KEY], Retention())}
+        assert not good[backups[2].body.id]
         assert not any(
-            f.good for f in wal_expire.plan_expiry(store, [KEY], None).archive.backups if f.id == made[2].body.id
+            f.good for f in wal_expire.plan_expiry(store, [KEY], None).archive.backups if f.id == backups[2].body.id
         )
-    plan = expire.plan(store, known, [KEY], Retention(count=1), store.now())
-    assert plan.delete == () or made[0].body.id not in plan.delete
+    plan = expire.plan(store, store_catalog, [KEY], Retention(count=1), store.now())
+    assert plan.delete == () or backups[0].body.id not in plan.delete
 
 
 def run_verify_job(store: Path, keys: Path, backup: OpenedManifest) -> Result:
@@ -238,63 +238,63 @@ def run_verify_job(store: Path, keys: Path, backup: OpenedManifest) -> Result:
     keys.mkdir()
     (keys / "k").write_bytes(KEY.secret)
     task = VerifyTask(backup=backup.body.file, method="physical", moment=RecoveryTarget())
-    where = StoreSpec(local=LocalStore(path=str(store)))
-    spec = JobSpec(task="verify", cluster=CLUSTER, store=where, keys=("k",), verify=task)
+    store_spec = StoreSpec(local=LocalStore(path=str(store)))
+    spec = JobSpec(task="verify", cluster=CLUSTER, store=store_spec, keys=("k",), verify=task)
     return asyncio.run(Job(spec, str(keys)).run())
 
 
 def test_restore_of_an_increment_needs_space_for_the_whole_database(
     chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
 ) -> None:
-    _, made = chain
-    found = run_verify_job(tmp_path / "store", tmp_path / "keys", made[2])
+    _, backups = chain
+    found = run_verify_job(tmp_path / "store", tmp_path / "keys", backups[2])
     assert found.backup is not None, found.message
-    assert found.backup.size == made[2].body.restored_size > 2 * made[2].body.size
+    assert found.backup.size == backups[2].body.restored_size > 2 * backups[2].body.size
 
 
 def test_corrupt_parent_pack_fails_the_restore_and_leaves_no_directory(
     chain: tuple[Store, list[OpenedManifest]], tmp_path: Path
 ) -> None:
-    store, made = chain
-    file = pack_of(tmp_path, made[0])
+    store, backups = chain
+    file = pack_of(tmp_path, backups[0])
     content = bytearray(file.read_bytes())
     content[len(content) // 2] ^= 1
     file.chmod(0o600)
     file.write_bytes(content)
-    with pytest.raises(Corrupt, match=made[0].body.id):
-        physical_restore(store, tmp_path / "new", backup=made[2].body.id)
+    with pytest.raises(Corrupt, match=backups[0].body.id):
+        physical_restore(store, tmp_path / "new", backup=backups[2].body.id)
     assert not (tmp_path / "new").exists()
-    with pytest.raises(Corrupt, match=made[0].body.id):
-        unpacking.verify(store, made[2], ProgressTracker(), StopFlag(), keys=(KEY,))
+    with pytest.raises(Corrupt, match=backups[0].body.id):
+        unpacking.verify(store, backups[2], ProgressTracker(), StopFlag(), keys=(KEY,))
 
 
 def test_replaced_parent_manifest_is_refused(chain: tuple[Store, list[OpenedManifest]], tmp_path: Path) -> None:
     """The replacement has the parent's name, is intact, and is signed with the same key."""
     from matriarch.repository.manifest import write
 
-    store, made = chain
-    other = write(replace(made[1].body, rows=7), made[1].details, made[1].dek)
+    store, backups = chain
+    other = write(replace(backups[1].body, rows=7), backups[1].details, backups[1].dek)
     store.delete(other.key)
     store.put(other.key, other.raw)
     with pytest.raises(Corrupt, match="whose manifest has been replaced"):
-        physical_restore(store, tmp_path / "new", backup=made[2].body.id)
+        physical_restore(store, tmp_path / "new", backup=backups[2].body.id)
     assert not (tmp_path / "new").exists()
 
 
 def test_a_parent_is_not_deleted_before_its_increments(chain: tuple[Store, list[OpenedManifest]]) -> None:
-    store, made = chain
-    ids = [m.body.id for m in made]
+    store, backups = chain
+    ids = [m.body.id for m in backups]
     with pytest.raises(Refused, match="depends on") as error:
         expire.delete(store, [ids[0]], [KEY], allow_last_good=True)
     assert error.value.reason == Reason.NEEDED_BY_INCREMENT
     with pytest.raises(Refused, match="depends on"):
-        lineage.delete(store, made[1].manifest)
+        lineage.delete(store, backups[1].manifest)
     assert keys_in(store, "tombstones") == []
     assert expire.retain(store, [KEY], Retention(count=1), None).deleted == ()  # the newest one needs all of them
     # The marker of a running incremental backup protects its parent from the start.
     store.put(catalog.marker_key("running1"), f'{{"attempt":"x","parent":"{ids[2]}"}}'.encode())
     with pytest.raises(Refused, match="running1"):
-        lineage.delete(store, made[2].manifest)
+        lineage.delete(store, backups[2].manifest)
     store.delete(catalog.marker_key("running1"))
     assert expire.delete(store, ids, [KEY], allow_last_good=True) == (ids[2], ids[1], ids[0])
     assert keys_in(store, "physical", "manifests") == []
@@ -307,11 +307,11 @@ def test_backup_being_deleted_is_not_used_as_a_parent(
     from matriarch.backup.postgresql.basebackup import backup as engine
     from matriarch.common.errors import Unavailable
 
-    store, made = chain
-    tombstone = catalog.tombstone_key(made[2].manifest)
-    store.put(tombstone, made[2].manifest.raw)
+    store, backups = chain
+    tombstone = catalog.tombstone_key(backups[2].manifest)
+    store.put(tombstone, backups[2].manifest.raw)
     _, info = incremental_backup(store, server)
-    assert info.parent == made[1].body.id  # an older backup without a tombstone
+    assert info.parent == backups[1].body.id  # an older backup without a tombstone
     store.delete(tombstone)
     newest = catalog.read_catalog(store).manifests[0]
 
@@ -329,18 +329,18 @@ def test_backup_being_deleted_is_not_used_as_a_parent(
     assert (info.type, info.because) == ("full", f"{newest.body.id} is being deleted.")
     store.delete(catalog.tombstone_key(newest))
     newest = catalog.read_catalog(store).manifests[0]
-    known = len(catalog.read_catalog(store).manifests)
+    count_before = len(catalog.read_catalog(store).manifests)
     with monkeypatch.context() as patch:
         patch.setattr(engine, "complete", with_tombstone(engine.complete))
         with pytest.raises(Unavailable):
             incremental_backup(store, server)
-    assert len(catalog.read_catalog(store).manifests) == known
+    assert len(catalog.read_catalog(store).manifests) == count_before
 
 
 def test_unusable_parent_falls_back_to_a_full_backup_or_an_older_parent(
     server: Postgres, chain: tuple[Store, list[OpenedManifest]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    store, made = chain
+    store, backups = chain
     other = Kek.of(b"o" * 32)
     _, info = incremental_backup(store, server, key=other)
     assert info.type == "full"
@@ -353,9 +353,9 @@ def test_unusable_parent_falls_back_to_a_full_backup_or_an_older_parent(
     assert (info.type, info.parent) == ("full", None)
     assert "which is the most" in (info.because or "")
     lineage.delete(store, catalog.read_catalog(store).manifests[0])
-    pack_of(Path(store.address).parent, made[2]).unlink()
+    pack_of(Path(store.address).parent, backups[2]).unlink()
     opened, info = incremental_backup(store, server)
-    assert info.parent == made[1].body.id  # skips the damaged backup
+    assert info.parent == backups[1].body.id  # skips the damaged backup
     assert opened.body.physical is not None
 
 

@@ -72,9 +72,9 @@ def test_chain_continues_across_standbys_and_a_promotion(primary: Postgres, shor
         late.sql("SELECT pg_wal_replay_pause()")
         primary.sql("UPDATE t SET md5 = 'two' WHERE id % 100 = 2", "CHECKPOINT")
         wait_for(standby, primary)
-        ahead, _ = incremental_backup(store, standby)
+        standby_backup, _ = incremental_backup(store, standby)
         _, lineage = incremental_backup(store, late)
-        assert lineage.parent != ahead.body.id
+        assert lineage.parent != standby_backup.body.id
         expire.delete(store, ["latest"], [KEY], allow_last_good=True)
         # The promoted standby continues the chain. The old primary cannot build on the new timeline.
         standby.sql("SELECT pg_promote(true, 60)", "CHECKPOINT")
@@ -193,9 +193,9 @@ def test_random_kills_leave_chains_intact(primary: Postgres, short_folder: Path,
         timer.cancel()
     _, lineage = incremental_backup(store, primary, max_increments=20)  # enough even if all killed backups completed
     assert lineage.type == "incremental"
-    known = catalog.read_catalog(store)
-    assert known.broken == ()
-    good = expire.gather_facts(store, known, [KEY], Retention())
+    store_catalog = catalog.read_catalog(store)
+    assert store_catalog.broken == ()
+    good = expire.gather_facts(store, store_catalog, [KEY], Retention())
     assert all(f.good for f in good)
     assert expire.retain(store, [KEY], Retention(count=1), None).frozen is None
     assert_restore_matches(primary, store, short_folder / f"k{time.monotonic_ns() % 10**9}")

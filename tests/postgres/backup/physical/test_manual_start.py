@@ -112,9 +112,9 @@ def start(data: Path) -> subprocess.Popen[bytes]:
 
 
 def query_output(data: Path, query: str, database: str = "postgres") -> str:
-    done = psql(data, query, database)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    result = psql(data, query, database)
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
 def psql(data: Path, query: str, database: str = "postgres") -> subprocess.CompletedProcess[str]:

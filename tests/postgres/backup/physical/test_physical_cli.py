@@ -37,9 +37,9 @@ def test_cli_backs_up_verifies_and_restores_a_server(source: Postgres, short_fol
     (folder / "data" / "pg_hba.conf.source").rename(folder / "data" / "pg_hba.conf")
     report = json.loads(matriarch("restore", *reuse_args, str(folder / "data"), "-o", "json"))
     assert (report["name"], report["bytesTaken"] > 20 << 20) == (name, True)
-    taken = f"{report['bytesTaken']:,} bytes"
+    reused_size = f"{report['bytesTaken']:,} bytes"
     shutil.rmtree(tmp_path / "beside")
-    assert taken in matriarch("restore", *reuse_args, str(folder / "data"), stderr=True)
+    assert reused_size in matriarch("restore", *reuse_args, str(folder / "data"), stderr=True)
     server = start_restored_server(folder)
     try:
         assert server.databases() == source.databases()

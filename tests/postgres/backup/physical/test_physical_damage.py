@@ -65,7 +65,9 @@ def packs(store: Store) -> list[Path]:
     return sorted(folder.glob("*.pack.*"), key=lambda p: -p.stat().st_size)
 
 
-def refused(store: Store, directory: Path, reason: str, *, verified: bool = True, **options: object) -> MatriarchError:
+def assert_refused(
+    store: Store, directory: Path, reason: str, *, verified: bool = True, **options: object
+) -> MatriarchError:
     """Assert that a restore fails for `reason`. With `verified`, a verification must fail for the same reason."""
     with pytest.raises((Corrupt, Refused)) as error:
         physical_restore(store, directory, **options)  # type: ignore[arg-type]
@@ -84,7 +86,7 @@ def verify(store: Store, backup: str, keys: tuple[Kek, ...]) -> None:
     unpacking.verify(store, opened, ProgressTracker(), StopFlag(), keys=keys)
 
 
-def flip(path: Path, position: int) -> None:
+def flip_bit(path: Path, position: int) -> None:
     with path.open("r+b") as file:
         file.seek(position)
         byte = file.read(1)[0]
@@ -102,11 +104,11 @@ def test_any_changed_byte_in_a_pack_or_map_is_detected(store: Store, tmp_path: P
         # A copy may replace the key slots after the header, but the stored digest still covers them.
         positions = (0, 9, 40, header + 2, size - 1, *(rng.randrange(size) for _ in range(3)))
         for position in positions if isinstance(store, LocalDirectory) else positions[-2:]:
-            flip(path, position)
-            found = refused(store, tmp_path / "data", "ObjectCorrupt", verified=False)
+            flip_bit(path, position)
+            found = assert_refused(store, tmp_path / "data", "ObjectCorrupt", verified=False)
             assert path.name in str(found), position
             store.delete(catalog.check_key(manifest))  # After a failed check, a restore compares more digests.
-            flip(path, position)
+            flip_bit(path, position)
     physical_restore(store, tmp_path / "data")
 
 
@@ -118,7 +120,7 @@ def test_any_changed_byte_in_a_pack_or_map_is_detected(store: Store, tmp_path: P
         pytest.param(lambda p: p[0].write_bytes(p[0].read_bytes() + b"\0"), "ObjectCorrupt", id="a byte more"),
         pytest.param(lambda p: p[0].write_bytes(b""), "ObjectCorrupt", id="empty"),
         pytest.param(lambda p: shutil.copy(p[1], p[0]), "ObjectCorrupt", id="doubled"),
-        pytest.param(lambda p: reorder(p[0]), "ObjectCorrupt", id="two chunks in the other order"),
+        pytest.param(lambda p: swap_first_chunks(p[0]), "ObjectCorrupt", id="two chunks in the other order"),
     ],
 )
 def test_altered_or_missing_pack_is_refused(
@@ -126,10 +128,10 @@ def test_altered_or_missing_pack_is_refused(
 ) -> None:
     pack_files = packs(store)
     damage(pack_files)
-    assert pack_files[0].name in str(refused(store, tmp_path / "data", reason))
+    assert pack_files[0].name in str(assert_refused(store, tmp_path / "data", reason))
 
 
-def reorder(path: Path) -> None:
+def swap_first_chunks(path: Path) -> None:
     """Swap the first two chunks of an encrypted object."""
     data = path.read_bytes()
     begin = int.from_bytes(data[16:20], "big")
@@ -147,14 +149,14 @@ def test_swapped_packs_and_objects_of_another_backup_are_refused(store: Store, t
     two = second.read_bytes()
     first.write_bytes(two)
     second.write_bytes(one)
-    refused(store, tmp_path / "data", "ObjectCorrupt")
+    assert_refused(store, tmp_path / "data", "ObjectCorrupt")
     first.write_bytes(one)
     second.write_bytes(two)
     (other,) = (d for d in first.parent.parent.iterdir() if d != first.parent)
     shutil.copy(other / first.name, first)
-    assert first.name in str(refused(store, tmp_path / "data", "ObjectCorrupt"))
+    assert first.name in str(assert_refused(store, tmp_path / "data", "ObjectCorrupt"))
     shutil.copy(next(other.glob("map.*")), next(first.parent.glob("map.*")))
-    assert "map.json" in str(refused(store, tmp_path / "data", "ObjectCorrupt"))
+    assert "map.json" in str(assert_refused(store, tmp_path / "data", "ObjectCorrupt"))
 
 
 def test_restore_does_not_clear_a_wrong_piece_digest_that_verify_found(source, tmp_path, monkeypatch):
@@ -164,12 +166,12 @@ def test_restore_does_not_clear_a_wrong_piece_digest_that_verify_found(source, t
     physical_backup(store, source)
     with pytest.raises(Corrupt, match="SHA-256 of"):
         verify(store, "latest", (KEY,))
-    refused(store, tmp_path / "data", "ObjectCorrupt", backup=catalog.find(store, "latest").body.id)
+    assert_refused(store, tmp_path / "data", "ObjectCorrupt", backup=catalog.find(store, "latest").body.id)
 
 
 def test_restore_needs_the_right_key(store: Store, tmp_path: Path) -> None:
-    refused(store, tmp_path / "data", "WrongKey", keys=(Kek.of(bytes(32)),))
-    refused(store, tmp_path / "data", "KeyMissing", keys=())
+    assert_refused(store, tmp_path / "data", "WrongKey", keys=(Kek.of(bytes(32)),))
+    assert_refused(store, tmp_path / "data", "KeyMissing", keys=())
 
 
 def test_nonempty_directory_is_refused(store: Store, tmp_path: Path) -> None:
@@ -185,7 +187,7 @@ def test_nonempty_directory_is_refused(store: Store, tmp_path: Path) -> None:
 
 def test_logical_and_physical_backups_are_not_interchangeable(store: Store, tmp_path: Path, target: Postgres) -> None:
     kinds = {m.body.kind: m.body.id for m in catalog.read_catalog(store).manifests}
-    assert "logical backup" in str(refused(store, tmp_path / "data", "BadSpec", backup=kinds["logical"]))
+    assert "logical backup" in str(assert_refused(store, tmp_path / "data", "BadSpec", backup=kinds["logical"]))
     with pytest.raises(Refused, match="physical backup") as error:
         restore_backup(store, target, backup=kinds["physical"])
     assert error.value.reason == Reason.BAD_SPEC

@@ -38,7 +38,9 @@ def resolved(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket, "getaddrinfo", lookup)
 
 
-def job(box: Box, member: Member, folder: Path, system: str, *, user: str = "matriarch_backup", **more: Any) -> Job:
+def backup_job(
+    box: Box, member: Member, folder: Path, system: str, *, user: str = "matriarch_backup", **more: Any
+) -> Job:
     box.ca.issue(user, folder / "tls")
     (folder / "keys").mkdir(exist_ok=True)
     (folder / "keys" / "backup-key").write_bytes(KEY.secret)
@@ -74,10 +76,10 @@ async def test_job_backs_up_a_replica_by_name_and_fails_on_promotion(
     (tmp_path / "store").mkdir()
     store = local_store(tmp_path / "store")
 
-    wrong_role = await job(box, two, tmp_path, system, user="matriarch_pooler").run()
+    wrong_role = await backup_job(box, two, tmp_path, system, user="matriarch_pooler").run()
     assert (wrong_role.reason, exit_code(wrong_role)) == (Reason.PERMISSION_DENIED, Exit.REFUSED)
 
-    result = await job(box, two, tmp_path, system).run()
+    result = await backup_job(box, two, tmp_path, system).run()
     assert result.ok, result.message
     assert result.backup is not None
     assert result.backup.physical is not None
@@ -87,12 +89,12 @@ async def test_job_backs_up_a_replica_by_name_and_fails_on_promotion(
     assert result.backup.size > 20_000_000
     (manifest,) = catalog.read_catalog(store).manifests
     assert (manifest.body.resource, manifest.body.schedule) == ("nightly-1", "nightly")
-    again = await job(box, two, tmp_path, system).run()
-    assert again.backup == result.backup, "a second run of a finished Job made another backup"
-    checked = await job(box, two, tmp_path, system, task="verify", verify=VerifyTask()).run()
+    retried = await backup_job(box, two, tmp_path, system).run()
+    assert retried.backup == result.backup, "a second run of a finished Job made another backup"
+    checked = await backup_job(box, two, tmp_path, system, task="verify", verify=VerifyTask()).run()
     assert checked.ok, checked.message
     other = VerifyTask(backup=result.backup.id, method="logical")
-    refused = await job(box, two, tmp_path, system, task="verify", verify=other).run()
+    refused = await backup_job(box, two, tmp_path, system, task="verify", verify=other).run()
     assert (refused.reason, exit_code(refused)) == (Reason.BAD_SPEC, Exit.REFUSED)
     physical_restore(store, tmp_path / "restored")
 
@@ -108,7 +110,7 @@ async def test_job_backs_up_a_replica_by_name_and_fails_on_promotion(
 
     monkeypatch.setattr(engine, "read_control", promoting)
     chosen = BackupTask(name=CHOSEN.replace("02:00", "03:00"), method="physical", pgdata=str(two.paths.pgdata))
-    failed = await job(box, two, tmp_path, system, backup=chosen).run()
+    failed = await backup_job(box, two, tmp_path, system, backup=chosen).run()
     assert (failed.ok, failed.reason, exit_code(failed)) == (False, Reason.SOURCE_CHANGED, Exit.RETRY)
     # The message depends on how far the promotion has progressed.
     assert any(text in failed.message for text in ("promoted", "standby on timeline 1", "from timeline 1 to 2"))
@@ -145,8 +147,8 @@ async def test_a_member_without_a_dns_record_is_reached_at_the_address_on_its_vo
     MemberFiles(one.paths.volume / "member").write_address({"address": one.address})
 
     other_name = ServerSpec(hosts=("orders-2",), port=box.port, tls=str(tmp_path / "tls"))
-    assert (await job(box, one, tmp_path, system, server=other_name).run()).reason == Reason.CREDENTIALS_REFUSED
-    assert (await job(box, one, tmp_path, system).run()).reason == Reason.COMPLETED
+    assert (await backup_job(box, one, tmp_path, system, server=other_name).run()).reason == Reason.CREDENTIALS_REFUSED
+    assert (await backup_job(box, one, tmp_path, system).run()).reason == Reason.COMPLETED
 
 
 async def test_incremental_only_job_never_takes_a_full_backup_and_survives_a_failover(
@@ -160,7 +162,7 @@ async def test_incremental_only_job_never_takes_a_full_backup_and_survives_a_fai
 
     async def back_up(member, **options):
         task = BackupTask(method="physical", pgdata=str(member.paths.pgdata), max_increments=6, **options)
-        return await job(box, member, tmp_path, system, backup=task).run()
+        return await backup_job(box, member, tmp_path, system, backup=task).run()
 
     refused = await back_up(one, incremental_only=True)
     assert (refused.reason, exit_code(refused)) == (Reason.FULL_BACKUP_NEEDED, Exit.REFUSED)

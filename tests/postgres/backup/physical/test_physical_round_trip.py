@@ -50,12 +50,12 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
     indirect=["store"],
 )
 def test_under_load(source: Postgres, store: Store, short_folder: Path, tmp_path: Path, target: str) -> None:
-    with background_writes(source) as done:
-        while len(done) < 50:
+    with background_writes(source) as acknowledged:
+        while len(acknowledged) < 50:
             time.sleep(0.05)
-        before = len(done)
+        before = len(acknowledged)
         opened = physical_backup(store, source)
-        after = len(done)
+        after = len(acknowledged)
     assert after > before
     physical = opened.body.physical
     assert physical is not None

@@ -44,8 +44,8 @@ def test_backup_of_a_standby_under_load_is_consistent(source: Postgres, short_fo
     try:
         # Our replicas use this setting. Without it, and with no standby delay, every row cleanup cancels a query.
         standby.sql("ALTER SYSTEM SET hot_standby_feedback = on", "SELECT pg_reload_conf()")
-        with background_writes(source) as done:
-            while len(done) < 30:
+        with background_writes(source) as acknowledged:
+            while len(acknowledged) < 30:
                 time.sleep(0.05)
             opened = physical_backup(store, standby)
         assert opened.body.origin.source == "standby"
@@ -270,8 +270,8 @@ def test_page_check_agrees_with_pg_checksums(source: Postgres, short_folder: Pat
 def bad_pages(data: Path) -> int:
     count = pages = 0
     for path in (p for p in data.rglob("*") if p.is_file() and relation(str(p.relative_to(data)))):
-        whole = path.read_bytes()
-        found = check(whole, range(len(whole) // PAGE), 1 << 63)
+        original = path.read_bytes()
+        found = check(original, range(len(original) // PAGE), 1 << 63)
         count = count + len(found.bad)
         pages = pages + found.pages
     assert pages > 1000
@@ -364,9 +364,9 @@ def test_random_kills_leave_only_restorable_backups(source: Postgres, tmp_path: 
         child.wait()
         timer.cancel()
     store = local_store(folder)
-    known = catalog.read_catalog(store)
-    assert known.broken == ()
-    for number, manifest in enumerate(known.manifests):
+    store_catalog = catalog.read_catalog(store)
+    assert store_catalog.broken == ()
+    for number, manifest in enumerate(store_catalog.manifests):
         assert catalog.is_complete(store, manifest)
         physical_restore(store, tmp_path / f"r{number}", backup=manifest.body.id)
     # Leftovers are deleted once their markers are old.
@@ -376,6 +376,6 @@ def test_random_kills_leave_only_restorable_backups(source: Postgres, tmp_path: 
             os.utime(path, (old, old))
     catalog.sweep(store)
     owners = {k.split("/")[1] for k in keys_in(store, "physical")}
-    assert owners == {m.body.id for m in known.manifests}
+    assert owners == {m.body.id for m in store_catalog.manifests}
     assert list(store.unfinished()) == []
     assert keys_in(store, "running") == []

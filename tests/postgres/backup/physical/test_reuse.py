@@ -53,20 +53,20 @@ class RecordingStore(LocalDirectory):
 @pytest.fixture(scope="module")
 def server(tools: Path, short_folder: Path) -> Iterator[Postgres]:
     """A server with WAL summaries, and two tables of which one never changes."""
-    made = Postgres(short_folder / "reuse")
+    postgres = Postgres(short_folder / "reuse")
     try:
-        made.create()
-        set_summarize_wal(made)
+        postgres.create()
+        set_summarize_wal(postgres)
         noise = "(SELECT string_agg(uuid_send(gen_random_uuid()), ''::bytea) FROM generate_series(1, 90) WHERE g > 0)"
-        made.sql(
+        postgres.sql(
             f"CREATE TABLE quiet AS SELECT g AS id, {noise} AS w FROM generate_series(1, 9000) g",
             f"CREATE TABLE busy AS SELECT g AS id, 0 AS n, {noise} AS w FROM generate_series(1, 6000) g",
             "VACUUM (FREEZE, ANALYZE)",
             "CHECKPOINT",
         )
-        yield made
+        yield postgres
     finally:
-        made.stop()
+        postgres.stop()
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -96,7 +96,7 @@ def old(made: Path, tmp_path: Path) -> Path:
     return Path(shutil.copytree(made / "plain", tmp_path / "old"))
 
 
-def files(directory: Path) -> dict[str, object]:
+def describe_files(directory: Path) -> dict[str, object]:
     """Describe every entry of the directory by mode and content, without following links."""
     found: dict[str, object] = {}
     for path in sorted(directory.rglob("*")):
@@ -113,8 +113,8 @@ def files(directory: Path) -> dict[str, object]:
 
 def same_files(new: Path, plain: Path) -> bool:
     """Compare two directories, ignoring the timestamps of the files that a restore generates."""
-    one = files(new)
-    other = files(plain)
+    one = describe_files(new)
+    other = describe_files(plain)
     for name in ("postgresql.auto.conf", "recovery.signal"):
         assert (new / name).read_bytes() == (plain / name).read_bytes()
         del one[name], other[name]
@@ -126,12 +126,12 @@ def file_map(store: LocalDirectory, backup: str = "latest") -> FileMap:
     return unpacking.read_map(store, opened)[1]
 
 
-def biggest(store: LocalDirectory) -> str:
+def biggest_file(store: LocalDirectory) -> str:
     """Return the file that spans the most packs, which is a table."""
     return max(file_map(store).files, key=lambda f: len({p.pack for p in f.pieces})).path
 
 
-def flip(path: Path, at: int) -> None:
+def flip_bit(path: Path, at: int) -> None:
     with path.open("r+b") as file:
         file.seek(at)
         byte = file.read(1)[0]
@@ -140,13 +140,13 @@ def flip(path: Path, at: int) -> None:
 
 
 def test_identical_directory_needs_no_download(store: RecordingStore, old: Path, made: Path, tmp_path: Path) -> None:
-    before = files(old)
+    before = describe_files(old)
     tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
     assert store.packs == []
     assert tracker.reused == file_map(store).size
     assert same_files(tmp_path / "new", made / "plain")
-    assert files(old) == before
+    assert describe_files(old) == before
 
 
 def delete_half_of_files(old: Path, store: LocalDirectory) -> None:
@@ -157,12 +157,12 @@ def delete_half_of_files(old: Path, store: LocalDirectory) -> None:
 
 
 def truncate_table(old: Path, store: LocalDirectory) -> None:
-    path = old / biggest(store)
+    path = old / biggest_file(store)
     os.truncate(path, path.stat().st_size // 2)
 
 
 def swap_table_parts(old: Path, store: LocalDirectory) -> None:
-    path = old / biggest(store)
+    path = old / biggest_file(store)
     content = path.read_bytes()
     path.write_bytes(content[PACK : 2 * PACK] + content[:PACK] + content[2 * PACK :])
 
@@ -174,14 +174,14 @@ def symlink_base(old: Path, store: LocalDirectory) -> None:
 
 
 def symlink_table(old: Path, store: LocalDirectory) -> None:
-    path = old / biggest(store)
+    path = old / biggest_file(store)
     path.rename(old.parent / "table")
     path.symlink_to(old.parent / "table")
 
 
 def replace_with_non_files(old: Path, store: LocalDirectory) -> None:
     """Replace the table with a directory, and pg_control with a pipe."""
-    path = old / biggest(store)
+    path = old / biggest_file(store)
     path.unlink()
     path.mkdir()
     (old / CONTROL).unlink()
@@ -191,8 +191,8 @@ def replace_with_non_files(old: Path, store: LocalDirectory) -> None:
 @pytest.mark.parametrize(
     ("damage", "packs"),
     [
-        pytest.param(lambda old, store: flip(old / biggest(store), PACK + 5), 1, id="one byte"),
-        pytest.param(lambda old, store: flip(old / CONTROL, 7), 1, id="one byte of pg_control"),
+        pytest.param(lambda old, store: flip_bit(old / biggest_file(store), PACK + 5), 1, id="one byte"),
+        pytest.param(lambda old, store: flip_bit(old / CONTROL, 7), 1, id="one byte of pg_control"),
         pytest.param(swap_table_parts, 2, id="two parts of a file swapped"),
         pytest.param(truncate_table, None, id="half of a file"),
         pytest.param(delete_half_of_files, None, id="half of the files"),
@@ -210,11 +210,11 @@ def test_only_packs_that_differ_from_the_directory_are_fetched(
     packs: int | None,
 ) -> None:
     damage(old, store)
-    before = files(old)
+    before = describe_files(old)
     tracker = ProgressTracker()
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
     assert same_files(tmp_path / "new", made / "plain")
-    assert files(old) == before
+    assert describe_files(old) == before
     contents = file_map(store)
     fetched = {pack.path: pack.size for pack in contents.packs if pack.path in store.packs}
     assert len(store.packs) == len(fetched)  # none twice
@@ -235,7 +235,7 @@ class RecordingTracker(ProgressTracker):
 
 def test_rate_limit_also_applies_to_reused_data(store: RecordingStore, old: Path, tmp_path: Path) -> None:
     """A pack that differs counts twice for the limit, when read and when fetched, but once for the progress."""
-    flip(old / biggest(store), PACK + 5)
+    flip_bit(old / biggest_file(store), PACK + 5)
     waits: list[float] = []
     tracker = RecordingTracker(throttle=Throttle(1 << 20, waits.append, lambda: 0.0))
     physical_restore(store, tmp_path / "new", reuse=old, tracker=tracker)
@@ -261,7 +261,7 @@ def test_a_pack_of_which_one_piece_differs_is_fetched_whole(
     number, pieces = max(contents.by_pack().items(), key=lambda np: len(np[1]))
     assert len(pieces) > 20
     file, last = pieces[-1]
-    flip(old / file.path, last.end - 1)
+    flip_bit(old / file.path, last.end - 1)
     physical_restore(store, tmp_path / "new", reuse=old)
     assert store.packs == [contents.packs[number].path]
     assert same_files(tmp_path / "new", made / "plain")
@@ -293,16 +293,16 @@ def test_directory_of_a_running_server_can_be_reused(server: Postgres, short_fol
             assert same_files(new, plain)
             assert 0 < len(store.packs) < all_packs
             assert tracker.reused > 16 << 20  # the quiet table
-    here = short_folder / "reused"
-    here.mkdir()
-    shutil.move(tmp_path / "new" / backups[-1].body.id, here / "data")
-    restored = start_restored_server(here)
+    reused_folder = short_folder / "reused"
+    reused_folder.mkdir()
+    shutil.move(tmp_path / "new" / backups[-1].body.id, reused_folder / "data")
+    restored = start_restored_server(reused_folder)
     try:
         assert logged_content(restored) == expected
         amcheck(restored)
     finally:
         restored.stop()
-    assert_checksums_valid(here / "data")
+    assert_checksums_valid(reused_folder / "data")
     server.sql("DROP TABLE more, other")
 
 
@@ -326,36 +326,36 @@ def test_stopped_restore_leaves_the_directory_empty(
     store: RecordingStore, old: Path, made: Path, tmp_path: Path
 ) -> None:
     delete_half_of_files(old, store)
-    before = files(old)
+    before = describe_files(old)
     stop = StopFlag()
     store.on_pack_read = stop.set
     (tmp_path / "new").mkdir()
     with pytest.raises(Unavailable, match="cancelled"):
         physical_restore(store, tmp_path / "new", reuse=old, stop=stop)
     assert list((tmp_path / "new").iterdir()) == []
-    assert files(old) == before
+    assert describe_files(old) == before
 
 
 def test_a_damaged_pack_is_still_found(store: RecordingStore, old: Path, made: Path, tmp_path: Path) -> None:
     """Damage is detected only in packs that are fetched."""
     copy = RecordingStore(Path(shutil.copytree(made / "store", tmp_path / "copy")))
     pack = next(p for p in packs_of_biggest_file(copy) if p.size == PACK)
-    flip(store_directory(copy) / pack.path, pack.stored_size // 2)
+    flip_bit(store_directory(copy) / pack.path, pack.stored_size // 2)
     physical_restore(copy, tmp_path / "new", reuse=old)
     assert same_files(tmp_path / "new", made / "plain")
-    (old / biggest(copy)).unlink()
-    before = files(old)
+    (old / biggest_file(copy)).unlink()
+    before = describe_files(old)
     with pytest.raises(Corrupt) as error:
         physical_restore(copy, tmp_path / "again", reuse=old)
     assert error.value.reason == Reason.OBJECT_CORRUPT
     assert not (tmp_path / "again").exists()
-    assert files(old) == before
+    assert describe_files(old) == before
 
 
 def packs_of_biggest_file(store: LocalDirectory) -> tuple[Pack, ...]:
     """Return the packs that hold pieces of the biggest file."""
     contents = file_map(store)
-    path = biggest(store)
+    path = biggest_file(store)
     (file,) = (f for f in contents.files if f.path == path)
     return tuple(contents.packs[p.pack] for p in file.pieces)
 
@@ -363,13 +363,13 @@ def packs_of_biggest_file(store: LocalDirectory) -> tuple[Pack, ...]:
 def test_concurrent_changes_to_the_directory_do_not_affect_the_result(
     store: RecordingStore, old: Path, made: Path, tmp_path: Path
 ) -> None:
-    table = old / biggest(store)
+    table = old / biggest_file(store)
     finished = threading.Event()
 
     def scribble() -> None:
         at = 0
         while not finished.wait(0.001):
-            flip(table, at % table.stat().st_size)
+            flip_bit(table, at % table.stat().st_size)
             at += 999_983
 
     thread = threading.Thread(target=scribble)
@@ -410,7 +410,7 @@ def xfs(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", place], check=True)
 
 
-def used(place: Path) -> int:
+def used_bytes(place: Path) -> int:
     os.sync()
     stats = os.statvfs(place)
     return (stats.f_blocks - stats.f_bfree) * stats.f_frsize
@@ -418,18 +418,18 @@ def used(place: Path) -> int:
 
 def test_on_xfs_the_extents_are_shared(store: RecordingStore, made: Path, xfs: Path) -> None:
     old = Path(shutil.copytree(made / "plain", xfs / "old"))
-    table = biggest(store)
+    table = biggest_file(store)
     size = file_map(store).size
-    flip(old / table, PACK + 5)
-    before = files(old)
-    empty = used(xfs)
+    flip_bit(old / table, PACK + 5)
+    before = describe_files(old)
+    empty = used_bytes(xfs)
     tracker = ProgressTracker()
     physical_restore(store, xfs / "new", reuse=old, tracker=tracker)
     assert len(store.packs) == 1
     assert tracker.reused == size - PACK
     assert same_files(xfs / "new", made / "plain")
-    assert files(old) == before
-    assert used(xfs) - empty < size // 2
+    assert describe_files(old) == before
+    assert used_bytes(xfs) - empty < size // 2
     # A write to the old file does not affect the restored one.
     (old / table).write_bytes(b"\xaa" * (old / table).stat().st_size)
     assert same_files(xfs / "new", made / "plain")

@@ -79,10 +79,10 @@ def test_decryptor_restores_backups_and_archived_wal(
     assert "public key" in run_decryptor("backup", tmp_path / "public", store_folder, tmp_path / "no", fails=True)
     target = Postgres(short_folder / "alone-l").create()
     try:
-        where = f"host={target.folder} user=postgres dbname=postgres"
+        conninfo = f"host={target.folder} user=postgres dbname=postgres"
         script = tmp_path / "sql" / "backup.sql"
         subprocess.run(
-            ["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", where, "-f", script], check=True, capture_output=True
+            ["psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-d", conninfo, "-f", script], check=True, capture_output=True
         )
         assert {name: target.dump(name) for name in expected} == expected
     finally:
@@ -111,18 +111,18 @@ def test_decryptor_rejects_damage_and_leaves_no_files(source: Postgres, tmp_path
     packs = sorted((folder / "physical" / backup.body.id).glob("*"))
     manifest = folder / backup.manifest.key
     for path in (*packs, manifest):
-        whole = path.read_bytes()
-        for at in (0, 40, len(whole) // 2, len(whole) - 1):
-            path.write_bytes(whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :])
+        original = path.read_bytes()
+        for at in (0, 40, len(original) // 2, len(original) - 1):
+            path.write_bytes(original[:at] + bytes([original[at] ^ 4]) + original[at + 1 :])
             assert "refused" in run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
             assert list(out.iterdir()) == []
-        for altered in (whole[:-1], whole + b"\0", b"", packs[0].read_bytes() if path != packs[0] else b"x"):
+        for altered in (original[:-1], original + b"\0", b"", packs[0].read_bytes() if path != packs[0] else b"x"):
             path.write_bytes(altered)
             assert "refused" in run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
         path.unlink()
         run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
         assert list(out.iterdir()) == []
-        path.write_bytes(whole)
+        path.write_bytes(original)
     assert "every check passed" in run_decryptor("backup", tmp_path / "key", folder, out)
     assert "is not empty" in run_decryptor("backup", tmp_path / "key", folder, out, fails=True)
     assert (out / "global" / "pg_control").stat().st_size == 8192
@@ -152,19 +152,25 @@ def test_increments_are_restored_exactly_as_by_the_cli(tools: Path, short_folder
         server.stop()
     assert run_decryptor("verify", tmp_path / "key", store_folder).count(", well") == 4  # three backups and the archive
     for number, which in ((1, ("--id", backups[1].body.id)), (2, ())):
-        ours = short_folder / f"chain-{number}"
-        theirs = tmp_path / f"command-{number}"
-        run_decryptor("backup", tmp_path / "key", store_folder, ours / "data", *which)
+        decryptor_folder = short_folder / f"chain-{number}"
+        command_folder = tmp_path / f"command-{number}"
+        run_decryptor("backup", tmp_path / "key", store_folder, decryptor_folder / "data", *which)
         matriarch(
-            "restore", "--store", str(store_folder), "--backup", backups[number].body.id, "--to-directory", str(theirs)
+            "restore",
+            "--store",
+            str(store_folder),
+            "--backup",
+            backups[number].body.id,
+            "--to-directory",
+            str(command_folder),
         )
-        assert files(ours / "data") == files(theirs)
-    copy = start_restored_server(ours)
+        assert describe_files(decryptor_folder / "data") == describe_files(command_folder)
+    copy = start_restored_server(decryptor_folder)
     try:
         assert logged_content(copy) == expected
     finally:
         copy.stop()
-    assert_checksums_valid(ours / "data")
+    assert_checksums_valid(decryptor_folder / "data")
 
     manifest = store_folder / backups[1].manifest.key
     manifest.rename(tmp_path / "taken")
@@ -174,17 +180,17 @@ def test_increments_are_restored_exactly_as_by_the_cli(tools: Path, short_folder
     assert "whose manifest is missing" in run_decryptor("verify", tmp_path / "key", store_folder, fails=True)
 
 
-def files(data: Path) -> dict[str, tuple[int, int, bytes]]:
+def describe_files(data: Path) -> dict[str, tuple[int, int, bytes]]:
     """Return each file's mode, time and digest. Comments are ignored in the two files that name their generator."""
     found = {}
     for path in data.rglob("*"):
         text = path.read_bytes() if path.is_file() else b""
         facts = path.stat()
-        when = 0 if path.is_dir() else int(facts.st_mtime)
+        mtime = 0 if path.is_dir() else int(facts.st_mtime)
         if path.name in ("pg_hba.conf", "postgresql.auto.conf"):
             text = b"\n".join(sorted(line for line in text.splitlines() if line[:1] != b"#"))
-            when = 0
+            mtime = 0
         if path.name == "recovery.signal":
-            when = 0
-        found[str(path.relative_to(data))] = (facts.st_mode, when, hashlib.sha256(text).digest())
+            mtime = 0
+        found[str(path.relative_to(data))] = (facts.st_mode, mtime, hashlib.sha256(text).digest())
     return found

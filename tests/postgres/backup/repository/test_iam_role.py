@@ -66,8 +66,8 @@ def received_tokens(s3server: S3Server, monkeypatch: pytest.MonkeyPatch, tmp_pat
 
 def _store(server: S3Server, folder: Path) -> S3:
     """Open the store as a Job does. If the store names no Secret, the credentials folder is not mounted."""
-    where = str(folder / "not-mounted")
-    return S3(S3Store(bucket="backups", prefix=folder.name, endpoint=server.endpoint, credentials=where))
+    credentials_folder = str(folder / "not-mounted")
+    return S3(S3Store(bucket="backups", prefix=folder.name, endpoint=server.endpoint, credentials=credentials_folder))
 
 
 def test_the_role_of_the_pod_is_used_and_renewed(

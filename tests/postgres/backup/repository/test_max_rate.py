@@ -157,10 +157,10 @@ def test_throttled_backup_stops_promptly(
 def test_throttled_restore_stops_promptly(
     source: Postgres, target: Postgres, tmp_path: Path, store_spec: StoreSpec, paced: str
 ) -> None:
-    made, _ = run(backup_spec("plain", source, store_spec, None), tmp_path)
-    assert made.backup is not None
+    backup_result, _ = run(backup_spec("plain", source, store_spec, None), tmp_path)
+    assert backup_result.backup is not None
     before = target.state()
-    child = start_job(restore_spec(target, store_spec, made.backup.id, 8 * MIB), tmp_path)
+    child = start_job(restore_spec(target, store_spec, backup_result.backup.id, 8 * MIB), tmp_path)
     assert time_to_stop(child, lambda: len(target.databases()) > 1) < STOP_LIMIT, "the load stopped too slowly"
     assert target.state() == before
 
@@ -169,11 +169,11 @@ def test_throttled_restore_survives_idle_session_timeout(
     source: Postgres, target: Postgres, tmp_path: Path, store_spec: StoreSpec, paced: str
 ) -> None:
     """The session that holds the target's lock is idle while the backup is checked and loaded."""
-    made, _ = run(backup_spec("plain", source, store_spec, None), tmp_path)
-    assert made.backup is not None
+    backup_result, _ = run(backup_spec("plain", source, store_spec, None), tmp_path)
+    assert backup_result.backup is not None
     target.sql("ALTER SYSTEM SET idle_session_timeout = '1s'", "SELECT pg_reload_conf()")
     try:
-        run(restore_spec(target, store_spec, made.backup.id, 24 * MIB), tmp_path)
+        run(restore_spec(target, store_spec, backup_result.backup.id, 24 * MIB), tmp_path)
     finally:
         target.sql("ALTER SYSTEM RESET idle_session_timeout", "SELECT pg_reload_conf()")
 

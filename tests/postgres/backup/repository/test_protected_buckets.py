@@ -145,8 +145,8 @@ def test_whole_backups_are_made_and_verified_by_an_identity_that_cannot_delete(
     catalog.sweep(deleter)
     assert [e.key for e in writer.list("running")] == claim_markers
     system = backups[0].body.origin.system_identifier
-    done = expire.retain(deleter, (KEY,), Retention(count=1), system)
-    assert done.deleted == (backups[0].body.id,)
+    retention_result = expire.retain(deleter, (KEY,), Retention(count=1), system)
+    assert retention_result.deleted == (backups[0].body.id,)
     assert [m.body.id for m in catalog.read_catalog(writer).manifests] == [backups[1].body.id]
 
 

@@ -51,12 +51,12 @@ def fresh(
 ) -> Callable[[], ProxiedPrefix]:
     """Each call copies `origin` to a new prefix."""
     monkeypatch.setattr(s3, "PART", 5 << 20)
-    made: list[ProxiedPrefix] = []
+    prefixes: list[ProxiedPrefix] = []
 
     def make() -> ProxiedPrefix:
-        made.append(origin.copied(f"{tmp_path.name}-{len(made)}"))
-        made[-1].proxy = proxy
-        return made[-1]
+        prefixes.append(origin.copied(f"{tmp_path.name}-{len(prefixes)}"))
+        prefixes[-1].proxy = proxy
+        return prefixes[-1]
 
     return make
 
@@ -80,10 +80,10 @@ def test_transient_fault_changes_no_result(name: str, fresh: Callable[[], Proxie
     for at, fault in fault_rounds(requests, TRANSIENT):
         place = fresh()
         place.proxy.inject(at, fault)
-        got = call(place.proxied())
+        outcome = call(place.proxied())
         assert len(place.proxy.faulted) == 1, (at, fault)
         place.proxy.clear_faults()
-        assert got == expected[0], (at, fault, place.proxy.faulted)
+        assert outcome == expected[0], (at, fault, place.proxy.faulted)
         assert contents(place) == objects, (at, fault)
 
 
@@ -161,12 +161,12 @@ def test_object_of_another_writer_is_not_mistaken_for_our_own(
     place = fresh()
     other = data[::-1]  # of the same size
     pass_on = FaultProxy._pass_on
-    done = threading.Event()
+    finished = threading.Event()
 
     def replaced(proxy: FaultProxy, request: bytes) -> bytes:
         answer = pass_on(proxy, request)
-        if proxy.faulted and not done.is_set():
-            done.set()
+        if proxy.faulted and not finished.is_set():
+            finished.set()
             place.direct.put(key, other)
         return answer
 
@@ -175,7 +175,7 @@ def test_object_of_another_writer_is_not_mistaken_for_our_own(
     assert store.refuses_overwrite("there", SMALL)  # The store now leaves the check to the server.
     place.proxy.inject(1, fault, matching=creates_object)
     assert upload(key, data)(store) == "exists"
-    assert done.is_set()
+    assert finished.is_set()
     assert contents(place)[key] == other
 
 

@@ -75,16 +75,16 @@ def origins(tiny: Postgres, s3server: S3Server, tmp_path_factory: pytest.TempPat
 
 def verify(store: Store, *keys: Kek) -> list[str]:
     """Verify every listed backup in full, and return their IDs, newest first."""
-    known = catalog.read_catalog(store)
-    for broken in known.broken:
+    store_catalog = catalog.read_catalog(store)
+    for broken in store_catalog.broken:
         raise broken.error
-    for manifest in known.manifests:
+    for manifest in store_catalog.manifests:
         opened = manifest_reader.open_manifest(store, manifest, keys or (KEY,))
         if manifest.body.kind == "logical":
             loader.check_object(store, opened, ProgressTracker(), StopFlag())
         else:
             unpacking.verify(store, opened, ProgressTracker(), StopFlag(), keys=keys or (KEY,))
-    ids = [m.body.id for m in known.manifests]
+    ids = [m.body.id for m in store_catalog.manifests]
     assert len(set(ids)) == len(ids), "two manifests of one backup"
     return ids
 
@@ -101,7 +101,7 @@ class Round:
     target: Postgres
 
 
-def refusal(text: str) -> str:
+def refusal_reason(text: str) -> str:
     return "CredentialsRefused" if "was denied (" in text else text
 
 
@@ -126,9 +126,9 @@ def check_backup_added(r: Round, ids: list[str], completed: bool) -> None:
 
 
 def retain(r: Round, store: S3) -> None:
-    done = expire.retain(store, (KEY,), Retention(count=1), None)
-    if done.frozen is not None:  # a manifest that cannot be read stops all deletion
-        raise Refused(done.frozen, reason=refusal(done.frozen))
+    result = expire.retain(store, (KEY,), Retention(count=1), None)
+    if result.frozen is not None:  # a manifest that cannot be read stops all deletion
+        raise Refused(result.frozen, reason=refusal_reason(result.frozen))
 
 
 def check_newest_kept(r: Round, ids: list[str], completed: bool) -> None:
@@ -137,11 +137,11 @@ def check_newest_kept(r: Round, ids: list[str], completed: bool) -> None:
 
 
 def rotate(r: Round, store: S3) -> None:
-    done = key_rotation.rotate(store, [KEY], NEW)
-    for holder in done:  # a backup that cannot be rotated reports an error, and the others continue
+    result = key_rotation.rotate(store, [KEY], NEW)
+    for holder in result:  # a backup that cannot be rotated reports an error, and the others continue
         if holder.error:
-            raise Refused(holder.error, reason=refusal(holder.error))
-    assert len(done) == len(r.before)
+            raise Refused(holder.error, reason=refusal_reason(holder.error))
+    assert len(result) == len(r.before)
 
 
 def check_both_keys_work(r: Round, ids: list[str], completed: bool) -> None:

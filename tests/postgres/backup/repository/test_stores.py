@@ -125,7 +125,7 @@ def test_unfinished_uploads_are_found_and_discarded(store: Store, monkeypatch: p
     assert list(store.unfinished()) == []
 
 
-def refusal(store: Store) -> MatriarchError:
+def error_of_check(store: Store) -> MatriarchError:
     with pytest.raises(MatriarchError) as error:
         store.check()
     return error.value
@@ -133,14 +133,14 @@ def refusal(store: Store) -> MatriarchError:
 
 def test_bad_bucket_or_credentials_are_reported_with_a_reason(s3server: S3Server, tmp_path: Path) -> None:
     good = s3_spec(s3server, "backups", tmp_path / "c")
-    assert refusal(s3_store(s3server, "no-such-bucket", tmp_path / "c")).reason == "BucketMissing"
+    assert error_of_check(s3_store(s3server, "no-such-bucket", tmp_path / "c")).reason == "BucketMissing"
     (tmp_path / "c" / "secret-key").write_text("wrong")
-    error = refusal(S3(good))
+    error = error_of_check(S3(good))
     assert (type(error), error.reason) == (Refused, "CredentialsRefused")
     assert "wrong" not in str(error)
     (tmp_path / "c" / "access-key").write_text("nobody")
-    assert refusal(S3(good)).reason == "CredentialsRefused"
-    assert refusal(LocalDirectory(LocalStore(path=str(tmp_path / "nowhere")))).reason == "BucketMissing"
+    assert error_of_check(S3(good)).reason == "CredentialsRefused"
+    assert error_of_check(LocalDirectory(LocalStore(path=str(tmp_path / "nowhere")))).reason == "BucketMissing"
 
 
 def test_absent_credentials_are_reported(s3server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,11 +149,11 @@ def test_absent_credentials_are_reported(s3server: S3Server, tmp_path: Path, mon
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("HOME", str(tmp_path))
     store = S3(S3Store(bucket="backups", endpoint=s3server.endpoint, credentials=""))
-    assert refusal(store).reason == "CredentialsMissing"
+    assert error_of_check(store).reason == "CredentialsMissing"
 
 
 def test_untrusted_certificate_is_refused(tls_server: S3Server, tmp_path: Path) -> None:
-    error = refusal(s3_store(tls_server, "backups", tmp_path / "c"))
+    error = error_of_check(s3_store(tls_server, "backups", tmp_path / "c"))
     assert isinstance(error, Refused)
     assert "not trusted" in str(error)
 

@@ -44,9 +44,9 @@ def test_a_changed_byte_in_any_backup_is_found(target: Postgres, tmp_path: Path,
     damaged.write_bytes(content)
     command = [sys.executable, "-m", "matriarch.cli.main", "verify", *store_args, "-o", "json"]
     environment = {**os.environ, "PYTHONPATH": "operator", "BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 1
-    output = done.stdout
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == 1
+    output = result.stdout
     assert {b["id"]: b["whole"] for b in json.loads(output)["backups"]} == {
         last.body.id: True,
         second["id"]: False,
