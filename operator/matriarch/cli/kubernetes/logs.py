@@ -41,13 +41,15 @@ def cluster_labels(name: str) -> dict[str, str]:
 
 def containers_of(pod: Object) -> Iterator[Container]:
     status = pod.get("status", {})
-    for each in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
-        state = each.get("state") or {}
-        last = (each.get("lastState") or {}).get("terminated")
+    init_containers = status.get("initContainerStatuses") or ()
+    main_containers = status.get("containerStatuses") or ()
+    for container in (*init_containers, *main_containers):
+        state = container.get("state") or {}
+        last_run = (container.get("lastState") or {}).get("terminated")
         if "running" in state:
-            yield Container(pod["metadata"]["name"], each["name"], None, bool(last))
-        elif run := state.get("terminated") or last:  # a container that waits to restart shows its last run
-            yield Container(pod["metadata"]["name"], each["name"], run.get("containerID", ""))
+            yield Container(pod["metadata"]["name"], container["name"], None, bool(last_run))
+        elif run := state.get("terminated") or last_run:  # a container that waits to restart shows its last run
+            yield Container(pod["metadata"]["name"], container["name"], run.get("containerID", ""))
 
 
 async def read_entries(
@@ -91,10 +93,11 @@ class LogReader:
         self.incomplete = False
 
     async def containers(self) -> list[Container]:
-        pods = [
-            p for name in self._clusters for p in await self._kube.list("Pod", self._namespace, cluster_labels(name))
-        ]
-        return [each for pod in pods for each in containers_of(pod) if self._pod in (None, each.pod)]
+        containers: list[Container] = []
+        for cluster in self._clusters:
+            for pod in await self._kube.list("Pod", self._namespace, cluster_labels(cluster)):
+                containers += containers_of(pod)
+        return [container for container in containers if self._pod in (None, container.pod)]
 
     async def _read(self, container: Container, emit: Callable[[Entry], None], query: dict[str, str]) -> None:
         key = container.pod, container.name
@@ -153,9 +156,10 @@ class LogReader:
                         note(printable(f"{unavailable}; retrying"))
                     containers = []
                     failing = True
-                for each in containers:
-                    if (each.pod, each.name) not in streams and each not in self._finished:
-                        streams[each.pod, each.name] = asyncio.create_task(self._read(each, emit, {"follow": "true"}))
+                for container in containers:
+                    key = container.pod, container.name
+                    if key not in streams and container not in self._finished:
+                        streams[key] = asyncio.create_task(self._read(container, emit, {"follow": "true"}))
                 await asyncio.sleep(POLL_SECONDS)
         finally:
             for task in streams.values():
@@ -164,21 +168,29 @@ class LogReader:
 
 
 def logs(
-    name: str, namespace: str | None, *, instance: str | None, since: datetime | None, level: str, tail: int,
-    follow: bool, as_json: bool,
-) -> None:  # fmt: skip
+    name: str,
+    namespace: str | None,
+    *,
+    instance: str | None,
+    since: datetime | None,
+    level: str,
+    tail: int,
+    follow: bool,
+    as_json: bool,
+) -> None:
     pod = f"{name}-{instance}" if instance is not None and instance.isdigit() else instance
 
     def emit(entry: Entry) -> None:
         show(json.dumps(entry.document()) if as_json else format_entry(entry))
         sys.stdout.flush()
 
-    async def work(kube: PodClient, here: str) -> bool:
-        others = [member["cluster"] for member in members_of(await get_cluster(kube, here, name))]
-        reader = LogReader(kube, here, name, pod=pod, since=since, level=level, members=others)
+    async def work(kube: PodClient, current_namespace: str) -> bool:
+        members = [member["cluster"] for member in members_of(await get_cluster(kube, current_namespace, name))]
+        reader = LogReader(kube, current_namespace, name, pod=pod, since=since, level=level, members=members)
         containers = await reader.containers()
         if not containers:
-            problem = printable(f"{name} has no Pod {pod + ' ' if pod else ''}that has started.")
+            subject = f"Pod {pod}" if pod else "Pod"
+            problem = printable(f"{name} has no {subject} that has started.")
             if not follow:
                 raise Refused(f"{problem} See `matriarch status {name}`.", reason="NotFound")
             note(f"{problem} Waiting for it.")

@@ -37,6 +37,7 @@ MAX_OBJECTS = 500  # of each kind, newest first
 MAX_LOGS = 40  # containers, instances first
 MAX_LINES = 2000  # of each container
 _LOG_TIMEOUT = 30.0  # seconds
+_INSTANCE_NUMBERS = range(1, 10)  # The events of these Pods are included even if the Pod no longer exists.
 
 
 @dataclass(slots=True)
@@ -67,8 +68,8 @@ def report(name: str, namespace: str | None, file: Path | None, *, as_json: bool
     folder = f"{name}-report-{datetime.now(UTC):%Y%m%d-%H%M%S}"
     path = Path(os.path.expanduser(file or f"{folder}.tar.gz"))  # noqa: PTH111 - Path's raises for an unknown user
 
-    async def work(kube: PodClient, here: str) -> Bundle:
-        cluster = await get_cluster(kube, here, name)
+    async def work(kube: PodClient, current_namespace: str) -> Bundle:
+        cluster = await get_cluster(kube, current_namespace, name)
         with _new_file(path) as output:
             bundle = await gather(kube, cluster)
             write_archive(bundle, folder, output)
@@ -103,7 +104,8 @@ def write_archive(bundle: Bundle, folder: str, output: BinaryIO) -> None:
         for name, text in sorted(bundle.files.items()):
             data = text.encode()
             member = tarfile.TarInfo(f"{folder}/{name}")
-            member.size, member.mtime = len(data), int(datetime.now(UTC).timestamp())
+            member.size = len(data)
+            member.mtime = int(datetime.now(UTC).timestamp())
             archive.addfile(member, io.BytesIO(data))
 
 
@@ -136,8 +138,9 @@ async def _add_versions(bundle: Bundle, kube: PodClient, cluster: Object) -> Non
         versions["kubernetes"] = (await kube.server_version()).get("gitVersion")
     with bundle.part("operator version"):
         deployments = await kube.list("Deployment", None, {"app.kubernetes.io/name": "matriarch"})
-        containers = [each for obj in deployments for each in obj["spec"]["template"]["spec"]["containers"]]
-        versions["operatorImages"] = sorted({each["image"] for each in containers})
+        pod_specs = [deployment["spec"]["template"]["spec"] for deployment in deployments]
+        images = {container["image"] for spec in pod_specs for container in spec["containers"]}
+        versions["operatorImages"] = sorted(images)
     bundle.add("versions", versions)
 
 
@@ -173,12 +176,14 @@ async def _add_resources(bundle: Bundle, kube: PodClient, cluster: Object) -> li
         with bundle.part(part):
             by_kind[kind] = await kube.list(kind, namespace, labels, keep=keep)
             bundle.add_objects(part, by_kind[kind])
-    known = {(kind, obj["metadata"]["name"]) for kind, objects in by_kind.items() for obj in objects}
-    known |= {("DatabaseCluster", name), *(("Pod", f"{name}-{number}") for number in range(1, 10))}
+
+    event_subjects = {(kind, obj["metadata"]["name"]) for kind, objects in by_kind.items() for obj in objects}
+    event_subjects.add(("DatabaseCluster", name))
+    event_subjects.update(("Pod", f"{name}-{number}") for number in _INSTANCE_NUMBERS)
 
     def if_known(event: Object) -> Object | None:
-        about = event.get("involvedObject") or {}
-        return event if (about.get("kind"), about.get("name")) in known else None
+        subject = event.get("involvedObject") or {}
+        return event if (subject.get("kind"), subject.get("name")) in event_subjects else None
 
     with bundle.part("events"):
         bundle.add_objects("events", await kube.list("Event", namespace, keep=if_known))
@@ -189,7 +194,8 @@ async def _add_logs(bundle: Bundle, kube: PodClient, namespace: str, pods: list[
     slots = asyncio.Semaphore(PARALLEL_READS)
 
     async def add(pod: Object, container: Container, *, previous: bool) -> None:
-        name = f"logs/{container.pod}.{container.name}{'.previous' if previous else ''}.jsonl"
+        suffix = ".previous" if previous else ""
+        name = f"logs/{container.pod}.{container.name}{suffix}.jsonl"
         query = {"tailLines": str(MAX_LINES), "previous": str(previous).lower()}
         with bundle.part(name):
             async with slots, asyncio.timeout(_LOG_TIMEOUT):
@@ -202,13 +208,13 @@ async def _add_logs(bundle: Bundle, kube: PodClient, namespace: str, pods: list[
     def priority(pod: Object) -> tuple[bool, str]:
         return CLUSTER_LABEL in pod["metadata"]["labels"], pod["metadata"].get("creationTimestamp") or ""
 
-    containers = [(pod, each) for pod in sorted(pods, key=priority, reverse=True) for each in containers_of(pod)]
+    by_priority = sorted(pods, key=priority, reverse=True)
+    containers = [(pod, container) for pod in by_priority for container in containers_of(pod)]
     if len(containers) > MAX_LOGS:
         bundle.skipped["older logs"] = f"only {MAX_LOGS} of {len(containers)} containers are included"
-    await asyncio.gather(
-        *(
-            add(pod, container, previous=previous)
-            for pod, container in containers[:MAX_LOGS]
-            for previous in {False, container.has_previous}
-        )
-    )
+    reads = []
+    for pod, container in containers[:MAX_LOGS]:
+        reads.append(add(pod, container, previous=False))
+        if container.has_previous:
+            reads.append(add(pod, container, previous=True))
+    await asyncio.gather(*reads)

@@ -40,28 +40,35 @@ STATE_MAX_AGE = 1.0  # seconds
 ANALYSIS_MAX_AGE = 5.0  # seconds
 FORECAST_MAX_AGE = 300.0  # seconds
 READ_TIMEOUT = 60.0  # seconds; a shared read may outlast the request that started it
+_MAX_NAME_LENGTH = 40
+
+
+def _cluster_name(database_name: str) -> str:
+    """Convert a database's name to one that is valid for a cluster."""
+    slug = re.sub(r"[^a-z0-9]+", "-", database_name.lower())
+    return slug[:_MAX_NAME_LENGTH].strip("-") or "database"
 
 
 class LocalBackend:
     def __init__(self, settings: Settings, database: Database, source: Source) -> None:
-        self.name = re.sub(r"[^a-z0-9]+", "-", database.name.lower())[:40].strip("-") or "database"
+        self.name = _cluster_name(database.name)
         self.address = database.address
         self.repository = Backups(settings, database)
         self._settings = settings
         self._database = database
         self._source = source
         self._operations = self.repository.operations
-        self._probe = self._share(database.probe, STATE_MAX_AGE)
-        self._migrations = self._share(self._read_migrations, STATE_MAX_AGE)
-        self._report = self._share(source.report, ANALYSIS_MAX_AGE)
+        self._probe = self._cached_read(database.probe, STATE_MAX_AGE)
+        self._migrations = self._cached_read(self._read_migrations, STATE_MAX_AGE)
+        self._report = self._cached_read(source.report, ANALYSIS_MAX_AGE)
         self._forecasts = Cached(source.forecast, FORECAST_MAX_AGE, idle_factor=0)
-        self._activity = self._share(source.activity, STATE_MAX_AGE)
+        self._activity = self._cached_read(source.activity, STATE_MAX_AGE)
         self._queries = {
-            name: self._share(partial(source.queries, seconds), ANALYSIS_MAX_AGE)
+            name: self._cached_read(partial(source.queries, seconds), ANALYSIS_MAX_AGE)
             for name, seconds in QUERY_RANGES.items()
         }
         self._inspections = {
-            topic: self._share(partial(source.inspect, topic), ANALYSIS_MAX_AGE) for topic in get_args(Topic)
+            topic: self._cached_read(partial(source.inspect, topic), ANALYSIS_MAX_AGE) for topic in get_args(Topic)
         }
 
     async def session(self) -> models.Session:
@@ -72,7 +79,7 @@ class LocalBackend:
         return {"allNamespaces": namespace is None, "clusters": clusters}
 
     async def permissions(self, selection: Selection) -> models.Permissions:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return {
             "view": True,
             "queryText": True,
@@ -85,7 +92,7 @@ class LocalBackend:
         }
 
     async def overview(self, selection: Selection) -> models.Overview:
-        self._check(selection)
+        self._require_own_cluster(selection)
         backups = await self._health(may_be_stale=True)
         try:
             return overview(self.name, self._database, await self._probe.get(), backups)
@@ -93,49 +100,59 @@ class LocalBackend:
             return overview(self.name, self._database, error, backups)
 
     async def events(self, selection: Selection, limit: int) -> models.Events:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return {"events": list(self._operations.events)[:limit]}
 
     async def migrations(self, selection: Selection) -> models.Migrations:
-        self._check(selection)
+        self._require_own_cluster(selection)
         migrations = await self._migrations.get()
         up_to_date = bool(migrations) and migrations[0]["upToDate"]
         return {"upToDate": up_to_date, "cluster": self.name, "namespace": NAMESPACE, "migrations": migrations}
 
     async def backups(self, selection: Selection, limit: int) -> models.Backups:
-        self._check(selection)
+        self._require_own_cluster(selection)
         inspected = await self.repository.stored()
         restores = self._operations.of_kind("Restore")
-        verified = {each.manifest.body.id for each in restores if each.manifest and each.state == "Complete"}
+        verified = {
+            restore.manifest.body.id for restore in restores if restore.manifest and restore.state == "Complete"
+        }
         stored: list[models.Backup] = [
-            {**responses.stored_backup(self.name, each, verified=each.id in verified), "store": store.address}
-            for store, each in inspected
+            {**responses.stored_backup(self.name, backup, verified=backup.id in verified), "store": store.address}
+            for store, backup in inspected
         ]
         unstored = [
-            responses.backup(self.name, each) for each in self._operations.of_kind("Backup") if not each.manifest
+            responses.backup(self.name, operation)
+            for operation in self._operations.of_kind("Backup")
+            if not operation.manifest
         ]
-        listed = sorted([*unstored, *stored], key=lambda each: each["created"] or "", reverse=True)
+        listed = sorted([*unstored, *stored], key=lambda entry: entry["created"] or "", reverse=True)
         return {"total": len(listed), "backups": listed[:limit]}
 
     async def backup_health(self, selection: Selection) -> models.Health:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return await self._health(may_be_stale=False)
 
     async def recovery(self, selection: Selection) -> models.Recovery:
-        self._check(selection)
+        self._require_own_cluster(selection)
         stored = await self.repository.stored()
-        contents = {store: await store.contents.get() for store in {store for store, _ in stored}}
-        good = [manifest for each in contents.values() for manifest in each.good]
-        good += [backup.manifest for each in contents.values() for backup in each.others if backup.is_good]
+        stores = {store for store, _ in stored}
+        all_contents = [await store.contents.get() for store in stores]
+        good = [manifest for contents in all_contents for manifest in contents.good]
+        good += [backup.manifest for contents in all_contents for backup in contents.others if backup.is_good]
         in_bucket = any(backup.is_good and store.spec.local is None for store, backup in stored)
         policy = self._settings.backups
         times = sorted(map(responses.finished, good))
         schedules: list[models.Schedule] = []
         if policy.cron is not None and (next_run := policy.next_run(datetime.now(UTC))) is not None:
-            schedules.append({
-                "name": SCHEDULE, "cron": policy.cron, "timeZone": "UTC", "suspended": policy.lacks_key,
-                "nextRun": timestamp(next_run),
-            })  # fmt: skip
+            schedules.append(
+                {
+                    "name": SCHEDULE,
+                    "cron": policy.cron,
+                    "timeZone": "UTC",
+                    "suspended": policy.lacks_key,
+                    "nextRun": timestamp(next_run),
+                }
+            )
         return {
             "cluster": self.name,
             "namespace": NAMESPACE,
@@ -146,15 +163,15 @@ class LocalBackend:
             "drills": [],
             "onlyLocal": bool(good) and not in_bucket,
             "restoreCommand": self._settings.restore_command,
-            "restores": [responses.restore(self.name, each) for each in self._operations.of_kind("Restore")],
+            "restores": [responses.restore(self.name, operation) for operation in self._operations.of_kind("Restore")],
         }
 
     async def backup(self, namespace: str | None, name: str) -> models.Backup:
-        self._check(Selection(namespace))
+        self._require_own_cluster(Selection(namespace))
         if (operation := self._operations.find("Backup", name)) is not None:
             stores = self.repository.stores if operation.completed else []
-            known = [backup for store in stores for backup in (await store.recent_contents()).backups]
-            problems = (b.problem for b in known if b.defects and responses.backup_name(b.manifest) == name)
+            backups = [backup for store in stores for backup in (await store.recent_contents()).backups]
+            problems = (b.problem for b in backups if b.defects and responses.backup_name(b.manifest) == name)
             return {**responses.backup(self.name, operation), "defect": next(problems, None)}
         for _, stored in await self.repository.stored():
             if responses.backup_name(stored.manifest) == name:
@@ -162,7 +179,7 @@ class LocalBackend:
         raise Refused(f"There is no backup {name[:MAX_ECHOED_INPUT]}.", reason="NotFound")
 
     async def restore(self, namespace: str | None, name: str) -> models.Restore:
-        self._check(Selection(namespace))
+        self._require_own_cluster(Selection(namespace))
         if (operation := self._operations.find("Restore", name)) is None:
             raise Refused(
                 f"There was no restore {name[:MAX_ECHOED_INPUT]} since the server started.", reason="NotFound"
@@ -170,22 +187,24 @@ class LocalBackend:
         return responses.restore(self.name, operation)
 
     async def submit(self, selection: Selection, request: ResourceRequest) -> models.Backup | models.Restore:
-        self._check(selection)
+        self._require_own_cluster(selection)
         operation = Operation(
             request.kind, request.kept_name or request.new_name(self.name, datetime.now(UTC)), request.digest
         )
         if request.action == "create":
-            started = self._earlier(request) or self.repository.start_backup(operation, request.given)
+            started = self._earlier_operation(request) or self.repository.start_backup(operation, request.given)
             return responses.backup(self.name, started)
         if not self._settings.allow_restore:
             raise Refused("Restores are off: restart `matriarch serve` with --allow-restore.", reason="RestoreDisabled")
         self.repository.invalidate()  # `latest` must include a backup that another process just took
         stored = await self.repository.stored()
-        started = self._earlier(request) or await self.repository.start_restore(operation, request.given, stored)
+        started = self._earlier_operation(request) or await self.repository.start_restore(
+            operation, request.given, stored
+        )
         return responses.restore(self.name, started)
 
     async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation:
-        self._check(selection)
+        self._require_own_cluster(selection)
         if self._database.engine == "sqlite":
             raise Refused(f"{self.name} has engine sqlite, which has no replicas.", reason="UnsupportedByEngine")
         raise Refused(f"{action} needs a cluster that the operator manages in Kubernetes.", reason="Unsupported")
@@ -194,33 +213,33 @@ class LocalBackend:
         raise Refused("`matriarch serve` runs no switchovers or synchronizations.", reason="NotFound")
 
     async def history(self, selection: Selection, seconds: int) -> History:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return await self._source.history(seconds)
 
     async def report(self, selection: Selection) -> Report:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return (await self._report.get()).with_findings((await self._forecasts.get()).findings)
 
     async def forecasts(self, selection: Selection) -> Forecasts:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return await self._forecasts.get()
 
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return await self._inspections[topic].get()
 
     async def queries(self, selection: Selection, period: str) -> QueryList:
-        self._check(selection)
+        self._require_own_cluster(selection)
         return await self._queries[period].get()
 
     async def activity(self, selection: Selection) -> Activity:
-        self._check(selection)
+        self._require_own_cluster(selection)
         if self._database.engine == "sqlite":
             raise sqlite_has_no_activity()
         return await self._activity.get()
 
     async def cancel(self, selection: Selection, statement_id: str) -> Cancellation:
-        self._check(selection)
+        self._require_own_cluster(selection)
         if not self._settings.allow_cancel:
             raise Refused("Cancelling is off: restart `matriarch serve` with --allow-cancel.", reason="CancelDisabled")
         try:
@@ -239,14 +258,14 @@ class LocalBackend:
             except MatriarchError as error:
                 raise Unavailable(str(error), reason=getattr(error, "reason", "Unavailable")) from error
 
-    def _share(self, read: Callable[[], Awaitable[T]], max_age: float) -> Cached[T]:
+    def _cached_read(self, read: Callable[[], Awaitable[T]], max_age: float) -> Cached[T]:
         return Cached(lambda: self.read_database(read), max_age, idle_factor=0)
 
-    def _check(self, selection: Selection) -> None:
+    def _require_own_cluster(self, selection: Selection) -> None:
         if selection.namespace not in (None, NAMESPACE) or selection.cluster not in (None, self.name):
             raise Refused(f"This server has only the cluster {self.name} in namespace {NAMESPACE}.", reason="NotFound")
 
-    def _earlier(self, request: ResourceRequest) -> Operation | None:
+    def _earlier_operation(self, request: ResourceRequest) -> Operation | None:
         """Return the operation of an earlier request with the same Idempotency-Key."""
         operation = self._operations.find(request.kind, request.kept_name)
         if operation is not None and operation.digest != request.digest:
@@ -269,7 +288,9 @@ class LocalBackend:
     async def _store_health(self, store: StoreReader, *, may_be_stale: bool) -> models.Health:
         contents = await (store.recent_contents() if may_be_stale else store.contents.get())
         obstacle = await self._obstacle(store, may_be_stale=may_be_stale) if contents.readable else None
-        attempts = [each for each in self._operations.of_kind("Backup") if store.address in each.pending_stores]
+        attempts = [
+            operation for operation in self._operations.of_kind("Backup") if store.address in operation.pending_stores
+        ]
         policy = self._settings.backups
         health = responses.backup_health(self.name, contents, attempts, policy, datetime.now(UTC), obstacle)
         if not health["healthy"] and store.address not in health["message"]:

@@ -87,15 +87,15 @@ class Project:
     def find() -> Project:
         """Return the nearest folder of this repository that has the project's file, or else the working directory."""
         with contextlib.suppress(OSError):  # After `sudo -u`, the working directory is often unreadable.
-            here = Path.cwd()
-            for folder in (here, *here.parents):
-                if folder != here and folder.stat().st_mode & stat.S_IWOTH:  # Any user could put a file there.
+            cwd = Path.cwd()
+            for folder in (cwd, *cwd.parents):
+                if folder != cwd and folder.stat().st_mode & stat.S_IWOTH:  # Any user could put a file there.
                     break
                 if (folder / PROJECT_FILE).is_file():
                     return Project(folder, is_initialized=True)
                 if (folder / ".git").exists():
                     break
-            return Project(here)
+            return Project(cwd)
         return Project(Path(), env_files=())
 
     def beside_flags(self) -> Project:
@@ -112,12 +112,17 @@ class Project:
     def _from_files(self) -> list[dict[str, Variable]]:
         layers = self._read_files(self.env_files)
         if self.is_initialized and layers and (source := layers[0].get("DATABASE_FROM")):
-            return self._read_files(self.with_file(source.text.partition(":")[0]).env_files)
+            file, _, _ = source.text.partition(":")
+            return self._read_files(self.with_file(file).env_files)
         return layers
 
     def _read_files(self, env_files: Iterable[str]) -> list[dict[str, Variable]]:
+        """Return the variables of each file, starting with the file that takes precedence."""
+        files = list(env_files)
+        if self.is_initialized:
+            files.append(PROJECT_FILE)
         contents = []
-        for name in (*env_files, *([PROJECT_FILE] if self.is_initialized else [])):
+        for name in files:
             try:
                 if (self.root / name).is_file():  # `.env` is also a common name for a virtual environment.
                     contents.append((name, read_file(self.root / name)))
@@ -127,7 +132,10 @@ class Project:
                     raise bad_value(problem) from None
                 warn(problem)
         variables = list(read_variables(contents, os.environ, environment_wins=True))
-        return [{each.name: each for each in variables if each.file == name} for name, _ in reversed(contents)]
+        return [
+            {variable.name: variable for variable in variables if variable.file == name}
+            for name, _ in reversed(contents)
+        ]
 
     def _layers(self) -> Iterator[dict[str, Variable]]:
         yield {name: Variable(name, value) for name, value in os.environ.items()}
@@ -136,7 +144,7 @@ class Project:
     def lookup(self, *names: str) -> Variable | None:
         """Return the one of these variables that takes precedence. An empty one counts as unset."""
         settings = (layer[name] for layer in self._layers() for name in names if name in layer)
-        return next((each for each in settings if each.problem or each.text.strip()), None)
+        return next((setting for setting in settings if setting.problem or setting.text.strip()), None)
 
     def get(self, *names: str) -> str | None:
         return setting.value.strip() if (setting := self.lookup(*names)) else None
@@ -168,18 +176,19 @@ class Project:
         url = setting.value.strip()
         file = setting.file
         if setting.name == "DATABASE_URL_FILE":
+            file = setting.value.strip()
             try:
-                url, file = read_file(self.path(setting)).decode(errors="replace").strip(), url
+                url = read_file(self.path(setting)).decode(errors="replace").strip()
             except OSError as error:  # as in a fresh clone
                 if not quiet:
-                    warn(f"Cannot read DATABASE_URL_FILE, {quoted(url)}: {error.strerror}. Set DATABASE_URL.")
+                    warn(f"Cannot read DATABASE_URL_FILE, {quoted(file)}: {error.strerror}. Set DATABASE_URL.")
                 return None
         try:
             if is_sqlite_url(url):
                 with contextlib.chdir(self.root):
                     url = f"file:{sqlite_path(url)}"
             choice = DatabaseChoice(url, file)
-            _ = choice.address
+            _ = choice.address  # Raises Refused if the URL is invalid.
         except Refused as error:
             raise Refused(f"DATABASE_URL in {file}: {error}", reason=error.reason) from None
         if not quiet:
@@ -225,11 +234,11 @@ class Project:
     def application_variables(self, folder: Path) -> list[dict[str, str]]:
         """Return the variables of each dotenv file in the root and in `folder`, on top of the `.env` beside it."""
         variables = []
-        for place in dict.fromkeys((self.root, self.root / "prisma", folder.absolute())):
-            for path in sorted(place.glob("*")):
+        for directory in dict.fromkeys((self.root, self.root / "prisma", folder.absolute())):
+            for path in sorted(directory.glob("*")):
                 if is_dotenv(path.name):
                     with contextlib.suppress(OSError):
-                        variables.append(read_values(place / ".env", path))
+                        variables.append(read_values(directory / ".env", path))
         return variables
 
     def require_database(self, flag: str | None) -> DatabaseChoice:

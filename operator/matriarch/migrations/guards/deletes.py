@@ -24,8 +24,21 @@ _MATCHES_ALL = re.compile(
     re.IGNORECASE | re.VERBOSE,
 )
 _COMPARISON = re.compile(r"(.+?) ?(<>|!=|[<>]?=|[<>]) ?(.+)")
+# Signs that a query selects only some of its table's rows.
 _FILTERS = re.compile(r"'|[<>]|(?<!SELECT )\b\d|\b(AND|NOT|IS|HAVING|JOIN|WHERE\b.*\bWHERE)\b", re.IGNORECASE)
+# A string after these words is a message or a value, and not dynamic SQL.
 _PRECEDES_TEXT = re.compile(r"\b(RAISE|WHERE)\b(?!.*\b(EXECUTE|THEN|LOOP)\b)", re.IGNORECASE | re.DOTALL)
+_END_OF_CONDITION = r";|\bRETURNING\b|\bORDER BY\b"
+_THEN_DELETE = re.compile(r"\bTHEN DELETE\b", re.IGNORECASE)
+_MENTIONED_TABLE = re.compile(rf"(?i)\b(?:FROM|USING|INTO) ({QUALIFIED})")
+_FORMAT_SPECIFIER = re.compile(r"%(\d+\$)?[Is]")  # of PostgreSQL's format()
+_COMPARES_NAME = re.compile(r"[a-zA-Z_\"] ?[=<>~]|(?i: (IN|I?LIKE|IS)\b)")
+# id IN (SELECT id FROM orders ...)
+_IN_SAME_COLUMN = re.compile(
+    rf"(?i)(?P<column>{QUALIFIED}) IN ?\( ?SELECT \1 FROM (?P<table>{QUALIFIED})(?P<rest>.*)\)"
+)
+_SELECT = re.compile(r"(?i)\bSELECT\b")
+_SUBQUERY_TABLE = re.compile(rf"(?i)\b(?<!DISTINCT )(?:FROM|JOIN) ({QUALIFIED})")
 
 Columns = Mapping[str, Collection[str]]  # by table
 
@@ -39,15 +52,15 @@ def find_deletes(sql: str, engine: Engine, columns: Columns) -> dict[str, bool]:
     for code in code_levels(sql, engine):
         for match in _DELETE.finditer(code):
             table = parse_name(match["table"], engine)[-1] if match["table"] else ""
-            rest = split_clauses(code[match.end() :], r";|\bRETURNING\b|\bORDER BY\b")[0]
-            if match["merge"] and not re.search(r"\bTHEN DELETE\b", rest, re.IGNORECASE):
+            rest = split_clauses(code[match.end() :], _END_OF_CONDITION)[0]
+            if match["merge"] and not _THEN_DELETE.search(rest):
                 continue
             names = (table, *parse_name(match["alias"] or "", engine))
             conditions = split_clauses(rest, r"\b(ON|WHEN)\b" if match["merge"] else r"\bWHERE\b")[1:]
-            is_targeted = any(selects_rows(condition, names, engine, columns) for condition in conditions)
-            sources = [parse_name(n, engine)[-1] for n in re.findall(rf"(?i)\b(?:FROM|USING|INTO) ({QUALIFIED})", code)]
+            depends_on_row = any(selects_rows(condition, names, engine, columns) for condition in conditions)
+            sources = [parse_name(name, engine)[-1] for name in _MENTIONED_TABLE.findall(code)]
             matches_itself = sources.count(table) > 1 and not _FILTERS.search(code)
-            is_targeted = is_targeted and not matches_itself and "BY SOURCE THEN DELETE" not in rest.upper()
+            is_targeted = depends_on_row and not matches_itself and "BY SOURCE THEN DELETE" not in rest.upper()
             tables[table] = tables.get(table, True) and is_targeted
     return tables
 
@@ -67,7 +80,7 @@ def code_levels(sql: str, engine: Engine) -> Iterator[str]:
             body = _string_body(token)
             may_be_code = engine == "postgresql" and "delete" in body.lower()
             if may_be_code and not _PRECEDES_TEXT.search("".join(pieces).rpartition(";")[2]):
-                yield from code_levels(re.sub(r"%(\d+\$)?[Is]", "_", body), engine)
+                yield from code_levels(_FORMAT_SPECIFIER.sub("_", body), engine)
             token = _placeholder(body)
         pieces.append(" " if kind == "comment" else token)
     yield " ".join("".join(pieces).split())
@@ -90,11 +103,15 @@ def _placeholder(body: str) -> str:
 
 def _are_complementary(branches: list[str]) -> bool:
     """Return whether the branches cover less than, equal to and greater than the same number."""
-    comparisons = [
-        match for branch in branches if (match := _COMPARISON.fullmatch(branch.strip())) and "'" not in branch
-    ]
-    signs = "".join(match[2].replace("!=", "<>") for match in comparisons)
-    return len({(match[1], match[3]) for match in comparisons}) == 1 and set(signs) == set("<=>")
+    operands: set[tuple[str, str]] = set()
+    signs: set[str] = set()
+    for branch in branches:
+        comparison = _COMPARISON.fullmatch(branch.strip())
+        if comparison and "'" not in branch:
+            left, operator, right = comparison.groups()
+            operands.add((left, right))
+            signs.update(operator.replace("!=", "<>"))
+    return len(operands) == 1 and signs == {"<", "=", ">"}
 
 
 def selects_rows(condition: str, names: tuple[str, ...], engine: Engine, columns: Columns) -> bool:
@@ -109,21 +126,38 @@ def selects_rows(condition: str, names: tuple[str, ...], engine: Engine, columns
         return selects_rows(condition[1:-1], names, engine, columns)
     if _MATCHES_ALL.fullmatch(condition):
         return False
-    own = columns.get(names[0])
-    if own is None:  # dynamic SQL
-        return bool(re.search(r"[a-zA-Z_\"] ?[=<>~]|(?i: (IN|I?LIKE|IS)\b)", condition))
-    if itself := re.fullmatch(rf"(?i)({QUALIFIED}) IN ?\( ?SELECT \1 FROM ({QUALIFIED})(.*)\)", condition):
-        column = parse_name(itself[1], engine)[-1]
-        source = parse_name(itself[2], engine)[-1]
-        # If the subquery's table lacks the column, SQL silently takes the outer row's.
-        is_outer = column not in {*columns.get(source, [column]), *_ROW_IDS} and "JOIN" not in itself[3].upper()
-        if is_outer or (source == names[0] and not itself[3].strip()):
-            return False
-    visible = {*own, *_ROW_IDS}
-    for part in re.split(r"(?i)\bSELECT\b", condition):
-        for source in re.findall(rf"(?i)\b(?<!DISTINCT )(?:FROM|JOIN) ({QUALIFIED})", part):
-            visible -= set(columns.get(parse_name(source, engine)[-1], ()))
-        for name in (parse_name(text, engine) for text in re.findall(QUALIFIED, part)):
-            if name[-2] in names if name[1:] else name[0] in visible:
+    table = names[0]
+    if table not in columns:  # dynamic SQL
+        return bool(_COMPARES_NAME.search(condition))
+    if _compares_column_with_itself(condition, table, engine, columns):
+        return False
+    return _refers_to_row(condition, names, engine, columns)
+
+
+def _compares_column_with_itself(condition: str, table: str, engine: Engine, columns: Columns) -> bool:
+    subquery = _IN_SAME_COLUMN.fullmatch(condition)
+    if subquery is None:
+        return False
+    column = parse_name(subquery["column"], engine)[-1]
+    source = parse_name(subquery["table"], engine)[-1]
+    # If the subquery's table lacks the column, SQL silently takes the outer row's.
+    lacks_column = source in columns and column not in columns[source] and column not in _ROW_IDS
+    if lacks_column and "JOIN" not in subquery["rest"].upper():
+        return True
+    return source == table and not subquery["rest"].strip()
+
+
+def _refers_to_row(condition: str, names: tuple[str, ...], engine: Engine, columns: Columns) -> bool:
+    """Return whether the condition names a column of the table. A subquery's tables hide columns of the same name."""
+    visible = {*columns[names[0]], *_ROW_IDS}
+    for part in _SELECT.split(condition):
+        for source in _SUBQUERY_TABLE.findall(part):
+            source_name = parse_name(source, engine)[-1]
+            visible.difference_update(columns.get(source_name, ()))
+        for reference in re.findall(QUALIFIED, part):
+            *qualifiers, column = parse_name(reference, engine)
+            if qualifiers and qualifiers[-1] in names:
+                return True
+            if not qualifiers and column in visible:
                 return True
     return False

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import AsyncIterator, Collection, Iterator, Sequence
+from dataclasses import dataclass
 
 from matriarch.migrations.database import open_database
 from matriarch.migrations.guards.losses import Loss
@@ -33,58 +34,93 @@ _POSTGRESQL_SETUP = f"""
         INSERT INTO {_SEEN}.columns {_POSTGRESQL_SCHEMA} ON CONFLICT DO NOTHING; RETURN NULL;
     END $$;
 """
+_TABLE_CONSTRAINT = re.compile(r"(?i)\s*(CONSTRAINT|PRIMARY|UNIQUE|CHECK|FOREIGN)\b")
+
+
+@dataclass(frozen=True, slots=True)
+class _RecorderSql:
+    """The statements that record the schema on one engine."""
+
+    setup: str
+    read_current: str
+    read_recorded: str
+    cleanup: str
+
+
+def _sqlite_recorder(history: str) -> _RecorderSql:
+    create_triggers = ""
+    drop_triggers = ""
+    for event in ("INSERT", "UPDATE"):
+        create_triggers += (
+            f"CREATE TRIGGER {_SEEN}_{event} AFTER {event} ON {history} "
+            f"BEGIN INSERT OR IGNORE INTO {_SEEN} {_SQLITE_SCHEMA}; END;"
+        )
+        drop_triggers += f"DROP TRIGGER IF EXISTS {_SEEN}_{event};"
+    return _RecorderSql(
+        setup=f"CREATE TABLE {_SEEN} (name, sql, UNIQUE (name, sql));" + create_triggers,
+        read_current=_SQLITE_SCHEMA,
+        read_recorded=f"SELECT * FROM {_SEEN}",
+        cleanup=drop_triggers + f"DROP TABLE {_SEEN}",
+    )
+
+
+def _postgresql_recorder(histories: Sequence[str]) -> _RecorderSql:
+    create_triggers = "".join(
+        f"CREATE TRIGGER {_SEEN} AFTER INSERT OR UPDATE ON {table} EXECUTE FUNCTION {_SEEN}.record();"
+        for table in histories
+    )
+    return _RecorderSql(
+        setup=_POSTGRESQL_SETUP + create_triggers,
+        read_current=_POSTGRESQL_SCHEMA,
+        read_recorded=f"SELECT * FROM {_SEEN}.columns",
+        cleanup=f"DROP SCHEMA {_SEEN} CASCADE",
+    )
 
 
 @contextlib.asynccontextmanager
 async def watch_interim_columns(copy: Copy, histories: Sequence[str], found: list[Loss]) -> AsyncIterator[None]:
     """Add what existed only during the block to `found`. `histories` are the SQL names of the tool's tables."""
-    if copy.superuser is None:
-        schema = _SQLITE_SCHEMA
-        seen = _SEEN
-        events = ("INSERT", "UPDATE")
-        setup = f"CREATE TABLE {_SEEN} (name, sql, UNIQUE (name, sql));" + "".join(
-            f"CREATE TRIGGER {_SEEN}_{event} AFTER {event} ON {histories[0]} "
-            f"BEGIN INSERT OR IGNORE INTO {_SEEN} {schema}; END;"
-            for event in events
-        )
-        cleanup = "".join(f"DROP TRIGGER IF EXISTS {_SEEN}_{event};" for event in events) + f"DROP TABLE {_SEEN}"
-    else:
-        schema = _POSTGRESQL_SCHEMA
-        seen = f"{_SEEN}.columns"
-        cleanup = f"DROP SCHEMA {_SEEN} CASCADE"
-        setup = _POSTGRESQL_SETUP + "".join(
-            f"CREATE TRIGGER {_SEEN} AFTER INSERT OR UPDATE ON {table} EXECUTE FUNCTION {_SEEN}.record();"
-            for table in histories
-        )
-    (before,) = await _read_columns(copy, [schema], then=setup)
+    sql = _sqlite_recorder(histories[0]) if copy.superuser is None else _postgresql_recorder(histories)
+    (before,) = await _read_columns(copy, [sql.read_current], then=sql.setup)
     yield
-    after, recorded = await _read_columns(copy, [schema, f"SELECT * FROM {seen}"], then=cleanup)
-    tables = {table for table, _ in before | after}
-    interim = sorted(recorded - before - after)
-    found += dict.fromkeys(Loss("Column", *each) if each[0] in tables else Loss("Table", each[0]) for each in interim)
+    after, recorded = await _read_columns(copy, [sql.read_current, sql.read_recorded], then=sql.cleanup)
+
+    lasting_columns = before | after
+    lasting_tables = {table for table, _ in lasting_columns}
+    losses = [
+        Loss("Column", table, column) if table in lasting_tables else Loss("Table", table)
+        for table, column in sorted(recorded - lasting_columns)
+    ]
+    found += dict.fromkeys(losses)  # A table is reported once, and not for each of its columns.
 
 
 async def find_histories(copy: Copy, names: Collection[str]) -> list[str]:
     async with open_database(copy.url) as database:
-        return [quote(*filter(None, (t.schema, t.name))) for t in await database.read_tables() if t.name in names]
+        histories = [table for table in await database.read_tables() if table.name in names]
+    return [quote(table.schema, table.name) if table.schema else quote(table.name) for table in histories]
 
 
 async def _read_columns(copy: Copy, queries: Sequence[str], *, then: str) -> list[set[tuple[str, str]]]:
     """Return each query's pairs of a table and a column, and run the statements in `then`."""
+    results: list[set[tuple[str, str]]] = []
     if copy.superuser is None:
         async with open_database(copy.url, durable=False) as database:
-            results = [{pair for row in await database.query(query) for pair in _parse(*row)} for query in queries]
+            for query in queries:
+                tables = await database.query(query)
+                results.append({pair for table, definition in tables for pair in _parse_columns(table, definition)})
             await database.query(then)
         return results
     async with copy.superuser.session(Server.from_url(copy.url).database or "", name="matriarch rehearsal") as session:
-        results = [{(row[0], row[1]) for row in await session.fetch(query)} for query in queries]
+        for query in queries:
+            rows = await session.fetch(query)
+            results.append({(table, column) for table, column in rows})
         await session.execute(then)
     return results
 
 
-def _parse(table: str, definition: str) -> Iterator[tuple[str, str]]:
+def _parse_columns(table: str, definition: str) -> Iterator[tuple[str, str]]:
     """Yield the columns of a CREATE TABLE. SQLite's parser would need the application's functions and collations."""
     code = next(split_statements(definition, "sqlite")).code
     for clause in split_clauses(code.partition("(")[2], ","):
-        if not re.match(r"(?i)\s*(CONSTRAINT|PRIMARY|UNIQUE|CHECK|FOREIGN)\b", clause):
+        if not _TABLE_CONSTRAINT.match(clause):
             yield from ((table, name) for name in parse_name(clause, "sqlite")[:1])

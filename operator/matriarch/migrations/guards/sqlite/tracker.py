@@ -28,6 +28,9 @@ _TRIGGERS = """
     SELECT name, sql FROM (SELECT * FROM sqlite_schema UNION ALL SELECT * FROM sqlite_temp_schema)
     WHERE type = 'trigger'
 """
+_ALIAS = re.compile(rf"(?i)\bAS ({IDENTIFIER})")
+_SELECT = re.compile(r"(?i)\bSELECT\b")
+_ALL_COLUMNS = re.compile(r"(?i)(^|[,.]|SELECT|DISTINCT|ALL) ?\*")  # `*` or `t.*`, but not a multiplication
 
 
 class LineageTracker:
@@ -43,8 +46,8 @@ class LineageTracker:
 
     def watch(self, names: Iterable[str]) -> dict[str, Lineage]:
         """Follow these tables with all their present columns. Those that are followed already keep their IDs."""
-        known = {lineage.current.location: lineage for lineage in self._lineages.by_id.values()}
-        lineages = {name: known.get(("main", fold(name))) or self._new_lineage(name) for name in names}
+        by_location = {lineage.current.location: lineage for lineage in self._lineages.by_id.values()}
+        lineages = {name: by_location.get(("main", fold(name))) or self._new_lineage(name) for name in names}
         for name, lineage in lineages.items():
             lineage.label = name
             lineage.copies = [lineage.current]
@@ -69,11 +72,19 @@ class LineageTracker:
         for lineage in self._lineages.by_id.values():
             copy = lineage.current
             labels = lineage.column_labels
-            if fold(lineage.label) != copy.location[1]:
-                spelling = tables.read_spelling(self.connection, copy.location[1])
+            _, table = copy.location
+            if fold(lineage.label) != table:
+                spelling = tables.read_spelling(self.connection, table)
                 lineage.label = spelling or lineage.label
-            if renamed := {name: n for n, name in copy.columns.items() if name and fold(labels.get(n)) != name}:
-                labels |= {renamed[fold(c)]: c for c in self._columns(copy.location) if fold(c) in renamed}
+
+            renamed = {
+                name: number for number, name in copy.columns.items() if name and fold(labels.get(number)) != name
+            }
+            if not renamed:
+                continue
+            for column in self._columns(copy.location):
+                if fold(column) in renamed:
+                    labels[renamed[fold(column)]] = column
 
     def begin(self) -> None:
         """Start a step."""
@@ -173,7 +184,10 @@ class LineageTracker:
     def _is_targeted(self, name: str, access: Access, statement: Statement) -> bool:
         triggers = [str(sql) for trigger, sql in self.connection.execute(_TRIGGERS) if trigger in access.triggers]
         used = {location[1].lower(): location for location in (*access.reads, *access.writes)}
-        columns = {table: names for table in used if (names := [c.lower() for c in self._columns(used[table])])}
+        columns: dict[str, list[str]] = {}
+        for table, location in used.items():
+            if column_names := self._columns(location):
+                columns[table] = [column.lower() for column in column_names]
         deletes = find_deletes("\n;".join([statement.text, *triggers]), "sqlite", columns)
         return bool(deletes) and all(
             table != name and table in used and self._has_rows(TableCopy(used[table], {}))
@@ -181,21 +195,34 @@ class LineageTracker:
         )
 
     def _follow_alter(self, lineage: Lineage, altered: AlteredTable) -> None:
-        for copy in (copy for copy in lineage.copies if copy.location == altered.location):
+        for copy in lineage.copies:
+            if copy.location != altered.location:
+                continue
             lineage.writes += 1
             copy.location = altered.read_new_location()
             if copy.location != altered.location:
                 lineage.was_renamed = True
                 continue
-            old = list(map(fold, altered.columns))
-            new = list(map(fold, self._columns(copy.location)))
-            names = dict(zip(old if len(old) == len(new) else new, new, strict=True))
-            copy.columns = {n: name and names[name] for n, name in copy.columns.items() if not name or name in names}
+            old_names = list(map(fold, altered.columns))
+            new_names = list(map(fold, self._columns(copy.location)))
+            if len(old_names) == len(new_names):  # A column may have been renamed.
+                successors = dict(zip(old_names, new_names, strict=True))
+            else:
+                successors = {name: name for name in new_names}
+            copy.columns = {
+                number: successors[name] if name else name
+                for number, name in copy.columns.items()
+                if not name or name in successors
+            }
 
     def _follow_copy(self, lineage: Lineage, access: Access, statement: Statement) -> TableCopy | None:
         """If the statement filled another table from the lineage, record and return that copy."""
         target = access.target
-        sources = [c for c in lineage.copies if c.location in access.reads and c.location != target and not c.emptied]
+        sources = [
+            copy
+            for copy in lineage.copies
+            if copy.location in access.reads and copy.location != target and not copy.emptied
+        ]
         if target is None or not sources or not statement.match(r".*\bSELECT\b"):
             return None
         named = parse_name(statement.code, "sqlite")  # Foreign key checks also read tables.
@@ -205,31 +232,46 @@ class LineageTracker:
             copy = TableCopy(target, {}, emptied=True, inserted=source.inserted, quoted_names=source.quoted_names)
             copy.missing = source.missing + tables.count_rows(self.connection, source.location)
             lineage.copies.append(copy)
-        got_rows = (
-            tables.count_rows(self.connection, copy.location)
-            if statement.match(r"CREATE\b")
-            else self.connection.changes()
-        )
-        copy.missing = max(copy.missing - got_rows, 0)
+
+        if statement.match(r"CREATE\b"):
+            copied_rows = tables.count_rows(self.connection, copy.location)
+        else:
+            copied_rows = self.connection.changes()
+        copy.missing = max(copy.missing - copied_rows, 0)
+        copy.emptied = copy.emptied and lineage.has_rows and not copied_rows
+
+        self._follow_columns(source, copy, access, statement, copied_rows)
+        if source is lineage.current and not self._lineages.is_current(target):
+            not_copied = [name for number, name in source.columns.items() if number not in copy.columns]
+            self._note_blank_columns(lineage, not_copied)
+        return copy
+
+    def _follow_columns(
+        self, source: TableCopy, copy: TableCopy, access: Access, statement: Statement, copied_rows: int
+    ) -> None:
+        """Record which column of `copy` has received each column of `source`: by its name, or else by its values."""
+        target = copy.location
         selected = _selected_columns(statement, access.reads[source.location])
-        copy.emptied = copy.emptied and lineage.has_rows and not got_rows
-        names = list(map(fold, self._columns(target)))
-        aliases = parse_name(" ".join(re.findall(rf"(?i)\bAS ({IDENTIFIER})", statement.code)), "sqlite")
+        target_names = list(map(fold, self._columns(target)))
+        aliases = parse_name(" ".join(_ALIAS.findall(statement.code)), "sqlite")
         for number, name in source.columns.items():
-            if name in names and name in aliases and not self._has_values(source.location, name):
-                copy.columns.setdefault(number, name)
-            elif name in names and name in aliases and got_rows and not self._has_values(target, name):
-                continue  # An expression of the same name has replaced all values with NULL.
-            elif name is None or (name in names and name in selected):
+            if name in target_names and name in aliases:
+                if not self._has_values(source.location, name):
+                    copy.columns.setdefault(number, name)
+                    continue
+                if copied_rows and not self._has_values(target, name):
+                    continue  # An expression of the same name has replaced all values with NULL.
+
+            if name is None or (name in target_names and name in selected):
                 copy.columns.setdefault(number, name)
             elif name in selected and number not in copy.columns:
-                free = [new for new in names if new not in (*source.columns.values(), *copy.columns.values())]
-                values = tables.read_sample(self.connection, source.location, name)
-                equal = (new for new in free if tables.read_sample(self.connection, target, new) == values)
-                copy.columns[number] = next(equal, None)
-        if source is lineage.current and not self._lineages.is_current(target):
-            self._note_blank_columns(lineage, [name for n, name in source.columns.items() if n not in copy.columns])
-        return copy
+                assigned = {*source.columns.values(), *copy.columns.values()}
+                candidates = [column for column in target_names if column not in assigned]
+                sample = tables.read_sample(self.connection, source.location, name)
+                matches = (
+                    column for column in candidates if tables.read_sample(self.connection, target, column) == sample
+                )
+                copy.columns[number] = next(matches, None)
 
     def finish(self, warn: Callable[[str], None]) -> list[Loss]:
         """Continue each lineage with the table that has replaced it, and return what the step has destroyed."""
@@ -242,11 +284,13 @@ class LineageTracker:
             copy = self._find_successor(lineage, locations)
             if copy is None:
                 del self._lineages.by_id[lineage.id]
-                losses += [Loss("Table", lineage.label)] * (lineage.has_rows or lineage.emptying is not None)
+                if lineage.has_rows or lineage.emptying is not None:
+                    losses.append(Loss("Table", lineage.label))
                 continue
             for number in sorted(lineage.column_labels.keys() - copy.columns.keys()):
-                had_values = lineage.has_rows and number not in lineage.blank_columns
-                losses += [Loss("Column", lineage.label, lineage.column_labels.pop(number))] * had_values
+                column = lineage.column_labels.pop(number)
+                if lineage.has_rows and number not in lineage.blank_columns:
+                    losses.append(Loss("Column", lineage.label, column))
             if copy.emptied and lineage.has_rows:
                 losses.append(Loss("Rows", lineage.label))
                 lineage.has_rows = False
@@ -254,7 +298,8 @@ class LineageTracker:
                 warn(f"The rebuild of {lineage.label} left out {counted(copy.missing, 'row')}.")
             elif copy.missing and lineage.has_rows:
                 losses.append(Loss("Rows", lineage.label, rows=copy.missing))
-            lineage.rebuilds += copy is not lineage.current
+            if copy is not lineage.current:
+                lineage.rebuilds += 1
             lineage.current = copy
             copy.emptied = False
             copy.missing = 0
@@ -263,17 +308,18 @@ class LineageTracker:
     def _find_successor(self, lineage: Lineage, locations: set[Location]) -> TableCopy | None:
         """Return the copy that has the table's name, or else one that has all its data. `locations` still exist."""
         remaining = {copy.location: copy for copy in lineage.copies if copy.location in locations}
-        places = (lineage.current.location, ("main", fold(lineage.label)))
-        if locations.intersection(places):
-            return next((remaining[place] for place in places if place in remaining), None)
+        original_locations = (lineage.current.location, ("main", fold(lineage.label)))
+        if locations.intersection(original_locations):
+            return next((remaining[location] for location in original_locations if location in remaining), None)
         return next((copy for copy in remaining.values() if self._is_complete(copy, lineage)), None)
 
     def _is_complete(self, copy: TableCopy, lineage: Lineage) -> bool:
         """Return whether a table of another name has all the data, so that the copying was a rename."""
         if copy.location[0] != "main" or self._lineages.is_current(copy.location):
             return False
-        kept = {number for number, name in copy.columns.items() if name or not lineage.current.columns.get(number)}
-        return not copy.missing and kept | lineage.blank_columns >= lineage.column_labels.keys()
+        copied = {number for number, name in copy.columns.items() if name or not lineage.current.columns.get(number)}
+        accounted_for = copied | lineage.blank_columns
+        return not copy.missing and accounted_for.issuperset(lineage.column_labels)
 
     def emptied_tables(self) -> list[Loss]:
         return [lineage.emptying for lineage in self._lineages.by_id.values() if lineage.emptying]
@@ -292,7 +338,7 @@ def _selected_columns(statement: Statement, read: set[str]) -> set[str]:
     """Leave out the columns that an INSERT … SELECT reads only to filter, join or sort, or to check a foreign key."""
     first, *queries = split_clauses(statement.code, r"\bSELECT\b")
     code = " ".join(split_clauses(query, r"\b(WHERE|ON|GROUP BY|ORDER BY)\b")[0] for query in queries)
-    if re.search(r"(?i)\bSELECT\b", first) or re.search(r"(?i)(^|[,.]|SELECT|DISTINCT|ALL) ?\*", code):
+    if _SELECT.search(first) or _ALL_COLUMNS.search(code):
         return read
     named = parse_name(code, "sqlite")
     return {name for name in read if name.lower() in named}
