@@ -392,9 +392,8 @@ def test_operator_has_no_unneeded_permission(permissions: set[Permission]) -> No
         _permission(kind, verb) for kind in OWNED for verb in ("get", "list", "watch", "create", "patch", "delete")
     }
     needed |= {_permission(kind, verb) for kind in custom_kinds for verb in ("get", "list", "watch")}
-    needed |= {
-        _permission(kind, "update", "/finalizers") for kind in custom_kinds
-    }  # owner references that block deletion
+    # Owner references that block deletion.
+    needed |= {_permission(kind, "update", "/finalizers") for kind in custom_kinds}
     needed |= {_permission(kind, "get", "/status") for kind in custom_kinds}
     needed |= {_permission("Pod", "get", "/log")}  # the log reviews
     for method, kind in _literal_api_calls() | DYNAMIC_CALLS:

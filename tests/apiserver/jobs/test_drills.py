@@ -216,9 +216,8 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     assert (task.method, task.archive, task.archived_to) == ("physical", True, "0/5000000")
     (volume,) = [v for v in job["spec"]["template"]["spec"]["volumes"] if v["name"] == "drill"]
     assert int(volume["emptyDir"]["sizeLimit"]) == 4 << 30
-    await world.complete_job(
-        job, passed_drill_result({"status": backup_status}, age=9000.0)
-    )  # long idle, with no WAL pending
+    # Long idle, with no WAL pending.
+    await world.complete_job(job, passed_drill_result({"status": backup_status}, age=9000.0))
     schedule = await world.reconcile("BackupSchedule", "files")
     assert schedule["status"]["lastDrill"]["rpoSeconds"] == 60.0
     assert "nextRun" not in schedule["status"]["drill"]

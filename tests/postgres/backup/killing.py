@@ -291,9 +291,8 @@ def _run(kills: int, folder: Path, seed: int, minutes: float) -> None:
         with s3_server.temporary(folder / "s3") as s3server:
             with contextlib.suppress(Exception):  # an earlier run may have created it
                 s3server.make_bucket("backups")
-            while (
-                remaining > 0 and time.monotonic() < deadline
-            ):  # each round gets a new server, so that nothing piles up
+            # Each round gets a new server, so that nothing piles up.
+            while remaining > 0 and time.monotonic() < deadline:
                 round_folder = place / f"{remaining}"
                 round_folder.mkdir()
                 with backup_environment(round_folder, s3server, seed + remaining) as bed:

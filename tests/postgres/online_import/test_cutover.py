@@ -53,9 +53,8 @@ async def test_a_change_after_the_verification_reopens_the_source(pair):
         assert await pair.writable() == ["source"]
         assert await pair.target.column("SELECT slot_name FROM pg_replication_slots") == []
         await pair.source.execute(undo)
-    assert (
-        await refusal_reason(pair.importer().cutover()) == DIFFERS
-    )  # The rewrite changed a value without replicating it.
+    # The rewrite changed a value without replicating it.
+    assert await refusal_reason(pair.importer().cutover()) == DIFFERS
     await pair.importer().start()
     await pair.importer().cutover()
     assert await pair.target.column("SELECT token FROM ledger") == [2]
