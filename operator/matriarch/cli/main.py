@@ -75,55 +75,70 @@ def _options(
     pass
 
 
-app.add_section("Get started", {
-    "init": init.init,
-    "demo": demo.demo,
-    "dashboard": dashboard.dashboard,
-    "serve": serve.serve,
-    "import-settings": import_settings.import_settings,
-})  # fmt: skip
-app.add_section("Check and diagnose", {
-    "status": cluster.status,
-    "list": cluster.list_,
-    "doctor": doctor.doctor,
-    "insights": analysis.insights,
-    "activity": analysis.activity,
-    "inspect": analysis.inspect,
-    "audit": analysis.audit,
-    "forecast": analysis.forecast,
-    "logs": logs.logs,
-    "report": report.report,
-})  # fmt: skip
-app.add_section("Back up and restore", {
-    "backup": backup.backup,
-    "backups": backup.backups,
-    "restore": restore.restore,
-    "undo": undo.undo,
-    "verify": backup.verify,
-    "drill": restore.drill,
-    "expire": backup.expire,
-    "delete-backup": backup.delete_backup,
-    "wal": restore.wal,
-    "keys": keys_app,
-})  # fmt: skip
-app.add_section("Work with schema and data", {
-    "psql": connect.psql,
-    "connect": connect.connect,
-    "copy": copy.copy,
-    "move": move.move,
-    "maintain": maintain.maintain,
-    "migrate": migrate_app,
-    "import": import_app,
-    "topology": topology_app,
-})  # fmt: skip
-app.add_section("Switch over and recover", {
-    "switchover": cluster.switchover,
-    "promote": cluster.promote,
-    "restart": cluster.restart,
-    "recover": recover.recover,
-    "site": site_app,
-    "writers": writers_app,
-})  # fmt: skip
+app.add_section(
+    "Get started",
+    {
+        "init": init.init,
+        "demo": demo.demo,
+        "dashboard": dashboard.dashboard,
+        "serve": serve.serve,
+        "import-settings": import_settings.import_settings,
+    },
+)
+app.add_section(
+    "Check and diagnose",
+    {
+        "status": cluster.status,
+        "list": cluster.list_,
+        "doctor": doctor.doctor,
+        "insights": analysis.insights,
+        "activity": analysis.activity,
+        "inspect": analysis.inspect,
+        "audit": analysis.audit,
+        "forecast": analysis.forecast,
+        "logs": logs.logs,
+        "report": report.report,
+    },
+)
+app.add_section(
+    "Back up and restore",
+    {
+        "backup": backup.backup,
+        "backups": backup.backups,
+        "restore": restore.restore,
+        "undo": undo.undo,
+        "verify": backup.verify,
+        "drill": restore.drill,
+        "expire": backup.expire,
+        "delete-backup": backup.delete_backup,
+        "wal": restore.wal,
+        "keys": keys_app,
+    },
+)
+app.add_section(
+    "Work with schema and data",
+    {
+        "psql": connect.psql,
+        "connect": connect.connect,
+        "copy": copy.copy,
+        "move": move.move,
+        "maintain": maintain.maintain,
+        "migrate": migrate_app,
+        "import": import_app,
+        "topology": topology_app,
+    },
+)
+app.add_section(
+    "Switch over and recover",
+    {
+        "switchover": cluster.switchover,
+        "promote": cluster.promote,
+        "restart": cluster.restart,
+        "recover": recover.recover,
+        "site": site_app,
+        "writers": writers_app,
+    },
+)
 app.add_section("This program", {"completion": completion.completion, "version": version})
 
 

@@ -11,6 +11,8 @@ from matriarch.cli.undo_options import UndoOptions
 from matriarch.jobs.live_spec import UndoReport
 from matriarch.reports.undo import CONFLICT_KINDS, ListedTransaction, RowSample, TransactionList, UndoResult, summarize
 
+_MAX_LISTED_CHANGES = 10  # of one transaction, in addition to its removals
+
 
 def show_report(report: UndoReport, options: UndoOptions) -> None:
     if report.result is not None:
@@ -22,9 +24,9 @@ def show_report(report: UndoReport, options: UndoOptions) -> None:
 def _show_list(listing: TransactionList, options: UndoOptions) -> None:
     def with_commands(entries: Sequence[ListedTransaction]) -> list[dict[str, object]]:
         return [
-            asdict(each)
-            | {"undo_command": undo_command(each, options), "restore_command": restore_command(each, options)}
-            for each in entries
+            asdict(entry)
+            | {"undo_command": undo_command(entry, options), "restore_command": restore_command(entry, options)}
+            for entry in entries
         ]
 
     warn(*listing.warnings)
@@ -42,12 +44,17 @@ def _show_list(listing: TransactionList, options: UndoOptions) -> None:
 
 def _list_rows(entry: ListedTransaction) -> list[tuple[str, ...]]:
     changes = entry.changes
-    shown = len(entry.removals) + 10
-    text = ", ".join(changes[:shown]) + (f" and {len(changes) - shown} more" if len(changes) > shown else "")
-    rest = (entry.database, f"{entry.rows}{'+' if entry.partial else ''}", entry.lsn, text)
+    limit = len(entry.removals) + _MAX_LISTED_CHANGES
+    tables = ", ".join(changes[:limit])
+    if len(changes) > limit:
+        tables += f" and {len(changes) - limit} more"
+    row_count = f"{entry.rows}+" if entry.partial else str(entry.rows)
+    details = (entry.database, row_count, entry.lsn, tables)
     if entry.commits == 1:
-        return [(entry.committed, str(entry.id), *rest)]
-    return [(entry.committed, f"{entry.commits} commits", *rest), (f"to {entry.until}", *[""] * 5)]
+        return [(entry.committed, str(entry.id), *details)]
+    first_line = (entry.committed, f"{entry.commits} commits", *details)
+    second_line = (f"to {entry.until}", "", "", "", "", "")
+    return [first_line, second_line]
 
 
 def _show_commands(entries: Sequence[ListedTransaction], options: UndoOptions) -> None:
@@ -59,9 +66,10 @@ def _show_commands(entries: Sequence[ListedTransaction], options: UndoOptions) -
         else:
             examples.setdefault("run" if entry.commits > 1 else "commit", entry)
     for entry in examples.values():
-        show(
-            f"\nFor the {entry.commits} commits from {entry.committed}:" if entry.commits > 1 else f"\nFor {entry.id}:"
-        )
+        if entry.commits > 1:
+            show(f"\nFor the {entry.commits} commits from {entry.committed}:")
+        else:
+            show(f"\nFor {entry.id}:")
         if command := undo_command(entry, options):
             show(printable(f"  preview the undo        {command}"))
         show(printable(f"  restore to just before  {restore_command(entry, options)}"))
@@ -82,14 +90,19 @@ def _show_undo(result: UndoResult, samples: Sequence[RowSample], as_json: bool) 
 
 def _show_text(result: UndoResult, samples: Sequence[RowSample]) -> None:
     if result.tables:
-        when = f"from {result.committed} to {result.until}" if result.until else f"at {result.committed}"
-        show(printable(f"{result.subject.capitalize()} in {result.database}, committed {when}"))
-        rows = [(each.table, str(each.inserted), str(each.updated), str(each.deleted)) for each in result.tables]
+        period = f"from {result.committed} to {result.until}" if result.until else f"at {result.committed}"
+        show(printable(f"{result.subject.capitalize()} in {result.database}, committed {period}"))
+        rows = [
+            (counts.table, str(counts.inserted), str(counts.updated), str(counts.deleted)) for counts in result.tables
+        ]
         show(table(("TABLE", "INSERTED", "UPDATED", "DELETED"), rows) + "\n")
     if result.outcome == "Previewed":
         _show_rows("Rows to revert", [sample for sample in samples if not sample.conflict], result.reverted)
     if result.conflicts:
-        rows = [(c.table, str(c.rows), f"{c.kind}: {CONFLICT_KINDS[c.kind]}", c.subject) for c in result.conflicts]
+        rows = [
+            (conflict.table, str(conflict.rows), f"{conflict.kind}: {CONFLICT_KINDS[conflict.kind]}", conflict.subject)
+            for conflict in result.conflicts
+        ]
         show(table(("TABLE", "ROWS", "CONFLICT", "COLUMNS OR CONSTRAINT"), rows) + "\n")
         _show_rows("Rows with conflicts", [sample for sample in samples if sample.conflict], result.conflicting_rows)
     if result.unchanged:
@@ -121,4 +134,4 @@ def _show_rows(title: str, samples: Sequence[RowSample], total: int) -> None:
 def _values(row: Mapping[str, str | None] | None) -> str:
     if row is None:
         return "no row"
-    return printable(", ".join(f"{name}={'NULL' if value is None else repr(value)}" for name, value in row.items()))
+    return printable(", ".join(f"{name}=NULL" if value is None else f"{name}={value!r}" for name, value in row.items()))

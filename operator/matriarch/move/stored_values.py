@@ -20,14 +20,37 @@ from matriarch.move.conversion import converter_for
 from matriarch.move.values import ConversionError
 
 # The input functions of these types either keep the whole value or reject it.
-_LOSSLESS = frozenset({
-    "uuid", "inet", "cidr", "macaddr", "macaddr8", "xml", "jsonpath", "pg_lsn", "int4range", "int8range", "numrange",
-    "int4multirange", "int8multirange", "nummultirange", "custom:geometry", "int2", "int4", "int8", "bool", "bytea",
-})  # fmt: skip
+_LOSSLESS = frozenset(
+    {
+        "uuid",
+        "inet",
+        "cidr",
+        "macaddr",
+        "macaddr8",
+        "xml",
+        "jsonpath",
+        "pg_lsn",
+        "int4range",
+        "int8range",
+        "numrange",
+        "int4multirange",
+        "int8multirange",
+        "nummultirange",
+        "custom:geometry",
+        "int2",
+        "int4",
+        "int8",
+        "bool",
+        "bytea",
+    }
+)
 _RANGE_BOUNDS = {"tsrange": "timestamp", "tstzrange": "timestamptz", "daterange": "date"}
 _UNORDERED = ("tsvector", "box", "custom:hstore")
 _MONEY = re.compile(r"[-+($ ]*(\d*|\d{1,3}(,\d{3})+)(\.\d*)?[) ]*")
 _TOKEN = re.compile(r"""([-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)|([^\s,'"()\[\]{}<>])""", re.ASCII)
+_RANGE_PUNCTUATION = re.compile(r'[\[\](){},"]')
+_BELOW_MICROSECONDS = re.compile(r"\.\d{6}0*[1-9]")
+_ONE_DIGIT_HOUR = re.compile(r"\d:")
 
 
 def find_changed(kind: ColumnType, printed: Mapping[str, str]) -> set[str]:
@@ -67,16 +90,19 @@ def _compare(kind: ColumnType, sent: str, stored: str) -> bool:
         return True  # An overflow is an error, so the source has the same word.
     if kind.name == "tsvector" and set(sent.replace("'", "").split()) == set(stored.replace("'", "").split()):
         return True  # It is a set, so a repeated word adds nothing.
-    ours = _tokens(sent)
+    sent_tokens = _tokens(sent)
     stored_tokens = _tokens(stored)
     if kind.name in _UNORDERED:
-        ours = sorted(ours, key=str)
+        sent_tokens = sorted(sent_tokens, key=str)
         stored_tokens = sorted(stored_tokens, key=str)
-    return all(one == other or _is_same_real(one, other) for one, other in zip(ours, stored_tokens, strict=True))
+    return all(
+        sent_token == stored_token or _is_same_real(sent_token, stored_token)
+        for sent_token, stored_token in zip(sent_tokens, stored_tokens, strict=True)
+    )
 
 
 def _range_bounds(text: str) -> list[str]:
-    parts = map(str.strip, re.split(r'[\[\](){},"]', text))
+    parts = map(str.strip, _RANGE_PUNCTUATION.split(text))
     return [part for part in parts if part.lower() not in ("", "empty", "infinity", "-infinity")]
 
 
@@ -109,20 +135,27 @@ def _read_json(text: str) -> object:
 def _read_money(text: str) -> Decimal:
     if not _MONEY.fullmatch(text):  # PostgreSQL reads 1,50 as 150.
         raise ValueError("not an amount")
-    return Decimal(("-" if "-" in text or "(" in text else "") + re.sub(r"[^\d.]", "", text))
+    sign = "-" if "-" in text or "(" in text else ""
+    digits = re.sub(r"[^\d.]", "", text)
+    return Decimal(sign + digits)
 
 
 def _read_time_with_zone(text: str) -> time:
     if ":" not in text:  # PostgreSQL reads 1230 as 12:30, but it could be seconds.
         raise ValueError("a bare number")
-    if re.search(r"\.\d{6}0*[1-9]", text):
+    if _BELOW_MICROSECONDS.search(text):
         raise ValueError("more digits than Python reads")
-    value = time.fromisoformat(re.sub(r"^(?=\d:)", "0", text.removesuffix("UTC").replace(" ", "")))
+    iso_text = text.removesuffix("UTC").replace(" ", "")
+    if _ONE_DIGIT_HOUR.match(iso_text):
+        iso_text = "0" + iso_text
+    value = time.fromisoformat(iso_text)
     return value.replace(tzinfo=value.tzinfo or UTC)
 
 
 def _read_bits(text: str) -> str:
-    return "".join(f"{int(digit, 16):04b}" for digit in text[1:]) if text[:1] in "xX" else text.lstrip("bB")
+    if text[:1] in "xX":  # hexadecimal
+        return "".join(f"{int(digit, 16):04b}" for digit in text[1:])
+    return text.lstrip("bB")
 
 
 _READERS: dict[str, Callable[[str], object]] = {

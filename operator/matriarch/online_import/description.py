@@ -11,6 +11,7 @@ import hashlib
 import json
 import re
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from matriarch.common.cancellation import together
 from matriarch.online_import.catalog import (
@@ -34,6 +35,16 @@ from matriarch.sql.rows import row_hash
 from matriarch.sql.server import Session
 
 Description = dict[str, str]  # the hash of each object's definition, by kind and name
+
+_FINGERPRINT_LENGTH = 10
+
+
+class _KindQuery(NamedTuple):
+    """The parts of the SELECT that describes the objects of one kind."""
+
+    name: str
+    definition: str  # the expressions that are hashed
+    rows: str  # the text after FROM
 
 
 def _role(oid: str) -> str:
@@ -71,116 +82,130 @@ _NAME = _identity("o")
 _NULL_DEFAULT = """pg_get_expr(adbin, adrelid) ~ '^NULL(::|$)'
     AND NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = atttypid AND typdefault IS NOT NULL)"""
 
-# By kind: the object's name, its definition, and the rows to read.
 _EXACT = {
-    "relation": (
-        _RELATION,
-        """relkind, relrowsecurity, relforcerowsecurity, CASE relkind WHEN 'r' THEN relpersistence END,
+    "relation": _KindQuery(
+        name=_RELATION,
+        definition="""relkind, relrowsecurity, relforcerowsecurity, CASE relkind WHEN 'r' THEN relpersistence END,
            array(SELECT inhparent::regclass FROM pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno)""",
-        "relations c",
+        rows="relations c",
     ),
-    "owner or grants of": (
-        _RELATION,
-        _access("relowner", "relacl", "CASE relkind WHEN 'S' THEN 's' ELSE 'r' END"),
-        "relations c",
+    "owner or grants of": _KindQuery(
+        name=_RELATION,
+        definition=_access("relowner", "relacl", "CASE relkind WHEN 'S' THEN 's' ELSE 'r' END"),
+        rows="relations c",
     ),
-    "column": (
-        _COLUMN,
-        f"""replace(format_type(atttypid, atttypmod), '"', ''), attnotnull, attgenerated, attcollation::regcollation,
-            CASE WHEN NOT relispartition THEN attidentity END, {_grants("attacl")}""",
-        f"{_ATTRIBUTES} AND relkind <> 'S'",
+    "column": _KindQuery(
+        name=_COLUMN,
+        definition=f"""replace(format_type(atttypid, atttypmod), '"', ''), attnotnull, attgenerated,
+            attcollation::regcollation, CASE WHEN NOT relispartition THEN attidentity END, {_grants("attacl")}""",
+        rows=f"{_ATTRIBUTES} AND relkind <> 'S'",
     ),
-    "sequence": (
-        _RELATION,
-        "seqtypid::regtype, seqstart, seqincrement, seqmin, seqmax, seqcache, seqcycle",
-        "relations c JOIN pg_sequence ON seqrelid = c.oid",
+    "sequence": _KindQuery(
+        name=_RELATION,
+        definition="seqtypid::regtype, seqstart, seqincrement, seqmin, seqmax, seqcache, seqcycle",
+        rows="relations c JOIN pg_sequence ON seqrelid = c.oid",
     ),
-    "owner or grants of function": (FUNCTION_NAME, _access("proowner", "proacl", "'f'"), _FUNCTIONS),
-    "default privileges of": (
-        f"concat_ws(' ', {_role('defaclrole')}, defaclnamespace::regnamespace, defaclobjtype)",
-        _grants("defaclacl"),
-        f"pg_default_acl o WHERE {kept('o')}",
+    "owner or grants of function": _KindQuery(
+        name=FUNCTION_NAME, definition=_access("proowner", "proacl", "'f'"), rows=_FUNCTIONS
+    ),
+    "default privileges of": _KindQuery(
+        name=f"concat_ws(' ', {_role('defaclrole')}, defaclnamespace::regnamespace, defaclobjtype)",
+        definition=_grants("defaclacl"),
+        rows=f"pg_default_acl o WHERE {kept('o')}",
     ),
 }
 _VERSION_DEPENDENT = {
-    "schema": ("nspname", _access("nspowner", "nspacl", "'n'"), f"pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}"),
-    "extension": ("extname", "extversion, extnamespace::regnamespace", f"pg_extension o WHERE {kept('o')}"),
-    "options of": (_RELATION, "reloptions", "relations c WHERE reloptions IS NOT NULL"),
-    "partitioning of": (
-        _RELATION,
-        "pg_get_partkeydef(c.oid), pg_get_expr(relpartbound, c.oid)",
-        "relations c WHERE relkind = 'p' OR relispartition",
+    "schema": _KindQuery(
+        name="nspname",
+        definition=_access("nspowner", "nspacl", "'n'"),
+        rows=f"pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}",
     ),
-    "default of": (
-        _COLUMN,
-        "pg_get_expr(adbin, adrelid)",
-        f"{_ATTRIBUTES} JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) WHERE NOT ({_NULL_DEFAULT})",
+    "extension": _KindQuery(
+        name="extname", definition="extversion, extnamespace::regnamespace", rows=f"pg_extension o WHERE {kept('o')}"
     ),
-    "constraint": (
-        _NAME,
-        "pg_get_constraintdef(o.oid)",
-        f"{_of_relations('pg_constraint', 'conrelid')} AND contype NOT IN ('n', 't') AND conparentid = 0",
+    "options of": _KindQuery(name=_RELATION, definition="reloptions", rows="relations c WHERE reloptions IS NOT NULL"),
+    "partitioning of": _KindQuery(
+        name=_RELATION,
+        definition="pg_get_partkeydef(c.oid), pg_get_expr(relpartbound, c.oid)",
+        rows="relations c WHERE relkind = 'p' OR relispartition",
     ),
-    "index": (
-        "indexrelid::regclass",
-        "pg_get_indexdef(indexrelid), false",  # Stored hashes have a second field.
-        f"""relations c JOIN pg_index ON indrelid = c.oid AND indisvalid
+    "default of": _KindQuery(
+        name=_COLUMN,
+        definition="pg_get_expr(adbin, adrelid)",
+        rows=f"{_ATTRIBUTES} JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) WHERE NOT ({_NULL_DEFAULT})",
+    ),
+    "constraint": _KindQuery(
+        name=_NAME,
+        definition="pg_get_constraintdef(o.oid)",
+        rows=f"{_of_relations('pg_constraint', 'conrelid')} AND contype NOT IN ('n', 't') AND conparentid = 0",
+    ),
+    "index": _KindQuery(
+        name="indexrelid::regclass",
+        definition="pg_get_indexdef(indexrelid), false",  # Stored hashes have a second field.
+        rows=f"""relations c JOIN pg_index ON indrelid = c.oid AND indisvalid
             JOIN pg_class o ON o.oid = indexrelid AND {kept("o")}""",
     ),
-    "trigger": (
-        _NAME,
-        "pg_get_triggerdef(o.oid), tgenabled",
-        f"""{_of_relations("pg_trigger", "tgrelid")} AND NOT tgisinternal AND tgparentid = 0
+    "trigger": _KindQuery(
+        name=_NAME,
+        definition="pg_get_triggerdef(o.oid), tgenabled",
+        rows=f"""{_of_relations("pg_trigger", "tgrelid")} AND NOT tgisinternal AND tgparentid = 0
             AND tgname <> '{GUARD}'""",
     ),
-    "rule": (_NAME, "pg_get_ruledef(o.oid), ev_enabled", _of_relations("pg_rewrite", "ev_class")),
-    "policy": (
-        _NAME,
-        f"""polcmd, polpermissive, pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid),
+    "rule": _KindQuery(
+        name=_NAME, definition="pg_get_ruledef(o.oid), ev_enabled", rows=_of_relations("pg_rewrite", "ev_class")
+    ),
+    "policy": _KindQuery(
+        name=_NAME,
+        definition=f"""polcmd, polpermissive, pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid),
             array(SELECT {_role("r")} FROM unnest(polroles) r ORDER BY 1)""",
-        _of_relations("pg_policy", "polrelid"),
+        rows=_of_relations("pg_policy", "polrelid"),
     ),
-    "function": (
-        FUNCTION_NAME,
-        """CASE prokind WHEN 'a' THEN (SELECT (aggtransfn, aggfinalfn, agginitval)::text FROM pg_aggregate
+    "function": _KindQuery(
+        name=FUNCTION_NAME,
+        definition="""CASE prokind WHEN 'a' THEN (SELECT (aggtransfn, aggfinalfn, agginitval)::text FROM pg_aggregate
                                        WHERE aggfnoid = o.oid) ELSE pg_get_functiondef(o.oid) END""",
-        _FUNCTIONS,
+        rows=_FUNCTIONS,
     ),
-    "type": (
-        _NAME,
-        f"""typtype, format_type(typbasetype, typtypmod), typnotnull, pg_get_expr(typdefaultbin, 0),
+    "type": _KindQuery(
+        name=_NAME,
+        definition=f"""typtype, format_type(typbasetype, typtypmod), typnotnull, pg_get_expr(typdefaultbin, 0),
             array(SELECT enumlabel FROM pg_enum WHERE enumtypid = o.oid ORDER BY enumsortorder),
             array(SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contypid = o.oid AND contype <> 'n'
                   ORDER BY conname), {_access("typowner", "typacl", "'T'")}""",
-        f"pg_type o WHERE {user_object('o', 'typnamespace')}",
+        rows=f"pg_type o WHERE {user_object('o', 'typnamespace')}",
     ),
-    "statistics": (_NAME, "pg_get_statisticsobjdef(o.oid)", _of_relations("pg_statistic_ext", "stxrelid")),
-    "operator": (
-        f"format('%s.%s(%s,%s)', oprnamespace::regnamespace, oprname, {type_name('oprleft')}, {type_name('oprright')})",
-        "oprcode",
-        f"pg_operator o WHERE {user_object('o', 'oprnamespace')}",
+    "statistics": _KindQuery(
+        name=_NAME, definition="pg_get_statisticsobjdef(o.oid)", rows=_of_relations("pg_statistic_ext", "stxrelid")
     ),
-    "cast": (
-        f"{type_name('castsource')} || ' to ' || {type_name('casttarget')}",
-        "castfunc::regprocedure, castcontext",
-        f"pg_cast o WHERE {user_object('o')}",
+    "operator": _KindQuery(
+        name="format('%s.%s(%s,%s)', oprnamespace::regnamespace, oprname, "
+        f"{type_name('oprleft')}, {type_name('oprright')})",
+        definition="oprcode",
+        rows=f"pg_operator o WHERE {user_object('o', 'oprnamespace')}",
     ),
-    "collation": (
-        _NAME,
-        "to_jsonb(o) - '{oid,collnamespace,collowner,collversion}'::text[]",
-        f"pg_collation o WHERE {user_object('o', 'collnamespace')}",
+    "cast": _KindQuery(
+        name=f"{type_name('castsource')} || ' to ' || {type_name('casttarget')}",
+        definition="castfunc::regprocedure, castcontext",
+        rows=f"pg_cast o WHERE {user_object('o')}",
     ),
-    "text search dictionary": (_NAME, "dictinitoption", f"pg_ts_dict o WHERE {user_object('o')}"),
-    "text search configuration": (
-        _NAME,
-        """array(SELECT (maptokentype, mapdict::regdictionary) FROM pg_ts_config_map WHERE mapcfg = o.oid
+    "collation": _KindQuery(
+        name=_NAME,
+        definition="to_jsonb(o) - '{oid,collnamespace,collowner,collversion}'::text[]",
+        rows=f"pg_collation o WHERE {user_object('o', 'collnamespace')}",
+    ),
+    "text search dictionary": _KindQuery(
+        name=_NAME, definition="dictinitoption", rows=f"pg_ts_dict o WHERE {user_object('o')}"
+    ),
+    "text search configuration": _KindQuery(
+        name=_NAME,
+        definition="""array(SELECT (maptokentype, mapdict::regdictionary) FROM pg_ts_config_map WHERE mapcfg = o.oid
                  ORDER BY maptokentype, mapseqno)""",
-        f"pg_ts_config o WHERE {user_object('o')}",
+        rows=f"pg_ts_config o WHERE {user_object('o')}",
     ),
-    "event trigger": (
-        _NAME,
-        "evtevent, evtfoid::regproc, evtenabled, evttags",
-        f"pg_event_trigger o WHERE {user_object('o')} AND evtname <> '{KEY_WATCH}'",
+    "event trigger": _KindQuery(
+        name=_NAME,
+        definition="evtevent, evtfoid::regproc, evtenabled, evttags",
+        rows=f"pg_event_trigger o WHERE {user_object('o')} AND evtname <> '{KEY_WATCH}'",
     ),
 }
 # For messages, where the hashed fields would be unreadable.
@@ -190,16 +215,23 @@ _SHOWN = {
         'COLLATE ' || nullif(attcollation, 0)::regcollation, nullif({_grants("attacl")}, '{{}}')""",
     "index": "pg_get_indexdef(indexrelid)",
 }
-_DESCRIBE = f"""
+_WITH_RELATIONS = f"""
     WITH relations AS (SELECT * FROM pg_class c WHERE relkind NOT IN ('i', 'I') AND {IMPORTED_RELATION}
                        AND (relkind <> 'c' OR reltype IN (SELECT o.oid FROM pg_type o WHERE {user_object("o")})))
-""" + " UNION ALL ".join(
-    f"""SELECT '{kind}', ({name})::text COLLATE "C",
-               CASE WHEN $2 THEN concat_ws(' ', {_SHOWN.get(kind, definition)}) COLLATE "C"
-                    ELSE {row_hash(definition)}::text END
-        FROM {rows}"""
-    for kind, (name, definition, rows) in (_EXACT | _VERSION_DEPENDENT).items()
-)
+"""
+
+
+def _select_kind(kind: str, query: _KindQuery) -> str:
+    """$1 has the renamed roles as JSON. $2 selects the definition's text instead of its hash."""
+    shown = _SHOWN.get(kind, query.definition)
+    return f"""SELECT '{kind}', ({query.name})::text COLLATE "C",
+               CASE WHEN $2 THEN concat_ws(' ', {shown}) COLLATE "C"
+                    ELSE {row_hash(query.definition)}::text END
+        FROM {query.rows}"""
+
+
+_ALL_KINDS = _EXACT | _VERSION_DEPENDENT
+_DESCRIBE = _WITH_RELATIONS + " UNION ALL ".join(_select_kind(kind, query) for kind, query in _ALL_KINDS.items())
 
 # These catalogs are described above, belong to an object of another catalog, or are deliberately not copied.
 _KNOWN_CATALOGS = """{pg_class,pg_attrdef,pg_constraint,pg_trigger,pg_rewrite,pg_policy,pg_proc,pg_type,pg_enum,
@@ -233,7 +265,8 @@ async def describe(side: Side, renamed_roles: Mapping[str, str], *, as_text: boo
 
 
 async def describe_both(run: ImportRun, *, as_text: bool = False) -> list[Description]:
-    return await together(*(describe(s, run.state.renamed_roles, as_text=as_text) for s in (run.source, run.target)))
+    sides = (run.source, run.target)
+    return await together(*(describe(side, run.state.renamed_roles, as_text=as_text) for side in sides))
 
 
 def digest(description: Description) -> str:
@@ -242,12 +275,14 @@ def digest(description: Description) -> str:
 
 def equivalents(source: Description, target: Description) -> dict[str, list[str | None]]:
     """Return the differences that a fresh copy may have: other spellings, and the target's own extensions."""
-    return {
-        key: [source.get(key), value]
-        for key, value in target.items()
-        if source.get(key) != value
-        and key.partition(":")[0] in (_VERSION_DEPENDENT if key in source else ("schema", "extension"))
-    }
+    pairs: dict[str, list[str | None]] = {}
+    for key, value in target.items():
+        kind = _kind_of(key)
+        is_respelled = key in source and source[key] != value and kind in _VERSION_DEPENDENT
+        is_preinstalled = key not in source and kind in ("schema", "extension")
+        if is_respelled or is_preinstalled:
+            pairs[key] = [source.get(key), value]
+    return pairs
 
 
 def changed_by_dump(source: Description, target: Description) -> dict[str, list[str | None]]:
@@ -260,18 +295,31 @@ def changed_by_dump(source: Description, target: Description) -> dict[str, list[
 
 def fingerprints(*descriptions: Description) -> list[str]:
     """Return a short hash of each printed definition. Those of two equal schemas show later which side has changed."""
-    return sorted({digest({key: each[key]})[:10] for each in descriptions for key in each if _is_printed(key)})
+    hashes: set[str] = set()
+    for description in descriptions:
+        for key, definition in description.items():
+            if _is_printed(key):
+                hashes.add(digest({key: definition})[:_FINGERPRINT_LENGTH])
+    return sorted(hashes)
 
 
 def changed_on_both_sides(source: Description, target: Description, agreed: Iterable[str]) -> list[str]:
     """Return the objects whose printed definitions differ, although one statement may have made both."""
-    known = set(agreed)
+    agreed_hashes = set(agreed)
     differing = (key for key in source.keys() & target.keys() if source[key] != target[key] and _is_printed(key))
-    return sorted(key for key in differing if known.isdisjoint(fingerprints({key: source[key]}, {key: target[key]})))
+    return sorted(
+        key for key in differing if agreed_hashes.isdisjoint(fingerprints({key: source[key]}, {key: target[key]}))
+    )
+
+
+def _kind_of(key: str) -> str:
+    return key.partition(":")[0]
 
 
 def _is_printed(key: str) -> bool:
-    return (kind := key.partition(":")[0]) in _VERSION_DEPENDENT and kind not in ("schema", "extension")
+    """Return whether the definition is text that PostgreSQL generates, and may print differently in each version."""
+    kind = _kind_of(key)
+    return kind in _VERSION_DEPENDENT and kind not in ("schema", "extension")
 
 
 def differences(source: Description, target: Description, equivalent: Mapping[str, list[str | None]]) -> list[str]:
@@ -280,10 +328,12 @@ def differences(source: Description, target: Description, equivalent: Mapping[st
         pair = [source.get(key), target.get(key)]
         if pair[0] == pair[1] or pair == equivalent.get(key):
             continue
+        label = key.replace(":", "", 1)
         if not all(pair):
-            result.append(f"{key.replace(':', '', 1)}: only on the {'source' if key in source else 'target'}")
+            side = "source" if key in source else "target"
+            result.append(f"{label}: only on the {side}")
         elif not _is_printed(key) or pair not in equivalent.values():  # 0.4.0 stored functions under other keys.
-            result.append(f"{key.replace(':', '', 1)}: differs")
+            result.append(f"{label}: differs")
     return result
 
 

@@ -18,16 +18,22 @@ from matriarch.sql.application import application_settings, login_defaults
 from matriarch.sql.roles import StoredSetting, read_stored_settings
 
 _COMPARED = (
-    "TimeZone", "DateStyle", "IntervalStyle", "search_path", "default_text_search_config", "bytea_output",
-    "default_transaction_isolation", "standard_conforming_strings",
-)  # fmt: skip
+    "TimeZone",
+    "DateStyle",
+    "IntervalStyle",
+    "search_path",
+    "default_text_search_config",
+    "bytea_output",
+    "default_transaction_isolation",
+    "standard_conforming_strings",
+)
 _UTC = re.compile(r"^(Etc/)?(UTC|GMT)$")
 # The values with which a WAL sender writes text that every subscriber reads back exactly.
 _EXACT_OUTPUT = {"DateStyle": "ISO", "IntervalStyle": "postgres|iso", "extra_float_digits": "[123]"}
 
 
-def same_value(one: str, other: str) -> bool:
-    return _UTC.sub("UTC", one) == _UTC.sub("UTC", other)
+def same_value(first: str, second: str) -> bool:
+    return _UTC.sub("UTC", first) == _UTC.sub("UTC", second)
 
 
 def is_closing_setting(setting: StoredSetting) -> bool:
@@ -43,17 +49,16 @@ async def server_defaults(side: Side) -> dict[str, str]:
 async def check_server_settings(source: Side, target: Side) -> list[Finding]:
     """The settings of a database or a role are copied, but those of the server are not."""
     on_target = {name: value for name, value, _ in await login_defaults(target.session, _COMPARED)}
-    return [
-        Finding(
-            "consent",
-            "ServerSettings",
-            f"The default of {name} changes from {value} to {on_target[name]}.",
-            f"To keep it, run on the target: ALTER DATABASE {quote(target.database)} SET "
-            f"{assignment(f'{name}={value}')};",
-        )
-        for name, value in (await server_defaults(source)).items()
-        if not same_value(value, on_target[name])
-    ]
+    on_source = await server_defaults(source)
+    findings: list[Finding] = []
+    for name, value in on_source.items():
+        if same_value(value, on_target[name]):
+            continue
+        clause = assignment(f"{name}={value}")
+        message = f"The default of {name} changes from {value} to {on_target[name]}."
+        advice = f"To keep it, run on the target: ALTER DATABASE {quote(target.database)} SET {clause};"
+        findings.append(Finding("consent", "ServerSettings", message, advice))
+    return findings
 
 
 async def check_sender_settings(source: Side, target: Side, options: Options) -> list[Finding]:
@@ -63,11 +68,16 @@ async def check_sender_settings(source: Side, target: Side, options: Options) ->
         (source, options.source_conninfo, "--from-peer"),
         (target, options.target_conninfo, "--to-peer"),
     ):
-        if options.offline or peer or not side.session.dropped or (side is target and not options.rollback):
+        sends_wal = not options.offline and (side is not target or options.rollback)
+        is_behind_proxy = not peer and side.session.dropped
+        if not sends_wal or not is_behind_proxy:
             continue
         # The target will also have the settings of the source's database.
-        defaults = [row for each in (source, side) for row in await login_defaults(each.session, [*_EXACT_OUTPUT])]
-        if inexact := sorted({name for name, value, _ in defaults if not re.match(_EXACT_OUTPUT[name], value)}):
+        source_defaults = await login_defaults(source.session, list(_EXACT_OUTPUT))
+        side_defaults = await login_defaults(side.session, list(_EXACT_OUTPUT))
+        defaults = [*source_defaults, *side_defaults]
+        inexact = sorted({name for name, value, _ in defaults if not re.match(_EXACT_OUTPUT[name], value)})
+        if inexact:
             message = f"The {side.name}'s proxy drops settings, so {', '.join(inexact)} could change replicated values."
             findings.append(Finding("obstacle", "ProxySettings", message, f"Give the server's direct URL with {flag}."))
     return findings
@@ -80,13 +90,14 @@ async def set_apply_defaults(run: ImportRun, side: Side) -> None:
     """
     application = (await application_settings(side.session)).for_rows()
     desired = {name: TEXT_INPUT[name] for name in ("xmloption", "array_nulls")}
-    desired |= {name: value for name, value in application.items() if name == "TimeZone"}
+    if "TimeZone" in application:
+        desired["TimeZone"] = application["TimeZone"]
     stored = await read_stored_settings(side.session, [side.database])
     for name, value, _ in await login_defaults(side.session, [*desired]):
         if value != desired[name]:
             setting = StoredSetting(side.login, side.database, name, desired[name])
-            own = (each.value for each in stored if (each.role, each.name) == (side.login, name))
-            run.state.copied.setdefault(f"{side.name} defaults", []).append([side.login, name, next(own, "")])
+            previous = next((entry.value for entry in stored if entry.role == side.login and entry.name == name), "")
+            run.state.copied.setdefault(f"{side.name} defaults", []).append([side.login, name, previous])
             await run.save()
             await side.session.execute(setting.set_sql())
 

@@ -16,13 +16,27 @@ from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
 from matriarch.repository.stores import azure_credentials
 
 NAMES = frozenset(
-    f"BACKUP_{name}"
-    for name in (
-        "SCHEDULE", "RETENTION_DAYS", "COMPRESSION", "ENCRYPTION", "ENCRYPTION_KEY", "LOCAL", "S3_BUCKET", "S3_REGION",
-        "S3_ACCESS_KEY", "S3_SECRET_KEY", "GCS_BUCKET", "GCS_PROJECT_ID", "GCS_KEY_FILE",
-        "AZURE_ACCOUNT", "AZURE_CONTAINER", "AZURE_KEY", "AZURE_SAS_TOKEN", "AZURE_CONNECTION_STRING",
-    )
-)  # fmt: skip
+    {
+        "BACKUP_SCHEDULE",
+        "BACKUP_RETENTION_DAYS",
+        "BACKUP_COMPRESSION",
+        "BACKUP_ENCRYPTION",
+        "BACKUP_ENCRYPTION_KEY",
+        "BACKUP_LOCAL",
+        "BACKUP_S3_BUCKET",
+        "BACKUP_S3_REGION",
+        "BACKUP_S3_ACCESS_KEY",
+        "BACKUP_S3_SECRET_KEY",
+        "BACKUP_GCS_BUCKET",
+        "BACKUP_GCS_PROJECT_ID",
+        "BACKUP_GCS_KEY_FILE",
+        "BACKUP_AZURE_ACCOUNT",
+        "BACKUP_AZURE_CONTAINER",
+        "BACKUP_AZURE_KEY",
+        "BACKUP_AZURE_SAS_TOKEN",
+        "BACKUP_AZURE_CONNECTION_STRING",
+    }
+)
 LOCAL_NAMES = frozenset({"BACKUP_STORE", "BACKUP_KEY_FILE", "BACKUP_S3_ENDPOINT", "BACKUP_NOTIFY_URL"})
 """The settings that apply only without Kubernetes."""
 DEFAULT_SCHEDULE = "0 2 * * *"
@@ -30,11 +44,18 @@ _AZURE_CREDENTIALS = ("BACKUP_AZURE_KEY", "BACKUP_AZURE_SAS_TOKEN", "BACKUP_AZUR
 
 # The CLI does not depend on the API's models. A test compares this with `api.backup.rules`.
 CRON_FORM = r"^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$"
-_CRON_LIMITS = (59, 23, 31, 12, 7)
+_MAX_CRON_LENGTH = 120
+_CRON_LIMITS = (59, 23, 31, 12, 7)  # minute, hour, day of the month, month, day of the week
+_CRON_VALUE = re.compile(r"(?<![/\d])\d+")  # a number that is not a step, as in */15
 _CRON_MACROS = {
-    "@hourly": "0 * * * *", "@daily": "0 0 * * *", "@midnight": "0 0 * * *", "@weekly": "0 0 * * 0",
-    "@monthly": "0 0 1 * *", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *",
-}  # fmt: skip
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,15 +88,7 @@ def parse_cron(text: str) -> str:
     if len(fields) == 6 and fields[0].isdecimal():  # node-cron puts the second first.
         fields = fields[1:]
     cron = " ".join(fields)
-    if (
-        len(cron) > 120
-        or not re.fullmatch(CRON_FORM, cron)
-        or any(
-            int(number) > limit
-            for part, limit in zip(fields, _CRON_LIMITS, strict=True)
-            for number in re.findall(r"(?<![/\d])\d+", part)
-        )
-    ):
+    if len(cron) > _MAX_CRON_LENGTH or not re.fullmatch(CRON_FORM, cron) or _exceeds_cron_limits(fields):
         raise bad_value(
             "BACKUP_SCHEDULE must be a cron expression (minute, hour, day of the month, month, day of the week), "
             f"such as 0 2 * * *, not {quoted(text)}."
@@ -83,18 +96,25 @@ def parse_cron(text: str) -> str:
     return cron
 
 
+def _exceeds_cron_limits(fields: list[str]) -> bool:
+    for text, limit in zip(fields, _CRON_LIMITS, strict=True):
+        if any(int(number) > limit for number in _CRON_VALUE.findall(text)):
+            return True
+    return False
+
+
 def read_s3(settings: Settings) -> S3Settings | None:
     bucket = _bucket(settings, "BACKUP_S3_BUCKET", "BACKUP_S3_REGION", r"[a-z0-9][-.a-z0-9]{1,61}[a-z0-9]")
     if bucket is None:
         return None
-    access = settings.given.get("BACKUP_S3_ACCESS_KEY")
-    key = settings.given.get("BACKUP_S3_SECRET_KEY")
-    if bool(access) != bool(key):
+    access_key = settings.given.get("BACKUP_S3_ACCESS_KEY")
+    secret_key = settings.given.get("BACKUP_S3_SECRET_KEY")
+    if bool(access_key) != bool(secret_key):
         raise bad_value(
             "Only one of BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY is set. Set both, or neither for an IAM role."
         )
     region = settings.matching("BACKUP_S3_REGION", r"\S{1,64}", "a region, such as eu-central-1")
-    return S3Settings(bucket, region, (access, key) if access and key else None)
+    return S3Settings(bucket, region, (access_key, secret_key) if access_key and secret_key else None)
 
 
 def read_gcs(settings: Settings) -> GcsSettings | None:
@@ -106,32 +126,32 @@ def read_gcs(settings: Settings) -> GcsSettings | None:
 
 
 def read_azure(settings: Settings) -> AzureSettings | None:
-    given = [name for name in _AZURE_CREDENTIALS if name in settings.given]
+    sources = [name for name in _AZURE_CREDENTIALS if name in settings.given]
     container = settings.matching("BACKUP_AZURE_CONTAINER", azure_credentials.CONTAINER, "a container name")
     if container is None:
-        if given:
-            raise bad_value(f"{given[0]} is set, but BACKUP_AZURE_CONTAINER is not. Set it to the container's name.")
+        if sources:
+            raise bad_value(f"{sources[0]} is set, but BACKUP_AZURE_CONTAINER is not. Set it to the container's name.")
         if "BACKUP_AZURE_ACCOUNT" in settings.given:
             settings.notes.untranslated.append(
                 "BACKUP_AZURE_ACCOUNT is ignored: BACKUP_AZURE_CONTAINER is not set, so no backups are stored there."
             )
         return None
-    if len(given) > 1:
-        raise bad_value(f"Both {given[0]} and {given[1]} are set. Unset one of them.")
+    if len(sources) > 1:
+        raise bad_value(f"Both {sources[0]} and {sources[1]} are set. Unset one of them.")
     account = settings.matching("BACKUP_AZURE_ACCOUNT", azure_credentials.ACCOUNT, "a storage account name")
     endpoint = None
-    if given:
+    if sources:
         try:
-            credential = azure_credentials.parse_credential(settings.given[given[0]], given[0])
+            credential = azure_credentials.parse_credential(settings.given[sources[0]], sources[0])
         except Refused as error:
             raise bad_value(str(error)) from None
         account = account or credential.account
         endpoint = credential.endpoint
         if credential.account not in (None, account):
-            raise bad_value(f"{given[0]} is for another account than BACKUP_AZURE_ACCOUNT. Correct one of them.")
+            raise bad_value(f"{sources[0]} is for another account than BACKUP_AZURE_ACCOUNT. Correct one of them.")
     if account is None:
         raise bad_value("BACKUP_AZURE_CONTAINER is set, but BACKUP_AZURE_ACCOUNT is not. Set it to the account's name.")
-    return AzureSettings(account, container, endpoint, settings.given[given[0]] if given else None)
+    return AzureSettings(account, container, endpoint, settings.given[sources[0]] if sources else None)
 
 
 def _bucket(settings: Settings, name: str, location: str, pattern: str) -> str | None:
@@ -141,8 +161,8 @@ def _bucket(settings: Settings, name: str, location: str, pattern: str) -> str |
     variable `location` is ignored instead, because it is often set for everything in that cloud.
     """
     if name not in settings.given:
-        related = [other for other in settings.names(name.removesuffix("BUCKET")) if other in NAMES]
-        if credentials := [other for other in related if other != location]:
+        related = [variable for variable in settings.names(name.removesuffix("BUCKET")) if variable in NAMES]
+        if credentials := [variable for variable in related if variable != location]:
             raise bad_value(f"{credentials[0]} is set, but {name} is not. Set it to the bucket's name.")
         if related:
             settings.notes.untranslated.append(

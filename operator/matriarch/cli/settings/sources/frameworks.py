@@ -30,11 +30,26 @@ _KEYS: Mapping[str, Piece] = {
     "password": "password",
     "sslmode": "sslmode",
 }
+# A string without interpolation or escapes, a number, or nil
 _LITERAL = re.compile(r"""(["'])(?P<text>(?:(?!\1|#\{|\\).)*)\1|(?P<number>\d+)|nil""")
+# ENV["NAME"], ENV.fetch("NAME") { "default" }, System.get_env("NAME", "default")
 _VARIABLE = re.compile(
     r"""(?:ENV\[|ENV\.fetch\(|System\.(?:get_env|fetch_env!)\()\s*["'](?P<name>\w+)["']\s*"""
     r"""(?:,(?P<argument>[^)]*))?[)\]](?:\.presence)?\s*(?:\{(?P<block>.*)\})?"""
 )
+_CONVERSION = re.compile(r"^\((.*)\)\.to_json$|^String\.to_integer\((.*)\)$")
+
+_ERB_COMMENT = re.compile(r"(?s)<%#.*?%>")
+_ERB_EXPRESSION = re.compile(r"<%=(.*?)-?%>")
+_ERB_STATEMENT = re.compile(r"(?m)^[^#\n]*<%")  # outside YAML's comments
+_ERB_PLACEHOLDER = re.compile(r"erb-(\d+)-result")
+
+_ELIXIR_COMMENT = re.compile(r"(?m)(^|[ \t]+)#( [^\"\n]*)?$|^[ \t]*#.*")
+# `config :shop, Shop.Repo,` and the lines up to the first that does not end in a comma
+_ECTO_REPOSITORY = re.compile(r"(?m)^config[ (]+:\w+,\s*(?P<name>[\w.]*Repo),(?P<options>(?:.*,\s*\n|\s*\n)*.*)")
+_ECTO_OPTION = re.compile(r"""(\w+):\s+((?:"[^"]*"|\([^)]*\)|[^,\n])+)""")
+
+_PRISMA_COMMENT = re.compile(r"(?m)^\s*//.*")
 # `url = env("NAME")` or `url = "file:dev.db"` in a schema, and their TypeScript forms in prisma.config.ts
 _PRISMA_URL = re.compile(
     r"""\b(?P<field>directUrl|url|connection)\s*[=:]\s*"""
@@ -50,9 +65,9 @@ class PrismaUrl:
 
 def prisma_urls(text: str) -> list[PrismaUrl]:
     """`directUrl` comes first, because `url` then leads to a pooler."""
-    matches = _PRISMA_URL.finditer(re.sub(r"(?m)^\s*//.*", "", text))
-    ordered = sorted(matches, key=lambda each: each["field"] != "directUrl")
-    return [PrismaUrl(each["name"], each["url"]) for each in ordered]
+    matches = _PRISMA_URL.finditer(_PRISMA_COMMENT.sub("", text))
+    ordered = sorted(matches, key=lambda match: match["field"] != "directUrl")
+    return [PrismaUrl(match["name"], match["url"]) for match in ordered]
 
 
 def alembic_url(text: str, folder: Path) -> str | None:
@@ -68,15 +83,16 @@ def rails_urls(text: str, path: Path, variables: Mapping[str, str]) -> dict[str,
     """Return the primary database of each environment in database.yml. Raises Refused (BadValue)."""
     results: list[str] = []
 
-    def hold_place(tag: re.Match[str]) -> str:  # A password could contain YAML's syntax.
+    def to_placeholder(tag: re.Match[str]) -> str:  # A password could contain YAML's syntax.
         results.append(_evaluate(tag[1], variables))
         return f"erb-{len(results) - 1}-result"
 
     def fill_in(value: object) -> str:
-        return re.sub(r"erb-(\d+)-result", lambda place: results[int(place[1])], str(value or ""))
+        return _ERB_PLACEHOLDER.sub(lambda placeholder: results[int(placeholder[1])], str(value or ""))
 
-    text = re.sub(r"<%=(.*?)-?%>", hold_place, re.sub(r"(?s)<%#.*?%>", "", text))
-    if re.search(r"(?m)^[^#\n]*<%", text):
+    text = _ERB_COMMENT.sub("", text)
+    text = _ERB_EXPRESSION.sub(to_placeholder, text)
+    if _ERB_STATEMENT.search(text):
         raise bad_value(f"{path.name} has Ruby statements, which Matriarch does not run.")
     urls = {}
     for environment, content in parse_yaml(text, path).items():
@@ -91,18 +107,19 @@ def rails_urls(text: str, path: Path, variables: Mapping[str, str]) -> dict[str,
 
 def ecto_urls(text: str, adapter: str, variables: Mapping[str, str]) -> dict[str, str]:
     """Return the database of each repository in a file such as config/dev.exs."""
-    text = re.sub(r"(?m)(^|[ \t]+)#( [^\"\n]*)?$|^[ \t]*#.*", "", text)
+    text = _ELIXIR_COMMENT.sub("", text)
     urls = {}
-    for block in re.finditer(r"(?m)^config[ (]+:\w+,\s*([\w.]*Repo),((?:.*,\s*\n|\s*\n)*.*)", text):
-        options = re.findall(r"""(\w+):\s+((?:"[^"]*"|\([^)]*\)|[^,\n])+)""", block[2])
-        if url := _url_of({key: _evaluate(value, variables) for key, value in options}, adapter):
-            urls[block[1]] = url
+    for repository in _ECTO_REPOSITORY.finditer(text):
+        options = _ECTO_OPTION.findall(repository["options"])
+        values = {key: _evaluate(expression, variables) for key, expression in options}
+        if url := _url_of(values, adapter):
+            urls[repository["name"]] = url
     return urls
 
 
 def _evaluate(expression: str, variables: Mapping[str, str]) -> str:
     """Evaluate an expression such as `ENV["DB_NAME"] || "shop"`."""
-    expression = re.sub(r"^\((.*)\)\.to_json$|^String\.to_integer\((.*)\)$", r"\1\2", expression.strip())
+    expression = _CONVERSION.sub(r"\1\2", expression.strip())
     for term in map(str.strip, expression.split("||")):
         if literal := _LITERAL.fullmatch(term):
             return literal["text"] or literal["number"] or ""

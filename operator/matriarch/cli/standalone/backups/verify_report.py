@@ -39,7 +39,7 @@ class StoreVerification:
     def is_intact(self) -> bool:
         if self.broken or self.small or self.wal.damaged or self.wal.unopened or self.reach.recovery.gaps:
             return False
-        return all(one.whole for one in self.backups) and all(backup.is_good for backup in self.reach.backups)
+        return all(result.whole for result in self.backups) and all(backup.is_good for backup in self.reach.backups)
 
 
 def print_report(verification: StoreVerification, *, named: bool) -> None:
@@ -47,34 +47,36 @@ def print_report(verification: StoreVerification, *, named: bool) -> None:
     if named:
         show(f"{verification.address}:")
     if verification.backups:
-        rows = [
-            (b.name, "sqlite" if b.sqlite else b.kind, b.finished, size(b.stored_size), _state(one, verification))
-            for one in verification.backups
-            for b in (one.manifest.body,)
-        ]
+        rows = [_backup_row(result, verification) for result in verification.backups]
         show(terminal.table(("BACKUP", "TYPE", "FINISHED", "STORED", "STATE"), rows))
     if verification.backups or verification.broken:
-        whole = [one for one in verification.backups if one.whole]
-        read = size(sum(one.manifest.body.stored_size for one in whole))
+        intact = [result for result in verification.backups if result.whole]
+        read = size(sum(result.manifest.body.stored_size for result in intact))
         total = len(verification.backups) + len(verification.broken)
-        show(f"{len(whole)} of {total} backups are intact: verified every byte of them, {read}.")
+        show(f"{len(intact)} of {total} backups are intact: verified every byte of them, {read}.")
     if verification.wal.files:
-        whole_files = verification.wal.files - len(verification.wal.damaged.keys() | verification.wal.unopened.keys())
-        show(f"{whole_files} of {verification.wal.files} WAL files are intact: verified every byte of them.")
+        intact_files = verification.wal.files - len(verification.wal.damaged.keys() | verification.wal.unopened.keys())
+        show(f"{intact_files} of {verification.wal.files} WAL files are intact: verified every byte of them.")
     _print_unchecked(verification)
-    for key, reason, means in _damaged(verification):
-        note(f"damaged: {key}: {reason} {means[0].upper()}{means[1:]}.")
+    for key, reason, impact in _damaged(verification):
+        note(f"damaged: {key}: {reason} {_capitalized(impact)}.")
     print_recovery(verification.reach)
 
 
-def _state(one: BackupVerification, verification: StoreVerification) -> str:
-    if one.fault is not None:
-        return f"damaged, cannot be restored: {one.fault}"
-    if (failure := verification.failures.get(one.manifest.body.id)) is not None:
+def _backup_row(result: BackupVerification, verification: StoreVerification) -> tuple[str, ...]:
+    body = result.manifest.body
+    kind = "sqlite" if body.sqlite else body.kind
+    return body.name, kind, body.finished, size(body.stored_size), _state(result, verification)
+
+
+def _state(result: BackupVerification, verification: StoreVerification) -> str:
+    if result.fault is not None:
+        return f"damaged, cannot be restored: {result.fault}"
+    if (failure := verification.failures.get(result.manifest.body.id)) is not None:
         return str(failure)
-    if one.unopened is not None:
-        return f"not read: {one.unopened}"
-    return "Suspect: pages failed their checksums during the backup" if one.manifest.body.suspect else "intact"
+    if result.unopened is not None:
+        return f"not read: {result.unopened}"
+    return "Suspect: pages failed their checksums during the backup" if result.manifest.body.suspect else "intact"
 
 
 def _print_unchecked(verification: StoreVerification) -> None:
@@ -94,14 +96,12 @@ def _print_unchecked(verification: StoreVerification) -> None:
 
 def _damaged(verification: StoreVerification) -> list[tuple[str, str, str]]:
     """Return the key, error and impact of each damaged object, except the backups already in the table."""
-    needs_every_commit = [(one.key, str(one.error), "its backup cannot be restored") for one in verification.broken]
-    needs_every_commit += [
-        (key, _sentence(reason), _describe_impact(key)) for key, reason in sorted(verification.small.items())
-    ]
+    objects = [(broken.key, str(broken.error), "its backup cannot be restored") for broken in verification.broken]
+    objects += [(key, _sentence(reason), _describe_impact(key)) for key, reason in sorted(verification.small.items())]
     for key, reason in sorted(verification.wal.damaged.items()):
         name = _wal_name(key)
-        needs_every_commit.append((key, _sentence(reason), describe_loss(name, verification.reach)))
-    return needs_every_commit
+        objects.append((key, _sentence(reason), describe_loss(name, verification.reach)))
+    return objects
 
 
 def _wal_name(key: str) -> WalName:
@@ -122,20 +122,27 @@ def _describe_impact(key: str) -> str:
 
 
 def _sentence(reason: str) -> str:
-    return reason if reason.endswith(".") else f"{reason[0].upper()}{reason[1:]}."
+    return reason if reason.endswith(".") else f"{_capitalized(reason)}."
+
+
+def _capitalized(text: str) -> str:
+    return text[0].upper() + text[1:]
+
+
+def _backup_json(result: BackupVerification, verification: StoreVerification) -> dict[str, Any]:
+    document = {**describe(result.manifest), "whole": result.whole, "fault": result.fault, "notRead": result.unopened}
+    if failure := verification.failures.get(result.manifest.body.id):
+        document["failedCheck"] = str(failure)
+    return document
 
 
 def report_json(verification: StoreVerification) -> dict[str, Any]:
     return {
         "store": verification.address,
         "whole": verification.is_intact,
-        "backups": [
-            {**describe(one.manifest), "whole": one.whole, "fault": one.fault, "notRead": one.unopened}
-            | ({"failedCheck": str(failure)} if (failure := verification.failures.get(one.manifest.body.id)) else {})
-            for one in verification.backups
-        ],
-        "damaged": [{"manifest": one.key, "error": str(one.error)} for one in verification.broken],
-        "objects": [{"key": key, "error": reason, "means": means} for key, reason, means in _damaged(verification)],
+        "backups": [_backup_json(result, verification) for result in verification.backups],
+        "damaged": [{"manifest": broken.key, "error": str(broken.error)} for broken in verification.broken],
+        "objects": [{"key": key, "error": reason, "means": impact} for key, reason, impact in _damaged(verification)],
         "wal": {
             "files": verification.wal.files,
             "damaged": sorted(verification.wal.damaged),

@@ -37,6 +37,8 @@ _SETS_UP = r"(BEGIN|START|SET(?! CONSTRAINTS)|RESET|LOCK)\b"
 _BLOCK = r"(DO|CALL)\b"
 _MAY_REMOVE = r"(DROP|TRUNCATE|DELETE|DO|WITH|ALTER\b.*\bDROP)\b"
 _CONVERTED = rf"(?i)\bALTER (?:COLUMN )?({IDENTIFIER}) (?:SET DATA )?TYPE (?=.*\bUSING\b)"
+_EXCEPTION_HANDLER = re.compile(r"(?i)\bEXCEPTION\s+WHEN\b")
+_DROP_EXPRESSION = re.compile(r"(?i)\bDROP\s+EXPRESSION\b")
 _DEFERRED_TRIGGERS = Statement(0, "", "")
 
 
@@ -104,7 +106,9 @@ class StepGuard:
             await self._before_commit()
         emptied = self._deploy.emptied  # Deleting the rows first does not make a DROP TABLE harmless.
         remaining = await read_definitions(self._session, list(emptied))
-        self.losses += [Loss("Table", emptied.pop(oid).table) for oid in list(emptied) if oid not in remaining]
+        for oid in list(emptied):
+            if oid not in remaining:
+                self.losses.append(Loss("Table", emptied.pop(oid).table))
         dropped = {loss.table for loss in self.losses if loss.kind == "Table"}
         self.losses = [loss for loss in self.losses if loss.kind == "Table" or loss.table not in dropped]
         refuse_losses(self._step, self.losses)
@@ -113,7 +117,9 @@ class StepGuard:
     def _is_observed(self, statement: Statement) -> bool:
         if not (self._existing or self._deploy.empty):
             return False
-        return not statement.match(_SETS_UP) if self._step.transactional else bool(statement.match(_BLOCK))
+        if self._step.transactional:
+            return not statement.match(_SETS_UP)
+        return bool(statement.match(_BLOCK))
 
     async def _start(self) -> None:
         if not self._has_started:
@@ -123,11 +129,11 @@ class StepGuard:
 
     def _save(self, name: str) -> None:
         self._savepoints[name] = _Savepoint(
-            dict(self._existing),
-            list(self.losses),
-            set(self._visibility.lifted),
-            set(self._blank_columns),
-            dict(self._stored_columns),
+            existing=dict(self._existing),
+            losses=list(self.losses),
+            lifted=set(self._visibility.lifted),
+            blank_columns=set(self._blank_columns),
+            stored_columns=dict(self._stored_columns),
         )
 
     async def _roll_back(self, saved: _Savepoint) -> None:
@@ -167,7 +173,9 @@ class StepGuard:
         """The column can have another number in each partition."""
         for table in await read_trees(self._session, [column.table_oid]):
             if table.oid not in self._deploy.written:
-                self._blank_columns |= {(table.oid, each.number) for each in table.columns if each.name == column.name}
+                self._blank_columns |= {
+                    (table.oid, candidate.number) for candidate in table.columns if candidate.name == column.name
+                }
 
     async def _converted_with_values(self, statement: Statement) -> list[tuple[str, str]]:
         """Return the table and name of each existing column that has a value and is converted with USING."""
@@ -195,13 +203,13 @@ class StepGuard:
             return
         first = statements[0]
         code = (first.text if first.match(_BLOCK) else first.code) + bodies
-        if re.search(r"(?i)\bEXCEPTION\s+WHEN\b", code):  # A caught error releases locks, but its writes are counted.
+        if _EXCEPTION_HANDLER.search(code):  # A caught error releases locks, but its writes are counted.
             named = await find_relations(self._session, code, any_search_path=True)
             self._activity.include(await with_children(self._session, named))
         if self._deploy.can_connect and not first.match(KEEPS_ROWS):  # A series of these is checked at its end.
             self._activity.include_all()
         # This turns a generated column into data, which the catalog no longer shows once the column is dropped.
-        stores_column = re.search(r"(?i)\bDROP\s+EXPRESSION\b", code)
+        stores_column = _DROP_EXPRESSION.search(code)
         await self._check(statements, all_touched=bool(stores_column))
 
     async def _before_commit(self) -> None:
@@ -268,6 +276,6 @@ class StepGuard:
     def _record_loss(self, kind: LossKind, oid: int) -> None:
         """The loss of a partition is one of rows of its table."""
         del self._existing[oid]
-        own = self._activity.original[oid].table.label
+        table = self._activity.original[oid].table.label
         root = self._activity.root_label(oid)
-        self.losses.append(Loss(kind, own) if own == root else Loss("Rows", root, own))
+        self.losses.append(Loss(kind, table) if table == root else Loss("Rows", root, table))
