@@ -49,14 +49,21 @@ API = "matriarch.dev/v1alpha1"
 SHA = "ab" * 32
 
 
+@dataclass
+class ClockOffset:
+    """Mutable, so that a test can advance the clock of a frozen environment."""
+
+    seconds: float = 0.0
+
+
 @dataclass(frozen=True)
 class OffsetClockEnv(Env):
-    """An environment whose clock runs `ahead[0]` seconds ahead of real time."""
+    """An environment whose clock runs ahead of real time."""
 
-    ahead: list[float] = field(default_factory=lambda: [0.0])
+    clock_offset: ClockOffset = field(default_factory=ClockOffset)
 
     def now(self) -> datetime:
-        return datetime.fromtimestamp(datetime.now(UTC).timestamp() + self.ahead[0], UTC)
+        return datetime.fromtimestamp(datetime.now(UTC).timestamp() + self.clock_offset.seconds, UTC)
 
 
 class ControllerCrash(BaseException):

@@ -48,7 +48,8 @@ class Http:
 
     def create(self, obj: Object, namespace: str, *, dry_run: bool = False) -> Response:
         path = KINDS[obj["kind"]].path(namespace)
-        return self.request("POST", f"{path}?fieldValidation=Strict{'&dryRun=All' if dry_run else ''}", obj)
+        query = "fieldValidation=Strict&dryRun=All" if dry_run else "fieldValidation=Strict"
+        return self.request("POST", f"{path}?{query}", obj)
 
     def merge(self, obj: Object, namespace: str) -> Response:
         """As `kubectl apply` of a changed manifest: the spec as a merge patch."""

@@ -19,6 +19,16 @@ def pick_replica(orders: Cluster) -> str:
     return next(str(i["name"]) for i in orders.status()["instanceStatuses"] if i["name"] != primary)
 
 
+def endpoint_addresses(cluster: Cluster, service: str) -> list[str]:
+    """Return the addresses behind the cluster's Service with this suffix, such as "rw"."""
+    selector = f"kubernetes.io/service-name={cluster.name}-{service}"
+    addresses = []
+    for endpoint_slice in cluster.kubectl.list("endpointslice", cluster.namespace, selector):
+        for endpoint in endpoint_slice["endpoints"] or []:
+            addresses += endpoint["addresses"]
+    return addresses
+
+
 def idle_deployment(replicas: int) -> Object:
     """Return a Deployment of idle Pods, with the label that a Restore selects."""
     secure = {

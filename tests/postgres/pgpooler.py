@@ -141,12 +141,12 @@ async def service() -> AsyncIterator[Service]:
 
 @pytest.fixture
 async def pair(box: Box) -> tuple[Member, Member]:
-    one = await box.primary()
-    two = await box.standby(2, one, standby_names="")
-    await one.sql("CREATE TABLE t (i int PRIMARY KEY)")
-    await one.sql("ALTER TABLE t OWNER TO app")
-    await wait_streaming(one, two)
-    return one, two
+    primary = await box.primary()
+    standby = await box.standby(2, primary, standby_names="")
+    await primary.sql("CREATE TABLE t (i int PRIMARY KEY)")
+    await primary.sql("ALTER TABLE t OWNER TO app")
+    await wait_streaming(primary, standby)
+    return primary, standby
 
 
 @pytest.fixture

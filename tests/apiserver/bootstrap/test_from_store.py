@@ -116,7 +116,7 @@ async def test_a_search_that_stopped_the_cluster_is_repeated(orders: Orders, wor
     await orders.create(fromStore="Required")
     assert status_and_reason(await orders.search(), "Stalled") == ("True", "PredecessorNotFound")
     (first,) = await world.jobs("predecessor")
-    world.env.ahead[0] = 90
+    world.env.clock_offset.seconds = 90
     assert status_and_reason(await orders.reconcile(), "Stalled") == ("True", "PredecessorNotFound")
     (second,) = await world.jobs("predecessor")
     assert second["metadata"]["uid"] != first["metadata"]["uid"]
@@ -179,7 +179,7 @@ async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, wor
     restore = await world.reconcile("Restore", name)
     cluster = await orders.reconcile()
     assert result.recover.last_commit in cluster["status"]["bootstrap"]["message"]
-    world.env.ahead[0] = 600  # the first backup is no longer awaited
+    world.env.clock_offset.seconds = 600  # the first backup is no longer awaited
     cluster = await orders.reconcile()
     assert cluster["status"]["bootstrap"]["phase"] == "Restored"
     expected = ("True", "LaterWrites") if missing else None

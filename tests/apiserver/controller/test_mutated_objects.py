@@ -126,6 +126,6 @@ async def test_mutation_is_reverted_once_the_webhook_rule_is_removed(
     rewritten = await found()
     assert rewritten == ("mirror.example.com/postgres", "renamed")
     monkeypatch.setitem(globals(), "PATCHES", {kind: [] for kind in PATCHES})
-    clocked.ahead[0] = timedelta(minutes=6).total_seconds()
+    clocked.clock_offset.seconds = timedelta(minutes=6).total_seconds()
     await rewriting.reconcile()
     assert await found() == (IMAGE, "postgres")

@@ -52,7 +52,7 @@ async def test_cluster_waits_for_its_turn_and_stays_ready(world: World) -> None:
     assert ready is not None
     assert ready[:2] == ("True", "AllInstancesReady")
     assert "turn" in ready[2]
-    world.env.ahead[0] = timedelta(hours=1).total_seconds()
+    world.env.clock_offset.seconds = timedelta(hours=1).total_seconds()
     await orders.reconcile(2)
     assert len(orders.gone) == 1, "stuck rollouts must not block other clusters forever"
 

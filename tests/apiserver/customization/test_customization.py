@@ -285,7 +285,7 @@ async def test_schedules_pause_during_hibernation(world: World) -> None:
     await world.create_cluster(hibernate=True, objectives={"rpo": "1h"})
     await world.create_store_secret()
     await world.create("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *", "immediate": False})
-    world.env.ahead[0] = 3 * 86400
+    world.env.clock_offset.seconds = 3 * 86400
     assert (await world.reconcile("BackupSchedule", "hourly"))["status"]["phase"] == "Suspended"
     await world.reconcile_backups("orders")
     gauges = METRICS.clusters[world.namespace, "orders"]
@@ -295,7 +295,7 @@ async def test_schedules_pause_during_hibernation(world: World) -> None:
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"hibernate": False}})
     assert (await world.reconcile("BackupSchedule", "hourly"))["status"]["phase"] == "Active"
     assert await world.kube.list("Backup", world.namespace) == []  # no run counts as missed
-    world.env.ahead[0] += 3600
+    world.env.clock_offset.seconds += 3600
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", {"spec": {"startingDeadlineSeconds": 3600}})
     await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1

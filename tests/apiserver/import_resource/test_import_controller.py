@@ -96,9 +96,9 @@ async def test_a_cutover_waits_for_a_rollout_and_a_rollback_does_not(imports, wo
         "ClusterNotReady",
         "Following",
     )
-    world.env.ahead[0] = 601
+    world.env.clock_offset.seconds = 601
     await imports.reconcile()
-    world.env.ahead[0] = 0
+    world.env.clock_offset.seconds = 0
     assert await report_as_worker(imports, "CutOver", "target") == "CutOver"
     await imports.change(stage="RolledBack")
     assert (await imports.reconcile(), (await imports.exchange.read_task())[1].stage) == ("Starting", "RolledBack")
@@ -172,7 +172,7 @@ async def test_deletion_waits_for_the_worker_but_not_for_ever(imports, world):
     assert await imports.reconcile() == "MissingCluster"
     config, request = await imports.exchange.read_task()
     assert (config.source.url, request.stage, request.deleted_sides) == (URL, "Deleted", ("target",))
-    world.env.ahead[0] += CLEANUP_TIMEOUT + 1
+    world.env.clock_offset.seconds += CLEANUP_TIMEOUT + 1
     assert await imports.reconcile() is None
     assert "CleanupIncomplete" in event_reasons(await world.kube.list("Event", world.namespace))
 

@@ -28,7 +28,7 @@ async def advance_clock_to(world: World, time: str) -> None:
     """Set the controller's clock to one second after `time`."""
     target = parse_time(time)
     assert target is not None
-    world.env.ahead[0] += (target - world.env.now() + timedelta(seconds=1)).total_seconds()
+    world.env.clock_offset.seconds += (target - world.env.now() + timedelta(seconds=1)).total_seconds()
 
 
 async def complete_backup(world: World, name: str) -> Object:
@@ -66,7 +66,7 @@ def passed_drill_result(backup: Object, **more: Any) -> Result:
 async def _skip_drill_of_current_hour(world: World) -> None:
     """Set the clock so that no drill is due before the first backup, whenever the test runs."""
     now = world.env.now()
-    world.env.ahead[0] += (now.replace(minute=45, second=0, microsecond=0) - now).total_seconds()
+    world.env.clock_offset.seconds += (now.replace(minute=45, second=0, microsecond=0) - now).total_seconds()
 
 
 async def start_drill(world: World, **spec: Any) -> tuple[Object, Object, Object]:

@@ -319,7 +319,7 @@ async def test_pod_on_a_lost_node_does_not_block_the_job(world: World) -> None:
     await world.kube.delete("Pod", world.namespace, "lost", grace=60)  # as the eviction from a lost node does
     await world.reconcile("Backup", "by-hand")
     assert await world.kube.get("Pod", world.namespace, "lost") is not None, "its node may still terminate it"
-    world.env.ahead[0] += 180
+    world.env.clock_offset.seconds += 180
     backup = await world.reconcile("Backup", "by-hand")
     assert await world.kube.get("Pod", world.namespace, "lost") is None
     assert backup["status"]["phase"] == "Running"
@@ -364,5 +364,5 @@ async def test_job_rejected_by_webhook_is_reported_and_eventually_fails(
     for _ in range(2):
         backup = await world.reconcile("Backup", "by-hand")
         assert status_and_reason(backup, "Ready") == ("False", "JobRefused")
-    world.env.ahead[0] += 2 * 3600
+    world.env.clock_offset.seconds += 2 * 3600
     assert (await world.reconcile("Backup", "by-hand"))["status"]["phase"] == "Failed"

@@ -42,7 +42,7 @@ async def test_controller_catches_up_one_run_after_downtime(world: World) -> Non
     await start_hourly_schedule(world)
     (first,) = await world.kube.list("Backup", world.namespace)
     await complete_backup(world, first["metadata"]["name"])
-    world.env.ahead[0] += 9.25 * HOUR
+    world.env.clock_offset.seconds += 9.25 * HOUR
     await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 2
 
@@ -62,7 +62,7 @@ async def test_no_backup_starts_while_one_is_running_or_the_schedule_is_suspende
     assert len(await world.kube.list("Backup", world.namespace)) == 1
     assert status_and_reason(schedule, "Suspended") == ("True", "BySpec")
     assert "nextRun" not in schedule["status"]
-    world.env.ahead[0] += 20 * HOUR
+    world.env.clock_offset.seconds += 20 * HOUR
     await world.kube.patch("BackupSchedule", world.namespace, "hourly", {"spec": {"suspend": False}})
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.kube.list("Backup", world.namespace)) == 1, "a run missed during suspension was started"
@@ -187,7 +187,7 @@ async def test_schedule_reports_a_missing_cluster(world: World) -> None:
         "GitOps may apply the cluster later"
     )
     await advance_clock_to(world, schedule["status"]["nextRun"])
-    world.env.ahead[0] += 300
+    world.env.clock_offset.seconds += 300
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert status_and_reason(schedule, "Stalled") == ("True", "MissingCluster")
     assert await world.kube.list("Backup", world.namespace) == []

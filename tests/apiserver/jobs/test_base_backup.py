@@ -81,14 +81,14 @@ async def test_a_logical_restore_is_backed_up_until_that_succeeds(world: World) 
     backups, health = await reconcile(world)
     assert (len(backups), health[0]) == (1, "False")
 
-    world.env.ahead[0] += 90
+    world.env.clock_offset.seconds += 90
     (_, second), _ = await reconcile(world)
     name = second["metadata"]["name"]
     (job,) = (j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == name)
     await world.complete_job(job, backup_result(second["status"]["backupName"]))
     await reconcile(world)
     await set_status(world, "Backup", name, startedAt=seconds_from_now(90), finishedAt=seconds_from_now(99))
-    world.env.ahead[0] += 900
+    world.env.clock_offset.seconds += 900
     backups, health = await reconcile(world)
     assert (len(backups), health[0]) == (2, "True")
 

@@ -100,7 +100,7 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
     backup = await complete_backup(world, created["metadata"]["name"])
     await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
-    clock_offset = world.env.ahead[0]
+    clock_offset = world.env.clock_offset.seconds
     world.kube.crash_before = crash_before
     world.kube.changes = 0
     try:
@@ -112,7 +112,7 @@ async def test_controller_crash_before_any_write_yields_one_job_and_one_result(w
         pass
     world.kube.crash_before = None
     world.restart_controller()
-    world.env.ahead[0] = clock_offset
+    world.env.clock_offset.seconds = clock_offset
     schedule = await world.reconcile("BackupSchedule", "hourly")
     (job,) = await world.jobs("drill")
     if not job["status"].get("succeeded"):
@@ -143,14 +143,14 @@ async def test_controller_catches_up_one_drill_after_downtime_or_reports_it_over
     schedule, backup, job = await start_drill(world)
     await world.complete_job(job, passed_drill_result(backup))
     await world.reconcile("BackupSchedule", "hourly")
-    world.env.ahead[0] += 9 * HOUR + 600
+    world.env.clock_offset.seconds += 9 * HOUR + 600
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "only one of the nine missed drills should run"
     (second_job,) = [j for j in await world.jobs("drill") if j["metadata"]["uid"] != job["metadata"]["uid"]]
     await world.complete_job(second_job, passed_drill_result(backup))
     schedule = await world.reconcile("BackupSchedule", "hourly")
     await advance_clock_to(world, schedule["status"]["drill"]["nextRun"])
-    world.env.ahead[0] += 2400
+    world.env.clock_offset.seconds += 2400
     schedule = await world.reconcile("BackupSchedule", "hourly")
     assert len(await world.jobs("drill")) == 2, "the next drill is closer than the missed one"
     assert status_and_reason(schedule, "Restorable") == ("Unknown", "DrillOverdue")

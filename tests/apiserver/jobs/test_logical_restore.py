@@ -302,19 +302,17 @@ async def test_controller_crash_before_any_write_restores_once(world: World, cra
             world.kube.crash_before = None
             world.restart_controller()
         # The test's own writes must not crash.
-        saved_crash_point, world.kube.crash_before = world.kube.crash_before, None
+        saved_crash_point = world.kube.crash_before
+        world.kube.crash_before = None
         for purpose in ("verify", "restore"):
             for job in await world.jobs(purpose):
                 if not job["spec"]["suspend"] and not job.get("status", {}).get("conditions"):
-                    if purpose == "restore":
-                        started_jobs.add(job["metadata"]["uid"])
                     task = task_of(job)
-                    backup_name = task.verify.backup if task.verify else task.restore.backup if task.restore else ""
-                    result = (
-                        backup_result(backup_name, task="verify")
-                        if purpose == "verify"
-                        else restore_result(backup_name)
-                    )
+                    if purpose == "verify":
+                        result = backup_result(task.verify.backup, task="verify")
+                    else:
+                        started_jobs.add(job["metadata"]["uid"])
+                        result = restore_result(task.restore.backup)
                     await world.complete_job(job, result)
         if await world.kube.get("DatabaseCluster", world.namespace, "again") is not None:
             await world.mark_available("again")

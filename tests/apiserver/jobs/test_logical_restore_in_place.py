@@ -204,7 +204,7 @@ async def test_clients_do_not_wait_for_a_job_that_a_quota_refuses(world: World) 
     backup = await world.reconcile("Backup", restore["status"]["safetyBackup"])
     assert status_and_reason(backup, "Ready") == ("False", "JobRefused")
     assert (await world.reconcile("Restore", "back"))["status"]["phase"] == "Running"
-    world.env.ahead[0] += 960
+    world.env.clock_offset.seconds += 960
     restore = await world.reconcile("Restore", "back")
     assert status_and_reason(restore, "Failed") == ("True", "SafetyBackupFailed")
     assert "exceeded quota" in restore["status"]["error"]["message"]
@@ -230,7 +230,7 @@ async def test_clients_do_not_wait_for_a_pod_that_is_never_created(world: World,
     at = datetime.fromisoformat(since) + timedelta(seconds=9 if began else -9)
     progress = {"status": {"progress": {"step": "Checking", "updatedAt": at.isoformat()}}}
     await world.kube.patch("Restore", world.namespace, "back", progress, subresource="status")
-    world.env.ahead[0] += 960
+    world.env.clock_offset.seconds += 960
     restore = await world.reconcile("Restore", "back")
     assert restore["status"]["phase"] == ("Running" if began else "Failed")
     if not began:
@@ -322,7 +322,7 @@ async def test_pod_on_a_lost_node_does_not_block_clients_forever(world: World) -
     ready = await orders.condition("Ready")
     assert ready is not None
     assert ready[0] == "False"
-    world.env.ahead[0] += 120  # type: ignore[attr-defined]  # the test's clock
+    world.env.clock_offset.seconds += 120  # type: ignore[attr-defined]  # the test's clock
     await orders.reconcile()
     assert await closed_by(world) == ""
     assert await world.kube.get("Pod", world.namespace, "writes") is None

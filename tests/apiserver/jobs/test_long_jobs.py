@@ -31,7 +31,7 @@ def container_of(job):
 
 
 async def drill_after(world, seconds):
-    world.env.ahead[0] += seconds
+    world.env.clock_offset.seconds += seconds
     schedule = await world.reconcile("BackupSchedule", "hourly")
     return schedule, (await world.jobs("drill"))[0]
 
@@ -41,7 +41,7 @@ async def test_a_running_backup_outlives_its_first_deadline(world):
     await world.create_cluster()
     _, job = await start_backup(world)
     await start_pod(world, job, running_pod_status())
-    world.env.ahead[0] += 23 * HOUR
+    world.env.clock_offset.seconds += 23 * HOUR
     await world.reconcile("Backup", "by-hand")
     (job,) = await world.jobs("backup")
     assert job["spec"]["activeDeadlineSeconds"] > 26 * HOUR
@@ -53,7 +53,7 @@ async def test_a_backup_keeps_its_deadline_in_an_image_without_stall_detection(w
     await world.create_cluster(image="registry.example/postgres:old")
     _, job = await start_backup(world)
     await start_pod(world, job, running_pod_status(ready=False))
-    world.env.ahead[0] += 23 * HOUR
+    world.env.clock_offset.seconds += 23 * HOUR
     await world.reconcile("Backup", "by-hand")
     (job,) = await world.jobs("backup")
     assert job["spec"]["activeDeadlineSeconds"] == 24 * HOUR
@@ -82,7 +82,7 @@ async def test_a_drill_that_fits_no_node_names_the_field(world):
     await start_pod(world, job, {"phase": "Pending", "conditions": [unscheduled]})
     schedule, _ = await drill_after(world, 1)
     assert status_and_reason(schedule, "Restorable") == ("Unknown", "NoRoom")
-    world.env.ahead[0] += 4 * HOUR
+    world.env.clock_offset.seconds += 4 * HOUR
     ended = (await world.reconcile("BackupSchedule", "hourly"))["status"]["lastDrill"]
     assert ended["reason"] == "NoRoom"
     assert "spec.drill.storage.storageClassName" in ended["message"]

@@ -108,7 +108,7 @@ async def test_first_physical_backup_waits_a_limited_time_for_wal_archiving_to_s
     assert archive["store"] == "offsite"
     assert "proven" not in archive
     assert len(await world.jobs("backup")) == 1
-    world.env.ahead[0] += 61
+    world.env.clock_offset.seconds += 61
     assert (await world.reconcile("Backup", "files"))["status"]["phase"] == "Running"
     assert len(await world.jobs("backup")) == 2
 
@@ -118,12 +118,12 @@ async def test_backup_waits_longer_while_pods_lack_the_store_credentials(world: 
     await world.create_cluster()
     await create_instances(world, archives=False, outdated=True)
     await world.create("Backup", "files", {"cluster": "orders", "method": "physical"})
-    world.env.ahead[0] += 61
+    world.env.clock_offset.seconds += 61
     assert status_and_reason(await world.reconcile("Backup", "files"), "Ready") == ("False", "ArchiveBegins")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert "archive" not in cluster["status"]["backup"], "no Pod could archive yet"
-    world.env.ahead[0] += 600
+    world.env.clock_offset.seconds += 600
     assert (await world.reconcile("Backup", "files"))["status"]["phase"] == "Running"
 
 

@@ -129,7 +129,7 @@ async def test_wal_summary_lag_is_reported_in_status_and_metrics(world: World) -
     answers = orders.agents.answers
     answers["orders-2"]["summaries_behind_bytes"] = 5
     answers["orders-3"]["summaries_behind_bytes"] = 1 << 30
-    world.env.ahead[0] += 60  # fast-changing values are written only periodically
+    world.env.clock_offset.seconds += 60  # fast-changing values are written only periodically
     await orders.reconcile()
     await world.reconcile_backups("orders")
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")

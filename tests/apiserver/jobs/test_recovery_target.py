@@ -32,7 +32,7 @@ async def test_source_reports_the_wal_position_needed_for_a_recent_target_time(w
     assert status_and_reason(restore, "Ready") == ("False", "WaitingForWal")
     assert await world.jobs("verify") == []
 
-    world.env.ahead[0] += 10
+    world.env.clock_offset.seconds += 10
     assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForWal"), (
         "no agent reply"
     )
@@ -96,7 +96,7 @@ async def test_unreachable_source_does_not_block_a_restore_to_latest(world: Worl
     await create_orders_cluster(world, backup={"stores": [S3], "walArchive": {"store": S3["name"]}})
     await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", restore_spec({"backup": {"name": "good"}}, recoveryTarget={"to": "latest"}))
-    world.env.ahead[0] += 20
+    world.env.clock_offset.seconds += 20
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("verify")
     task = task_of(job).verify

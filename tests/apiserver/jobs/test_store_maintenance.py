@@ -112,7 +112,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     assert status_and_reason(cluster, "StoreIntact") == ("True", "Intact")
     assert status_and_reason(cluster, "WalExpiry") == ("True", "Expiring")
     assert len(await world.jobs("tend")) == 1
-    world.env.ahead[0] += HOUR + 2
+    world.env.clock_offset.seconds += HOUR + 2
     await reconcile_store(world)
     second = next(j for j in await world.jobs("tend") if j["metadata"]["name"] != job["metadata"]["name"])
     job_task = task_of(second)
@@ -126,7 +126,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     assert (store["wal"]["deletedFiles"], store["wal"]["goingFiles"]) == (7, 0)
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
-    world.env.ahead[0] += DAY
+    world.env.clock_offset.seconds += DAY
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 3, "daily"
 
@@ -151,7 +151,7 @@ async def test_replaced_key_is_reported_until_all_backups_can_be_decrypted(world
     cluster, store = await reconcile_store(world)
     assert store["otherKeys"] == [{"keyId": "aaaaaaaaaaaaaaaa", "backups": 3}]
     assert status_and_reason(cluster, "BackupKeysPresent") == ("False", "KeyReplaced")
-    world.env.ahead[0] += DAY
+    world.env.clock_offset.seconds += DAY
     await reconcile_store(world)
     await world.complete_job((await world.jobs("tend"))[-1], maintenance_result())
     cluster, store = await reconcile_store(world)
@@ -165,7 +165,7 @@ async def test_data_loss_is_reported_until_an_administrator_accepts_the_store(wo
     (first,) = await world.jobs("tend")
     await world.complete_job(first, maintenance_result())
     await reconcile_store(world)
-    world.env.ahead[0] += DAY
+    world.env.clock_offset.seconds += DAY
     await reconcile_store(world)
     second = (await world.jobs("tend"))[-1]
     loss_message = "Backup abc was the newest here and is gone without a trace."
@@ -215,14 +215,14 @@ async def test_wal_gap_is_reported_and_checked_hourly_until_a_backup_follows_it(
     assert "after 2026-03-01T14:05:00Z cannot be restored" in message
     assert "000000010000000000000007 is missing. Take a physical backup now" in message
     assert len(await world.jobs("tend")) == 1
-    world.env.ahead[0] += HOUR + 2
+    world.env.clock_offset.seconds += HOUR + 2
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
     gap = replace(gap, until="2026-03-01T15:00:00.000Z")
     await world.complete_job((await world.jobs("tend"))[-1], maintenance_result(wal=wal_expiry_result(gaps=(gap,))))
     cluster, _ = await reconcile_store(world)
     assert status_and_reason(cluster, "WalContinuous") == ("True", "EarlierGap")
-    world.env.ahead[0] += HOUR + 2
+    world.env.clock_offset.seconds += HOUR + 2
     await reconcile_store(world)
     assert len(await world.jobs("tend")) == 2
 
@@ -241,7 +241,7 @@ async def test_archive_is_reported_as_continuous_only_after_a_check(world: World
         cluster, _ = await reconcile_store(world)
         conditions = {c["type"]: (c["status"], c["reason"]) for c in cluster["status"]["conditions"]}
         assert conditions.get("WalContinuous") == expected
-        world.env.ahead[0] += DAY
+        world.env.clock_offset.seconds += DAY
 
 
 async def test_expiry_that_stays_frozen_for_days_is_reported(world: World) -> None:
@@ -253,7 +253,7 @@ async def test_expiry_that_stays_frozen_for_days_is_reported(world: World) -> No
         )
         cluster, store = await reconcile_store(world)
         assert status_and_reason(cluster, "WalExpiry") == (("True", "Waiting") if day < 3 else ("False", "Frozen"))
-        world.env.ahead[0] += DAY
+        world.env.clock_offset.seconds += DAY
     since = parse_time(store["wal"]["frozenSince"])
     assert since is not None
     assert (world.env.now() - since).total_seconds() > 4 * DAY
@@ -271,7 +271,7 @@ async def test_failed_job_is_retried_with_backoff(world: World) -> None:
         assert status_and_reason(cluster, "StoreIntact") == ("Unknown", "NotChecked")
         await reconcile_store(world)
         assert len(await world.jobs("tend")) == failures
-        world.env.ahead[0] += HOUR
+        world.env.clock_offset.seconds += HOUR
     assert status_and_reason(cluster, "WalExpiry") == ("False", "ExpiryFailed")
 
 

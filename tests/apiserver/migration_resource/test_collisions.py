@@ -79,7 +79,7 @@ async def test_a_restore_waits_for_a_deploy_until_that_is_stuck(world):
     await world.create("Restore", "back", spec)
     assert "Migration shop" in waits_for(await world.reconcile("Restore", "back"))
 
-    world.env.ahead[0] += 301
+    world.env.clock_offset.seconds += 301
     assert (await world.reconcile("Restore", "back"))["status"]["step"] == "verify"
     assert status_and_reason(await world.reconcile("Migration", "shop"), "Ready") == ("False", "Deploying")
     (job,) = await world.jobs("verify")

@@ -223,7 +223,7 @@ async def test_the_applications_password_rotates_with_an_overlap(roles):
     old = await roles.login("orders-app")
     assert old == ("app", "secret")
     for number, username in enumerate(("app_login_a", "app_login_b", "app_login_a")):
-        roles.world.env.ahead[0] += 30 * DAY
+        roles.world.env.clock_offset.seconds += 30 * DAY
         roles.world.kube.crash_before = roles.world.kube.changes  # between the SQL and the Secret
         with pytest.raises(ControllerCrash):
             await roles.reconcile()
@@ -238,7 +238,7 @@ async def test_the_applications_password_rotates_with_an_overlap(roles):
         await roles.run(new, f"CREATE TABLE t{number} ()")
         await roles.assert_settled()
 
-        roles.world.env.ahead[0] += DAY
+        roles.world.env.clock_offset.seconds += DAY
         await roles.reconcile()
         with pytest.raises(asyncpg.InvalidPasswordError):
             await roles.run(old)

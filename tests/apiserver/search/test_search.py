@@ -115,7 +115,7 @@ async def test_the_life_of_an_index(search):
     await search.patch({"spec": {"suspend": True}})
     assert (await search.reconcile(), await search.replicas(), await search.objects()) == ("Suspended", 0, (0, 0, 0))
     before = world.kube.changes, await search.server.value(CATALOG_VERSIONS)
-    world.env.ahead[0] += 60
+    world.env.clock_offset.seconds += 60
     await search.reconcile()
     assert (world.kube.changes, await search.server.value(CATALOG_VERSIONS)) == before
 
@@ -195,7 +195,7 @@ async def test_deletion_ends_without_the_cluster_and_the_target(search):
     assert (await search.reconcile(), await search.replicas()) == ("MissingCluster", 0)
     await search.delete()
     assert (await search.reconcile(), await search.replicas()) == ("DeletingIndex", 1)
-    search.world.env.ahead[0] += 130
+    search.world.env.clock_offset.seconds += 130
     assert await search.reconcile() is None
     assert "IndexNotDeleted" in str(event_reasons(await search.world.kube.list("Event", search.world.namespace)))
 

@@ -126,7 +126,7 @@ async def start_archives(world, members):
 
 async def test_points_follow_writes_and_are_recorded_only_when_archived(world, orders, databases):
     async def after(seconds):
-        world.env.ahead[0] += seconds
+        world.env.clock_offset.seconds += seconds
         await reconcile(world, periodic.KIND, "orders", 2)
         return (await orders.status())["restorePoints"]
 

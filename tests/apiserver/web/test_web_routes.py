@@ -53,7 +53,9 @@ def expected_status(caller: str, method: str, path: str) -> int:
         return 403
     if (caller, path) == ("operator", CANCEL):
         return 409
-    return 200 if method == "GET" else 202 if caller == "operator" else 403
+    if method == "GET":
+        return 200
+    return 202 if caller == "operator" else 403
 
 
 async def test_every_route_enforces_the_permissions_of_each_token(api: Api) -> None:

@@ -189,7 +189,8 @@ def test_dashboards_and_instance_rules_find_their_data(watched):
     prometheus = watched.prometheus
     namespace = watched.cluster.namespace
     queries = dashboard_queries(namespace, "shop")
-    expressions = [query for _, query in queries] + [r.spec["expr"] for r in rules() if "instance" in r.spec["expr"]]
+    rule_expressions = [rule.spec["expr"] for rule in rules() if "instance" in rule.spec["expr"]]
+    expressions = [query for _, query in queries] + rule_expressions
 
     exported = set(prometheus.api("label/__name__/values"))
     # These need a history, which tests/forecasts prepares.

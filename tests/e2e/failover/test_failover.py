@@ -13,6 +13,7 @@ from bench.stability.cases import CASES
 from bench.stability.trial import run_trial
 from dev.clients.product import Cluster
 from dev.clusters.cluster import Nodes
+from tests.e2e.operations import endpoint_addresses
 
 pytestmark = pytest.mark.usefixtures("protocol_check")
 
@@ -41,8 +42,7 @@ def test_write_service_follows_the_new_primary(bench: Bench, orders: Cluster) ->
     assert orders.primary != before
     address = orders.database().value("SELECT host(inet_server_addr())")
     assert address == orders.pod(orders.primary)["status"]["podIP"]
-    slices = orders.kubectl.list("endpointslice", orders.namespace, f"kubernetes.io/service-name={orders.name}-rw")
-    assert [a for s in slices for e in s["endpoints"] or [] for a in e["addresses"]] == [address]
+    assert endpoint_addresses(orders, "rw") == [address]
 
 
 @pytest.mark.core

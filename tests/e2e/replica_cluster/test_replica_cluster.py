@@ -12,6 +12,7 @@ from dev.clients.kubectl import Kubectl, KubectlError, wait
 from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import PodShell, condition_of, wait_condition
+from tests.e2e.operations import endpoint_addresses
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -22,13 +23,6 @@ def replica_spec(other: str, namespace: str, *, enabled: bool, **more: Object | 
     """`spec.replica` with the cluster `other` of the same namespace as the other site."""
     source = {"host": f"{other}-rw.{namespace}.svc", "secret": {"name": f"{other}-replica-tls"}}
     return {"enabled": enabled, "source": source, **more}
-
-
-def endpoint_addresses(cluster: Cluster, service: str) -> list[str]:
-    found = cluster.kubectl.list(
-        "endpointslice", cluster.namespace, f"kubernetes.io/service-name={cluster.name}-{service}"
-    )
-    return [a for s in found for e in s["endpoints"] or [] for a in e["addresses"]]
 
 
 def designated_primary(cluster: Cluster) -> str:

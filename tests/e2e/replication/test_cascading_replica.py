@@ -7,6 +7,7 @@ import pytest
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
 from tests.e2e.inside import PodShell
+from tests.e2e.operations import endpoint_addresses
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 
@@ -30,8 +31,7 @@ def test_cascading_replica_streams_from_a_replica_and_survives_its_loss(kubectl:
     assert "chain-4" not in cluster.status()["leadership"]["voters"]
 
     def is_in_read_service() -> bool | None:
-        slices = kubectl.list("endpointslice", namespace, "kubernetes.io/service-name=chain-ro")
-        readers = [a for s in slices for e in s["endpoints"] or [] for a in e["addresses"]]
+        readers = endpoint_addresses(cluster, "ro")
         return cluster.pod("chain-4")["status"]["podIP"] in readers or None
 
     wait("chain-4 in the read Service", is_in_read_service, timeout=30)

@@ -9,6 +9,7 @@ import pytest
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
 from tests.e2e.inside import PodShell
+from tests.e2e.operations import endpoint_addresses
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.beside]
 DELAY = 20
@@ -26,8 +27,7 @@ def test_delayed_replica_lags_and_never_votes_serves_reads_or_becomes_primary(ku
     wait("the row", lambda: late.sql("SELECT count(*) FROM t") == "1" or None, timeout=3 * DELAY)
     assert time.monotonic() - started >= DELAY - 1
     assert "late-4" not in cluster.status()["leadership"]["voters"]
-    slices = kubectl.list("endpointslice", namespace, "kubernetes.io/service-name=late-ro")
-    readers = [a for s in slices for e in s["endpoints"] or [] for a in e["addresses"]]
+    readers = endpoint_addresses(cluster, "ro")
     assert cluster.pod("late-4")["status"]["podIP"] not in readers
 
     before = cluster.primary

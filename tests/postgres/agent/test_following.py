@@ -23,60 +23,60 @@ pytestmark = pytest.mark.timeout(240)
 
 
 async def test_clone_streams_and_reports_its_status(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
-    lsn = await one.server.quorum.write_record()
-    assert await one.server.quorum.confirm_flushed(lsn, [two.name], 1) == [two.name]
-    status = await two.server.queries.status()
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await primary.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
+    lsn = await primary.server.quorum.write_record()
+    assert await primary.server.quorum.confirm_flushed(lsn, [standby.name], 1) == [standby.name]
+    status = await standby.server.queries.status()
     assert status is not None
     assert status.receiver is not None
     assert (status.in_recovery, status.timeline, status.receiver.status) == (True, 1, "streaming")
     assert status.position >= WalPosition(1, lsn)
-    (sender,) = await one.server.queries.replication()
-    assert (sender.role, sender.slot, sender.application_name) == ("matriarch_stream", two.slot, two.name)
-    await eventually(lambda: _count(two, 1000), "the rows on the standby")
+    (sender,) = await primary.server.queries.replication()
+    assert (sender.role, sender.slot, sender.application_name) == ("matriarch_stream", standby.slot, standby.name)
+    await eventually(lambda: _count(standby, 1000), "the rows on the standby")
 
 
 @pytest.mark.core
 async def test_cut_stream_takes_effect_immediately_and_persists(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await two.server.following.cut_stream()
-    assert two.children("walreceiver") == []
-    assert not (two.paths.stream / "pg_service.conf").exists()
-    assert not (two.paths.stream / "tls.key").exists()
-    await eventually(lambda: _has_senders(one, 0), "the primary sees it")
-    before = await two.server.following.vote_position()
-    await one.sql("CREATE TABLE late (i int)")
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await standby.server.following.cut_stream()
+    assert standby.children("walreceiver") == []
+    assert not (standby.paths.stream / "pg_service.conf").exists()
+    assert not (standby.paths.stream / "tls.key").exists()
+    await eventually(lambda: _has_senders(primary, 0), "the primary sees it")
+    before = await standby.server.following.vote_position()
+    await primary.sql("CREATE TABLE late (i int)")
     await asyncio.sleep(0.5)
-    assert await two.server.following.vote_position() == before
-    assert two.children("walreceiver") == []
+    assert await standby.server.following.vote_position() == before
+    assert standby.children("walreceiver") == []
 
 
 async def test_cut_stream_works_while_a_reader_blocks_replay(box: Box) -> None:
     """The blocked startup process does not reload settings, so the receiver would keep acknowledging (S4)."""
-    one = await box.primary(names='ANY 1 ("orders-2-aaaa")')
-    two = await box.standby(2, one)
-    await one.sql("CREATE TABLE t (i int)")
-    await eventually(lambda: _table_exists(two, "t"), "the table on the standby")
-    reader = await two.connect()
+    primary = await box.primary(names='ANY 1 ("orders-2-aaaa")')
+    standby = await box.standby(2, primary)
+    await primary.sql("CREATE TABLE t (i int)")
+    await eventually(lambda: _table_exists(standby, "t"), "the table on the standby")
+    reader = await standby.connect()
     await reader.execute("BEGIN; SELECT count(*) FROM t")
-    await one.sql("DROP TABLE t")  # acknowledged, and its replay waits for the reader
-    await eventually(lambda: _startup_waits(two), "replay waits for the reader")
-    await two.server.following.cut_stream()
-    assert two.children("walreceiver") == []
-    lsn = await one.server.quorum.write_record()
+    await primary.sql("DROP TABLE t")  # acknowledged, and its replay waits for the reader
+    await eventually(lambda: _startup_waits(standby), "replay waits for the reader")
+    await standby.server.following.cut_stream()
+    assert standby.children("walreceiver") == []
+    lsn = await primary.server.quorum.write_record()
     with pytest.raises(Unavailable):
-        await one.server.quorum.confirm_flushed(lsn, [two.name], 1, timeout=1.0)
+        await primary.server.quorum.confirm_flushed(lsn, [standby.name], 1, timeout=1.0)
     # Received WAL counts even before it is replayed, and reading the position needs no restart.
-    position = await two.server.following.vote_position(timeout=1.0)
+    position = await standby.server.following.vote_position(timeout=1.0)
     assert position.lsn < lsn
-    status = await two.server.queries.status()
+    status = await standby.server.queries.status()
     assert status is not None
     assert status.received_lsn == position.lsn > status.replayed_lsn
-    assert await two.server.following.end_client_sessions() == 1
-    await eventually(lambda: _has_replayed(two, position.lsn), "replay resumes")
+    assert await standby.server.following.end_client_sessions() == 1
+    await eventually(lambda: _has_replayed(standby, position.lsn), "replay resumes")
     reader.terminate()
 
 
@@ -106,49 +106,49 @@ async def test_primary_detects_replay_lag_of_switchover_target(box: Box, monkeyp
 
 async def test_cut_stream_ends_a_receiver_that_is_still_connecting(box: Box) -> None:
     """Such a receiver has already read the key and the service file, but no view shows it (S4)."""
-    one = await box.primary()
-    two = await box.standby(2, one)
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
     with socket.socket() as silent:
         silent.bind(("127.0.0.9", box.port))
         silent.listen(8)  # accepts connections but never replies
-        unresponsive = replace(two.upstream(one), address="127.0.0.9", instance="orders-9", hostname="orders-9")
-        await two.server.following.attach(unresponsive)
-        await eventually(lambda: two.children("walreceiver"), "a receiver that connects")
-        assert await two.value("SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'") == 0
-        (startup,) = two.children("startup")
+        unresponsive = replace(standby.upstream(primary), address="127.0.0.9", instance="orders-9", hostname="orders-9")
+        await standby.server.following.attach(unresponsive)
+        await eventually(lambda: standby.children("walreceiver"), "a receiver that connects")
+        assert await standby.value("SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'") == 0
+        (startup,) = standby.children("startup")
         os.kill(startup, signal.SIGSTOP)  # simulates a delay in the reload that would end the receiver
-        await two.server.following.cut_stream()
-        assert two.children("walreceiver") == []
+        await standby.server.following.cut_stream()
+        assert standby.children("walreceiver") == []
         os.kill(startup, signal.SIGCONT)
         await asyncio.sleep(0.5)
-        assert two.children("walreceiver") == []
+        assert standby.children("walreceiver") == []
 
 
 async def test_cut_stream_fails_if_receiver_cannot_be_ended(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    (receiver,) = two.children("walreceiver")
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    (receiver,) = standby.children("walreceiver")
     os.kill(receiver, signal.SIGSTOP)
     with pytest.raises(Unavailable, match="may still acknowledge"):
-        await two.server.following.cut_stream(timeout=0.5)
+        await standby.server.following.cut_stream(timeout=0.5)
     os.kill(receiver, signal.SIGCONT)
-    await two.server.following.cut_stream()
-    assert two.children("walreceiver") == []
+    await standby.server.following.cut_stream()
+    assert standby.children("walreceiver") == []
 
 
 async def test_stream_stays_cut_across_server_and_agent_restarts(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await two.restart_agent()
-    assert two.server.postmaster() is not None
-    await two.server.following.cut_stream()
-    assert two.children("walreceiver") == []
-    assert await two.server.lifecycle.stop("immediate")
-    await two.server.lifecycle.start_standby(None)
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await standby.restart_agent()
+    assert standby.server.postmaster() is not None
+    await standby.server.following.cut_stream()
+    assert standby.children("walreceiver") == []
+    assert await standby.server.lifecycle.stop("immediate")
+    await standby.server.lifecycle.start_standby(None)
     await asyncio.sleep(0.5)
-    assert two.children("walreceiver") == []
-    await two.server.following.attach(two.upstream(one))
-    await wait_streaming(one, two)
+    assert standby.children("walreceiver") == []
+    await standby.server.following.attach(standby.upstream(primary))
+    await wait_streaming(primary, standby)
 
 
 async def test_attach_follows_another_upstream_live(box: Box) -> None:
@@ -167,16 +167,16 @@ async def test_attach_follows_another_upstream_live(box: Box) -> None:
 
 async def test_position_after_a_restart_without_upstream(box: Box) -> None:
     """After such a restart there is no receive position, and the early replay position is too low (L10)."""
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await one.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
-    lsn = await one.server.quorum.write_record()
-    await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
-    two.kill()
-    await two.server.lifecycle.start_standby(None)
-    assert await two.value("SELECT pg_last_wal_receive_lsn()") is None
-    assert await two.server.following.vote_position() >= WalPosition(1, lsn)
-    assert (await two.server.following.vote_position()).timeline == two.identify()
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await primary.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS i")
+    lsn = await primary.server.quorum.write_record()
+    await primary.server.quorum.confirm_flushed(lsn, [standby.name], 1)
+    standby.kill()
+    await standby.server.lifecycle.start_standby(None)
+    assert await standby.value("SELECT pg_last_wal_receive_lsn()") is None
+    assert await standby.server.following.vote_position() >= WalPosition(1, lsn)
+    assert (await standby.server.following.vote_position()).timeline == standby.identify()
 
 
 async def test_certificate_of_non_instance_cannot_stream(box: Box) -> None:
@@ -202,20 +202,20 @@ async def test_certificate_of_non_instance_cannot_stream(box: Box) -> None:
 
 
 async def test_renewed_certificate_is_loaded_without_restart(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    before = (one.paths.tls / "tls.crt").read_bytes()
-    for member in (one, two):
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    before = (primary.paths.tls / "tls.crt").read_bytes()
+    for member in (primary, standby):
         box.ca.issue(member.instance, member.paths.secret)
         assert await member.server.lifecycle.reload_tls()
         assert not await member.server.lifecycle.reload_tls()
-    assert (one.paths.tls / "tls.crt").read_bytes() != before
-    assert (two.paths.stream / "tls.crt").read_bytes() == (two.paths.secret / "tls.crt").read_bytes()
-    await two.server.following.cut_stream()
-    await two.server.lifecycle.reload_tls()
-    assert not (two.paths.stream / "tls.key").exists()
-    await two.server.following.attach(two.upstream(one))
-    await wait_streaming(one, two)
+    assert (primary.paths.tls / "tls.crt").read_bytes() != before
+    assert (standby.paths.stream / "tls.crt").read_bytes() == (standby.paths.secret / "tls.crt").read_bytes()
+    await standby.server.following.cut_stream()
+    await standby.server.lifecycle.reload_tls()
+    assert not (standby.paths.stream / "tls.key").exists()
+    await standby.server.following.attach(standby.upstream(primary))
+    await wait_streaming(primary, standby)
 
 
 async def _count(member: Member, rows: int) -> bool:

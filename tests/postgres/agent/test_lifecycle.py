@@ -79,15 +79,15 @@ async def test_renamed_database_is_not_recreated(box: Box) -> None:
 
 async def test_database_settings_of_owner_do_not_affect_agent_sessions(box: Box) -> None:
     """Otherwise every new primary would repeatedly fail to update roles and privileges."""
-    one = await box.primary()
+    primary = await box.primary()
     for setting in ("role = app", "local_preload_libraries = nowhere", "idle_session_timeout = 1"):
-        session = await one.connect(database="postgres")
+        session = await primary.connect(database="postgres")
         await session.execute("SET SESSION AUTHORIZATION app")
         await session.execute("ALTER DATABASE app RESET ALL")
         await session.execute(f"ALTER DATABASE app SET {setting}")
         await session.close()
-        await one.server.bootstrap.bootstrap_sql("app", "app", "secret", None, opened=True)
-        async with one.server.handle.sessions.new("idle", 5.0, database="app") as agent_session:
+        await primary.server.bootstrap.bootstrap_sql("app", "app", "secret", None, opened=True)
+        async with primary.server.handle.sessions.new("idle", 5.0, database="app") as agent_session:
             await asyncio.sleep(0.1)
             assert await agent_session.fetchval("SELECT current_user::text") == "postgres"
 
@@ -98,97 +98,99 @@ async def _databases(member: Member) -> set[str]:
 
 
 async def test_files_on_disk_cannot_weaken_commit_durability(box: Box) -> None:
-    one = await box.primary(names=UNSATISFIABLE)
+    primary = await box.primary(names=UNSATISFIABLE)
     with pytest.raises(asyncpg.PostgresError):
-        await one.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
-    assert await one.server.lifecycle.stop("fast")
-    (one.paths.pgdata / "postgresql.auto.conf").write_text("synchronous_standby_names = ''\nfsync = off\n")
-    (one.paths.pgdata / "matriarch.stream.conf").write_text("synchronous_standby_names = ''\n")
-    await one.server.lifecycle.start_primary()
-    assert await one.value("SHOW synchronous_standby_names") == UNSATISFIABLE
-    assert await one.value("SHOW fsync") == "on"
+        await primary.sql("ALTER SYSTEM SET synchronous_standby_names = ''")
+    assert await primary.server.lifecycle.stop("fast")
+    (primary.paths.pgdata / "postgresql.auto.conf").write_text("synchronous_standby_names = ''\nfsync = off\n")
+    (primary.paths.pgdata / "matriarch.stream.conf").write_text("synchronous_standby_names = ''\n")
+    await primary.server.lifecycle.start_primary()
+    assert await primary.value("SHOW synchronous_standby_names") == UNSATISFIABLE
+    assert await primary.value("SHOW fsync") == "on"
 
 
 async def test_settings_are_reloaded_or_wait_for_a_restart(box: Box) -> None:
-    one = await box.primary()
-    desired = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB", "max_connections": "60"})
-    assert await one.server.lifecycle.configure(desired)
-    assert not await one.server.lifecycle.configure(desired)
-    await eventually(lambda: _has_setting(one, "work_mem", "5MB"), "the new value")
+    primary = await box.primary()
+    desired = replace(
+        primary.settings, parameters={**primary.settings.parameters, "work_mem": "5MB", "max_connections": "60"}
+    )
+    assert await primary.server.lifecycle.configure(desired)
+    assert not await primary.server.lifecycle.configure(desired)
+    await eventually(lambda: _has_setting(primary, "work_mem", "5MB"), "the new value")
 
     async def waits() -> bool:
-        status = await one.server.queries.status()
+        status = await primary.server.queries.status()
         return status is not None and dict(status.pending_restart) == {"max_connections": PendingRestart("100", "60")}
 
     await eventually(waits, "one setting waits for a restart")
-    assert await one.server.lifecycle.stop("fast")
-    await one.server.lifecycle.start_primary()
-    status = await one.server.queries.status()
+    assert await primary.server.lifecycle.stop("fast")
+    await primary.server.lifecycle.start_primary()
+    status = await primary.server.queries.status()
     assert status is not None
     assert status.pending_restart == {}
-    assert await one.value("SHOW max_connections") == "60"
+    assert await primary.value("SHOW max_connections") == "60"
 
 
 @pytest.mark.parametrize("value", ["0", "1kB", "-1"])
 async def test_auto_tuned_size_needs_at_most_one_restart(box: Box, value: str) -> None:
     """PostgreSQL replaces a configured 0 with its own value at startup, and sees a difference at each reload."""
     names = ("wal_buffers",) if value == "-1" else ("transaction_buffers", "subtransaction_buffers")
-    one = await box.primary(parameters={"shared_buffers": "16MB", **dict.fromkeys(names, value)})
-    desired = replace(one.settings, parameters={**one.settings.parameters, "work_mem": "5MB"})
-    assert await one.server.lifecycle.configure(desired)
-    await eventually(lambda: _has_setting(one, "work_mem", "5MB"), "the new value")
-    status = await one.server.queries.status()
+    primary = await box.primary(parameters={"shared_buffers": "16MB", **dict.fromkeys(names, value)})
+    desired = replace(primary.settings, parameters={**primary.settings.parameters, "work_mem": "5MB"})
+    assert await primary.server.lifecycle.configure(desired)
+    await eventually(lambda: _has_setting(primary, "work_mem", "5MB"), "the new value")
+    status = await primary.server.queries.status()
     assert status is not None
     assert status.pending_restart == {}, "this would cause a restart loop"
     desired = replace(desired, parameters={**desired.parameters, **dict.fromkeys(names, "256kB")})
-    assert await one.server.lifecycle.configure(desired)
-    await eventually(lambda: _is_restart_pending(one, "256kB", names[0]), "a changed value needs a restart")
+    assert await primary.server.lifecycle.configure(desired)
+    await eventually(lambda: _is_restart_pending(primary, "256kB", names[0]), "a changed value needs a restart")
 
 
 async def test_standby_lowers_limits_only_after_primary(box: Box) -> None:
     """A standby with lower limits pauses replay (L12). Raise them on standbys first, and lower them there last."""
-    one = await box.primary(parameters={"max_connections": "50"})
-    two = await box.standby(2, one, parameters={"max_connections": "20"})
-    assert await two.value("SHOW max_connections") == "50"
-    raised = replace(two.settings, parameters={"max_connections": "70"})
-    assert await two.server.lifecycle.configure(raised)
-    await eventually(lambda: _is_restart_pending(two, "70"), "the raised value waits for a restart")
-    assert await two.server.lifecycle.stop("fast")
-    await two.server.lifecycle.start_standby(two.upstream(one))
-    await wait_streaming(one, two)
-    assert await two.value("SHOW max_connections") == "70"
+    primary = await box.primary(parameters={"max_connections": "50"})
+    standby = await box.standby(2, primary, parameters={"max_connections": "20"})
+    assert await standby.value("SHOW max_connections") == "50"
+    raised = replace(standby.settings, parameters={"max_connections": "70"})
+    assert await standby.server.lifecycle.configure(raised)
+    await eventually(lambda: _is_restart_pending(standby, "70"), "the raised value waits for a restart")
+    assert await standby.server.lifecycle.stop("fast")
+    await standby.server.lifecycle.start_standby(standby.upstream(primary))
+    await wait_streaming(primary, standby)
+    assert await standby.value("SHOW max_connections") == "70"
     lowered = {"max_connections": "30"}
-    await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
-    await eventually(lambda: _is_restart_pending(two, "50"), "as low as the primary allows")
-    assert two.server.handle.limits_raised  # the agent keeps reconfiguring until the primary lowers its limit
-    await one.server.lifecycle.configure(replace(one.settings, parameters=lowered))
-    assert await one.server.lifecycle.stop("fast")
-    await one.server.lifecycle.start_primary()
-    await wait_streaming(one, two)
-    lsn = await one.server.quorum.write_record()
-    await one.server.quorum.confirm_flushed(lsn, [two.name], 1)
-    await eventually(lambda: _has_replayed(two, lsn), "replay continues")
-    await two.server.lifecycle.configure(replace(two.settings, parameters=lowered))
-    await eventually(lambda: _is_restart_pending(two, "30"), "the primary's lower limit applies")
-    assert not two.server.handle.limits_raised
+    await standby.server.lifecycle.configure(replace(standby.settings, parameters=lowered))
+    await eventually(lambda: _is_restart_pending(standby, "50"), "as low as the primary allows")
+    assert standby.server.handle.limits_raised  # the agent keeps reconfiguring until the primary lowers its limit
+    await primary.server.lifecycle.configure(replace(primary.settings, parameters=lowered))
+    assert await primary.server.lifecycle.stop("fast")
+    await primary.server.lifecycle.start_primary()
+    await wait_streaming(primary, standby)
+    lsn = await primary.server.quorum.write_record()
+    await primary.server.quorum.confirm_flushed(lsn, [standby.name], 1)
+    await eventually(lambda: _has_replayed(standby, lsn), "replay continues")
+    await standby.server.lifecycle.configure(replace(standby.settings, parameters=lowered))
+    await eventually(lambda: _is_restart_pending(standby, "30"), "the primary's lower limit applies")
+    assert not standby.server.handle.limits_raised
 
 
 async def test_hung_server_has_no_status_and_stops_once_resumed(box: Box) -> None:
-    one = await box.primary()
-    pid = one.server.postmaster()
+    primary = await box.primary()
+    pid = primary.server.postmaster()
     assert pid is not None
     stopped = [pid, *(p.pid for p in processes.children(pid))]
     for process in stopped:
         os.kill(process, signal.SIGSTOP)
     async with asyncio.timeout(5):
-        assert await one.server.queries.status(timeout=0.3) is None
+        assert await primary.server.queries.status(timeout=0.3) is None
         with pytest.raises(Unavailable):
-            await one.server.queries.replication(timeout=0.3)
-        assert not await one.server.lifecycle.stop("fast", 0.3)
+            await primary.server.queries.replication(timeout=0.3)
+        assert not await primary.server.lifecycle.stop("fast", 0.3)
     for process in stopped:
         os.kill(process, signal.SIGCONT)
-    await eventually(lambda: one.server.postmaster() is None, "the requested stop completes")
-    assert await one.server.queries.status() is None
+    await eventually(lambda: primary.server.postmaster() is None, "the requested stop completes")
+    assert await primary.server.queries.status() is None
 
 
 async def test_a_stop_is_final_before_the_archiver_ends(
@@ -220,77 +222,77 @@ async def test_a_stop_is_final_before_the_archiver_ends(
 async def test_final_stop_preserves_pg_stat_statements(box: Box) -> None:
     """The postmaster saves pg_stat_statements as it exits, so killing it would lose all statistics."""
     parameters = {"shared_preload_libraries": "pg_stat_statements"}
-    one = await box.primary(archive="ready", parameters=parameters)
-    await one.sql("CREATE EXTENSION pg_stat_statements")
-    await one.sql("SELECT 1 AS remembered")
-    assert await one.server.lifecycle.stop("fast", 20, final=True)
-    assert await one.server.lifecycle.wait_until_exited(10)
-    await one.server.lifecycle.start_primary()
-    assert await one.value("SELECT count(*) FROM pg_stat_statements WHERE query LIKE '%AS remembered'") == 1
+    primary = await box.primary(archive="ready", parameters=parameters)
+    await primary.sql("CREATE EXTENSION pg_stat_statements")
+    await primary.sql("SELECT 1 AS remembered")
+    assert await primary.server.lifecycle.stop("fast", 20, final=True)
+    assert await primary.server.lifecycle.wait_until_exited(10)
+    await primary.server.lifecycle.start_primary()
+    assert await primary.value("SELECT count(*) FROM pg_stat_statements WHERE query LIKE '%AS remembered'") == 1
 
 
 async def test_restarted_agent_finds_running_server(box: Box) -> None:
-    one = await box.primary()
-    pid = one.server.postmaster()
-    await one.restart_agent()
-    assert one.server.postmaster() == pid
-    assert await one.server.queries.status() is not None
+    primary = await box.primary()
+    pid = primary.server.postmaster()
+    await primary.restart_agent()
+    assert primary.server.postmaster() == pid
+    assert await primary.server.queries.status() is not None
     with pytest.raises(Refused, match="still using"):
-        await one.server.lifecycle.start_primary()
-    one.kill()
-    assert one.server.postmaster() is None
-    await one.restart_agent()
-    assert one.server.postmaster() is None
-    await one.server.lifecycle.start_primary()
+        await primary.server.lifecycle.start_primary()
+    primary.kill()
+    assert primary.server.postmaster() is None
+    await primary.restart_agent()
+    assert primary.server.postmaster() is None
+    await primary.server.lifecycle.start_primary()
 
 
 async def test_orphaned_backend_blocks_start_but_stale_lock_files_do_not(box: Box) -> None:
-    one = await box.primary()
-    busy = await one.connect()
+    primary = await box.primary()
+    busy = await primary.connect()
     pid = busy.get_server_pid()
     os.kill(pid, signal.SIGSTOP)  # as in the middle of a long computation
-    postmaster = one.server.postmaster()
+    postmaster = primary.server.postmaster()
     assert postmaster is not None
     os.kill(postmaster, signal.SIGKILL)
-    assert one.spawner.child is not None
-    one.spawner.child.wait()
-    await eventually(lambda: processes.working_in(one.paths.pgdata) == [pid], "one backend is left")
+    assert primary.spawner.child is not None
+    primary.spawner.child.wait()
+    await eventually(lambda: processes.working_in(primary.paths.pgdata) == [pid], "one backend is left")
     with pytest.raises(Refused, match="still using"):
-        await one.server.lifecycle.start_primary()
+        await primary.server.lifecycle.start_primary()
     os.kill(pid, signal.SIGKILL)
-    await eventually(lambda: not processes.working_in(one.paths.pgdata), "nothing is left")
+    await eventually(lambda: not processes.working_in(primary.paths.pgdata), "nothing is left")
     # In a container, the PID in the lock files may have been reused by any process or thread.
-    lock = one.paths.pgdata / "postmaster.pid"
-    socket = next(one.paths.socket_dir.glob(".s.PGSQL.*.lock"))  # also survives a container restart
+    lock = primary.paths.pgdata / "postmaster.pid"
+    socket = next(primary.paths.socket_dir.glob(".s.PGSQL.*.lock"))  # also survives a container restart
     # PostgreSQL treats a live PID as stale only if it is its parent's.
     with subprocess.Popen(["sleep", "60"]) as unrelated:  # noqa: ASYNC220 - returns immediately
         for lock_file in (lock, socket):
             lock_file.write_text("\n".join([str(unrelated.pid), *lock_file.read_text().splitlines()[1:]]) + "\n")
-        await one.server.lifecycle.start_primary()
+        await primary.server.lifecycle.start_primary()
         unrelated.kill()
-    assert await one.value("SELECT 1") == 1
+    assert await primary.value("SELECT 1") == 1
     busy.terminate()
 
 
 async def test_a_release_that_may_lose_writes_is_refused(box: Box) -> None:
-    one = await box.primary()
-    assert await one.server.lifecycle.stop("fast")
-    await one.restart_agent()
+    primary = await box.primary()
+    assert await primary.server.lifecycle.stop("fast")
+    await primary.restart_agent()
     (box.bin / "postgres").write_text("#!/bin/sh\necho 'postgres (PostgreSQL) 17.4 (Debian 17.4-1)'\n")
     with pytest.raises(Refused, match=r"17\.5 or newer"):
-        await one.server.lifecycle.start_primary()
+        await primary.server.lifecycle.start_primary()
 
 
 async def test_ending_client_sessions_keeps_agent_sessions(box: Box) -> None:
-    one = await box.primary()
-    clients = [await one.connect() for _ in range(3)]
-    await one.server.queries.status()
-    assert await one.server.following.end_client_sessions() == 3
+    primary = await box.primary()
+    clients = [await primary.connect() for _ in range(3)]
+    await primary.server.queries.status()
+    assert await primary.server.following.end_client_sessions() == 3
     for client in clients:
         with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
             await client.fetch("SELECT 1")
         client.terminate()
-    assert await one.server.queries.status() is not None
+    assert await primary.server.queries.status() is not None
 
 
 async def test_a_configured_server_is_needed_before_a_start(box: Box) -> None:
@@ -331,14 +333,14 @@ async def _has_replayed(member: Member, lsn: int) -> bool:
 
 
 async def test_silent_connections_do_not_delay_a_stop(box: Box) -> None:
-    one = await box.primary()
-    (checkpointer,) = one.children("checkpointer")
+    primary = await box.primary()
+    (checkpointer,) = primary.children("checkpointer")
     os.kill(checkpointer, signal.SIGSTOP)  # holds up the stop while PostgreSQL still accepts connections
-    stop = asyncio.create_task(one.server.lifecycle.stop("fast", timeout=30))
+    stop = asyncio.create_task(primary.server.lifecycle.stop("fast", timeout=30))
     late: list[asyncio.StreamWriter] = []
     try:
-        await eventually(lambda: one.children("walwriter") == [], "the stop is under way")
-        late += [(await asyncio.open_connection(one.address, one.settings.port))[1] for _ in range(3)]
+        await eventually(lambda: primary.children("walwriter") == [], "the stop is under way")
+        late += [(await asyncio.open_connection(primary.address, primary.settings.port))[1] for _ in range(3)]
         await asyncio.sleep(0.2)  # each backend waits up to a minute for a startup packet
         assert not stop.done()
     finally:
@@ -348,7 +350,7 @@ async def test_silent_connections_do_not_delay_a_stop(box: Box) -> None:
     finally:
         for writer in late:
             writer.close()
-    control = await one.server.datadir.control_data()
+    control = await primary.server.datadir.control_data()
     assert control is not None
     assert control.state == "shut down"
 
@@ -422,22 +424,22 @@ async def _limits(member: Member) -> tuple[object, object]:
 
 async def test_login_trigger_does_not_block_operator_sessions(box: Box) -> None:
     """Otherwise a failing trigger would make every elected primary appear hung to its agent."""
-    one = await box.primary()
-    session = await one.connect(database="postgres")
+    primary = await box.primary()
+    session = await primary.connect(database="postgres")
     await session.execute("""
         CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'nobody logs in'; END $$;
         CREATE EVENT TRIGGER refuse ON login EXECUTE FUNCTION refuse()""")
     with pytest.raises(asyncpg.RaiseError, match="nobody logs in"):
-        await one.connect(database="postgres")
-    canary = one.server.queries.canary()
+        await primary.connect(database="postgres")
+    canary = primary.server.queries.canary()
     await eventually(canary.outcome, "a commit")
     canary.close()
-    await one.restart_agent()
-    assert await one.server.queries.status() is not None
-    tls = one.paths.tls
+    await primary.restart_agent()
+    assert await primary.server.queries.status() is not None
+    tls = primary.paths.tls
     target = (
-        f"host={one.instance} hostaddr={one.address} port={box.port} dbname=postgres sslmode=verify-full "
+        f"host={primary.instance} hostaddr={primary.address} port={box.port} dbname=postgres sslmode=verify-full "
         f"sslrootcert={tls}/ca.crt sslcert={tls}/tls.crt sslkey={tls}/tls.key"
     )
     for role in (REWIND_ROLE, STREAM_ROLE):  # the latter copies logical slots
-        assert one.psql("-c", "SELECT current_user", connection=f"{target} user={role}") == role
+        assert primary.psql("-c", "SELECT current_user", connection=f"{target} user={role}") == role

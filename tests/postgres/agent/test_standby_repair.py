@@ -30,25 +30,25 @@ pytestmark = pytest.mark.timeout(240)
 
 
 async def test_wal_receiver_can_be_restarted(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    (before,) = two.children("walreceiver")
-    assert await two.server.repair.restart_receiver()
-    await eventually(lambda: two.children("walreceiver") not in ([], [before]), "a new receiver")
-    await wait_streaming(one, two)
-    (stuck,) = two.children("walreceiver")
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    (before,) = standby.children("walreceiver")
+    assert await standby.server.repair.restart_receiver()
+    await eventually(lambda: standby.children("walreceiver") not in ([], [before]), "a new receiver")
+    await wait_streaming(primary, standby)
+    (stuck,) = standby.children("walreceiver")
     os.kill(stuck, signal.SIGSTOP)
     try:
-        assert not await two.server.repair.restart_receiver(timeout=0.5), "a frozen process cannot exit"
+        assert not await standby.server.repair.restart_receiver(timeout=0.5), "a frozen process cannot exit"
     finally:
         os.kill(stuck, signal.SIGCONT)
 
 
 async def test_frozen_postmaster_is_detected_and_resumed(box: Box) -> None:
     """The agent's session and the WAL stream keep working while the postmaster is frozen."""
-    one = await box.primary()
-    two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "log_min_messages": "info"})
-    probe = ConnectionProbe(FakeInstance(server=two.server, server_role="standby"))  # type: ignore[arg-type]  # partial fake
+    primary = await box.primary()
+    standby = await box.standby(2, primary, parameters={"shared_buffers": "16MB", "log_min_messages": "info"})
+    probe = ConnectionProbe(FakeInstance(server=standby.server, server_role="standby"))  # type: ignore[arg-type]  # partial fake
 
     async def frozen() -> bool:
         await asyncio.sleep(0.5)
@@ -57,67 +57,67 @@ async def test_frozen_postmaster_is_detected_and_resumed(box: Box) -> None:
     held = []
     with suppress(asyncpg.TooManyConnectionsError):  # a server without free connections is not frozen
         while True:
-            held.append(await two.connect())
+            held.append(await standby.connect())
     for _ in range(16):
         assert not await frozen()
-    log_before = two.log.read_text()
-    postmaster = two.server.postmaster()
+    log_before = standby.log.read_text()
+    postmaster = standby.server.postmaster()
     assert postmaster is not None
     os.kill(postmaster, signal.SIGSTOP)
-    lsn = await one.server.quorum.write_record()
-    await eventually(lambda: _has_replayed(two, lsn), "it streams and answers")
+    lsn = await primary.server.quorum.write_record()
+    await eventually(lambda: _has_replayed(standby, lsn), "it streams and answers")
     await eventually(frozen, "the freeze is detected")
-    two.server.repair.resume_postmaster()
+    standby.server.repair.resume_postmaster()
     await eventually(lambda: _is_false(frozen), "the postmaster resumes")
-    assert two.log.read_text() == log_before, "probes must not appear in the server log"
+    assert standby.log.read_text() == log_before, "probes must not appear in the server log"
     for session in held:
         await session.close()
 
 
 async def test_paused_replay_is_detected_and_resumed(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    status = await two.server.repair.replay_status()
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    status = await standby.server.repair.replay_status()
     assert (status.paused, status.max_delay_ms) == (False, 30000)
 
     async def at_end() -> bool:
-        return (await two.server.repair.replay_status()).at_end
+        return (await standby.server.repair.replay_status()).at_end
 
     await eventually(at_end, "it waits for WAL")
-    await two.sql("SELECT pg_wal_replay_pause()")
-    assert (await two.server.repair.replay_status()).paused
-    assert await two.server.repair.settings_below_primary() == ()
-    await two.server.repair.resume_replay()
-    assert not (await two.server.repair.replay_status()).paused
+    await standby.sql("SELECT pg_wal_replay_pause()")
+    assert (await standby.server.repair.replay_status()).paused
+    assert await standby.server.repair.settings_below_primary() == ()
+    await standby.server.repair.resume_replay()
+    assert not (await standby.server.repair.replay_status()).paused
 
 
 async def test_delayed_standby_neither_blocks_vacuum_nor_cancels_readers(box: Box) -> None:
     """With feedback, the primary would retain dead rows for as long as the standby's delay."""
-    one = await box.primary()
-    two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "max_standby_streaming_delay": "1s"})
-    await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
+    primary = await box.primary()
+    standby = await box.standby(2, primary, parameters={"shared_buffers": "16MB", "max_standby_streaming_delay": "1s"})
+    await primary.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
     has_xmin = "SELECT xmin IS NOT NULL FROM pg_replication_slots WHERE slot_name = $1 AND active"
 
     async def kept() -> bool:
-        return bool(await one.value(has_xmin, two.slot))
+        return bool(await primary.value(has_xmin, standby.slot))
 
     await eventually(kept, "the primary keeps rows for it")
-    await eventually(lambda: two.value("SELECT to_regclass('t') IS NOT NULL"), "it has the table")
-    await two.server.lifecycle.configure(replace(two.settings, delay=1, feedback=False))
-    reader = await two.connect()
+    await eventually(lambda: standby.value("SELECT to_regclass('t') IS NOT NULL"), "it has the table")
+    await standby.server.lifecycle.configure(replace(standby.settings, delay=1, feedback=False))
+    reader = await standby.connect()
     await reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
     assert await reader.fetchval("SELECT count(*) FROM t") == 1000
     await eventually(lambda: _is_false(kept), "the slot's xmin is cleared")
     for _ in range(4):
-        await one.sql("DELETE FROM t WHERE i % 2 = 0")
-        await one.sql("UPDATE t SET i = i + 1")
-        await one.sql("VACUUM t")
+        await primary.sql("DELETE FROM t WHERE i % 2 = 0")
+        await primary.sql("UPDATE t SET i = i + 1")
+        await primary.sql("VACUUM t")
         await asyncio.sleep(1)
         assert not await kept()
     assert await reader.fetchval("SELECT count(*) FROM t") == 1000
     await reader.close()
-    lsn = await one.server.quorum.write_record()
-    await eventually(lambda: _has_replayed(two, lsn), "replay continues after the reader leaves")
+    lsn = await primary.server.quorum.write_record()
+    await eventually(lambda: _has_replayed(standby, lsn), "replay continues after the reader leaves")
 
 
 async def _is_false(check: Callable[[], Awaitable[bool]]) -> bool:
@@ -125,37 +125,37 @@ async def _is_false(check: Callable[[], Awaitable[bool]]) -> bool:
 
 
 async def test_wal_retained_for_other_members_is_released(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one, parameters={"shared_buffers": "16MB", "wal_keep_size": "0"})
-    await two.server.slots.ensure_slots({"matriarch_3": None})
+    primary = await box.primary()
+    standby = await box.standby(2, primary, parameters={"shared_buffers": "16MB", "wal_keep_size": "0"})
+    await standby.server.slots.ensure_slots({"matriarch_3": None})
     for _ in range(6):
-        await one.sql("SELECT pg_switch_wal(), pg_logical_emit_message(false, 'x', repeat('x', 100000))")
-    await one.sql("CHECKPOINT")
-    lsn = await one.server.quorum.write_record()
-    await eventually(lambda: _has_replayed(two, lsn), "it is replayed")
-    before = await two.server.repair.oldest_wal_lsn()
-    await two.server.repair.release_retained_wal()
-    assert await two.server.slots.member_slots() == []
-    assert await two.server.repair.oldest_wal_lsn() > before
-    assert (await two.server.repair.oldest_wal_lsn()) % SEGMENT_SIZE == 0
+        await primary.sql("SELECT pg_switch_wal(), pg_logical_emit_message(false, 'x', repeat('x', 100000))")
+    await primary.sql("CHECKPOINT")
+    lsn = await primary.server.quorum.write_record()
+    await eventually(lambda: _has_replayed(standby, lsn), "it is replayed")
+    before = await standby.server.repair.oldest_wal_lsn()
+    await standby.server.repair.release_retained_wal()
+    assert await standby.server.slots.member_slots() == []
+    assert await standby.server.repair.oldest_wal_lsn() > before
+    assert (await standby.server.repair.oldest_wal_lsn()) % SEGMENT_SIZE == 0
 
 
 async def test_settings_that_prevent_startup_are_identified(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    files = MemberFiles(two.paths.volume / "member")
-    agent: Any = FakeInstance(server=two.server, files=files, settings=SettingsState(last_good=None))
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    files = MemberFiles(standby.paths.volume / "member")
+    agent: Any = FakeInstance(server=standby.server, files=files, settings=SettingsState(last_good=None))
     last_good_config.record_good_start(agent)
-    assert await two.server.lifecycle.stop("fast")
-    await two.server.lifecycle.configure(replace(two.settings, preload=("nowhere",)))
+    assert await standby.server.lifecycle.stop("fast")
+    await standby.server.lifecycle.configure(replace(standby.settings, preload=("nowhere",)))
     with pytest.raises(Unavailable, match="exited during startup"):
-        await two.server.lifecycle.start_standby(two.upstream(one))
+        await standby.server.lifecycle.start_standby(standby.upstream(primary))
     assert await last_good_config.changed_parameters(agent) == ("shared_preload_libraries",)
     await eventually(files.settings, "it is on the volume")
-    after_a_restart: Any = FakeInstance(server=two.server, files=files, settings=SettingsState(last_good=None))
+    after_a_restart: Any = FakeInstance(server=standby.server, files=files, settings=SettingsState(last_good=None))
     assert await last_good_config.changed_parameters(after_a_restart) == ("shared_preload_libraries",)
-    await two.server.lifecycle.configure(two.settings)
-    await two.server.lifecycle.start_standby(two.upstream(one))
+    await standby.server.lifecycle.configure(standby.settings)
+    await standby.server.lifecycle.start_standby(standby.upstream(primary))
     assert await last_good_config.changed_parameters(agent) == ()
 
 
@@ -165,36 +165,38 @@ async def _has_replayed(member: Member, lsn: int) -> bool:
 
 
 async def test_startup_process_title_is_reported(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await eventually(lambda: "recovering" in two.server.repair.startup_process()[0], "a title")
-    assert one.server.repair.startup_process() == ("", 0.0)
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await eventually(lambda: "recovering" in standby.server.repair.startup_process()[0], "a title")
+    assert primary.server.repair.startup_process() == ("", 0.0)
 
 
 async def test_long_replay_is_distinguished_from_blocked_replay(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await one.sql("CREATE DATABASE big")
-    await one.sql("CREATE TABLE t AS SELECT repeat('x', 1000) AS x FROM generate_series(1, 150000)", database="big")
-    await one.sql("CREATE TABLE t (i int)")
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await primary.sql("CREATE DATABASE big")
+    await primary.sql("CREATE TABLE t AS SELECT repeat('x', 1000) AS x FROM generate_series(1, 150000)", database="big")
+    await primary.sql("CREATE TABLE t (i int)")
 
     async def replaying() -> bool:
-        return (await two.server.repair.replay_status()).replaying
+        return (await standby.server.repair.replay_status()).replaying
 
     async def behind() -> bool:
-        return bool(await two.value("SELECT pg_last_wal_replay_lsn() < pg_last_wal_receive_lsn()"))
+        return bool(await standby.value("SELECT pg_last_wal_replay_lsn() < pg_last_wal_receive_lsn()"))
 
-    await eventually(lambda: two.value("SELECT to_regclass('t') IS NOT NULL"), "it caught up")
+    await eventually(lambda: standby.value("SELECT to_regclass('t') IS NOT NULL"), "it caught up")
     assert [await replaying() for _ in range(20)].count(True) <= 1, "it waits for WAL"
-    copy = asyncio.create_task(one.sql("CREATE DATABASE copy TEMPLATE big STRATEGY file_copy", database="postgres"))
+    copy = asyncio.create_task(primary.sql("CREATE DATABASE copy TEMPLATE big STRATEGY file_copy", database="postgres"))
     await eventually(replaying, "it copies")
     await copy
-    await eventually(lambda: two.value("SELECT count(*) > 0 FROM pg_database WHERE datname = 'copy'"), "it is copied")
-    assert two.server.repair.startup_process()[1] > 0
-    reader = await two.connect()
+    await eventually(
+        lambda: standby.value("SELECT count(*) > 0 FROM pg_database WHERE datname = 'copy'"), "it is copied"
+    )
+    assert standby.server.repair.startup_process()[1] > 0
+    reader = await standby.connect()
     async with reader.transaction(isolation="repeatable_read"):
         await reader.fetch("SELECT * FROM t")
-        await one.sql("DROP TABLE t")
+        await primary.sql("DROP TABLE t")
         await eventually(behind, "a reader holds it up")
         await asyncio.sleep(0.5)
         assert [await replaying() for _ in range(20)].count(True) <= 1
@@ -255,9 +257,9 @@ def test_a_promise_fits_on_a_full_volume(small_volume: Path) -> None:
 
 async def test_backup_role_has_own_isolation_level_and_reserved_connections(box: Box) -> None:
     """Standbys reject `serializable`, and clients may use up all unreserved connections."""
-    one = await box.primary(parameters={"default_transaction_isolation": "serializable"})
-    await one.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
+    primary = await box.primary(parameters={"default_transaction_isolation": "serializable"})
+    await primary.server.bootstrap.bootstrap_sql("app", "app", "secret", None)
     query = "SELECT setconfig::text FROM pg_db_role_setting WHERE setrole = 'matriarch_backup'::regrole"
-    assert "default_transaction_isolation=read committed" in await one.value(query)
-    assert await one.value("SELECT pg_has_role('matriarch_backup', 'pg_use_reserved_connections', 'USAGE')")
-    assert int(await one.value("SHOW reserved_connections")) > 0
+    assert "default_transaction_isolation=read committed" in await primary.value(query)
+    assert await primary.value("SELECT pg_has_role('matriarch_backup', 'pg_use_reserved_connections', 'USAGE')")
+    assert int(await primary.value("SHOW reserved_connections")) > 0

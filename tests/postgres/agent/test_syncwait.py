@@ -112,20 +112,20 @@ async def test_psql_sees_a_lost_connection(one: Member) -> None:
 
 
 async def test_cancelled_two_phase_commit_loses_the_connection(box: Box) -> None:
-    one = await box.primary(
+    primary = await box.primary(
         preload=LIBRARIES,
         parameters={"shared_buffers": "16MB", "max_prepared_transactions": "5"},
     )
-    await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
-    await one.server.quorum.set_standby_names(UNSATISFIABLE)
-    assert await one.server.quorum.probe_sync_rep()
+    await primary.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
+    await primary.server.quorum.set_standby_names(UNSATISFIABLE)
+    assert await primary.server.quorum.probe_sync_rep()
     prepare = "BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'x'"
-    await _cancel_in_the_wait(one, await one.connect(), prepare)
-    assert await one.value("SELECT gid FROM pg_prepared_xacts") == "x"
-    session = await one.connect(statement_timeout="300ms")
+    await _cancel_in_the_wait(primary, await primary.connect(), prepare)
+    assert await primary.value("SELECT gid FROM pg_prepared_xacts") == "x"
+    session = await primary.connect(statement_timeout="300ms")
     with pytest.raises(LOST):
         await session.execute("COMMIT PREPARED 'x'")
-    assert await _rows(one) == [1]
+    assert await _rows(primary) == [1]
 
 
 async def test_cancelled_commit_reaches_a_later_standby(box: Box, one: Member) -> None:
@@ -168,16 +168,16 @@ async def test_log_level_cannot_hide_the_warning(one: Member) -> None:
 
 
 async def test_a_start_with_hidden_warnings_overrides_them(box: Box) -> None:
-    one = await box.primary(preload=LIBRARIES, parameters={"shared_buffers": "16MB", "log_min_messages": "fatal"})
-    assert await one.value("SHOW log_min_messages") == "warning"
+    primary = await box.primary(preload=LIBRARIES, parameters={"shared_buffers": "16MB", "log_min_messages": "fatal"})
+    assert await primary.value("SHOW log_min_messages") == "warning"
 
 
 async def test_without_the_library_the_answer_is_a_success_with_a_warning(box: Box) -> None:
     """This shows why the library is needed, and that the tests above can fail."""
-    one = await box.primary()
-    await one.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
-    await one.server.quorum.set_standby_names(UNSATISFIABLE)
-    assert await one.server.quorum.probe_sync_rep()
-    result = await _psql_cancelled(one)
+    primary = await box.primary()
+    await primary.sql("CREATE TABLE t (i int PRIMARY KEY)", synchronous_commit="local")
+    await primary.server.quorum.set_standby_names(UNSATISFIABLE)
+    assert await primary.server.quorum.probe_sync_rep()
+    result = await _psql_cancelled(primary)
     assert (result.returncode, "INSERT 0 1" in result.stdout) == (0, True)
     assert "canceling wait for synchronous replication" in result.stderr

@@ -118,8 +118,8 @@ def test_verify_reads_all_clusters_below_a_prefix(world: World) -> None:
     assert f"{world.root}/prod/orders:" in result.stdout
     assert f"{world.root}/prod/other:" in result.stdout
     assert "4 of 4 backups are intact: verified every byte of them" in result.stdout
-    (whole, files) = re.findall(r"(\d+) of (\d+) WAL files are intact", result.stdout)[0]
-    assert whole == files == str(len(list((world.folder / "wal").glob("*/*"))))
+    intact, total = re.findall(r"(\d+) of (\d+) WAL files are intact", result.stdout)[0]
+    assert intact == total == str(len(list((world.folder / "wal").glob("*/*"))))
     assert "Any point in time from 20" in result.stdout
     (report, other) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
     assert (report["whole"], len(report["backups"]), len(other["backups"])) == (True, 4, 1)
@@ -132,7 +132,8 @@ def test_verify_works_from_the_root_of_a_bucket(
     s3server.make_bucket("everything")
     bucket = Path(s3server.folder) / "data" / "everything"
     remote_store = s3_store(s3server, "everything", tmp_path / "c", prefix="")
-    for entry in (source_store := local_store(world.root)).list(""):
+    source_store = local_store(world.root)
+    for entry in source_store.list(""):
         remote_store.put(entry.key, source_store.get(entry.key) or b"")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3server.access_key)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3server.secret_key)

@@ -375,7 +375,8 @@ def copy_store(made: Path, kind: str, server: Any, tmp_path: Path) -> Store:
         shutil.copytree(made, tmp_path / "store")
         return local_store(tmp_path / "store")
     store = OpenS3(server, s3_spec(server, "backups", tmp_path / "credentials", prefix=tmp_path.name))
-    for entry in (source := local_store(made)).list(""):
+    source = local_store(made)
+    for entry in source.list(""):
         with source.read(entry.key) as pieces:
             store.put(entry.key, b"".join(pieces))
     return store

@@ -29,6 +29,11 @@ from matriarch.repository.spec import GcsStore
 from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup.faultproxy import FaultProxy
 
+# Matches "bytes 0-99/*" and "bytes */100". The groups are the first byte, if any, and the total size.
+_UPLOAD_RANGE = re.compile(rb"(?im)^content-range: bytes (?:(\d+)-\d+|\*)/(\d+|\*)\r?$")
+_RANGE_HEADER = re.compile(rb"(?im)^content-range: [^\r\n]*")
+_LENGTH_HEADER = re.compile(rb"(?im)^content-length: [^\r\n]*")
+
 
 def gcs_spec(server: GcsServer, bucket: str, prefix: str = "backups", credentials: str = "") -> GcsStore:
     return GcsStore(bucket=bucket, prefix=prefix, endpoint=server.endpoint, credentials=credentials)
@@ -41,7 +46,7 @@ def gcs_store(server: GcsServer, bucket: str, prefix: str = "backups") -> Gcs:
 @dataclass
 class _Session:
     received: int = 0
-    end: bytes | None = None  # the final response
+    final_response: bytes | None = None
 
 
 class Google(FaultProxy):
@@ -60,15 +65,15 @@ class Google(FaultProxy):
             return super()._pass_on(request)
         with self._sessions_lock:
             session = self._sessions.setdefault(ids[0], _Session())
-            if method == "DELETE" and session.end is None:
-                session.end = _answer("404 Not Found")
+            if method == "DELETE" and session.final_response is None:
+                session.final_response = _answer("404 Not Found")
                 return _answer("499 Client Closed Request")
-            if session.end is None:
-                self._part(session, head, body)
-            return session.end or _answer("308 Resume Incomplete", session.received)
+            if session.final_response is None:
+                self._forward_part(session, head, body)
+            return session.final_response or _answer("308 Resume Incomplete", session.received)
 
-    def _part(self, session: _Session, head: bytes, body: bytes) -> None:
-        found = re.search(rb"(?im)^content-range: bytes (?:(\d+)-\d+|\*)/(\d+|\*)\r?$", head)
+    def _forward_part(self, session: _Session, head: bytes, body: bytes) -> None:
+        found = _UPLOAD_RANGE.search(head)
         assert found is not None
         first, total = found.groups()
         if first is not None:
@@ -78,13 +83,13 @@ class Google(FaultProxy):
             return
         end = session.received + len(body)
         byte_range = f"bytes {session.received}-{end - 1}/" if body else "bytes */"
-        head = re.sub(rb"(?im)^content-range: [^\r\n]*", f"Content-Range: {byte_range}".encode() + total, head)
-        head = re.sub(rb"(?im)^content-length: [^\r\n]*", f"Content-Length: {len(body)}".encode(), head)
+        head = _RANGE_HEADER.sub(f"Content-Range: {byte_range}".encode() + total, head)
+        head = _LENGTH_HEADER.sub(f"Content-Length: {len(body)}".encode(), head)
         answer = super()._pass_on(head + b"\r\n\r\n" + body)
         if answer.split(b" ", 2)[1] == b"308":
             session.received = end
         else:
-            session.end = answer
+            session.final_response = answer
 
 
 def _answer(status: str, received: int = 0) -> bytes:

@@ -14,11 +14,11 @@ def apply_fs_group(member: Member) -> None:
 
 
 async def test_a_primary_and_its_standby_start_and_stream(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    for member in (two, one):
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    for member in (standby, primary):
         assert await member.server.lifecycle.stop("fast")
         apply_fs_group(member)
-    await one.server.lifecycle.start_primary()
-    await two.server.lifecycle.start_standby(two.upstream(one))
-    await wait_streaming(one, two)
+    await primary.server.lifecycle.start_primary()
+    await standby.server.lifecycle.start_standby(standby.upstream(primary))
+    await wait_streaming(primary, standby)

@@ -36,12 +36,12 @@ async def stop_and_read_history(load: Load) -> tuple[list[Op], Final]:
 
 
 async def test_crash_recovery_causes_no_violations(box: Box, tmp_path: Path) -> None:
-    one = await box.primary()
-    with Load(database(one), tmp_path / "history.jsonl", seed=3) as load:
+    primary = await box.primary()
+    with Load(database(primary), tmp_path / "history.jsonl", seed=3) as load:
         await asyncio.to_thread(load.flowing, more=600)
-        one.kill()
+        primary.kill()
         await asyncio.sleep(0.3)
-        await one.server.lifecycle.start_primary()
+        await primary.server.lifecycle.start_primary()
         await asyncio.to_thread(load.flowing, more=600)
         ops, final_state = await stop_and_read_history(load)
     assert {op.workload for op in ops if op.ok} == WORKLOADS
@@ -56,12 +56,12 @@ async def test_crash_recovery_causes_no_violations(box: Box, tmp_path: Path) -> 
 
 
 async def test_waits_for_replication_that_time_out_are_unknown(box: Box, tmp_path: Path) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await one.server.quorum.set_standby_names(render_names(1, [two.name]))
-    with Load(database(one), tmp_path / "history.jsonl", seed=4) as load:
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await primary.server.quorum.set_standby_names(render_names(1, [standby.name]))
+    with Load(database(primary), tmp_path / "history.jsonl", seed=4) as load:
         await asyncio.to_thread(load.flowing, more=300)
-        (receiver,) = two.children("walreceiver")
+        (receiver,) = standby.children("walreceiver")
         os.kill(receiver, signal.SIGSTOP)
         await asyncio.sleep(1.5)
         os.kill(receiver, signal.SIGCONT)
@@ -99,22 +99,22 @@ async def test_waiting_updates_can_commit_out_of_order(box: Box) -> None:
 
     One reordering proves this, and about every second attempt shows one.
     """
-    one = await box.primary()
-    await one.server.quorum.set_standby_names("")
-    await one.sql("CREATE TABLE r (value int)")
-    await one.sql("INSERT INTO r VALUES (0)")
+    primary = await box.primary()
+    await primary.server.quorum.set_standby_names("")
+    await primary.sql("CREATE TABLE r (value int)")
+    await primary.sql("INSERT INTO r VALUES (0)")
     last = []
     for _ in range(100):
-        holder = await one.connect()
+        holder = await primary.connect()
         waiting = []
         async with holder.transaction():
             await holder.execute("UPDATE r SET value = 9")
             for number in range(1, 5):
-                waiting.append(asyncio.create_task(one.sql(f"UPDATE r SET value = {number}")))
+                waiting.append(asyncio.create_task(primary.sql(f"UPDATE r SET value = {number}")))
                 await asyncio.sleep(0.03)
         await holder.close()
         await asyncio.gather(*waiting)
-        last.append(await one.value("SELECT value FROM r"))
+        last.append(await primary.value("SELECT value FROM r"))
         if last[-1] != 4:
             return
     raise AssertionError(f"the last update always committed last: {last}")

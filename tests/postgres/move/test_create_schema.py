@@ -114,13 +114,15 @@ def test_a_column_gets_the_closest_type_that_holds_its_values(databases):
         ("", "1.5", "double precision"),
         ("", "NULL", "text"),
     ]
-    databases.sqlite(f"""CREATE TABLE t ({", ".join(f"c{n} {case[0]}" for n, case in enumerate(cases))});
-        INSERT INTO t VALUES ({", ".join(case[1] for case in cases)})""")
+    declared_types, values, expected_types = zip(*cases, strict=True)
+    columns = ", ".join(f"c{n} {declared}" for n, declared in enumerate(declared_types))
+    row = ", ".join(values)
+    databases.sqlite(f"CREATE TABLE t ({columns}); INSERT INTO t VALUES ({row})")
 
     notices = databases.move("--create-schema")["notices"]
 
-    types = databases.postgres(f"SELECT {', '.join(f'pg_typeof(c{n})::text' for n in range(len(cases)))} FROM t")
-    assert types == [tuple(case[2] for case in cases)]
+    type_of_each_column = ", ".join(f"pg_typeof(c{n})::text" for n in range(len(cases)))
+    assert databases.postgres(f"SELECT {type_of_each_column} FROM t") == [expected_types]
     assert summarize_findings(notices) == {("TypeChanged", "t", f"c{n}") for n in (1, 2, 4, 5, 6, 7, 8, 10, 12)}
 
 
@@ -164,7 +166,7 @@ def test_translated_checks_accept_the_same_rows_as_sqlite(databases):
         "(' ', NULL, true)",
     ]
     databases.sqlite(
-        "".join(f"CREATE TABLE t{n} (s TEXT, n INT, b BOOL, CHECK ({each}));" for n, each in enumerate(conditions))
+        "".join(f"CREATE TABLE t{n} (s TEXT, n INT, b BOOL, CHECK ({check}));" for n, check in enumerate(conditions))
     )
     assert databases.move("--create-schema")["notices"] == []
 
@@ -190,7 +192,7 @@ def test_defaults_give_the_same_values_as_in_sqlite(databases):
     insert = "INSERT INTO t DEFAULT VALUES RETURNING *"
 
     (before,) = databases.sqlite(insert)
-    (ours,) = databases.postgres(insert)
+    (in_postgres,) = databases.postgres(insert)
     (after,) = databases.sqlite(insert)
 
-    assert all(low <= value <= high for low, value, high in zip(before, ours, after, strict=True))
+    assert all(low <= value <= high for low, value, high in zip(before, in_postgres, after, strict=True))

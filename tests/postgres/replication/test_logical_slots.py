@@ -33,23 +33,15 @@ class Consumer:
         self.child = subprocess.Popen(
             [
                 member.paths.bin / "pg_recvlogical",
-                "-h",
-                member.paths.socket_dir,
-                "-p",
-                str(self._box.port),
-                "-U",
-                "postgres",
-                "-d",
-                "app",
-                "-S",
-                "cdc",
+                f"--host={member.paths.socket_dir}",
+                f"--port={self._box.port}",
+                "--username=postgres",
+                "--dbname=app",
+                "--slot=cdc",
                 "--start",
-                "-f",
-                self.file,
-                "-s",
-                "1",
-                "-F",
-                "1",
+                f"--file={self.file}",
+                "--status-interval=1",
+                "--fsync-interval=1",
             ],
             stderr=self._log,
         )
@@ -64,7 +56,7 @@ class Consumer:
         self.stop()
         self._log.close()
 
-    def seen(self) -> list[int]:
+    def received_rows(self) -> list[int]:
         """The numbers of all inserted rows, in order of arrival, repeats left out."""
         text = self.file.read_text() if self.file.exists() else ""
         return list(dict.fromkeys(int(n) for n in re.findall(r"INSERT: i\[integer\]:(\d+)", text)))
@@ -111,7 +103,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     one, two, three = await _cluster(box)
     consumer.follow(one)
     await one.sql("INSERT INTO t SELECT generate_series(1, 500)")
-    await eventually(lambda: len(consumer.seen()) >= 500, "the first changes arrive")
+    await eventually(lambda: len(consumer.received_rows()) >= 500, "the first changes arrive")
 
     # Switchover: terminate the consumers, stop cleanly and promote the target.
     await one.server.logical.terminate_consumers()
@@ -127,7 +119,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     await wait_streaming(two, one, three)
     consumer.follow(two)
     await two.sql("INSERT INTO t SELECT generate_series(501, 1000)")
-    await eventually(lambda: len(consumer.seen()) >= 1000, "the changes after the switchover arrive")
+    await eventually(lambda: len(consumer.received_rows()) >= 1000, "the changes after the switchover arrive")
 
     # The old primary's own slot blocks the synchronized slot of the same name until it is dropped.
     assert await one.server.logical.drop_leftovers() == ["cdc"]
@@ -135,7 +127,7 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
 
     # Failover, while changes are being written and consumed.
     writer = asyncio.create_task(_write(two, 1001))
-    await eventually(lambda: len(consumer.seen()) >= 1200, "changes arrive meanwhile")
+    await eventually(lambda: len(consumer.received_rows()) >= 1200, "changes arrive meanwhile")
     two.kill()
     acknowledged = await writer
     for member in (one, three):
@@ -150,10 +142,10 @@ async def test_a_switchover_and_a_failover_lose_no_change(box: Box, consumer: Co
     await wait_streaming(winner, other)
     consumer.follow(winner)
     await winner.sql("INSERT INTO t SELECT generate_series(1000001, 1000100)")
-    await eventually(lambda: 1000100 in consumer.seen(), "the changes after the failover arrive")
+    await eventually(lambda: 1000100 in consumer.received_rows(), "the changes after the failover arrive")
     stored_ids = [r["i"] for r in await winner.sql("SELECT i FROM t ORDER BY i")]
     assert set(acknowledged) <= set(stored_ids)
-    consumed = consumer.seen()
+    consumed = consumer.received_rows()
     assert sorted(consumed) == stored_ids, "the consumer saw exactly what the cluster kept"
     assert consumed == sorted(consumed), "in order"
 
@@ -173,16 +165,16 @@ async def test_a_consumer_sees_nothing_that_k_voters_have_not_flushed(box: Box, 
     one, two, three = await _cluster(box)
     consumer.follow(one)
     await one.sql("INSERT INTO t VALUES (1)")
-    await eventually(lambda: consumer.seen() == [1], "the first change arrives")
+    await eventually(lambda: consumer.received_rows() == [1], "the first change arrives")
     (receiver,) = two.children("walreceiver")
     os.kill(receiver, signal.SIGSTOP)
     try:
         await one.sql("INSERT INTO t VALUES (2)", synchronous_commit="local")
         await asyncio.sleep(1.0)
-        assert consumer.seen() == [1]
+        assert consumer.received_rows() == [1]
         # Another voter replaces the frozen one, and the consumer continues.
         await one.server.logical.set_standby_slots([three.slot])
-        await eventually(lambda: consumer.seen() == [1, 2], "the change arrives by the other voter")
+        await eventually(lambda: consumer.received_rows() == [1, 2], "the change arrives by the other voter")
     finally:
         os.kill(receiver, signal.SIGCONT)
 

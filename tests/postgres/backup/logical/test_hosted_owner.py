@@ -245,7 +245,8 @@ def test_a_restore_by_another_owner(hosted: Hosted, privileged: bool) -> None:
     hosted.owner("ALTER DATABASE shop SET work_mem = '9MB'")
     hosted.back_up()
     hosted.provider("DROP OWNED BY readers", "DROP ROLE readers")
-    hosted.provider(f"CREATE ROLE tenant LOGIN {'CREATEDB CREATEROLE' if privileged else ''}")
+    attributes = "CREATEDB CREATEROLE" if privileged else ""
+    hosted.provider(f"CREATE ROLE tenant LOGIN {attributes}")
     if not privileged:
         hosted.provider("CREATE DATABASE copy OWNER tenant")
     result, warnings = hosted.restore("tenant", mode="new", renamed={"shop": "copy"})

@@ -50,8 +50,8 @@ async def test_backup_survives_a_store_stall_longer_than_tcp_user_timeout(
 ) -> None:
     """The backup reads no rows during the stall, and a server normally closes a connection that is blocked so long."""
     monkeypatch.setattr(large_tables, "LEAST", 0 if apart else 1 << 60)
-    one = await box.primary(parameters={"tcp_user_timeout": "1s"})
-    await one.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 60000) i")
+    primary = await box.primary(parameters={"tcp_user_timeout": "1s"})
+    await primary.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 60000) i")
     write = Packer.write
     pauses = [5.0]
 
@@ -61,7 +61,7 @@ async def test_backup_survives_a_store_stall_longer_than_tcp_user_timeout(
             time.sleep(pauses.pop())
 
     monkeypatch.setattr(Packer, "write", slow)
-    reader = tls_server(box, one, "matriarch_backup", tmp_path / "backup-tls", names)
+    reader = tls_server(box, primary, "matriarch_backup", tmp_path / "backup-tls", names)
     request = engine.BackupRequest(
         store=local_store(tmp_path / "store"),
         servers=[reader],
@@ -79,17 +79,17 @@ async def test_backup_survives_a_store_stall_longer_than_tcp_user_timeout(
 async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     box: Box, tools: Path, tmp_path: Path, names: dict[str, str]
 ) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    await one.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
-    await one.sql("SELECT lo_from_bytea(0, 'large')")
-    await one.sql("CREATE TABLE secret AS SELECT 1 AS i")
-    await one.sql("ALTER TABLE secret ENABLE ROW LEVEL SECURITY")
-    lsn = await one.value("SELECT pg_current_wal_flush_lsn()::text")
-    while not await two.value(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'"):
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    await primary.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS i")
+    await primary.sql("SELECT lo_from_bytea(0, 'large')")
+    await primary.sql("CREATE TABLE secret AS SELECT 1 AS i")
+    await primary.sql("ALTER TABLE secret ENABLE ROW LEVEL SECURITY")
+    lsn = await primary.value("SELECT pg_current_wal_flush_lsn()::text")
+    while not await standby.value(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'"):
         pass
     store = local_store(tmp_path / "store")
-    readers = [tls_server(box, m, "matriarch_backup", tmp_path / "backup-tls", names) for m in (two, one)]
+    readers = [tls_server(box, m, "matriarch_backup", tmp_path / "backup-tls", names) for m in (standby, primary)]
     request = engine.BackupRequest(
         store=store,
         servers=readers,
@@ -104,19 +104,19 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
     assert opened.details.databases[0].large_objects.hash is not None
     assert warnings == ()
 
-    await one.sql("DELETE FROM t")
-    writer = tls_server(box, one, "postgres", tmp_path / "restore-tls", names)
+    await primary.sql("DELETE FROM t")
+    writer = tls_server(box, primary, "postgres", tmp_path / "restore-tls", names)
     task = RestoreTask(backup="latest", mode="in-place", restore_id="r")
     restore_request = RestoreRequest(store=store, servers=[writer], keys=(KEY,), task=task)
     result = await restore.restore(restore_request)
     assert result.rows == 1001
-    assert await one.value("SELECT count(*) FROM t") == 1000
+    assert await primary.value("SELECT count(*) FROM t") == 1000
     # The next backup may still connect.
     replaced, _ = await engine.backup(replace(request, servers=readers[1:], prefer="any"))
     assert replaced.body.rows == 1001
 
     # A replica cannot be the target of a restore.
-    reader = tls_server(box, two, "postgres", tmp_path / "restore-tls", names)
+    reader = tls_server(box, standby, "postgres", tmp_path / "restore-tls", names)
     with pytest.raises(Refused) as refused:
         await restore.restore(replace(restore_request, servers=[reader], task=replace(task, restore_id="s")))
     assert refused.value.reason == "TargetIsReplica"
@@ -125,9 +125,9 @@ async def test_a_cluster_is_backed_up_and_restored_by_certificates(
 async def test_connection_requires_matching_server_and_client_certificates(
     box: Box, tools: Path, tmp_path: Path, names: dict[str, str]
 ) -> None:
-    one = await box.primary()
-    good = tls_server(box, one, "matriarch_backup", tmp_path / "tls", names)
-    names["orders-9"] = one.address
+    primary = await box.primary()
+    good = tls_server(box, primary, "matriarch_backup", tmp_path / "tls", names)
+    names["orders-9"] = primary.address
 
     async def refusal(changed: Server) -> MatriarchError:
         with pytest.raises(MatriarchError) as error:
@@ -135,14 +135,16 @@ async def test_connection_requires_matching_server_and_client_certificates(
         return error.value
 
     await (await good.connect()).close()
-    names[one.instance] = "127.0.0.99"
+    names[primary.instance] = "127.0.0.99"
     with pytest.raises(Unavailable):
         await good.connect()
-    pinned = await good.at(one.address).connect()  # connects by address, and verifies the name
-    assert await pinned.fetchval("SHOW cluster_name") == one.instance
+    pinned = await good.at(primary.address).connect()  # connects by address, and verifies the name
+    assert await pinned.fetchval("SHOW cluster_name") == primary.instance
     await pinned.close()
-    assert "not trusted" in str(await refusal(Server({**good.at(one.address).settings, "host": "orders-9"}, pin=True)))
-    names[one.instance] = one.address
+    assert "not trusted" in str(
+        await refusal(Server({**good.at(primary.address).settings, "host": "orders-9"}, pin=True))
+    )
+    names[primary.instance] = primary.address
 
     other_name = Server({**good.settings, "host": "orders-9"}, pin=True)
     assert "not trusted" in str(await refusal(other_name))

@@ -12,7 +12,8 @@ from tests.postgres.backup.physbed import start_restored_server
 
 
 def test_cli_backs_up_verifies_and_restores_a_server(source: Postgres, short_folder: Path, tmp_path: Path) -> None:
-    store, cluster = str(tmp_path / "store"), tmp_path / "store" / "prod" / "orders-1"  # the layout in Kubernetes
+    store = str(tmp_path / "store")
+    cluster = tmp_path / "store" / "prod" / "orders-1"  # the layout in Kubernetes
     cluster.mkdir(parents=True)
     connection_args = ["--url", source.url(), "--store", str(cluster)]
     assert "--pgdata" in matriarch("backup", *connection_args, "--method", "physical", code=2)
