@@ -43,15 +43,15 @@ def _flag(alert: str, severity: str, metric: str, summary: str, labels: Mapping[
     return Case(alert, severity, {metric: YES}, {metric: NO}, summary, labels)
 
 
-def condition(kind: str, status: str, reason: str) -> str:
+def condition_selector(kind: str, status: str, reason: str) -> str:
     return f'matriarch_cluster_condition{{type="{kind}",status="{status}",reason="{reason}"}}'
 
 
 ESTABLISHED = {"matriarch_cluster_new": NO}
-SERVES = {condition("Available", "True", "PrimaryServes"): YES, **ESTABLISHED}
-NO_PRIMARY = {condition("Available", "False", "FailingOver"): YES, **ESTABLISHED}
-FOLLOWS = {condition("Available", "False", "ReplicaCluster"): YES, **ESTABLISHED}
-RESTORED = {condition("Restoring", "True", "RestoreInProgress"): YES}
+SERVES = {condition_selector("Available", "True", "PrimaryServes"): YES, **ESTABLISHED}
+NO_PRIMARY = {condition_selector("Available", "False", "FailingOver"): YES, **ESTABLISHED}
+FOLLOWS = {condition_selector("Available", "False", "ReplicaCluster"): YES, **ESTABLISHED}
+RESTORED = {condition_selector("Restoring", "True", "RestoreInProgress"): YES}
 
 
 def _unavailable(variant: str, firing: Mapping[str, Value | None], healthy: Mapping[str, Value | None]) -> Case:
@@ -89,44 +89,46 @@ def _not_archived(variant: str, firing: Mapping[str, Value | None], healthy: Map
     )
 
 
-_NO_STORE = condition("ArchivingWal", "False", "StoreUnavailable")
-_NOT_STARTED = condition("ArchivingWal", "Unknown", "NotStarted")
-_ALONE = condition("SyncDegraded", "True", "Alone")
-_NO_POOLER = condition("PoolerAvailable", "False", "NoPod")
-_TOO_FEW = condition("SyncDegraded", "True", "TooFewReplicas")
-_NO_STREAM = condition("ReplicasHealthy", "False", "NoStream")
-_NO_SOURCE = condition("FollowsSource", "False", "NoStream")
-_STALLED = condition("Stalled", "True", "CertificatesUnreadable")
+_NO_STORE = condition_selector("ArchivingWal", "False", "StoreUnavailable")
+_NOT_STARTED = condition_selector("ArchivingWal", "Unknown", "NotStarted")
+_ALONE = condition_selector("SyncDegraded", "True", "Alone")
+_NO_POOLER = condition_selector("PoolerAvailable", "False", "NoPod")
+_TOO_FEW = condition_selector("SyncDegraded", "True", "TooFewReplicas")
+_NO_STREAM = condition_selector("ReplicasHealthy", "False", "NoStream")
+_NO_SOURCE = condition_selector("FollowsSource", "False", "NoStream")
+_STALLED = condition_selector("Stalled", "True", "CertificatesUnreadable")
 
 CLUSTER_CASES = (
     *_condition(
         "MatriarchTablesUnprotected",
         "critical",
-        condition("TablesProtected", "False", "WaitingForTables"),
+        condition_selector("TablesProtected", "False", "WaitingForTables"),
         "A declared policy, audit trigger or redaction of prod/orders is not in place.",
     ),
     *_condition(
         "MatriarchMaintenanceFailed",
         "warning",
-        condition("Maintained", "False", "TaskFailed"),
+        condition_selector("Maintained", "False", "TaskFailed"),
         "Maintenance of prod/orders has failed or did not run.",
-        unfinished={condition("Maintained", "False", "TaskUnfinished"): YES},
+        unfinished={condition_selector("Maintained", "False", "TaskUnfinished"): YES},
     ),
     *_condition(
         "MatriarchVolumeNotExpanded",
         "warning",
-        condition("VolumesExpanded", "False", "ExpansionFailed"),
+        condition_selector("VolumesExpanded", "False", "ExpansionFailed"),
         "A volume of prod/orders has not grown to its requested size.",
     ),
     _not_archived(
         "held-restart",
-        {condition("ArchivingWal", "False", "WaitingForRestart"): YES, **RESTORED},
+        {condition_selector("ArchivingWal", "False", "WaitingForRestart"): YES, **RESTORED},
         {"matriarch_wal_archive_failing": NO},
     ),
     _unavailable("no-primary", NO_PRIMARY, SERVES),
     _unavailable("commits-wait", {**SERVES, _TOO_FEW: YES}, {**SERVES, _ALONE: YES}),
     _unavailable(
-        "new-cluster", NO_PRIMARY, {condition("Available", "False", "Creating"): YES, "matriarch_cluster_new": YES}
+        "new-cluster",
+        NO_PRIMARY,
+        {condition_selector("Available", "False", "Creating"): YES, "matriarch_cluster_new": YES},
     ),
     _unavailable("restored-in-place", NO_PRIMARY, {**NO_PRIMARY, **RESTORED}),
     _unavailable("replica-cluster", NO_PRIMARY, FOLLOWS),
@@ -140,19 +142,19 @@ CLUSTER_CASES = (
     *_condition(
         "MatriarchPossibleLoss",
         "critical",
-        condition("PossibleLoss", "True", "AsyncFailover"),
+        condition_selector("PossibleLoss", "True", "AsyncFailover"),
         "A failover of prod/orders may have lost acknowledged writes.",
     ),
     *_condition(
         "MatriarchVolumePressure",
         "warning",
-        condition("VolumePressure", "True", "SeeMessage"),
+        condition_selector("VolumePressure", "True", "SeeMessage"),
         "A volume of prod/orders is nearly full.",
     ),
     *_condition(
         "MatriarchPrimarySlow",
         "warning",
-        condition("PrimarySlow", "True", "SlowDisk"),
+        condition_selector("PrimarySlow", "True", "SlowDisk"),
         "The primary of prod/orders responds slowly. The condition PrimarySlow gives the likely cause.",
     ),
     *_condition(
@@ -160,7 +162,7 @@ CLUSTER_CASES = (
         "warning",
         _ALONE,
         "prod/orders has too few synchronous replicas: losing the primary could lose writes.",
-        synchronous={**SERVES, condition("SyncDegraded", "False", "Synchronous"): YES},
+        synchronous={**SERVES, condition_selector("SyncDegraded", "False", "Synchronous"): YES},
         writes_stand={**SERVES, _TOO_FEW: YES},
         no_primary={**NO_PRIMARY, _ALONE: YES},
         restored={**SERVES, **RESTORED, _ALONE: YES},
@@ -170,7 +172,7 @@ CLUSTER_CASES = (
         "warning",
         _NO_STREAM,
         "A replica of prod/orders is not receiving WAL or needs repair.",
-        healthy={**SERVES, condition("ReplicasHealthy", "True", "NothingFound"): YES},
+        healthy={**SERVES, condition_selector("ReplicasHealthy", "True", "NothingFound"): YES},
         no_primary={**NO_PRIMARY, _NO_STREAM: YES},
         restored={**SERVES, **RESTORED, _NO_STREAM: YES},
     ),
@@ -211,17 +213,17 @@ CLUSTER_CASES = (
     *_condition(
         "MatriarchShippingFailing",
         "critical",
-        condition("Shipping", "False", "ShippingFailed"),
+        condition_selector("Shipping", "False", "ShippingFailed"),
         "Changes to the SQLite database prod/orders are not reaching its store.",
-        shipping={**SERVES, condition("Shipping", "True", "ShippingUnencrypted"): YES},
-        off={**SERVES, condition("Shipping", "False", "NotEnabled"): YES},
+        shipping={**SERVES, condition_selector("Shipping", "True", "ShippingUnencrypted"): YES},
+        off={**SERVES, condition_selector("Shipping", "False", "NotEnabled"): YES},
     ),
     *_condition(
         "MatriarchPoolerUnavailable",
         "warning",
         _NO_POOLER,
         "A pooler of prod/orders is not accepting connections.",
-        ready={**SERVES, condition("PoolerAvailable", "True", "PodsReady"): YES},
+        ready={**SERVES, condition_selector("PoolerAvailable", "True", "PodsReady"): YES},
         new={_NO_POOLER: YES, "matriarch_cluster_new": YES},
     ),
     *(
@@ -234,7 +236,7 @@ CLUSTER_CASES = (
             variant=variant,
         )
         for variant, healthy in {
-            "": {**FOLLOWS, condition("FollowsSource", "True", "ReplayingArchive"): YES},
+            "": {**FOLLOWS, condition_selector("FollowsSource", "True", "ReplayingArchive"): YES},
             "new-cluster": {_NO_SOURCE: YES, "matriarch_cluster_new": YES},
         }.items()
     ),
@@ -307,7 +309,7 @@ CASES = (
         "MatriarchBackupUnhealthy",
         "critical",
         {"matriarch_backup_unhealthy": YES},
-        {"matriarch_backup_unhealthy": YES, condition("Hibernated", "True", "Hibernated"): YES},
+        {"matriarch_backup_unhealthy": YES, condition_selector("Hibernated", "True", "Hibernated"): YES},
         "Backups of prod/orders are failing, overdue or have never run.",
         variant="hibernated",
     ),

@@ -7,7 +7,7 @@ For example, `0+0x39 6` is 0 until minute 39, and 6 from then on.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from tests.monitoring.cases import condition
+from tests.monitoring.cases import condition_selector
 
 Series = Mapping[str, float | str | None]
 MIB = 1 << 20
@@ -35,19 +35,19 @@ def _gauge_case(alert, severity, at, metric, limit, context=None, silent=(), **o
 
 ESTABLISHED = {"matriarch_cluster_new": 0}
 NEW = {"matriarch_cluster_new": 1}
-RESTORING = {condition("Restoring", "True", "RestoreInProgress"): 1}
-HIBERNATING = {condition("Hibernated", "False", "Hibernating"): 1}
-HIBERNATED = {condition("Hibernated", "True", "Hibernated"): 1}
+RESTORING = {condition_selector("Restoring", "True", "RestoreInProgress"): 1}
+HIBERNATING = {condition_selector("Hibernated", "False", "Hibernating"): 1}
+HIBERNATED = {condition_selector("Hibernated", "True", "Hibernated"): 1}
 REPLICA_CLUSTER = {
-    condition("FollowsSource", "True", "Streaming"): 1,
-    condition("Available", "False", "ReplicaCluster"): 1,
+    condition_selector("FollowsSource", "True", "Streaming"): 1,
+    condition_selector("Available", "False", "ReplicaCluster"): 1,
 }
 BACKING_UP = {"matriarch_backup_running": 1}
 VOLUME = {"matriarch_volume_size_bytes": 1000}
 
 _READY = "matriarch_cluster_instances_ready"
 _CREATED = "matriarch_cluster_creation_timestamp_seconds"
-_NO_BACKUP = condition("BackupHealthy", "False", "NoBackup")
+_NO_BACKUP = condition_selector("BackupHealthy", "False", "NoBackup")
 _FAILURES = 'matriarch_connection_failures_total{reason="authentication"}'
 _SESSIONS = "pg_stat_database_sessions"
 _ROLLBACKS = "pg_stat_database_xact_rollback"
@@ -83,7 +83,7 @@ DATABASE_CASES = (
         "warning",
         at=15,
         firing={_READY: 2, "matriarch_cluster_instances_wanted": 3},
-        silent=[{_READY: 3}, NEW, RESTORING, HIBERNATED, {condition("Available", "False", "QuorumLost"): 1}],
+        silent=[{_READY: 3}, NEW, RESTORING, HIBERNATED, {condition_selector("Available", "False", "QuorumLost"): 1}],
         labels={},
     ),
     DatabaseCase(
@@ -103,9 +103,9 @@ DATABASE_CASES = (
             {_CREATED: -DAY + 3600},
             {"matriarch_backup_last_success_timestamp_seconds": 0},
             HIBERNATED,
-            {_NO_BACKUP: None, condition("BackupHealthy", "False", "NotConfigured"): 1},
+            {_NO_BACKUP: None, condition_selector("BackupHealthy", "False", "NotConfigured"): 1},
             REPLICA_CLUSTER,
-            {condition("Shipping", "True", "ShippingUnencrypted"): 1},
+            {condition_selector("Shipping", "True", "ShippingUnencrypted"): 1},
         ],
         labels={},
     ),

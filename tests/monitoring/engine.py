@@ -39,7 +39,7 @@ def groups() -> list[Object]:
     return found
 
 
-def rules() -> list[Rule]:
+def alerting_rules() -> list[Rule]:
     """Return the alerting rules. An alert with two severities has two."""
     specs = [spec for group in groups() for spec in group["rules"] if "alert" in spec]
     return [Rule(spec["alert"], parse_minutes(spec.get("for", "")), spec) for spec in specs]
@@ -77,7 +77,7 @@ class Engine:
         assert result.returncode == 0, f"{result.stdout}{result.stderr}\n{file.read_text()}"
 
 
-def series(name: str, labels: Mapping[str, str], values: str) -> Object:
+def input_series(name: str, labels: Mapping[str, str], values: str) -> Object:
     """Build an input series. `name` may include labels, as in a selector."""
     family, _, inline_labels = name.removesuffix("}").partition("{")
     pairs = [inline_labels] if inline_labels else []
@@ -86,12 +86,12 @@ def series(name: str, labels: Mapping[str, str], values: str) -> Object:
     return {"series": f"{family}{{{inner}}}", "values": values}
 
 
-def expect(alert: str, at: int, *fired: Object) -> Object:
+def expect_alerts(alert: str, at: int, *fired: Object) -> Object:
     """Expect exactly the instances `fired` of `alert` at minute `at`."""
     return {"eval_time": f"{at}m", "alertname": alert, "exp_alerts": list(fired)}
 
 
-def fires(labels: Mapping[str, str], annotations: Mapping[str, str]) -> Object:
+def firing_alert(labels: Mapping[str, str], annotations: Mapping[str, str]) -> Object:
     return {"exp_labels": dict(labels), "exp_annotations": dict(annotations)}
 
 
@@ -103,7 +103,7 @@ class Value:
     step: int = 0
 
 
-def line(phases: Iterable[tuple[int, Value | None]]) -> str:
+def render_samples(phases: Iterable[tuple[int, Value | None]]) -> str:
     """Render (minutes, value) phases as one sample per minute. A value of None marks the series as stale."""
     samples: list[str] = []
     now = 0

@@ -8,9 +8,19 @@ from collections.abc import Mapping
 import pytest
 
 from dev.host import PROJECT
-from tests.monitoring.cases import CASES, Case, condition
+from tests.monitoring.cases import CASES, Case, condition_selector
 from tests.monitoring.database_cases import DATABASE_CASES
-from tests.monitoring.engine import Engine, Object, Value, expect, fires, groups, line, rules, series
+from tests.monitoring.engine import (
+    Engine,
+    Object,
+    Value,
+    alerting_rules,
+    expect_alerts,
+    firing_alert,
+    groups,
+    input_series,
+    render_samples,
+)
 
 ABSENT = "MatriarchMetricsAbsent"
 RESTARTS = "MatriarchControllerRestarts"
@@ -26,7 +36,7 @@ Metrics = Mapping[str, Value | None]
 
 def _pending_minutes(case: Case) -> int:
     """Return the alert's `for` duration in minutes, or 0 if the rule is missing (another test reports that)."""
-    return next((rule.after for rule in rules() if rule.alert == case.alert), 0)
+    return next((rule.after for rule in alerting_rules() if rule.alert == case.alert), 0)
 
 
 by_case = pytest.mark.parametrize("case", CASES, ids=lambda c: c.name)
@@ -41,18 +51,18 @@ def test_prometheus_accepts_the_rules(engine: Engine) -> None:
 
 def test_each_alert_has_a_case_and_is_defined_once() -> None:
     tested = {(RESTARTS, "critical"), *((case.alert, case.severity) for case in (*CASES, *DATABASE_CASES))}
-    assert sorted(tested) == sorted((rule.alert, rule.spec["labels"]["severity"]) for rule in rules())
+    assert sorted(tested) == sorted((rule.alert, rule.spec["labels"]["severity"]) for rule in alerting_rules())
 
 
 def test_alerts_page_matches_the_rules() -> None:
     rows = _ROW.findall((PROJECT / "docs/diagnose/alerts.md").read_text())
-    shipped = [(r.alert, r.alert, r.spec["labels"]["severity"], r.spec.get("for", "at once")) for r in rules()]
+    shipped = [(r.alert, r.alert, r.spec["labels"]["severity"], r.spec.get("for", "at once")) for r in alerting_rules()]
     assert sorted(rows) == sorted(shipped)
 
 
 def test_each_alert_has_its_runbook_and_no_runbook_is_left_over() -> None:
-    assert {f.stem for f in (PROJECT / "docs/runbooks").glob("*.md")} == {rule.alert for rule in rules()}
-    for rule in rules():
+    assert {f.stem for f in (PROJECT / "docs/runbooks").glob("*.md")} == {rule.alert for rule in alerting_rules()}
+    for rule in alerting_rules():
         page = PROJECT / rule.spec["annotations"]["runbook"]
         assert page.read_text().startswith(f"# {rule.alert}\n")
 
@@ -61,13 +71,13 @@ def test_each_alert_has_its_runbook_and_no_runbook_is_left_over() -> None:
 def test_alert_fires_only_after_its_pending_period(engine: Engine, case: Case) -> None:
     pending = _pending_minutes(case)
     inputs = _series(case, [(pending + 6, case.firing)])
-    early = [expect(case.alert, pending - 1)] if pending else []
+    early = [expect_alerts(case.alert, pending - 1)] if pending else []
     # A second, healthy cluster must not appear in the alert.
     if case.labels:
         name_label = "name" if "name" in case.labels else "cluster"
         neighbour = {**case.labels, name_label: "billing"}
         inputs += _series(case, [(pending + 6, case.healthy)], about=neighbour)
-    firing = [expect(case.alert, pending, _alert(case)), expect(case.alert, pending + 5, _alert(case))]
+    firing = [expect_alerts(case.alert, pending, _alert(case)), expect_alerts(case.alert, pending + 5, _alert(case))]
     engine.judge(case.name, [_rule_test([*inputs, *_active(case, pending + 6)], *early, *firing)])
 
 
@@ -75,7 +85,7 @@ def test_alert_fires_only_after_its_pending_period(engine: Engine, case: Case) -
 def test_value_just_within_the_limit_does_not_fire(engine: Engine, case: Case) -> None:
     length = _pending_minutes(case) + 60
     healthy = _series(case, [(length, case.healthy)])
-    expectations = [expect(case.alert, at) for at in range(0, length, 5)]
+    expectations = [expect_alerts(case.alert, at) for at in range(0, length, 5)]
     engine.judge(case.name, [_rule_test([*healthy, *_active(case, length)], *expectations)])
 
 
@@ -88,9 +98,9 @@ def test_alert_resolves_when_the_fault_ends(engine: Engine, case: Case) -> None:
         [
             _rule_test(
                 [*resolved, *_active(case, pending + 25)],
-                expect(case.alert, pending + 4, _alert(case)),
-                expect(case.alert, pending + 5),
-                expect(case.alert, pending + 20),
+                expect_alerts(case.alert, pending + 4, _alert(case)),
+                expect_alerts(case.alert, pending + 5),
+                expect_alerts(case.alert, pending + 20),
             )
         ],
     )
@@ -100,7 +110,7 @@ def test_alert_resolves_when_the_fault_ends(engine: Engine, case: Case) -> None:
 def test_fault_shorter_than_pending_period_does_not_fire(engine: Engine, case: Case) -> None:
     pending = _pending_minutes(case)
     short = _series(case, [(pending, case.firing), (5, case.healthy), (pending, case.firing), (5, case.healthy)])
-    expectations = [expect(case.alert, at) for at in range(2 * pending + 10)]
+    expectations = [expect_alerts(case.alert, at) for at in range(2 * pending + 10)]
     engine.judge(case.name, [_rule_test([*short, *_active(case, 2 * pending + 10)], *expectations)])
 
 
@@ -116,7 +126,7 @@ def test_controller_failover_does_not_reset_the_alert(engine: Engine, case: Case
         [
             _rule_test(
                 [*moved, *_active(case, pending + 5)],
-                *(expect(case.alert, at, _alert(case)) for at in range(pending, pending + 5)),
+                *(expect_alerts(case.alert, at, _alert(case)) for at in range(pending, pending + 5)),
             )
         ],
     )
@@ -129,20 +139,20 @@ def test_missing_controller_fires_the_metrics_absent_alert(engine: Engine, case:
     pending = _pending_minutes(case)
     absent_delay = _pending_minutes(absent)
     phases = [(pending + 5, case.firing), (absent_delay + 5, _absent(case.firing)), (pending + 5, case.firing)]
-    active = line([(pending + 5, Value(1)), (absent_delay + 5, None), (pending + 5, Value(1))])
+    active = render_samples([(pending + 5, Value(1)), (absent_delay + 5, None), (pending + 5, Value(1))])
     outage_start = pending + 5
     restored = pending + 5 + absent_delay + 5
     engine.judge(
         case.name,
         [
             _rule_test(
-                [*_series(case, phases), series("matriarch_controller_active", OLD, active)],
-                expect(case.alert, outage_start - 1, _alert(case)),
-                expect(case.alert, outage_start),
-                expect(ABSENT, outage_start + absent_delay - 1),
-                expect(ABSENT, outage_start + absent_delay, _alert(absent)),
-                expect(ABSENT, restored),
-                expect(case.alert, restored + pending, _alert(case)),
+                [*_series(case, phases), input_series("matriarch_controller_active", OLD, active)],
+                expect_alerts(case.alert, outage_start - 1, _alert(case)),
+                expect_alerts(case.alert, outage_start),
+                expect_alerts(ABSENT, outage_start + absent_delay - 1),
+                expect_alerts(ABSENT, outage_start + absent_delay, _alert(absent)),
+                expect_alerts(ABSENT, restored),
+                expect_alerts(case.alert, restored + pending, _alert(case)),
             )
         ],
     )
@@ -156,31 +166,32 @@ def test_crash_looping_controller_fires_the_restart_alert(engine: Engine, crashe
         since += [(1, Value(60 * begun)), (3, None)]
     since.append((70, Value(240 * crashes)))
     active = [(count, value and Value(1)) for count, value in since]
-    rule = next(rule for rule in rules() if rule.alert == RESTARTS)
-    alert = fires({"severity": "critical"}, rule.spec["annotations"])
+    rule = next(rule for rule in alerting_rules() if rule.alert == RESTARTS)
+    alert = firing_alert({"severity": "critical"}, rule.spec["annotations"])
     inputs = [
-        series("matriarch_controller_active_since_timestamp_seconds", OLD, line(since)),
-        series("matriarch_controller_active", OLD, line(active)),
+        input_series("matriarch_controller_active_since_timestamp_seconds", OLD, render_samples(since)),
+        input_series("matriarch_controller_active", OLD, render_samples(active)),
     ]
-    during = expect(RESTARTS, 4 * crashes - 1, *([alert] if should_fire else []))
-    absent = [expect(ABSENT, at) for at in range(4 * crashes)]
-    engine.judge(f"crashes-{crashes}", [_rule_test(inputs, during, *absent, expect(RESTARTS, 4 * crashes + 60))])
+    during = expect_alerts(RESTARTS, 4 * crashes - 1, *([alert] if should_fire else []))
+    absent = [expect_alerts(ABSENT, at) for at in range(4 * crashes)]
+    engine.judge(f"crashes-{crashes}", [_rule_test(inputs, during, *absent, expect_alerts(RESTARTS, 4 * crashes + 60))])
 
 
 def test_changed_reason_does_not_reset_the_pending_period(engine: Engine) -> None:
     case = next(c for c in CASES if c.alert == "MatriarchClusterUnavailable")
-    later = {condition("Available", "False", "QuorumLost"): Value(1), "matriarch_cluster_new": Value(0)}
+    later = {condition_selector("Available", "False", "QuorumLost"): Value(1), "matriarch_cluster_new": Value(0)}
     pending = _pending_minutes(case)
     inputs = _series(case, [(pending, case.firing), (5, later)])
     engine.judge(
-        "reasons", [_rule_test(inputs, *(expect(case.alert, at, _alert(case)) for at in range(pending, pending + 5)))]
+        "reasons",
+        [_rule_test(inputs, *(expect_alerts(case.alert, at, _alert(case)) for at in range(pending, pending + 5)))],
     )
 
 
 def test_conditions_and_reasons_used_in_rules_exist() -> None:
     """The reference page lists them all. Another test checks that page against the code."""
     page = (PROJECT / "docs/reference/conditions.md").read_text()
-    named = {found for rule in rules() for found in _CONDITION_MATCHER.findall(rule.spec["expr"])}
+    named = {found for rule in alerting_rules() for found in _CONDITION_MATCHER.findall(rule.spec["expr"])}
     assert ("type", "Available") in named
     for label, word in named:
         assert (f"\n| {word} |" if label == "type" else f"`{word}`") in page, word
@@ -196,12 +207,14 @@ def test_engine_rejects_a_wrong_expectation(engine: Engine, change: str) -> None
     else:
         wrong["exp_labels"]["schedule"] = "hourly"
     with pytest.raises(AssertionError, match="FAILED"):
-        engine.judge(f"wrong-{change}", [_rule_test(_series(case, [(5, case.firing)]), expect(case.alert, 1, wrong))])
+        engine.judge(
+            f"wrong-{change}", [_rule_test(_series(case, [(5, case.firing)]), expect_alerts(case.alert, 1, wrong))]
+        )
 
 
 def _alert(case: Case) -> Object:
     about = {"summary": case.summary, "runbook": f"docs/runbooks/{case.alert}.md"}
-    return fires({**case.labels, "severity": case.severity}, about)
+    return firing_alert({**case.labels, "severity": case.severity}, about)
 
 
 def _absent(metrics: Metrics) -> Metrics:
@@ -217,14 +230,17 @@ def _series(
 ) -> list[Object]:
     labels = {**(case.labels if about is None else about), **scraped}
     names = sorted({name for _, metrics in phases for name in metrics})
-    return [series(name, labels, line([(count, metrics.get(name)) for count, metrics in phases])) for name in names]
+    return [
+        input_series(name, labels, render_samples([(count, metrics.get(name)) for count, metrics in phases]))
+        for name in names
+    ]
 
 
 def _active(case: Case, length: int) -> list[Object]:
     """Return the series of a healthy controller, unless the case tests its absence."""
     if case.alert == ABSENT:
         return []
-    return [series("matriarch_controller_active", OLD, line([(length, Value(1))]))]
+    return [input_series("matriarch_controller_active", OLD, render_samples([(length, Value(1))]))]
 
 
 def _rule_test(inputs: list[Object], *expected: Object) -> Object:

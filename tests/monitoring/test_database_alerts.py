@@ -9,7 +9,7 @@ import yaml
 from matriarch.controller.metrics.registry import HELP
 from tests.monitoring.cases import PLACE
 from tests.monitoring.database_cases import DATABASE_CASES
-from tests.monitoring.engine import expect, fires, groups, rules, series
+from tests.monitoring.engine import alerting_rules, expect_alerts, firing_alert, groups, input_series
 
 SILENT_MINUTES = 30
 """How long after the alert's time a silent variant is watched."""
@@ -18,7 +18,9 @@ LABEL_PLACEHOLDER = re.compile(r"\{\{ \$labels\.(\w+) \}\}")
 
 @pytest.mark.parametrize("case", DATABASE_CASES, ids=lambda case: f"{case.alert}-{case.severity}")
 def test_the_alert_fires_on_time_and_not_for_a_near_miss(engine, case, tmp_path):
-    (rule,) = (r.spec for r in rules() if (r.alert, r.spec["labels"]["severity"]) == (case.alert, case.severity))
+    (rule,) = (
+        r.spec for r in alerting_rules() if (r.alert, r.spec["labels"]["severity"]) == (case.alert, case.severity)
+    )
     recording_rules = [spec for group in groups() for spec in group["rules"] if "record" in spec]
     engine = replace(engine, rules=tmp_path / "rules.yaml")
     engine.rules.write_text(yaml.safe_dump({"groups": [{"name": "one", "rules": [*recording_rules, rule]}]}))
@@ -27,17 +29,19 @@ def test_the_alert_fires_on_time_and_not_for_a_near_miss(engine, case, tmp_path)
         key: LABEL_PLACEHOLDER.sub(lambda match: labels[match[1]], text) for key, text in rule["annotations"].items()
     }
     end = case.at + SILENT_MINUTES
-    early = [expect(case.alert, case.at - 1)] if case.at else []
-    never = [expect(case.alert, minute) for minute in range(case.at, end)]
+    early = [expect_alerts(case.alert, case.at - 1)] if case.at else []
+    never = [expect_alerts(case.alert, minute) for minute in range(case.at, end)]
 
-    tests = [_rule_test(case.firing, end, [*early, expect(case.alert, case.at, fires(labels, annotations))])]
+    tests = [
+        _rule_test(case.firing, end, [*early, expect_alerts(case.alert, case.at, firing_alert(labels, annotations))])
+    ]
     tests += [_rule_test({**case.firing, **change}, end, never) for change in case.silent]
     engine.judge(case.alert, tests)
 
 
 def _rule_test(values, minutes, expected):
     inputs = [
-        series(name, _labels(name), _extend_series(value, minutes))
+        input_series(name, _labels(name), _extend_series(value, minutes))
         for name, value in values.items()
         if value is not None
     ]

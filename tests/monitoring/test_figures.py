@@ -34,7 +34,15 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.sql.replication import LogicalSlot
 from tests.monitoring.cases import RESOURCE
 from tests.monitoring.database_cases import DATABASE_CASES
-from tests.monitoring.engine import Engine, Object, expect, fires, metric_names, rules, series
+from tests.monitoring.engine import (
+    Engine,
+    Object,
+    alerting_rules,
+    expect_alerts,
+    firing_alert,
+    input_series,
+    metric_names,
+)
 
 NOW = datetime(2026, 11, 25, 12, tzinfo=UTC)
 HOUR = timedelta(hours=1)
@@ -69,7 +77,7 @@ CONDITIONS = {
     },
 }
 """`orders` has every fault that is possible while a primary serves. `lost` has no primary."""
-STATUS_RULES = [rule for rule in rules() if rule.alert not in {case.alert for case in DATABASE_CASES}]
+STATUS_RULES = [rule for rule in alerting_rules() if rule.alert not in {case.alert for case in DATABASE_CASES}]
 """The rules that one scrape of the controller can fire."""
 _SAMPLE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
 _LABEL = re.compile(r'(\w+)="([^"]*)"')
@@ -149,7 +157,7 @@ def test_every_alert_fires_only_for_the_unhealthy_cluster(engine: Engine, export
         value = float(text)
         if name.endswith("_timestamp_seconds"):
             value -= int(NOW.timestamp())  # promtool's clock begins at 0
-        inputs.append(series(name, {**labels, "pod": "matriarch-a"}, f"{value:.10g}+0x{length}"))
+        inputs.append(input_series(name, {**labels, "pod": "matriarch-a"}, f"{value:.10g}+0x{length}"))
     expected = []
     for rule in STATUS_RULES:
         alert_labels = {"namespace": "prod", "cluster": "orders"}
@@ -165,17 +173,17 @@ def test_every_alert_fires_only_for_the_unhealthy_cluster(engine: Engine, export
             alert_labels = dict(RESOURCE)
         annotations = {key: _expand_labels(text, alert_labels) for key, text in rule.spec["annotations"].items()}
         of_controller = rule.alert in ("MatriarchMetricsAbsent", "MatriarchControllerRestarts")
-        alerts = [] if of_controller else [fires({**alert_labels, **rule.spec["labels"]}, annotations)]
-        expected.append(expect(rule.alert, rule.after + 1, *alerts))
+        alerts = [] if of_controller else [firing_alert({**alert_labels, **rule.spec["labels"]}, annotations)]
+        expected.append(expect_alerts(rule.alert, rule.after + 1, *alerts))
     engine.judge("exported", [{"interval": "1m", "input_series": inputs, "alert_rule_test": expected}])
 
 
 def test_cluster_without_status_raises_no_alert(engine: Engine) -> None:
     gauges = {**metrics_backup.backup_gauges({}, {}, []), **metrics_cluster.cluster_gauges({}).gauges}
     assert drill_status.drill_gauges({}, asked=True, overdue=False) == {}
-    inputs = [series(n, {"namespace": "prod", "cluster": "new"}, f"{value}+0x90") for n, value in gauges.items()]
-    inputs.append(series("matriarch_controller_active", {}, "1+0x90"))
-    quiet = [expect(rule.alert, 90) for rule in rules()]
+    inputs = [input_series(n, {"namespace": "prod", "cluster": "new"}, f"{value}+0x90") for n, value in gauges.items()]
+    inputs.append(input_series("matriarch_controller_active", {}, "1+0x90"))
+    quiet = [expect_alerts(rule.alert, 90) for rule in alerting_rules()]
     engine.judge("nothing", [{"interval": "1m", "input_series": inputs, "alert_rule_test": quiet}])
 
 
@@ -188,8 +196,8 @@ def test_a_hibernated_cluster_raises_no_alert(engine: Engine) -> None:
     resource["status"] |= {"readyInstances": 0, "instanceStatuses": []}
     metrics = Metrics(seen={("prod", "orders"): metrics_cluster.cluster_gauges(resource)})
     scrape = metrics.text({"matriarch_controller_active": 1}, {})
-    inputs = [series(name, labels, f"{float(value):.0f}+0x90") for name, labels, value in _samples(scrape)]
-    quiet = [expect(rule.alert, 90) for rule in rules()]
+    inputs = [input_series(name, labels, f"{float(value):.0f}+0x90") for name, labels, value in _samples(scrape)]
+    quiet = [expect_alerts(rule.alert, 90) for rule in alerting_rules()]
     engine.judge("hibernated", [{"interval": "1m", "input_series": inputs, "alert_rule_test": quiet}])
 
 

@@ -16,7 +16,7 @@ from dev.clients.kubectl import condition, wait
 from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters.ownership import own_namespace
 from tests.monitoring.dashboards import dashboard_queries
-from tests.monitoring.engine import metric_names, rules
+from tests.monitoring.engine import alerting_rules, metric_names
 from tests.monitoring.prometheus import Prometheus, run_prometheus, scaled_rules, scrape_job
 
 BUCKET = "e2e-alerts"
@@ -119,7 +119,7 @@ def test_healthy_clusters_match_no_unscaled_rule(watched):
     def matching():
         return [
             (rule.alert, labels)
-            for rule in rules()
+            for rule in alerting_rules()
             for labels in watched.prometheus.query(rule.spec["expr"])
             if labels.get("namespace") in (None, watched.cluster.namespace)
         ]
@@ -189,7 +189,7 @@ def test_dashboards_and_instance_rules_find_their_data(watched):
     prometheus = watched.prometheus
     namespace = watched.cluster.namespace
     queries = dashboard_queries(namespace, "shop")
-    rule_expressions = [rule.spec["expr"] for rule in rules() if "instance" in rule.spec["expr"]]
+    rule_expressions = [rule.spec["expr"] for rule in alerting_rules() if "instance" in rule.spec["expr"]]
     expressions = [query for _, query in queries] + rule_expressions
 
     exported = set(prometheus.api("label/__name__/values"))
