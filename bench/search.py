@@ -48,7 +48,7 @@ async def measure(pipeline: Pipeline, rows: int, rate: int, seconds: int) -> dic
     stop.set()
     result |= {"changes_per_second": await writing, "median_lag_seconds": sorted(lags)[len(lags) // 2]}
     result["longest_lag_seconds"] = max(lags)
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
 
     say("backlog")
     await pipeline.execute("UPDATE items SET n = n + 1")
@@ -57,14 +57,14 @@ async def measure(pipeline: Pipeline, rows: int, rate: int, seconds: int) -> dic
     assert isinstance(count, float)
     result["backlog_changes_per_second"] = count / (time.monotonic() - started)
     result["worker_peak_megabytes"] = pipeline.worker.peak_memory() / 1e6
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
 
     say("kills")
     writing = asyncio.create_task(pipeline.write(rows, rate, stop := asyncio.Event()))
     await pipeline.kill_each_side()
     stop.set()
     result["changes_per_second_during_kills"] = await writing
-    await pipeline.converges()
+    await pipeline.wait_in_sync()
     return result | {"copies": pipeline.copies(), "load_average": os.getloadavg()[0]}
 
 
