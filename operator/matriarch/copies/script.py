@@ -18,6 +18,8 @@ _UNSUPPORTED = r"\\|\.|(ROLLBACK|ABORT|SAVEPOINT|RELEASE|ATTACH|PREPARE TRANSACT
 _INSERT = re.compile(rf"\b(?:INSERT(?:\s+OR\s+\w+)?|REPLACE)\s+INTO\s*({QUALIFIED})([^;]*)", re.IGNORECASE)
 _UPSERT = re.compile(r"\bDO\s+UPDATE\b", re.IGNORECASE)
 _SIDE_EFFECT = re.compile(r"\b(INSERT\s+INTO|DELETE\s+FROM|MERGE|EXECUTE|PERFORM|CALL|NOTIFY|RAISE)\b", re.IGNORECASE)
+_IF_CONDITION = re.compile(r"(?is)\b(ELS)?IF\b[^;]*?\bTHEN\b")
+_KEEPS_OLD_ROW = re.compile(r"(?i)\bOLD\b|\bRETURN\s+NULL\b")
 _LOG_NAME = re.compile(r"audit|histor|(^|_|change|activity|event)logs?($|_|entry)|^versions$|outbox", re.IGNORECASE)
 
 
@@ -29,7 +31,7 @@ class ScrubScript:
     @classmethod
     def parse(cls, file: str, text: str, engine: Engine) -> Self:
         """Raises Refused (BadSpec)."""
-        statements = tuple(each for each in split_statements(text, engine) if not each.match(_SKIPPED))
+        statements = tuple(statement for statement in split_statements(text, engine) if not statement.match(_SKIPPED))
         for statement in statements:
             if statement.match(_UNSUPPORTED):
                 raise Refused(
@@ -52,9 +54,9 @@ class ScrubScript:
         return any(names <= words_in(text) for text in changes if table.lower() in text)
 
     def failure(self, cause: str, line: int | None = None) -> Refused:
-        where = f"at line {line}" if line else "in the checks after its last statement"
+        location = f"at line {line}" if line else "in the checks after its last statement"
         return Refused(
-            f"{self.file} failed {where}: {cause}. The destination is unchanged.", reason=Reason.QUERY_FAILED
+            f"{self.file} failed {location}: {cause}. The destination is unchanged.", reason=Reason.QUERY_FAILED
         )
 
 
@@ -85,8 +87,8 @@ def only_derives_values(trigger_body: str) -> bool:
 
     Such a trigger must fire during the scrub. Any other one could record or send the old row, or reject the change.
     """
-    without_comparisons = re.sub(r"(?is)\b(ELS)?IF\b[^;]*?\bTHEN\b", "", trigger_body)
-    keeps_old_row = re.search(r"(?i)\bOLD\b|\bRETURN\s+NULL\b", without_comparisons)
+    without_comparisons = _IF_CONDITION.sub("", trigger_body)
+    keeps_old_row = _KEEPS_OLD_ROW.search(without_comparisons)
     return not (keeps_old_row or _SIDE_EFFECT.search(trigger_body) or appended_tables(trigger_body))
 
 

@@ -65,10 +65,10 @@ class Catalog:
         return max(used, default=0)
 
 
-def read_catalog(store: Store, wanted: Callable[[str], bool] = lambda _: True) -> Catalog:
-    """Read the manifests whose IDs pass `wanted` and check them for damage. This needs no encryption key."""
+def read_catalog(store: Store, id_filter: Callable[[str], bool] = lambda _: True) -> Catalog:
+    """Read the manifests whose IDs pass `id_filter` and check them for damage. This needs no encryption key."""
     index = ManifestIndex(store)
-    return Catalog.of(index, (key for key in index.keys if wanted(id_in_key(key))))
+    return Catalog.of(index, (key for key in index.keys if id_filter(id_in_key(key))))
 
 
 def load_full_manifest(store: Store, manifest: Manifest) -> FullManifest:
@@ -97,19 +97,19 @@ def newest(store: Store) -> tuple[int, str | None]:
     return sequence_in_key(last), None if raw is None else hashlib.sha256(raw).hexdigest()
 
 
-def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
-    """Return the backup that `wanted` names (see `names.find`). With `kind`, `latest` is the newest of that kind.
+def find(store: Store, selector: str, kind: Kind | None = None) -> FullManifest:
+    """Return the backup that `selector` names (see `names.find`). With `kind`, `latest` is the newest of that kind.
 
     A damaged backup is an error; there is no fallback to another one. Raises Refused (BackupNotFound, BackupAmbiguous,
     ManifestMissing) and Corrupt (ManifestCorrupt).
     """
-    exact = names.parse(wanted)
-    wanted_id = exact.id if exact else wanted
+    exact = names.parse(selector)
+    backup_id = exact.id if exact else selector
     index = ManifestIndex(store)
-    catalog = Catalog.of(index, _keys_to_search(index, wanted, kind))
+    catalog = Catalog.of(index, _keys_to_search(index, selector, kind))
     for broken in catalog.broken:
-        newest = 0 < sequence_in_key(broken.key) == catalog.newest_sequence
-        if broken.id == wanted_id or (wanted == "latest" and newest):
+        is_newest = 0 < sequence_in_key(broken.key) == catalog.newest_sequence
+        if broken.id == backup_id or (selector == "latest" and is_newest):
             raise broken.error
     if kind == "physical" and any(m.body.sqlite is not None for m in catalog.manifests):
         raise Refused(
@@ -117,16 +117,16 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
             "such as file:./dev.db; `matriarch move` then copies its data into PostgreSQL.",
             reason=Reason.WRONG_ENGINE,
         )
-    chosen = [m for m in catalog.manifests if wanted != "latest" or kind in (None, m.body.kind)]
-    if not chosen and catalog.manifests:
+    eligible = [m for m in catalog.manifests if selector != "latest" or kind in (None, m.body.kind)]
+    if not eligible and catalog.manifests:
         raise Refused(f"The store holds no complete {kind} backup.", reason=Reason.BACKUP_NOT_FOUND)
-    known = [names.BackupCandidate(m.name, m.body.resource) for m in chosen]
+    candidates = [names.BackupCandidate(m.name, m.body.resource) for m in eligible]
     try:
-        name = names.find(wanted, known)
+        name = names.find(selector, candidates)
     except Refused as error:
-        if error.reason == Reason.BACKUP_NOT_FOUND and _has_object(store, wanted_id):
+        if error.reason == Reason.BACKUP_NOT_FOUND and _has_object(store, backup_id):
             raise Refused(
-                f"{wanted} has data in the store but no manifest: it was never completed, or its manifest was "
+                f"{selector} has data in the store but no manifest: it was never completed, or its manifest was "
                 "deleted. It cannot be trusted; choose another backup.",
                 reason=Reason.MANIFEST_MISSING,
             ) from None
@@ -141,14 +141,15 @@ def find(store: Store, wanted: str, kind: Kind | None = None) -> FullManifest:
     return load_full_manifest(store, manifest)
 
 
-def _keys_to_search(index: ManifestIndex, wanted: str, kind: Kind | None) -> set[str]:
-    """Return the keys of the manifests that `wanted` may name. Only a resource's name needs all of them."""
-    exact = names.parse(wanted)
-    named = {key for key in index.keys if id_in_key(key) == (exact.id if exact else wanted)}
+def _keys_to_search(index: ManifestIndex, selector: str, kind: Kind | None) -> set[str]:
+    """Return the keys of the manifests that `selector` may name. Only a resource's name needs all of them."""
+    exact = names.parse(selector)
+    backup_id = exact.id if exact else selector
+    named = {key for key in index.keys if id_in_key(key) == backup_id}
     if exact or named:
         return {*named, *index.keys[:1]}  # An error names the newest.
     keys = set(index.keys[:NEIGHBORS])
-    if wanted == "latest":
+    if selector == "latest":
         last_start = ""
         for manifest in index.walk():
             if manifest.body.finished < last_start:
@@ -157,11 +158,11 @@ def _keys_to_search(index: ManifestIndex, wanted: str, kind: Kind | None) -> set
             if kind in (None, manifest.body.kind):
                 last_start = max(last_start, manifest.body.started)
         return keys
-    if (day := names.day_of(wanted)) is not None:
+    if (day := names.day_of(selector)) is not None:
         nearby = index.walk(index.keys_from(lambda manifest: manifest.body.started[:10] <= day))
         on_day = list(takewhile(lambda manifest: manifest.body.finished >= day, nearby))
         with contextlib.suppress(Refused):
-            names.find(wanted, [names.BackupCandidate(m.name, m.body.resource) for m in on_day])
+            names.find(selector, [names.BackupCandidate(m.name, m.body.resource) for m in on_day])
             return keys | {manifest.key for manifest in on_day}
     return set(index.keys)
 
@@ -189,9 +190,9 @@ def is_complete(store: Store, manifest: Manifest) -> bool:
     return first == body.object.stored_size and (len(sizes), sum(sizes.values())) == body.beside
 
 
-def complete_backups(store: Store, known: Catalog) -> set[str]:
+def complete_backups(store: Store, catalog: Catalog) -> set[str]:
     """Return the keys of the manifests that pass `is_complete`, from one listing of all data."""
-    first_sizes: dict[str, int | None] = {manifest.body.object.path: None for manifest in known.manifests}
+    first_sizes: dict[str, int | None] = {manifest.body.object.path: None for manifest in catalog.manifests}
     counts = Counter[str]()
     sizes = Counter[str]()
     for entry in (entry for folder in DATA for entry in store.list(folder)):
@@ -203,7 +204,7 @@ def complete_backups(store: Store, known: Catalog) -> set[str]:
             sizes[folder] += entry.size
     return {
         manifest.key
-        for manifest in known.manifests
+        for manifest in catalog.manifests
         if first_sizes[manifest.body.object.path] == manifest.body.object.stored_size
         and manifest.body.beside in (None, (counts[_folder(manifest)], sizes[_folder(manifest)]))
     }
@@ -260,64 +261,71 @@ def _referenced_keys(catalog: Catalog) -> set[str]:
     return {m.body.object.path if m.body.beside is None else _folder(m) for m in catalog.manifests}
 
 
-def _is_referenced(named: set[str], key: str) -> bool:
-    return key in named or key.rpartition("/")[0] in named
+def _is_referenced(referenced: set[str], key: str) -> bool:
+    return key in referenced or key.rpartition("/")[0] in referenced
 
 
 def _may_have_leftovers(store: Store) -> bool:
     """Return False if the listings alone show one object or folder for each manifest, and nothing else."""
     stored = {"/".join(e.key.split("/")[:2]): _backup_of(e.key) for folder in DATA for e in store.list(folder)}
     listed = Counter(map(id_in_key, ManifestIndex(store).keys))
-    return bool(Counter(filter(None, stored.values())) - listed) or any(store.unfinished())
+    without_manifest = Counter(filter(None, stored.values())) - listed
+    return bool(without_manifest) or any(store.unfinished())
 
 
 def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[str]:
     """Delete the leftovers of failed backups and return their keys.
 
     A leftover is an unfinished upload, or an object under logical/ or physical/, that no manifest refers to. If its
-    marker is stale or its backup has a tombstone, it is deleted after FRESH, as is a record that a killed writer left
-    half written. Other leftovers are deleted after FORGOTTEN. Running backups are not touched, and nothing is deleted
-    while a manifest is broken.
+    marker is stale or its backup has a tombstone, it is deleted after STALE_AFTER, as is a record that a killed writer
+    left half written. Other leftovers are deleted after ORPHAN_AFTER. Running backups are not touched, and nothing is
+    deleted while a manifest is broken.
 
     `lacks` reports whether the store has lost manifests. Their data would look like leftovers, so nothing is deleted
     then. Without `lacks`, nothing is deleted by age alone.
     """
     now = store.now()
-    markers = {e.key.removeprefix("running/").removesuffix(".json"): now - e.modified for e in store.list("running")}
-    if not markers and not _may_have_leftovers(store):
+    marker_ages = {
+        e.key.removeprefix("running/").removesuffix(".json"): now - e.modified for e in store.list("running")
+    }
+    if not marker_ages and not _may_have_leftovers(store):
         return []
     # A large backup has tens of thousands of objects, so keep only the unreferenced ones in memory.
     catalog = read_catalog(store)
-    named = _referenced_keys(catalog)
-    objects = [e for folder in DATA for e in store.list(folder) if not _is_referenced(named, e.key)]
+    referenced = _referenced_keys(catalog)
+    objects = [e for folder in DATA for e in store.list(folder) if not _is_referenced(referenced, e.key)]
     uploads = list(store.unfinished())
     if objects or uploads:  # their manifest may have been written in the meantime
         catalog = read_catalog(store)
-        named = _referenced_keys(catalog)
+        referenced = _referenced_keys(catalog)
     if catalog.broken or (lacks is not None and lacks(catalog)):
         return []
     complete = {m.body.id for m in catalog.manifests}
     tombstones = {id_in_key(e.key) for e in store.list("tombstones")}
-    gone: list[str] = []
+    deleted: list[str] = []
 
-    def dead(backup_id: str | None, age: timedelta) -> bool:
-        if backup_id in markers:
-            return markers[backup_id] > STALE_AFTER and age > STALE_AFTER
+    def is_abandoned(backup_id: str | None, age: timedelta) -> bool:
+        if backup_id in marker_ages:
+            return marker_ages[backup_id] > STALE_AFTER and age > STALE_AFTER
         return (lacks is not None and age > ORPHAN_AFTER) or (backup_id in tombstones and age > STALE_AFTER)
 
     for upload in uploads:
         age = now - upload.begun
-        if dead(_backup_of(upload.key), age) or (upload.key.startswith(RECORDS) and age > STALE_AFTER):
+        if is_abandoned(_backup_of(upload.key), age) or (upload.key.startswith(RECORDS) and age > STALE_AFTER):
             store.discard(upload)
-            gone.append(f"upload of {upload.key}")
+            deleted.append(f"upload of {upload.key}")
     leftovers = []
     for entry in objects:
         owner = _backup_of(entry.key)
-        if owner is not None and not _is_referenced(named, entry.key) and dead(owner, now - entry.modified):
+        if (
+            owner is not None
+            and not _is_referenced(referenced, entry.key)
+            and is_abandoned(owner, now - entry.modified)
+        ):
             leftovers.append(entry.key)
     delete_all(store, leftovers)
-    gone += leftovers
-    for backup_id, age in markers.items():
+    deleted += leftovers
+    for backup_id, age in marker_ages.items():
         if age > STALE_AFTER or backup_id in complete:
             store.delete(marker_key(backup_id))
-    return gone
+    return deleted

@@ -40,6 +40,8 @@ BATCH_BYTES = 1 << 20
 RESERVE_BYTES = 32 << 20  # of free space, left for the application's writes
 _LOCK_TIMEOUT = 600.0  # seconds to wait for another restore, or for the Pod's integrity check
 _MAX_ROWID = (1 << 63) - 1
+_CONTENTLESS_OPTION = re.compile(r"""\bcontent\s*=\s*(''|""|[,)])""", re.IGNORECASE)
+_PLAIN_TYPE = re.compile(r"\w*(\(\d+(, ?\d+)?\))?")  # such as TEXT or DECIMAL(10, 2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,8 +108,8 @@ class _TableCopier:
 
     def run(self) -> tuple[RestoredTable, ...]:
         execute = self.connection.execute
-        known = execute("SELECT name FROM backup.sqlite_schema WHERE type IN ('table', 'view')").fetchall()
-        tables = resolve_tables(self.task.names, [TableName("", str(name)) for (name,) in known])
+        available = execute("SELECT name FROM backup.sqlite_schema WHERE type IN ('table', 'view')").fetchall()
+        tables = resolve_tables(self.task.names, [TableName("", str(name)) for (name,) in available])
         copies = {table.name: prefixed_name(self.task.into_schema, table.name) for table in tables}
         layouts = {name: _read_layout(self.connection, name) for name in copies if not self._is_done(copies[name])}
         self.tracker.step("Copying", tables_total=len(layouts))
@@ -144,11 +146,12 @@ class _TableCopier:
         staging = f"main.{quote(STAGING + name)}"
         expected = execute(f"SELECT count(*) FROM {source} NOT INDEXED").get
         if layout.without_rowid:  # number the rows, in columns without affinity
-            numbered = f"backup.{quote(f'{STAGING}{self.task.restore_id}_{name}')}"
+            numbered = "backup." + quote(f"{STAGING}{self.task.restore_id}_{name}")
             execute(f"CREATE TABLE {numbered} ({columns}); INSERT INTO {numbered} SELECT {columns} FROM {source}")
             source = numbered
         definition = f"/* {copy_comment(self.task.restore_id)} */ {', '.join(layout.definitions)}"
-        execute(f"CREATE TABLE {staging} ({definition}){' STRICT' if layout.strict else ''}")
+        options = " STRICT" if layout.strict else ""
+        execute(f"CREATE TABLE {staging} ({definition}){options}")
         if not layout.has_rowid_alias:
             columns = f"{layout.rowid}, {columns}"
         insert = (
@@ -163,7 +166,7 @@ class _TableCopier:
             if self._read_batch(staging, layout, first) != batch:
                 break
             first = batch.last_rowid + 1
-            rows = rows + batch.rows
+            rows += batch.rows
             self.tracker.add(batch.size)
         if rows != expected:
             raise Corrupt(
@@ -188,7 +191,8 @@ class _TableCopier:
     def _check_free_space(self, needed: int) -> None:
         reusable = self.connection.pragma("freelist_count") * self.connection.pragma("page_size")
         free = shutil.disk_usage(self.path.parent).free
-        if free < 2 * needed + (0 if reusable > needed else RESERVE_BYTES):
+        reserve = 0 if reusable > needed else RESERVE_BYTES
+        if free < 2 * needed + reserve:  # once in the journal, and once in the database
             raise Refused(
                 f"Only {size(free)} are free beside {self.path}, so no table was restored. Expand the volume.",
                 reason=Reason.NO_ROOM,
@@ -204,7 +208,7 @@ def _read_layout(connection: apsw.Connection, name: str) -> _Layout:
     sql = connection.execute("SELECT sql FROM backup.sqlite_schema WHERE type = 'table' AND name = ?", (name,)).get
     if kind == "view":
         raise unsupported("is a view. Restore the tables that it reads")
-    if kind == "virtual" and re.search(r"""\bcontent\s*=\s*(''|""|[,)])""", sql, re.IGNORECASE):
+    if kind == "virtual" and _CONTENTLESS_OPTION.search(sql):
         raise unsupported("is a contentless full-text index, which does not store its text")
     try:
         connection.execute(f"SELECT * FROM backup.{quote(name)} NOT INDEXED LIMIT 1").close()
@@ -212,19 +216,20 @@ def _read_layout(connection: apsw.Connection, name: str) -> _Layout:
         raise unsupported(f"can be read only by the application ({error}). Restore to a new file") from None
     query = "SELECT name, type, pk FROM pragma_table_xinfo(?, 'backup') WHERE hidden <> 1"
     columns = list(connection.execute(query, (name,)))
-    taken = {column.lower() for column, _, _ in columns}
-    rowid = next((alias for alias in ("rowid", "_rowid_", "oid") if alias not in taken), None)
+    column_names = {column.lower() for column, _, _ in columns}
+    rowid = next((alias for alias in ("rowid", "_rowid_", "oid") if alias not in column_names), None)
     if rowid is None:
         raise unsupported("has columns that hide its rowid. Restore to a new file")
     # A primary key needs no index of its own only if it is the rowid.
     query = "SELECT count(*) FROM pragma_index_list(?, 'backup') WHERE origin = 'pk'"
     has_alias = kind != "virtual" and any(pk for *_, pk in columns) and not connection.execute(query, (name,)).get
+    definitions: list[str] = []
+    for column, declared, is_key in columns:
+        column_type = "INTEGER PRIMARY KEY" if is_key and has_alias else _type_sql(declared)
+        definitions.append(f"{quote(column)} {column_type}")
     return _Layout(
         columns=[quote(column) for column, _, _ in columns],
-        definitions=[
-            f"{quote(column)} {'INTEGER PRIMARY KEY' if pk and has_alias else _type_sql(declared)}"
-            for column, declared, pk in columns
-        ],
+        definitions=definitions,
         rowid=rowid,
         has_rowid_alias=has_alias,
         strict=bool(strict),
@@ -233,7 +238,7 @@ def _read_layout(connection: apsw.Connection, name: str) -> _Layout:
 
 
 def _type_sql(declared: str) -> str:
-    is_plain = re.fullmatch(r"\w*(\(\d+(, ?\d+)?\))?", declared) and declared.upper() not in apsw.keywords
+    is_plain = _PLAIN_TYPE.fullmatch(declared) and declared.upper() not in apsw.keywords
     return declared if is_plain else quote(declared)
 
 

@@ -366,7 +366,14 @@ def has_slot(keys: Iterable[Kek], slots: Iterable[Mapping[str, Any]]) -> bool:
 def _bounded(slots: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Return the slots, those without a salt first, and at most `MAX_SALTED_SLOTS` of the others."""
     valid = [slot for slot in slots if isinstance(slot, Mapping)]
-    return [slot for slot in valid if "kdf" not in slot] + [slot for slot in valid if "kdf" in slot][:MAX_SALTED_SLOTS]
+    unsalted = [slot for slot in valid if "kdf" not in slot]
+    salted = [slot for slot in valid if "kdf" in slot]
+    return unsalted + salted[:MAX_SALTED_SLOTS]
+
+
+def _describe_slot_key(slot: Mapping[str, Any]) -> str:
+    key_id = str(slot.get("kek"))
+    return f"{key_id} (from a passphrase)" if "kdf" in slot else key_id
 
 
 def open_slots(dek_id: str, slots: Iterable[Mapping[str, Any]], keys: Iterable[Kek], *, what: str) -> Dek:
@@ -375,26 +382,27 @@ def open_slots(dek_id: str, slots: Iterable[Mapping[str, Any]], keys: Iterable[K
     Raises Refused: KeyMissing if no key was given, or WrongKey (with the key IDs) if none matches or only a public key
     does.
     """
-    given = {key.id: key for key in keys}
-    understood = (*ALGORITHMS, *(key.algorithm for key in given.values()))  # a key service has its own
-    known = [s for s in _bounded(slots) if s.get("alg") in understood]
-    for slot in known:
-        key = key_for_slot(given.values(), slot)
+    keys_by_id = {key.id: key for key in keys}
+    algorithms = (*ALGORITHMS, *(key.algorithm for key in keys_by_id.values()))  # a key service has its own
+    supported_slots = [s for s in _bounded(slots) if s.get("alg") in algorithms]
+    for slot in supported_slots:
+        key = key_for_slot(keys_by_id.values(), slot)
         if key is not None and key.opens:
             return key.unwrap(dek_id, slot)
-    needed = " or ".join(str(s.get("kek")) + (" (from a passphrase)" if "kdf" in s else "") for s in known) or "unknown"
-    if not given:
+    needed = " or ".join(map(_describe_slot_key, supported_slots)) or "unknown"
+    if not keys_by_id:
         raise Refused(
             f"{what} is encrypted with key {needed}, and no key was given; set {ENVIRONMENT} or provide a key file.",
             reason=Reason.KEY_MISSING,
         )
-    if any(not key.opens and str(s.get("kek")) == key.id for s in known for key in given.values()):
+    public_ids = {key.id for key in keys_by_id.values() if not key.opens}
+    if any(str(slot.get("kek")) in public_ids for slot in supported_slots):
         raise Refused(
             f"{what} is encrypted for key {needed}, but only the public key was given, which cannot decrypt; "
             "provide its private key.",
             reason=Reason.WRONG_KEY,
         )
-    names = ", ".join("a different passphrase" if key.label == PASSPHRASE else key.id for key in given.values())
+    names = ", ".join("a different passphrase" if key.label == PASSPHRASE else key.id for key in keys_by_id.values())
     raise Refused(
         f"{what} is encrypted with key {needed}, but the given key is {names}; provide the matching key.",
         reason=Reason.WRONG_KEY,

@@ -50,13 +50,16 @@ class OpenTransactions:
     def add(self, change: RowChange) -> None:
         if change.xid not in self._counts:
             if len(self._counts) >= OPEN_IN_MEMORY:
-                rows = [(xid, *key, n) for xid, counts in self._counts.items() for key, n in counts.items()]
-                self._file.executemany("INSERT INTO counts VALUES (?, ?, ?, ?, ?)", rows)
-                self._spilled = self._spilled + len(rows)
-                self._counts = {}
+                self._spill()
             self._counts[change.xid] = Counter()
         count = int(change.fields["rows"]) if change.kind == "copy" else 1
         self._counts[change.xid][*change.relation, change.kind] += count
+
+    def _spill(self) -> None:
+        rows = [(xid, *key, count) for xid, counts in self._counts.items() for key, count in counts.items()]
+        self._file.executemany("INSERT INTO counts VALUES (?, ?, ?, ?, ?)", rows)
+        self._spilled += len(rows)
+        self._counts = {}
 
     def pop(self, xids: Iterable[int]) -> RowCounts:
         total: RowCounts = Counter()
@@ -90,30 +93,43 @@ class CommitReader:
         request = self.request
         warnings = []
         start, is_cut = wal.start_before(request.since)
-        missing = wal.first_missing(start // SEGMENT_SIZE)
+        first_missing = wal.first_missing(start // SEGMENT_SIZE)
         if is_cut:
             lacking = wal.name(start // SEGMENT_SIZE - 1)
             warnings.append(f"The archive lacks {lacking}: transactions up to that segment are not listed.")
         parents = {name: self.names[oid].parents for oid, name in wal.live.databases.items() if oid in self.names}
         ranked = rank(self._read(start), request.limit, parents)
-        if missing < wal.last and not self._is_past_end:
-            after = next(time for number, time in wal.stored.items() if number > missing)
+        if first_missing < wal.last and not self._is_past_end:
+            gap_end = next(time for number, time in wal.stored.items() if number > first_missing)
             raise Refused(
-                f"The archive lacks {wal.name(missing)}, so the list would be incomplete. {MAY_STILL_ARRIVE} If the "
-                f"gap remains, --since {timestamp(after)} lists only the transactions after it.",
+                f"The archive lacks {wal.name(first_missing)}, so the list would be incomplete. {MAY_STILL_ARRIVE} "
+                f"If the gap remains, --since {timestamp(gap_end)} lists only the transactions after it.",
                 reason=Reason.WAL_MISSING,
             )
-        if missing <= newest and not self._is_past_end:
-            warnings.append(f"{wal.name(missing)} is not archived yet, so the newest transactions are not listed.")
+        if first_missing <= newest and not self._is_past_end:
+            warnings.append(
+                f"{wal.name(first_missing)} is not archived yet, so the newest transactions are not listed."
+            )
         if self._begun_earlier is not None:
-            horizon = wal.horizon_before(self._begun_earlier)
-            begin = horizon.lsn if horizon else 0
-            oldest = wal.oldest_connected(start // SEGMENT_SIZE, begin // SEGMENT_SIZE)
-            if (earlier := max(begin, oldest * SEGMENT_SIZE)) < start:
+            earlier = self._start_for_transaction(self._begun_earlier, start)
+            if earlier < start:
                 ranked = rank(self._read(earlier), request.limit, parents)
-        known = {text for names in self.names.values() for spellings in names.spellings.values() for text in spellings}
-        warnings += [f"No table is named {name}." for name in request.tables if name.lower() not in known]
+        warnings += [f"No table is named {name}." for name in self._unknown_tables()]
         return replace(ranked, warnings=tuple(warnings))
+
+    def _start_for_transaction(self, xid: int, start: int) -> int:
+        """Return an LSN before the transaction began, or the oldest one that no gap separates from `start`."""
+        horizon = self.wal.horizon_before(xid)
+        begin = horizon.lsn if horizon else 0
+        oldest = self.wal.oldest_connected(start // SEGMENT_SIZE, begin // SEGMENT_SIZE)
+        return max(begin, oldest * SEGMENT_SIZE)
+
+    def _unknown_tables(self) -> list[str]:
+        """Return the requested names that match no table in any database."""
+        spellings: set[str] = set()
+        for names in self.names.values():
+            spellings.update(*names.spellings.values())
+        return [name for name in self.request.tables if name.lower() not in spellings]
 
     def _read(self, start: int) -> Iterator[ListedTransaction]:
         wal = self.wal
@@ -123,10 +139,10 @@ class CommitReader:
         complete_from = None
         database_update = None
         self.unnamed = []
-        with closing(OpenTransactions(self.folder / "open-transactions")) as running:
+        with closing(OpenTransactions(self.folder / "open-transactions")) as open_transactions:
             for record in wal.read_until(start, request.until, rows=True):
                 if isinstance(record, RowChange):
-                    running.add(record)
+                    open_transactions.add(record)
                     if record.fields["file"] in type_files:
                         open_ddl.add(record)
                 elif isinstance(record, RelationEvent):
@@ -136,15 +152,16 @@ class CommitReader:
                 elif isinstance(record, XidHorizon):
                     complete_from = complete_from or wal.full_xid(record.next_xid)
                 else:
-                    counts = running.pop(chain((record.xid,), record.subtransactions))
+                    counts = open_transactions.pop(chain((record.xid,), record.subtransactions))
                     ddl = open_ddl.pop(record)
                     if request.until and record.time > request.until:
                         self._is_past_end = True
                     elif record.is_commit and record.time >= request.since:
                         xid = wal.full_xid(record.xid)
-                        if partial := complete_from is None or xid < complete_from:
+                        partial = complete_from is None or xid < complete_from
+                        if partial:
                             self._begun_earlier = min(xid, self._begun_earlier or xid)
-                        lsn = (database_update if record.dropped_databases else None) or record.lsn
+                        lsn = database_update if record.dropped_databases and database_update else record.lsn
                         yield from self._describe(record, counts, ddl, lsn, partial=partial)
 
     def _describe(
@@ -159,10 +176,11 @@ class CommitReader:
         tables = _by_table(names, counts)
         removals = [Removal(kind="dropped", table="") for _ in end.dropped_databases]
         if ddl and ddl.database == oid:
-            removals += names.removals(commit := DdlCommit(end, ddl))
+            commit = DdlCommit(end, ddl)
+            removals += names.removals(commit)
             if names.lacks_names(commit):
                 self.unnamed.append(commit)
-        touched = {each.table for each in tables} | {each.table for each in removals}
+        touched = {changes.table for changes in tables} | {removal.table for removal in removals}
         if self.request.tables and touched.isdisjoint(("", UNKNOWN_TABLE)):
             spellings = {text for name in touched for text in names.spellings.get(name, ())}
             if spellings.isdisjoint(map(str.lower, self.request.tables)):

@@ -17,14 +17,16 @@ from matriarch.reports.undo import ListedTransaction, Removal, TableChanges, Tra
 
 RUN_GAP = timedelta(seconds=3)  # A longer pause ends a run.
 RUN_COMMITS = 5  # the shortest run
-_LARGE = 1000  # A commit with more rows is also listed by itself, as is one with `_UNUSUAL` times its run's average.
-_UNUSUAL = 3
+_LARGE_ROWS = 1000  # A commit with more rows is also listed by itself.
+_UNUSUAL_FACTOR = 3  # So is a commit that exceeds its run's average by this factor.
 
 _Shape = frozenset[tuple[str, str]]  # the tables that a commit changed, each with a verb
 _Parents = Mapping[str, Mapping[str, set[str]]]  # the referenced tables, by database and table
 
 
 class _Largest:
+    """Keep the `limit` entries with the most rows, and count all entries."""
+
     def __init__(self, limit: int) -> None:
         self.seen = 0
         self._limit = limit
@@ -52,7 +54,8 @@ class _Run:
 
     def add(self, entry: ListedTransaction) -> None:
         # Commit times are not quite in the order of the WAL.
-        self.since, self.until = min(self.since, entry.committed), max(self.until, entry.until)
+        self.since = min(self.since, entry.committed)
+        self.until = max(self.until, entry.until)
         self.commits += entry.commits
         self.removals |= dict.fromkeys(entry.removals)
         for table in entry.tables:
@@ -72,46 +75,47 @@ class _Run:
 
 def rank(commits: Iterable[ListedTransaction], limit: int, parents: _Parents) -> TransactionList:
     """Return all removals, and up to `limit` other commits and as many runs, the largest first."""
-    everything = _Largest(limit)
-    single = _Largest(limit)
+    all_commits = _Largest(limit)
+    notable_commits = _Largest(limit)
     runs = _Largest(limit)
-    removing: list[ListedTransaction] = []
+    removing_commits: list[ListedTransaction] = []
     removing_runs: list[ListedTransaction] = []
     open_runs: dict[Hashable, _Run] = {}
 
     def close(run: _Run) -> None:
-        whole = run.summary()
-        if whole.removals and run.commits > 1:
-            removing_runs.append(whole)
+        summary = run.summary()
+        if summary.removals and run.commits > 1:
+            removing_runs.append(summary)
         elif run.commits >= RUN_COMMITS:
-            runs.add(whole)
+            runs.add(summary)
+        notable_rows = min(_LARGE_ROWS, _UNUSUAL_FACTOR * summary.rows / run.commits)
         for similar in run.members.values():
             for member in similar.entries:
-                if similar.seen < RUN_COMMITS or member.rows > min(_LARGE, _UNUSUAL * whole.rows / run.commits):
-                    single.add(member)
+                if similar.seen < RUN_COMMITS or member.rows > notable_rows:
+                    notable_commits.add(member)
 
     for commit in commits:
         shape = frozenset((table.table, verb) for table in commit.tables for verb in table.counts)
         keys = _run_keys(commit, shape, parents)
         ended_by = datetime.fromisoformat(commit.committed) - RUN_GAP
         for key in keys:
-            if (old := open_runs.get(key)) and datetime.fromisoformat(old.until) < ended_by:
-                close(old)
-                open_runs = {other: run for other, run in open_runs.items() if run is not old}
+            if (ended_run := open_runs.get(key)) and datetime.fromisoformat(ended_run.until) < ended_by:
+                close(ended_run)
+                open_runs = {run_key: run for run_key, run in open_runs.items() if run is not ended_run}
         run = next((open_runs[key] for key in keys if key in open_runs), None) or _Run(commit, commit.committed)
         run.add(commit)
         for key in keys:
             open_runs.setdefault(key, run)
         if commit.removals:
-            removing.append(commit)
+            removing_commits.append(commit)
         else:
-            everything.add(commit)
+            all_commits.add(commit)
             run.members.setdefault(shape, _Largest(limit)).add(commit)
     for run in dict.fromkeys(open_runs.values()):
         close(run)
-    shown = everything if everything.seen <= limit else single
+    shown = all_commits if all_commits.seen <= limit else notable_commits
     return TransactionList(
-        transactions=_largest_first([*shown.entries, *removing]),
+        transactions=_largest_first([*shown.entries, *removing_commits]),
         runs=_largest_first([*_join_loops(runs.entries), *removing_runs]),
     )
 
@@ -135,11 +139,14 @@ def _run_keys(commit: ListedTransaction, shape: _Shape, parents: _Parents) -> li
 def _join_loops(runs: list[ListedTransaction]) -> list[ListedTransaction]:
     """Join the runs of a loop that commits several times for each item, such as an update and then a delete."""
     loops: dict[tuple[str, int], list[_Run]] = defaultdict(list)
-    for run in sorted(runs, key=lambda each: parse_lsn(each.lsn)):
+    for run in sorted(runs, key=lambda entry: parse_lsn(entry.lsn)):
         same_length = loops[run.database, run.commits]
         tables = {table.table for table in run.tables}
-        loop = next((each for each in same_length if run.committed < each.until and tables & each.rows.keys()), None)
-        if loop is None:
-            same_length.append(loop := _Run(run, run.committed))
+        for loop in same_length:
+            if run.committed < loop.until and not tables.isdisjoint(loop.rows):
+                break
+        else:
+            loop = _Run(run, run.committed)
+            same_length.append(loop)
         loop.add(run)
     return [loop.summary() for same_length in loops.values() for loop in same_length]

@@ -87,21 +87,20 @@ def _has_live_row(relation: Relation) -> str:
 
 def _gaining(table: LiveTable, relation: Relation, columns: list[str]) -> str:
     """Select the planned rows that bring a value of `columns` into `relation`."""
-    kept = identical(fields("(p.live)", columns), fields("(p.target)", columns))
-    return (
-        f"(SELECT * FROM {table.plan} p WHERE {_has_target(relation)} AND NOT ({_has_live_row(relation)} AND {kept}))"
-    )
+    unchanged = identical(fields("(p.live)", columns), fields("(p.target)", columns))
+    had_value = f"{_has_live_row(relation)} AND {unchanged}"
+    return f"(SELECT * FROM {table.plan} p WHERE {_has_target(relation)} AND NOT ({had_value}))"
 
 
 def _losing(table: LiveTable, relation: Relation, columns: list[str]) -> str:
     """Select the planned rows that take a value of `columns` out of `relation`."""
-    kept = identical(fields("(p.live)", columns), fields("(p.target)", columns))
-    return (
-        f"(SELECT * FROM {table.plan} p WHERE {_has_live_row(relation)} AND NOT ({_has_target(relation)} AND {kept}))"
-    )
+    unchanged = identical(fields("(p.live)", columns), fields("(p.target)", columns))
+    keeps_value = f"{_has_target(relation)} AND {unchanged}"
+    return f"(SELECT * FROM {table.plan} p WHERE {_has_live_row(relation)} AND NOT ({keeps_value}))"
 
 
 def _failed_checks(table: LiveTable, leaf: Relation, checks: list[tuple[str, str]]) -> str:
+    """Select the planned rows that would fail one of `checks`, which are pairs of a name and a condition."""
     cases = " ".join(f"WHEN NOT ({condition}) THEN {literal(name)}" for name, condition in checks or [("", "true")])
     return f"""
         SELECT id, NULL, 'CheckFails', failed FROM (
@@ -111,6 +110,7 @@ def _failed_checks(table: LiveTable, leaf: Relation, checks: list[tuple[str, str
 
 
 def _taken_values(table: LiveTable, leaf: Relation, index: UniqueIndex) -> str:
+    """Select the planned rows whose index entry would collide with a live row's, or with another planned row's."""
     names = [f"value_{number}" for number in range(len(index.expressions))]
 
     def entry(row: str, condition: str) -> str:
@@ -119,15 +119,19 @@ def _taken_values(table: LiveTable, leaf: Relation, index: UniqueIndex) -> str:
             FROM (SELECT (p.{row}).* WHERE {condition} OFFSET 0) {leaf.alias} WHERE {index.predicate} OFFSET 0)"""
 
     def collides(other: list[str]) -> str:
-        return " AND ".join(
-            f"({how.sql(a, b)} OR ({a}) IS NULL AND {b} IS NULL)" if index.nulls_are_equal else how.sql(a, b)
-            for how, a, b in zip(index.comparisons, other, fields("undo_row", names), strict=True)
-        )
+        conditions: list[str] = []
+        for comparison, left, right in zip(index.comparisons, other, fields("undo_row", names), strict=True):
+            condition = comparison.sql(left, right)
+            if index.nulls_are_equal:
+                condition = f"({condition} OR ({left}) IS NULL AND {right} IS NULL)"
+            conditions.append(condition)
+        return " AND ".join(conditions)
 
     # These comparisons cannot be hashed. Rows that return to their old values have coexisted, so they are left out.
     needs_pairing = "undo_row.is_merged" if index.is_exclusion or index.nulls_are_equal else "true"
     may_change = "true"
-    if set(index.expressions) <= {c.name for c in table.columns if not c.generated} and index.predicate == "true":
+    stored_columns = {column.name for column in table.columns if not column.generated}
+    if stored_columns.issuperset(index.expressions) and index.predicate == "true":
         may_change = f"(p.old_rel IS DISTINCT FROM p.live_rel OR p.reverts && {table.positions(index.expressions)})"
     return f"""
         WITH changing AS MATERIALIZED (
@@ -155,6 +159,7 @@ def _refers(key: ForeignKey, parent: str, child: str) -> str:
 
 
 def _missing_parents(key: ForeignKey, child: LiveTable, parent: LiveTable | None, *, lock: bool) -> str:
+    """Select the planned rows whose parent does not exist, or depends on another planned row."""
     removed_by = "NULL"
     joins = ""
     condition = "found.at IS NULL"
@@ -170,24 +175,28 @@ def _missing_parents(key: ForeignKey, child: LiveTable, parent: LiveTable | None
             ) own ON {_refers(key, "(own.target)", "(c.target)")}
             LEFT JOIN {_losing(parent, key.parent, key.parent_columns)} leaving
                 ON (leaving.live_rel, leaving.at) = (found.rel, found.at)"""
+    locking = "FOR KEY SHARE" if lock else ""
+    child_key = ", ".join(fields("(c.target)", key.child_columns))
     return f"""
         SELECT c.id, {removed_by}, 'ParentMissing', {literal(key.name)}
         FROM {_gaining(child, key.child, key.child_columns)} c LEFT JOIN LATERAL (
             SELECT t.tableoid AS rel, t.ctid AS at FROM {key.parent.scan} t WHERE {_refers(key, "t", "(c.target)")}
-            OFFSET 0 {"FOR KEY SHARE" if lock else ""}) found ON true {joins}
-        WHERE num_nulls({", ".join(fields("(c.target)", key.child_columns))}) = 0 AND ({condition})"""
+            OFFSET 0 {locking}) found ON true {joins}
+        WHERE num_nulls({child_key}) = 0 AND ({condition})"""
 
 
 def _vanishing_parents(key: ForeignKey, parent: LiveTable, *, lock: bool) -> str:
     """Lock the parents whose key will vanish. The query returns one row if there are any."""
+    locking = "FOR UPDATE" if lock else ""
     return f"""
         SELECT FROM {_losing(parent, key.parent, key.parent_columns)} p, LATERAL (
             SELECT FROM {key.parent.scan} t WHERE t.ctid = p.at AND t.tableoid = p.live_rel
-            OFFSET 0 {"FOR UPDATE" if lock else ""}) locked
+            OFFSET 0 {locking}) locked
         HAVING count(*) > 0"""
 
 
 def _remaining_children(key: ForeignKey, child: LiveTable | None, parent: LiveTable) -> str:
+    """Select the planned rows that would remove a key to which a live row still refers."""
     removed_by = "NULL::bigint"
     join = ""
     if child:
@@ -195,10 +204,11 @@ def _remaining_children(key: ForeignKey, child: LiveTable | None, parent: LiveTa
         leaving = _losing(child, key.child, key.child_columns)
         join = f"LEFT JOIN {leaving} c ON (c.live_rel, c.at) = (found.rel, found.at)"
     # Without OFFSET, PostgreSQL turns the look-ups into a single scan of the child table.
+    offset = "OFFSET 0" if key.is_indexed else ""
     return f"""
         SELECT DISTINCT p.id, {removed_by}, 'StillReferenced', {literal(key.name)}
         FROM {_losing(parent, key.parent, key.parent_columns)} p CROSS JOIN LATERAL (
             SELECT t.tableoid AS rel, t.ctid AS at FROM {key.child.scan} t
             WHERE {_refers(key, "(p.live)", "t")}
               AND ({_has_target(key.parent)} AND {_refers(key, "(p.target)", "t")}) IS NOT TRUE
-            {"OFFSET 0" if key.is_indexed else ""}) found {join}"""
+            {offset}) found {join}"""

@@ -32,13 +32,15 @@ class RowShape:
         return ";".join(statements)
 
     def deleted(self, initial: Mapping[str, InitialValue]) -> str:
-        known = self.fields["old"]
-        return self._row(f"(r.old).{c.name}" if c.name in known else initial[c.name].sql for c in self.columns)
+        """Return a deleted row. Columns that were added since get their initial values."""
+        old_columns = self.fields["old"]
+        return self._row(f"(r.old).{c.name}" if c.name in old_columns else initial[c.name].sql for c in self.columns)
 
     def inserted(self, initial: Mapping[str, InitialValue]) -> str:
         return self._row(self._new(column.name, initial, notices_edit=True) for column in self.columns)
 
     def updated(self, initial: Mapping[str, InitialValue]) -> tuple[str, str]:
+        """Return an updated row before and after the change."""
         new = {c.name: self._new(c.name, initial, notices_edit=c.name in self.reverted) for c in self.columns}
         old = (f"(r.old).{name}" if name in self.reverted else value for name, value in new.items())
         return self._row(old), self._row(new.values())
@@ -47,12 +49,13 @@ class RowShape:
         if name in self.fields["new"]:
             return f"(r.new).{name}"
         live = f"(l.live).{name}"
-        first = initial[name]
+        initial_value = initial[name]
         if not notices_edit:
             return live
         # The transaction that added the column may have filled it, for example with a volatile default.
-        is_unedited = f"l.at IS NULL OR l.writer = '{first.xid}' OR {not first.is_exact} AND num_nulls({live}) = 1"
-        return f"CASE WHEN {is_unedited} THEN {live} ELSE {first.sql} END"
+        may_be_null = not initial_value.is_exact
+        is_unedited = f"l.at IS NULL OR l.writer = '{initial_value.xid}' OR {may_be_null} AND num_nulls({live}) = 1"
+        return f"CASE WHEN {is_unedited} THEN {live} ELSE {initial_value.sql} END"
 
     def _row(self, values: Iterable[str]) -> str:
         stored = [f"{value} AS {c.name}" for c, value in zip(self.columns, values, strict=True) if not c.generated]

@@ -12,9 +12,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.postgres.session_settings import TEXT_OUTPUT
 from matriarch.reports.undo import RowSample, UndoResult
-from matriarch.sql.application import (
-    adopt_sql,
-)
+from matriarch.sql.application import adopt_sql
 from matriarch.sql.server import Session
 from matriarch.undo.catalog import ForeignKey, read_foreign_keys, read_row_settings
 from matriarch.undo.difference import TableDifference
@@ -113,9 +111,25 @@ async def revert(
     if not writes:
         return replace(result, outcome="Conflicts" if request.apply else "Previewed"), samples
 
+    restore_point = await _apply_plans(session, name, tables, keys, overrides, tracker)
+    can_repeat = not result.reverted and (result.conflicts or request.skip_tables or is_span)
+    if not can_repeat:
+        await session.execute("SELECT pg_replication_origin_create($1)", undo_marker(name))
+    return replace(result, outcome="Applied", restore_point=restore_point), samples
+
+
+async def _apply_plans(
+    session: Session,
+    name: str,
+    tables: Sequence[LiveTable],
+    keys: Sequence[ForeignKey],
+    overrides: CatalogOverrides,
+    tracker: ProgressTracker,
+) -> str:
+    """Write the planned rows that no conflict excludes. Return the name of the restore point that precedes them."""
     tracker.step("Reverting", tables_total=len(tables))
-    point = f"before-undo-{name}-{datetime.now(UTC):%Y%m%d%H%M%S}"
-    await session.execute("SELECT pg_create_restore_point($1)", point)
+    restore_point = f"before-undo-{name}-{datetime.now(UTC):%Y%m%d%H%M%S}"
+    await session.execute("SELECT pg_create_restore_point($1)", restore_point)
     await overrides.suspend_triggers(_leaves(tables), f"matriarch undo {name}")
     for table in tables:
         await session.execute(f"DELETE FROM {table.plan} WHERE id IN (SELECT id FROM undo_conflicts WHERE skips_row)")
@@ -126,9 +140,7 @@ async def revert(
         await _write(session, table)
         tracker.tables_done += 1
     await overrides.restore()
-    if result.reverted or not (result.conflicts or request.skip_tables or is_span):  # Otherwise it can be repeated.
-        await session.execute("SELECT pg_replication_origin_create($1)", undo_marker(name))
-    return replace(result, outcome="Applied", restore_point=point), samples
+    return restore_point
 
 
 def _parents_first(tables: Sequence[LiveTable], keys: Sequence[ForeignKey]) -> list[LiveTable]:
@@ -137,7 +149,8 @@ def _parents_first(tables: Sequence[LiveTable], keys: Sequence[ForeignKey]) -> l
     ordered = []
     while pending:
         waiting = {key.child.root for key in keys if key.child.root != key.parent.root and key.parent.root in pending}
-        ordered.append(pending.pop(min(pending, key=waiting.__contains__)))
+        ready = [oid for oid in pending if oid not in waiting] or list(pending)
+        ordered.append(pending.pop(ready[0]))
     return ordered
 
 
@@ -148,8 +161,9 @@ def _leaves(tables: Sequence[LiveTable]) -> list[int]:
 async def _begin(
     session: Session, difference: Sequence[TableDifference], exclusive: Collection[int], *, lock: bool
 ) -> tuple[list[LiveTable], list[ForeignKey], CatalogOverrides]:
+    isolation = "READ COMMITTED" if lock else "REPEATABLE READ"
     await session.execute(f"""
-        BEGIN ISOLATION LEVEL {"READ COMMITTED" if lock else "REPEATABLE READ"};
+        BEGIN ISOLATION LEVEL {isolation};
         SET LOCAL lock_timeout = '{LOCK_TIMEOUT}';
         SET LOCAL idle_in_transaction_session_timeout = '60s';
         SET LOCAL client_connection_check_interval = '1s'
@@ -189,7 +203,7 @@ async def _write(session: Session, table: LiveTable) -> None:
         if not c.generated and not c.is_always_identity
     )
     counts = await session.fetch(f"SELECT action, live_rel, old_rel, count(*) FROM {table.plan} GROUP BY 1, 2, 3")
-    for leaf in (each.relation for each in table.leaves):
+    for leaf in (partition.relation for partition in table.leaves):
         delete = f"DELETE FROM {leaf.scan} t USING {table.plan} p WHERE t.ctid = p.at AND"
         update = f"UPDATE {leaf.scan} t SET {assignments} FROM {table.plan} p WHERE t.ctid = p.at AND"
         insert = f"""INSERT INTO {leaf.name} ({", ".join(stored)}) OVERRIDING SYSTEM VALUE

@@ -39,8 +39,14 @@ class TableState:
         """Map live columns to this state's. Generated columns are left out, because they are computed again."""
         numbers = {column.number for column in live.columns} if live.root.oid == self.root.oid else set()
         stored = [column for column in self.columns if not column.generated]
-        known: dict[int | str, Column] = {c.number if c.number in numbers else c.name: c for c in stored}
-        return {c: own for c in live.columns if not c.generated and (own := known.get(c.number) or known.get(c.name))}
+        by_number = {column.number: column for column in stored if column.number in numbers}
+        by_name = {column.name: column for column in stored if column.number not in numbers}
+        matches: dict[Column, Column] = {}
+        for column in live.columns:
+            earlier = by_number.get(column.number) or by_name.get(column.name)
+            if earlier and not column.generated:
+                matches[column] = earlier
+        return matches
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,31 +83,37 @@ async def read_state(session: Session, oid: int) -> TableState:
 async def select_tables(session: Session, typed: Sequence[str], columns: Sequence[str]) -> list[NamedTable]:
     """Raises Refused, before anything is restored, for a name that does not exist or a table that cannot be undone."""
     all_tables = await read_tables(session, f"c.relkind IN ('r', 'p') AND {USER_SCHEMA}")
-    known = {TableName(table.schema, table.name): table for table in all_tables}
+    tables_by_name = {TableName(table.schema, table.name): table for table in all_tables}
     selected = []
     unmatched = set(columns)
     place = f"The database {await session.fetchval('SELECT current_database()')}"
     advice = "If it was dropped, create it again first. --database selects another database."
-    for name in resolve_tables(typed, known, place=place, advice=advice):
-        table = known[name]
+    for name in resolve_tables(typed, tables_by_name, place=place, advice=advice):
+        table = tables_by_name[name]
         if table.root != table.oid:
             raise Refused(f"{table.printed_name} is a partition. Name its partitioned table.", reason=Reason.BAD_SPEC)
         state = await read_state(session, table.oid)
         if table.owner == AUDIT_OWNER or await hypertable_of(session, state.root):
             raise cannot_undo(f"Undo does not write to {table.printed_name}, which is an audit trail or a hypertable.")
-        named = set()
+        named_columns = set()
         for plain, column in zip(table.columns, state.columns, strict=True):
-            own = TableName("", plain.name).spellings()
-            if matched := {*own, *(f"{prefix}.{each}" for prefix in name.spellings() for each in own)} & set(columns):
-                named.add(column.name)
+            if matched := _column_spellings(name, plain.name).intersection(columns):
+                named_columns.add(column.name)
                 unmatched -= matched
         partitions = [await catalog.read_relation(session, oid) for oid in state.leaves]
-        moves_rows = any(column in named for (column,) in await session.fetch(_PARTITION_KEY, table.oid))
-        selected.append(NamedTable(name, state, partitions, named, moves_rows))
+        moves_rows = any(column in named_columns for (column,) in await session.fetch(_PARTITION_KEY, table.oid))
+        selected.append(NamedTable(name, state, partitions, named_columns, moves_rows))
     if unmatched:
         message = f"The named tables have no column {min(unmatched)}. If it was dropped, add it again first."
         raise Refused(message, reason=Reason.BAD_SPEC)
     return selected
+
+
+def _column_spellings(table: TableName, column: str) -> set[str]:
+    """Return the ways to type a column's name, with and without its table."""
+    unqualified = TableName("", column).spellings()
+    qualified = {f"{prefix}.{spelling}" for prefix in table.spellings() for spelling in unqualified}
+    return qualified.union(unqualified)
 
 
 async def warn_of_related_tables(session: Session, tables: Sequence[NamedTable], span: SpanFootprint) -> list[str]:

@@ -15,21 +15,21 @@ SIZE = 8192
 _MIN_SIZE, _MAX_SIZE = 200, 508  # Bounds on the size of ControlFileData, which fits in one 512-byte sector.
 
 
-def is_whole(data: bytes) -> bool:
+def is_valid(data: bytes) -> bool:
     """Return whether `data` is a complete pg_control with a valid CRC."""
-    return _sum_at(data) is not None
+    return _crc_offset(data) is not None
 
 
 def with_identifier(data: bytes, identifier: int) -> bytes:
     """Return `data` with another system identifier and an updated CRC. Raises ValueError if `data` is damaged."""
-    at = _sum_at(data)
-    if at is None:
+    offset = _crc_offset(data)
+    if offset is None:
         raise ValueError("pg_control is damaged")
-    body = struct.pack("<Q", identifier) + data[8:at]
-    return body + struct.pack("<I", google_crc32c.value(body)) + data[at + 4 :]
+    body = struct.pack("<Q", identifier) + data[8:offset]
+    return body + struct.pack("<I", google_crc32c.value(body)) + data[offset + 4 :]
 
 
-def _sum_at(data: bytes) -> int | None:
+def _crc_offset(data: bytes) -> int | None:
     if len(data) != SIZE:
         return None
     for position in range(_MIN_SIZE, _MAX_SIZE, 4):

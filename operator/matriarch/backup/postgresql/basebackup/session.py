@@ -17,7 +17,7 @@ from typing import TypeVar
 import asyncpg
 
 from matriarch.backup.postgresql.basebackup import wal
-from matriarch.backup.postgresql.basebackup.control_file import SIZE, is_whole, system_identifier
+from matriarch.backup.postgresql.basebackup.control_file import SIZE, is_valid, system_identifier
 from matriarch.backup.postgresql.basebackup.exclude import CONTROL
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
 from matriarch.common.error_text import safe_error_text
@@ -240,7 +240,7 @@ def read_control(pgdata: Path) -> bytes:
     """Read a consistent copy of pg_control. Raises Unavailable (SourceChanged) if every read is torn."""
     for _ in range(50):
         data = (pgdata / CONTROL).read_bytes()
-        if len(data) == SIZE and is_whole(data):
+        if len(data) == SIZE and is_valid(data):
             return data
     raise Unavailable(
         "pg_control failed checksum verification on every read; check the server's disk.", reason=Reason.SOURCE_CHANGED

@@ -28,7 +28,7 @@ class InterleavedWriter:
         self.size = 0
         """Bytes written other than row data."""
 
-    def around(self, text: str) -> None:
+    def write_statement(self, text: str) -> None:
         """Write SQL other than row data. No other thread may be writing."""
         line = text.encode()
         self.size += len(line)
@@ -38,67 +38,72 @@ class InterleavedWriter:
         """End the open COPY block, if any. The caller must hold the lock, so that no row is split."""
         if self.open is not None:
             self.open = None
-            self.around("\\.\n\n\n")
+            self.write_statement("\\.\n\n\n")
 
 
 class TableRows:
     """The writer for one table's rows. Leaving the context without `finish` releases the stream, even mid-row."""
 
-    def __init__(self, turns: InterleavedWriter, head: str) -> None:
+    def __init__(self, stream: InterleavedWriter, head: str) -> None:
         """Prepare to write the table that `head` names, together with its column list."""
-        self._turns = turns
+        self._stream = stream
         self._head = head
-        self._held: list[bytes] = []
-        self._size = 0
-        self._writes = self._spoke = False
+        self._buffer: list[bytes] = []
+        self._buffered_bytes = 0
+        self._holds_lock = False
+        self._has_block = False
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
-        if self._writes:
-            self._rest()
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if self._holds_lock:
+            self._unlock()
 
     def take(self, rows: memoryview) -> None:
         """Accept complete rows, or part of a large row, which is streamed as it arrives."""
-        if not self._writes:
-            if self._size < BUFFER_BYTES and self._turns.open not in (self, None):
-                self._held.append(bytes(rows))
-                self._size += len(rows)
+        if not self._holds_lock:
+            if self._buffered_bytes < BUFFER_BYTES and self._stream.open not in (self, None):
+                self._buffer.append(bytes(rows))
+                self._buffered_bytes += len(rows)
                 return
-            self._write()
-        self._turns.take(rows)
+            self._take_over()
+        self._stream.take(rows)
         if bytes(rows[-1:]) == b"\n":  # Otherwise keep the lock until the row ends. Line feeds in values are escaped.
-            self._rest()
+            self._unlock()
 
     def finish(self) -> None:
         """Write the buffered rows and end the COPY block. An empty table gets a block too."""
-        if self._held or not self._spoke:
-            self._write()
-        elif not self._writes:  # If the lock is still held, the last row is incomplete. The size check reports that.
+        if self._buffer or not self._has_block:
+            self._take_over()
+        elif (
+            not self._holds_lock
+        ):  # If the lock is still held, the last row is incomplete. The size check reports that.
             self._lock()
-        if self._turns.open is self:
-            self._turns.close()
-        self._rest()
+        if self._stream.open is self:
+            self._stream.close()
+        self._unlock()
 
-    def _write(self) -> None:
+    def _take_over(self) -> None:
         """Take the lock, open this table's COPY block if necessary, and write the buffered rows."""
         self._lock()
-        self._spoke = True
-        if self._turns.open is not self:
-            self._turns.close()
-            self._turns.around(f"COPY {self._head} FROM stdin;\n")
-            self._turns.open = self
-        held = self._held
-        self._held = []
-        self._size = 0
-        for rows in held:
-            self._turns.take(rows)
+        self._has_block = True
+        if self._stream.open is not self:
+            self._stream.close()
+            self._stream.write_statement(f"COPY {self._head} FROM stdin;\n")
+            self._stream.open = self
+        buffered = self._buffer
+        self._buffer = []
+        self._buffered_bytes = 0
+        for rows in buffered:
+            self._stream.take(rows)
 
     def _lock(self) -> None:
-        self._turns.lock.acquire()  # Released by `_rest`, which `__exit__` calls after a failure.
-        self._writes = True
+        self._stream.lock.acquire()  # Released by `_unlock`, which `__exit__` calls after a failure.
+        self._holds_lock = True
 
-    def _rest(self) -> None:
-        self._writes = False
-        self._turns.lock.release()
+    def _unlock(self) -> None:
+        self._holds_lock = False
+        self._stream.lock.release()

@@ -28,7 +28,7 @@ from matriarch.backup.postgresql.dump.directory_objects import Parts
 from matriarch.backup.postgresql.dump.parallel import MAX_TABLES, ParallelDump, plan_page_ranges
 from matriarch.backup.postgresql.dump.protected_views import copy_protected_views, find_protected_views
 from matriarch.backup.postgresql.dump.remote_rows import check_remote_rows
-from matriarch.backup.postgresql.dump.sql_dump import CURRENCY, DumpSource, SqlDump
+from matriarch.backup.postgresql.dump.sql_dump import SET_MONETARY_LOCALE, DumpSource, SqlDump
 from matriarch.backup.postgresql.logical import extensions, fingerprint, roles
 from matriarch.backup.postgresql.logical.fingerprint import DumpedTable
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES, Exclusions, find_exclusions
@@ -48,6 +48,7 @@ from matriarch.sql.sessions import DRIVER_ERRORS
 T = TypeVar("T")
 
 _SESSION_START_TIMEOUT = 15.0  # Seconds for pg_dump's session to appear on the server that holds the snapshot.
+_SESSION_POLL_INTERVAL = 0.02
 
 
 async def dump_database(
@@ -80,9 +81,11 @@ async def dump_database(
                 await _add_roles(session, packer, roles_made, warn)
                 for warning in await check_remote_rows(session, name):
                     warn(warning)
-                here = server.at(before.address)
+                pinned_server = server.at(before.address)
                 scope = await read_scope(session, name, warn) if as_owner else DumpScope()
-                database = await _dump(here, session, before, name, label, packer, tracker, stop, parts, warn, scope)
+                database = await _dump(
+                    pinned_server, session, before, name, label, packer, tracker, stop, parts, warn, scope
+                )
             after = await read_server_facts(session)
         if (after.role, after.timeline) != (before.role, before.timeline):
             raise Unavailable(
@@ -131,8 +134,8 @@ async def _dump(
     on_standby = facts.role == "standby"
     # A standby has no rows of unlogged tables, and pg_dump skips them too.
     skipped = [t for t in dumped_tables if t.unlogged and on_standby]
-    wanted = [t for t in dumped_tables if not (t.unlogged and on_standby)]
-    tracker.tables_total = (tracker.tables_total or 0) + len(wanted)
+    included = [t for t in dumped_tables if not (t.unlogged and on_standby)]
+    tracker.tables_total = (tracker.tables_total or 0) + len(included)
     if views := await databases.find_foreign_matviews(session):
         warn(databases.empty_views_warning(name, views))
     protected = [
@@ -142,18 +145,18 @@ async def _dump(
     ]
     if warning := await extensions.skipped_tables_warning(session, name):
         warn(warning)
-    await fingerprint.lock_tables(session, wanted)
-    first = await fingerprint.find_sequences(session, scope.omits)
+    await fingerprint.lock_tables(session, included)
+    sequences_before = await fingerprint.find_sequences(session, scope.omits)
 
     create = create_section(properties, name).encode() + await settings_comment(session)
     await in_thread(lambda: packer.write(create))
     packer.end_section("create", name)
-    await in_thread(lambda: packer.write(CURRENCY + scope.preamble))
+    await in_thread(lambda: packer.write(SET_MONETARY_LOCALE + scope.preamble))
 
     done_before = tracker.tables_done
     # Checksum the rows in the stream only for UTF-8. With other encodings, the comparison after a restore might read
     # different bytes.
-    aside = BackgroundCopyText() if properties.encoding == "UTF8" else None
+    row_parser = BackgroundCopyText() if properties.encoding == "UTF8" else None
 
     start = packer.text_size
     packing: BackgroundWriter[bytes] = BackgroundWriter(packer.write, "packing")
@@ -161,18 +164,22 @@ async def _dump(
     def take(piece: bytes | memoryview) -> None:
         packing.put(bytes(piece))
         tracker.add(len(piece))
-        seen = len(text.sums) + (aside.tables if aside is not None else 0)
-        tracker.tables_done = min(done_before + seen, tracker.tables_total or 0)
+        tables_started = len(dump.sums) + (row_parser.tables if row_parser is not None else 0)
+        tracker.tables_done = min(done_before + tables_started, tracker.tables_total or 0)
 
     def inspect_chunk(piece: bytes | memoryview) -> None:
         piece = bytes(piece)  # Copy once for both consumers.
-        if aside is not None:
-            aside.update(piece)
+        if row_parser is not None:
+            row_parser.update(piece)
         take(piece)
 
-    most = None if parts is None else MAX_TABLES
-    forced = [table for table in wanted if scope.is_forced(table)]
-    apart = await large_tables.find_large_tables(session, wanted, most) if aside is not None and not forced else []
+    max_tables = None if parts is None else MAX_TABLES
+    forced = [table for table in included if scope.is_forced(table)]
+    large = (
+        await large_tables.find_large_tables(session, included, max_tables)
+        if row_parser is not None and not forced
+        else []
+    )
     source = DumpSource(
         server,
         name,
@@ -185,29 +192,29 @@ async def _dump(
     )
     sink = Sink(inspect_chunk, take)
     if forced:
-        text = SqlDump(source, [], sink, stop, [["--section=pre-data", "--section=data"]])
+        dump = SqlDump(source, [], sink, stop, [["--section=pre-data", "--section=data"]])
     elif parts is None:
-        text = SqlDump(source, apart, sink, stop)
+        dump = SqlDump(source, large, sink, stop)
     else:
-        text = ParallelDump(source, await plan_page_ranges(session, apart), parts, sink, tracker, stop)
+        dump = ParallelDump(source, await plan_page_ranges(session, large), parts, sink, tracker, stop)
     try:
-        await _run_both(asyncio.to_thread(text.write), _same_server(session, text), end=text.kill)
-        written = text.size
+        await _run_with_check(asyncio.to_thread(dump.write), _same_server(session, dump), end=dump.kill)
+        written = dump.size
         if forced:
-            await asyncio.to_thread(text.kill)
-            written += await copy_forced_tables(session, forced, inspect_chunk, stop, restricted=text.restricted)
-            text = SqlDump(source, [], sink, stop, [["--section=post-data"]])
-            await _run_both(asyncio.to_thread(text.write), _same_server(session, text), end=text.kill)
-            written += text.size
-        written += await copy_protected_views(session, protected, take, stop, restricted=text.restricted)
+            await asyncio.to_thread(dump.kill)
+            written += await copy_forced_tables(session, forced, inspect_chunk, stop, restricted=dump.restricted)
+            dump = SqlDump(source, [], sink, stop, [["--section=post-data"]])
+            await _run_with_check(asyncio.to_thread(dump.write), _same_server(session, dump), end=dump.kill)
+            written += dump.size
+        written += await copy_protected_views(session, protected, take, stop, restricted=dump.restricted)
         await asyncio.to_thread(packing.finish)
-        if aside is not None:
-            await asyncio.to_thread(aside.finish)
+        if row_parser is not None:
+            await asyncio.to_thread(row_parser.finish)
     finally:
-        await asyncio.to_thread(text.kill)
+        await asyncio.to_thread(dump.kill)
         await asyncio.to_thread(packing.end)
-        if aside is not None:
-            await asyncio.to_thread(aside.end)
+        if row_parser is not None:
+            await asyncio.to_thread(row_parser.end)
     if (packed := packer.text_size - start) != written:
         raise Unavailable(
             f"The dump of {name} has {written} bytes of SQL, but {packed} were passed to the store; the "
@@ -215,37 +222,22 @@ async def _dump(
             reason=Reason.DUMP_FAILED,
         )
     packer.end_section("database", name)
-    tables = []
-    nameless = []
-    shortened = []
-    columns = {one.key: one.columns for one in apart}
-    for table in wanted:
-        stop.check()
-        async with unforced(session, table) if scope.is_forced(table) else contextlib.nullcontext():
-            key = table.schema, table.name
-            rows = None
-            if key in columns:
-                rows = rows_from_checksum(columns[key], text.sums[key])
-            elif aside is not None and not session.dropped:  # Otherwise pg_dump may have used other formats.
-                rows = aside.found(*key)
-                if rows is not None and rows.doubtful and await fingerprint.count_rows(session, table) != rows.rows:
-                    rows = None
-            fingerprinted = table_from_stream(table, rows) or await fingerprint.hash_table(session, table)
-            numbers = await fingerprint.find_dangling_oid_columns(session, table)
-            blank = await fingerprint.find_lossy_xml_columns(session, table)
-            nameless += [f"{table.schema}.{table.name}.{column}" for column in numbers]
-            shortened += [f"{table.schema}.{table.name}.{column}" for column in blank]
-            if left := numbers + blank:
-                fingerprinted = await fingerprint.sum_table(
-                    session, replace(fingerprinted, columns=tuple(c for c in table.sorted_columns if c not in left))
-                )
-        tables.append(fingerprinted)
-    if nameless:
-        warn(databases.dangling_oid_warning(name, nameless))
-    if shortened:
-        warn(databases.xml_warning(name, shortened))
-    tracker.tables_done = done_before + len(wanted)
-    last = await fingerprint.find_sequences(session, scope.omits)
+    large_columns = {table.key: table.columns for table in large}
+
+    async def streamed_rows(table: DumpedTable) -> Rows | None:
+        key = table.schema, table.name
+        if key in large_columns:
+            return rows_from_checksum(large_columns[key], dump.sums[key])
+        if row_parser is None or session.dropped:  # Without its settings, pg_dump may have used other formats.
+            return None
+        rows = row_parser.found(*key)
+        if rows is not None and rows.doubtful and await fingerprint.count_rows(session, table) != rows.rows:
+            return None
+        return rows
+
+    tables = await _fingerprint_tables(session, name, included, streamed_rows, scope, stop, warn)
+    tracker.tables_done = done_before + len(included)
+    sequences_after = await fingerprint.find_sequences(session, scope.omits)
     large_objects = await fingerprint.read_large_objects(session)
     return Database(
         name=name,
@@ -254,13 +246,46 @@ async def _dump(
         snapshot_lsn=lsn,
         source=facts.role,
         tables=tuple(tables),
-        sequences=fingerprint.sequence_ranges(first, last),
+        sequences=fingerprint.sequence_ranges(sequences_before, sequences_after),
         large_objects=large_objects,
         unlogged_skipped=tuple(f"{t.schema}.{t.name}" for t in skipped),
         extensions=tuple(installed),
-        restricted=text.restricted,
+        restricted=dump.restricted,
         omitted_schemas=scope.omitted_schemas,
     )
+
+
+async def _fingerprint_tables(
+    session: Session,
+    database: str,
+    tables: list[DumpedTable],
+    streamed_rows: Callable[[DumpedTable], Awaitable[Rows | None]],
+    scope: DumpScope,
+    stop: StopFlag,
+    warn: Callable[[str], None],
+) -> list[Table]:
+    """Return the tables' manifest entries. Their hashes omit the columns that a restore cannot reproduce exactly."""
+    entries: list[Table] = []
+    dangling_oids: list[str] = []
+    lossy_xml: list[str] = []
+    for table in tables:
+        stop.check()
+        async with unforced(session, table) if scope.is_forced(table) else contextlib.nullcontext():
+            rows = await streamed_rows(table)
+            entry = table_from_stream(table, rows) or await fingerprint.hash_table(session, table)
+            oid_columns = await fingerprint.find_dangling_oid_columns(session, table)
+            xml_columns = await fingerprint.find_lossy_xml_columns(session, table)
+            dangling_oids += [f"{table.schema}.{table.name}.{column}" for column in oid_columns]
+            lossy_xml += [f"{table.schema}.{table.name}.{column}" for column in xml_columns]
+            if omitted := oid_columns + xml_columns:
+                comparable = tuple(column for column in table.sorted_columns if column not in omitted)
+                entry = await fingerprint.sum_table(session, replace(entry, columns=comparable))
+        entries.append(entry)
+    if dangling_oids:
+        warn(databases.dangling_oid_warning(database, dangling_oids))
+    if lossy_xml:
+        warn(databases.xml_warning(database, lossy_xml))
+    return entries
 
 
 async def _wal_position(session: Session, facts: ServerFacts) -> str:
@@ -297,42 +322,42 @@ def table_from_stream(table: DumpedTable, rows: Rows | None) -> Table | None:
     return Table(schema=table.schema, name=table.name, rows=rows.rows, hash=rows.digest, columns=rows.columns)
 
 
-async def _run_both(text: Awaitable[None], other: Awaitable[T], *, end: Callable[[], None]) -> T:
-    """Run both awaitables and return the result of `other`.
+async def _run_with_check(work: Awaitable[None], check: Awaitable[T], *, end: Callable[[], None]) -> T:
+    """Run both awaitables and return the result of `check`.
 
-    If one fails, the other is stopped before the error propagates. `end()` stops the work that `text` waits for.
+    If one fails, the other is stopped before the error propagates. `end()` stops the work that `work` waits for.
     """
-    one = asyncio.ensure_future(text)
-    two = asyncio.ensure_future(other)
+    work_task = asyncio.ensure_future(work)
+    check_task = asyncio.ensure_future(check)
     try:
-        done, _ = await asyncio.wait((one, two), return_when=asyncio.FIRST_EXCEPTION)
+        done, _ = await asyncio.wait((work_task, check_task), return_when=asyncio.FIRST_EXCEPTION)
         for task in done:
             task.result()
-        return two.result()
+        return check_task.result()
     finally:
-        if not one.done():
+        if not work_task.done():
             await asyncio.to_thread(end)
-        two.cancel()
-        await asyncio.gather(one, two, return_exceptions=True)
+        check_task.cancel()
+        await asyncio.gather(work_task, check_task, return_exceptions=True)
 
 
-async def _same_server(session: Session, text: SqlDump) -> None:
+async def _same_server(session: Session, dump: SqlDump) -> None:
     """Check that the dump's sessions are on this session's server. A load balancer could route them to another."""
     if session.dropped:  # The proxy may also drop the names by which they are found.
         return
     waited = 0.0
-    seen: set[str] = set()
-    while waited < _SESSION_START_TIMEOUT and (missing := text.sessions - seen):
+    connected: set[str] = set()
+    while waited < _SESSION_START_TIMEOUT and (missing := dump.sessions - connected):
         await session.execute("SELECT pg_catalog.pg_stat_clear_snapshot()")
         sessions = await session.fetch(
             "SELECT application_name FROM pg_catalog.pg_stat_activity WHERE application_name = ANY ($1)", list(missing)
         )
-        seen |= {row[0] for row in sessions}
-        if text.sessions <= seen:
+        connected |= {row[0] for row in sessions}
+        if dump.sessions <= connected:
             return
-        await asyncio.sleep(0.02)
-        waited += 0.02
-    if not text.sessions <= seen:
+        await asyncio.sleep(_SESSION_POLL_INTERVAL)
+        waited += _SESSION_POLL_INTERVAL
+    if not dump.sessions <= connected:
         raise Unavailable(
             "pg_dump connected to a server that does not have the snapshot; connect to a single server "
             "instead of a load balancer.",

@@ -30,13 +30,13 @@ from matriarch.repository.manifest_body import Part
 from matriarch.sql.server import Session
 
 
-def split_pages(pages: int, size: int, most: int) -> tuple[tuple[int, int | None], ...]:
-    """Split a table into (first, end) page ranges of about `most` bytes. `size` includes its TOAST data.
+def split_pages(pages: int, size: int, range_bytes: int) -> tuple[tuple[int, int | None], ...]:
+    """Split a table into (first, end) page ranges of about `range_bytes` bytes. `size` includes its TOAST data.
 
     The last range is open-ended, so the ranges cover every page even if `pages` is out of date.
     """
-    number = max(1, min(pages, -(-size // most)))
-    edges = [pages * n // number for n in range(number)]
+    count = max(1, min(pages, -(-size // range_bytes)))
+    edges = [pages * n // count for n in range(count)]
     return tuple(zip(edges, [*edges[1:], None], strict=True))
 
 
@@ -63,16 +63,20 @@ class PageRange:
         return f"COPY ({rows}{until}) TO STDOUT"
 
 
-async def plan_page_ranges(session: Session, apart: Sequence[LargeTable]) -> list[PageRange]:
+async def plan_page_ranges(session: Session, large_tables: Sequence[LargeTable]) -> list[PageRange]:
     """Split the tables into page ranges, largest first. Rows stay on their pages while the session holds its locks."""
-    rows = await session.fetch(_SIZES, [one.table.schema for one in apart], [one.table.name for one in apart])
+    rows = await session.fetch(
+        _SIZES,
+        [large_table.table.schema for large_table in large_tables],
+        [large_table.table.name for large_table in large_tables],
+    )
     sizes = {(r["schema"], r["name"]): (r["pages"], r["size"]) for r in rows}
     ranges = []
-    for one in apart:
-        pages, size = sizes[one.key]
+    for large_table in large_tables:
+        pages, size = sizes[large_table.key]
         pieces = split_pages(pages, size, RANGE_BYTES)
-        ranges += [PageRange(one, size // len(pieces), first, end) for first, end in pieces]
-    return sorted(ranges, key=lambda s: -s.size)
+        ranges += [PageRange(large_table, size // len(pieces), first, end) for first, end in pieces]
+    return sorted(ranges, key=lambda page_range: -page_range.size)
 
 
 # Tables with 0 pages are not split. Before PostgreSQL 14, reading a page range scans the whole table, and access
@@ -94,21 +98,21 @@ class ParallelDump(SqlDump):
     def __init__(
         self,
         source: DumpSource,
-        wanted: Sequence[PageRange],
+        ranges: Sequence[PageRange],
         parts: Parts,
         sink: Sink,
         tracker: ProgressTracker,
         stop: StopFlag,
     ) -> None:
-        apart = list({s.of.key: s.of for s in wanted}.values())
-        without = [f"--exclude-table-data={one.table.identifier}" for one in apart]
-        before = ["--section=pre-data", "--section=data", *without]
-        super().__init__(source, [], sink, stop, [before, ["--section=post-data", "--format=custom", "--compress=0"]])
+        large_tables = list({s.of.key: s.of for s in ranges}.values())
+        exclusions = [f"--exclude-table-data={large_table.table.identifier}" for large_table in large_tables]
+        pre_data = ["--section=pre-data", "--section=data", *exclusions]
+        super().__init__(source, [], sink, stop, [pre_data, ["--section=post-data", "--format=custom", "--compress=0"]])
         self._database = source.database
         self._parts = parts
         self._tracker = tracker
-        self._waiting.extend(partial(self._read_stretch, stretch) for stretch in wanted)
-        self._readers = self._create_readers(source, apart, min(parts.jobs, len(wanted)))
+        self._pending_reads.extend(partial(self._read_range, page_range) for page_range in ranges)
+        self._readers = self._create_readers(source, large_tables, min(parts.jobs, len(ranges)))
 
     @asynccontextmanager
     async def _reader_session(self, reader: CopyReader) -> AsyncIterator[Session]:
@@ -117,23 +121,23 @@ class ParallelDump(SqlDump):
             await session.execute("SET LOCAL max_parallel_workers_per_gather = 0")
             yield session
 
-    def _read_dumps(self, _rows: Future[None]) -> None:
-        before, after = self._dumps.values()
-        self._read(before, self._record_output)
+    def _read_dumps(self, _row_copies: Future[None]) -> None:
+        pre_data, post_data = self._dumps.values()
+        self._read(pre_data, self._record_output)
         with self._parts.after() as packer:
-            self._read(after, packer.write)
+            self._read(post_data, packer.write)
             self._parts.add(Part(kind="after", database=self._database, object=packer.finish()))
 
-    async def _read_stretch(self, stretch: PageRange, session: Session) -> None:
-        rows = RowChecksum()
-        table = stretch.of.table
+    async def _read_range(self, page_range: PageRange, session: Session) -> None:
+        checksum = RowChecksum()
+        table = page_range.of.table
 
         def take(piece: memoryview) -> None:
             packer.write(piece)
             self._tracker.add(len(piece))
 
-        with self._parts.rows(stretch.size) as packer:
-            size = await copy(session, stretch.statement, rows, take, self._check_running)
+        with self._parts.rows(page_range.size) as packer:
+            size = await copy(session, page_range.statement, checksum, take, self._check_running)
             if packer.text_size != size:
                 raise Unavailable(
                     f"Read {size} bytes of rows from {table.schema}.{table.name}, but {packer.text_size} were "
@@ -146,8 +150,8 @@ class ParallelDump(SqlDump):
                 object=packer.finish(),
                 schema=table.schema,
                 table=table.name,
-                columns=stretch.of.columns,
+                columns=page_range.of.columns,
             )
         self._parts.add(part)
         with self._lock:
-            self.sums.setdefault(stretch.of.key, RowChecksum()).include(rows)
+            self.sums.setdefault(page_range.of.key, RowChecksum()).include(checksum)

@@ -58,6 +58,16 @@ _RELATIONS = """
 """
 _PUBLISHED = "SELECT format('%I.%I in %I', schemaname, tablename, pubname) FROM pg_publication_tables"
 
+# SQLSTATE classes
+_CONNECTION_EXCEPTION = "08"
+_DATA_EXCEPTION = "22"
+_TRANSIENT_CLASSES = (
+    _CONNECTION_EXCEPTION,
+    "53",  # insufficient resources
+    "57",  # operator intervention
+    "58",  # system error
+)
+
 
 async def restore_as_owner(
     request: RestoreRequest, server: Server, facts: ServerFacts, opened: OpenedManifest, selected: list[Database]
@@ -78,9 +88,14 @@ async def restore_as_owner(
 
 
 async def restore_schemas(
-    request: RestoreRequest, server: Server, facts: ServerFacts, opened: OpenedManifest, database: Database, name: str,
+    request: RestoreRequest,
+    server: Server,
+    facts: ServerFacts,
+    opened: OpenedManifest,
+    database: Database,
+    name: str,
     steps: Callable[..., SchemaRestore],
-) -> RestoreResult:  # fmt: skip
+) -> RestoreResult:
     """Run `steps` in one transaction of the database `name`, which is created if it is missing."""
     if database.properties.encoding != "UTF8":
         raise Refused(
@@ -133,10 +148,11 @@ async def _commit(transaction: Transaction) -> None:
 
 
 def _explain(error: Exception) -> MatriarchError:
-    state = getattr(error, "sqlstate", "08")[:2]
+    error_class = getattr(error, "sqlstate", _CONNECTION_EXCEPTION)[:2]
     cause = safe_error_text(error)
-    is_transient = state in ("08", "53", "57", "58")
-    if not is_transient and (state == "22" or getattr(error, "context", None)):  # a data error, or one in a function
+    is_transient = error_class in _TRANSIENT_CLASSES
+    is_in_function = bool(getattr(error, "context", None))
+    if not is_transient and (error_class == _DATA_EXCEPTION or is_in_function):
         cause = without_row_values(cause)
     if re.match(LACKS_LOCALE, cause):
         return load_error("The restore failed and changed nothing", cause)
@@ -257,9 +273,16 @@ class SchemaRestore:
     _loader: Callable[..., SchemaLoader] = SchemaLoader
 
     def __init__(
-        self, backup: _Backup, contents: _Contents, server: Server, facts: ServerFacts, session: Session, name: str, *,
+        self,
+        backup: _Backup,
+        contents: _Contents,
+        server: Server,
+        facts: ServerFacts,
+        session: Session,
+        name: str,
+        *,
         created: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._backup = backup
         self._contents = contents
         self._database = backup.database
@@ -279,15 +302,15 @@ class SchemaRestore:
         scope, objects = await self._read_scope()
         defaults = await privileges.suspend_defaults(session, scope.schemas, discard_in_schemas=scope.same_database)
         published = set(await self._names(_PUBLISHED))
-        kept = await self._clear(objects)
+        kept_schemas = await self._clear(objects)
         untouched = {oid: (schema, name) for oid, schema, name in await session.fetch(_RELATIONS, scope.schemas)}
-        on_target = await application_settings(
+        target_settings = await application_settings(
             session, [await session.fetchval("SELECT session_user"), properties.owner]
         )
         loader = self._loader(
             session,
             scope,
-            settings=settings_for_load(on_target, properties, self._contents.create_section),
+            settings=settings_for_load(target_settings, properties, self._contents.create_section),
             locales=self._backup.locales(session),
             missing_roles=self._contents.roles - (await target.roles(session)).keys(),
             untouched=list(untouched),
@@ -309,7 +332,7 @@ class SchemaRestore:
             sequences=len(restored.sequences),
             amcheck=False,
             schemas=tuple(sorted(scope.schemas)),
-            kept_schemas=kept,
+            kept_schemas=kept_schemas,
             roles_without_password=tuple(sorted(loader.created_roles)),
         )
 
@@ -342,16 +365,16 @@ class SchemaRestore:
         objects = await replaced.read_objects(self._session, schemas)
         self._warn("These objects of other roles were left as they are", [o.identity for o in objects if not o.own])
         origin = self._backup.opened.body.origin.system_identifier, self._database.name
-        own = [o for o in objects if o.own]
+        own_objects = [o for o in objects if o.own]
         scope = RestoreScope(
             schemas=frozenset(schemas),
             existing_schemas=frozenset(schema.name for schema in existing),
             roles=frozenset(await self._names("SELECT rolname FROM pg_roles WHERE pg_has_role(oid, 'USAGE')")),
             other_owners=frozenset((o.schema, o.owner) for o in objects if not o.own),
             left_out=self._task.left_out or LeftOut(),
-            same_database=bool(own) and origin == (self._facts.system_identifier, self._name),
+            same_database=bool(own_objects) and origin == (self._facts.system_identifier, self._name),
         )
-        return scope, own
+        return scope, own_objects
 
     async def _clear(self, objects: list[replaced.SchemaObject]) -> tuple[str, ...]:
         """Drop the objects, and return the schemas in which their rows are kept."""
@@ -361,8 +384,8 @@ class SchemaRestore:
                 "the contents of the backup's schemas.",
                 reason=Reason.TARGET_NOT_EMPTY,
             )
-        taken = "SELECT oid::text FROM pg_largeobject_metadata WHERE oid = ANY ($1) LIMIT 1"
-        if self._task.mode == "new" and (oids := await self._names(taken, self._contents.large_objects)):
+        conflict_query = "SELECT oid::text FROM pg_largeobject_metadata WHERE oid = ANY ($1) LIMIT 1"
+        if self._task.mode == "new" and (oids := await self._names(conflict_query, self._contents.large_objects)):
             raise Refused(
                 f"Database {self._name} already has a large object {oids[0]}. Restore into another database, or add "
                 "--in-place to overwrite it.",
@@ -375,11 +398,13 @@ class SchemaRestore:
             "privileges, and have the backup's definition if it has one",
             [function.identity for function in functions],
         )
-        kept: tuple[str, ...] = ()
+        kept_schemas: tuple[str, ...] = ()
         if self._task.keep_old:
-            kept = await replaced.keep_rows(self._session, objects, self._contents.large_objects, self._task.restore_id)
+            kept_schemas = await replaced.keep_rows(
+                self._session, objects, self._contents.large_objects, self._task.restore_id
+            )
         await replaced.drop(self._session, [o for o in objects if o not in functions])
-        return kept
+        return kept_schemas
 
     async def _database_statements(self) -> list[str]:
         """Return the statements that give a new database the backup's settings and privileges."""
@@ -421,9 +446,13 @@ class SchemaRestore:
         restored = {row[0] for row in await session.fetch(_RELATIONS, scope.schemas)}
         async with all_rows_visible(session, restored):
             found = await fingerprint.compare(
-                session, tables=tables, sequences=sequences, large_objects=large_objects, ignored=ignored,
+                session,
+                tables=tables,
+                sequences=sequences,
+                large_objects=large_objects,
+                ignored=ignored,
                 progress=progress,
-            )  # fmt: skip
+            )
         if differences := [d for d in found if d.extra_table not in database.unlogged_skipped]:
             raise difference_error(database.name, differences)
         return replace(database, tables=tables, sequences=sequences)
@@ -441,10 +470,7 @@ class SchemaRestore:
         saved = self._database.properties
         current = await read_properties(self._session, self._name, version=self._facts.version_number)
         changed = {setting.name for setting in set(saved.settings) ^ set(current.settings)}
-        if not self._created and (saved.collate, saved.ctype, saved.locale) != (
-            current.collate,
-            current.ctype,
-            current.locale,
-        ):
+        same_locale = (saved.collate, saved.ctype, saved.locale) == (current.collate, current.ctype, current.locale)
+        if not self._created and not same_locale:
             changed.add("locale")
         self._warn("These settings of the database differ from the backup and were not changed", list(changed))

@@ -27,9 +27,9 @@ def verify(job: Job, task: VerifyTask) -> Result:
     assert task.shipped is not None  # it selected this handler
     job.store.check()
     with tempfile.TemporaryDirectory() as scratch:
-        done = restore_file(job, task.shipped, Path(scratch, "app.db"), _find_cluster_folder(job.store))
-    message = f"The database as of {done.time} is intact."
-    return job.completed(message, shipped=done)
+        result = restore_file(job, task.shipped, Path(scratch, "app.db"), _find_cluster_folder(job.store))
+    message = f"The database as of {result.time} is intact."
+    return job.completed(message, shipped=result)
 
 
 def restore(job: Job, task: RestoreTask, path: Path) -> tuple[ShippedResult, Path | None]:
@@ -44,11 +44,11 @@ def restore(job: Job, task: RestoreTask, path: Path) -> tuple[ShippedResult, Pat
         shutil.rmtree(staging, ignore_errors=True)  # left by a killed attempt
         staging.mkdir()
     try:
-        done = restore_file(job, task.shipped, staging / path.name, "")
+        result = restore_file(job, task.shipped, staging / path.name, "")
         job.stop.check()
         job.tracker.step("Switching")
         check_target(path, task)
-        return done, replace_database(path, staging / path.name, keep_old=task.keep_old)
+        return result, replace_database(path, staging / path.name, keep_old=task.keep_old)
     finally:
         shutil.rmtree(staging, ignore_errors=True)
 
@@ -56,10 +56,12 @@ def restore(job: Job, task: RestoreTask, path: Path) -> tuple[ShippedResult, Pat
 def restore_file(job: Job, target: ShippedTarget, output: Path, folder: str) -> ShippedResult:
     job.tracker.step("Checking")
     shipped = ShippedDatabase(Path(PROGRAM), job.spec.required_store.below(folder), job.stop)
-    time, until = (datetime.fromisoformat(text) if text else None for text in (target.time, target.shipped_until))
+    time = datetime.fromisoformat(target.time) if target.time else None
+    until = datetime.fromisoformat(target.shipped_until) if target.shipped_until else None
     point = shipped.find_point(time, until)
     job.tracker.step("Restoring")
-    counts = [rows for name, rows in shipped.restore(point, output).items() if not name.startswith("_litestream_")]
+    rows_by_table = shipped.restore(point, output)
+    counts = [rows for name, rows in rows_by_table.items() if not name.startswith("_litestream_")]
     return ShippedResult(
         time=timestamp(point.time),
         size=output.stat().st_size,

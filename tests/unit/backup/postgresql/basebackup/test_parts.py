@@ -182,11 +182,11 @@ def test_wal_names() -> None:
 def test_torn_pg_control_is_detected() -> None:
     content = bytes(n * 7 % 251 for n in range(292))
     intact = (content + struct.pack("<I", 0xB5380F03)).ljust(control_file.SIZE, b"\0")  # the CRC-32C of content
-    assert control_file.is_whole(intact)
-    assert not control_file.is_whole(intact[:100] + b"\xff" + intact[101:])
-    assert not control_file.is_whole(intact[:-1])
+    assert control_file.is_valid(intact)
+    assert not control_file.is_valid(intact[:100] + b"\xff" + intact[101:])
+    assert not control_file.is_valid(intact[:-1])
     renumbered = control_file.with_identifier(intact, 7412345678901234567)
-    assert control_file.is_whole(renumbered)
+    assert control_file.is_valid(renumbered)
     assert control_file.system_identifier(renumbered) == "7412345678901234567"
     assert control_file.with_identifier(renumbered, int(control_file.system_identifier(intact))) == intact, (
         "nothing else was changed"
