@@ -58,17 +58,26 @@ def run(job: Job, task: PredecessorTask) -> Result:
     names = folders_of_name(job.store, cluster.namespace, cluster.name)
     contents = {name: _read_folder(job, name) for name in names}
     folders = [c.folder for c in contents.values() if cluster.uid not in c.folder.cluster_uids]
-    own = contents.get(f"{cluster.namespace}/{cluster.name}-{cluster.system_identifier}")
-    if own is not None and own.folder.cluster_uids - {cluster.uid}:
+    current = contents.get(f"{cluster.namespace}/{cluster.name}-{cluster.system_identifier}")
+    if current is not None and current.folder.cluster_uids - {cluster.uid}:
         folders = []  # the cluster was recreated over its volumes, and has its data
-    folders = [folder for folder in folders if own is None or folder is not own.folder]
+    folders = [folder for folder in folders if current is None or folder is not current.folder]
     if task.action == "record":
-        positions = {folder.name: folder.position for folder in folders}
-        record = encode(Succession(cluster_uid=cluster.uid, requested=task.requested, folders=positions))
-        with contextlib.suppress(ObjectExists):  # written by an earlier attempt
-            job.store.put(f"{_records_folder(job)}/{cluster.uid}.json", json.dumps(record).encode(), if_absent=True)
-        message = "The succession is recorded."
-        return Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message=message, predecessor=SearchResult())
+        return _record_succession(job, task, folders)
+    return _search(job, task, folders, contents)
+
+
+def _record_succession(job: Job, task: PredecessorTask, folders: list[Folder]) -> Result:
+    uid = job.spec.cluster.uid
+    positions = {folder.name: folder.position for folder in folders}
+    record = encode(Succession(cluster_uid=uid, requested=task.requested, folders=positions))
+    with contextlib.suppress(ObjectExists):  # written by an earlier attempt
+        job.store.put(f"{_records_folder(job)}/{uid}.json", json.dumps(record).encode(), if_absent=True)
+    message = "The succession is recorded."
+    return Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message=message, predecessor=SearchResult())
+
+
+def _search(job: Job, task: PredecessorTask, folders: list[Folder], contents: dict[str, _Contents]) -> Result:
     lineage = find_candidates(folders, list(_read_records(job)), task.requested)
     shown = sorted(lineage.candidates, key=lambda folder: not folder.has_backup)[:_MAX_CANDIDATES]
     search_result = SearchResult(
@@ -151,7 +160,8 @@ def _newest_backups(contents: _Contents) -> Iterator[StoredBackup]:
     good_kinds = set[str]()
     for count, manifest in enumerate(contents.index.walk(), 1):
         if manifest.body.kind not in good_kinds:
-            yield (backup := inspector.inspect(manifest))
+            backup = inspector.inspect(manifest)
+            yield backup
             if backup.is_good:
                 good_kinds.add(manifest.body.kind)
         if preferred in good_kinds and count >= NEIGHBORS:
@@ -191,9 +201,12 @@ def _without_bad_backups(
         return replace(candidate, backup=chosen.body.id, lost_until=timestamp(contents.folder.last_write))
     if chosen.body.physical is not None:
         archive = read_archive(contents.store, job.keys, int(chosen.body.origin.system_identifier), end_of(chosen.body))
-        if isinstance(way := route(base_of(chosen.body), archive, LATEST, torn=True), Route):
-            later = [m for m in later if not way.holds(_data_end(m), archive) and not _ended_while_idle(m, way.idle)]
-            until = max(until, timestamp(way.until))
+        replay = route(base_of(chosen.body), archive, LATEST, torn=True)
+        if isinstance(replay, Route):
+            later = [
+                m for m in later if not replay.holds(_data_end(m), archive) and not _ended_while_idle(m, replay.idle)
+            ]
+            until = max(until, timestamp(replay.until))
     if not later:
         return replace(candidate, backup=chosen.body.id)
     return replace(candidate, backup=chosen.body.id, until=until, lost_until=max(map(_data_time, later)))
@@ -215,16 +228,18 @@ def _ended_while_idle(manifest: Manifest, idle: IdleRecord | None) -> bool:
 
 def _latest_backup(job: Job, contents: _Contents, good: list[Manifest]) -> Manifest | None:
     """Return the newest physical backup, unless a logical one has data from beyond it and the archived WAL."""
-    physical, logical = (next((m for m in good if m.body.kind == kind), None) for kind in ("physical", "logical"))
+    physical = next((manifest for manifest in good if manifest.body.kind == "physical"), None)
+    logical = next((manifest for manifest in good if manifest.body.kind == "logical"), None)
     if physical is None or physical.body.physical is None or logical is None:
         return physical or logical
     segment = contents.folder.position.wal
-    reach = max(parse_lsn(physical.body.physical.stop_lsn), segment_start(segment) + SEGMENT_SIZE if segment else 0)
+    archive_end = segment_start(segment) + SEGMENT_SIZE if segment else 0
+    wal_end = max(parse_lsn(physical.body.physical.stop_lsn), archive_end)
     end = _data_end(logical)
-    if end.lsn <= reach:
+    if end.lsn <= wal_end:
         return physical
     idle = find_idle_record(contents.store, job.keys, int(physical.body.origin.system_identifier))
-    return physical if idle and idle.continues(end.timeline, reach) and _ended_while_idle(logical, idle) else logical
+    return physical if idle and idle.continues(end.timeline, wal_end) and _ended_while_idle(logical, idle) else logical
 
 
 def _require_usable(job: Job, task: PredecessorTask, contents: _Contents, manifest: Manifest) -> None:
@@ -236,8 +251,8 @@ def _require_usable(job: Job, task: PredecessorTask, contents: _Contents, manife
     except Refused as error:
         if error.reason not in (Reason.WRONG_KEY, Reason.KEY_MISSING):
             raise
-        where = f"the Secret {task.key_secret}" if task.key_secret else "spec.backup.encryption.keySecret"
-        raise Refused(f"put its encryption key in {where}. {error}", reason=error.reason) from None
+        key_location = f"the Secret {task.key_secret}" if task.key_secret else "spec.backup.encryption.keySecret"
+        raise Refused(f"put its encryption key in {key_location}. {error}", reason=error.reason) from None
     if opened.dek is None and task.key_secret is not None:
         raise Refused("it is not encrypted, but spec.backup asks for encryption.", reason=Reason.UNENCRYPTED)
     require_engine(opened, sqlite=False)

@@ -27,6 +27,10 @@ _REFERENCED = 'SELECT lower(k."table") FROM sqlite_schema s, pragma_foreign_key_
 _FULL_TEXT = re.compile(r"CREATE VIRTUAL TABLE .*\bUSING\s+[\"'`]?fts[345]\b", re.IGNORECASE | re.DOTALL)
 _CONTENTLESS = re.compile(r"""\bcontent\s*=\s*(''|"")?\s*[,)]""", re.IGNORECASE)
 _BODY = re.compile(r"\bBEGIN\b", re.IGNORECASE)
+_UPDATE_OR_DELETE = re.compile(r"(?i)\b(UPDATE|DELETE)\b")
+_CONDITION_OR_DELETE = re.compile(r"(?i)\b(WHERE|DELETE\s+FROM)\b[^;]*")
+_UNCONDITIONAL_DROP_TRIGGER = re.compile(r"(?i)^(DROP\s+TRIGGER)\s++(?!IF\s)")
+# Error messages that cannot quote a row.
 _NAMES_ONLY = re.compile(r"no such |near |.*constraint failed|table |cannot |wrong number|ambiguous |incomplete ")
 
 
@@ -48,7 +52,8 @@ def scrub(
     for name, table, sql in triggers:
         code = without_comments(sql, "sqlite")
         disabled.append(DisabledTrigger(f"TRIGGER {name}", ordinary.get(table, table), words_in(code)))
-        if table in touched and re.search(r"(?i)\b(UPDATE|DELETE)\b", _BODY.split(code)[0]):
+        header = _BODY.split(code)[0]
+        if table in touched and _UPDATE_OR_DELETE.search(header):
             logs |= appended_tables(code)
     emptied = _empty_logs(connection, logs - script.names())
     tracker.warnings += log_warnings(emptied, [name for name in table_names(connection) if name.lower() not in touched])
@@ -100,7 +105,7 @@ def _must_fire(trigger: str, ordinary_tables: set[str]) -> bool:
     body = _BODY.split(without_comments(trigger, "sqlite"), maxsplit=1)[-1]
     if appended := appended_tables(body):
         return appended.isdisjoint(ordinary_tables)
-    return only_derives_values(re.sub(r"(?i)\b(WHERE|DELETE\s+FROM)\b[^;]*", "", body))
+    return only_derives_values(_CONDITION_OR_DELETE.sub("", body))
 
 
 def _run(connection: apsw.Connection, script: ScrubScript) -> set[str]:
@@ -115,10 +120,10 @@ def _run(connection: apsw.Connection, script: ScrubScript) -> set[str]:
 
     connection.authorizer = observe
     for statement in script.statements:
-        try:  # A trigger that the script drops may be gone already.
-            connection.execute(
-                re.sub(r"(?i)^(DROP\s+TRIGGER)\s++(?!IF\s)", r"\1 IF EXISTS ", statement.text)
-            ).fetchall()
+        # A trigger that the script drops may be gone already.
+        sql = _UNCONDITIONAL_DROP_TRIGGER.sub(r"\1 IF EXISTS ", statement.text)
+        try:
+            connection.execute(sql).fetchall()
         except (apsw.SQLError, apsw.ConstraintError, apsw.MismatchError, apsw.BindingsError) as error:
             cause = str(error) if _NAMES_ONLY.match(str(error)) else "the message is withheld, since it can quote a row"
             raise script.failure(cause, statement.line) from None

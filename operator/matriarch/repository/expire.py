@@ -38,13 +38,13 @@ class Expired:
     """Maps the name of each expired backup to the earliest time of its deletion."""
 
 
-def gather_facts(store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
+def gather_facts(store: Store, store_catalog: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
     """Collect the retention facts of each backup. `plan_retention` weighs a failed check apart from other defects."""
-    return _facts(known, inspect_backups(store, known, keys), rules)
+    return _facts(store_catalog, inspect_backups(store, store_catalog, keys), rules)
 
 
-def _facts(known: Catalog, backups: Iterable[StoredBackup], rules: Retention) -> list[BackupFact]:
-    parents = known.parents
+def _facts(store_catalog: Catalog, backups: Iterable[StoredBackup], rules: Retention) -> list[BackupFact]:
+    parents = store_catalog.parents
     passing = restorable_backups({backup: backup not in rules.unrestorable for backup in parents}, parents)
     facts = []
     for backup in backups:
@@ -69,16 +69,16 @@ def _facts(known: Catalog, backups: Iterable[StoredBackup], rules: Retention) ->
 
 
 def plan(
-    store: Store, known: Catalog, keys: Iterable[Kek], rules: Retention, now: datetime, uid: str = ""
+    store: Store, store_catalog: Catalog, keys: Iterable[Kek], rules: Retention, now: datetime, uid: str = ""
 ) -> RetentionPlan:
-    return _plan(store, known, gather_facts(store, known, keys, rules), rules, now, uid)
+    return _plan(store, store_catalog, gather_facts(store, store_catalog, keys, rules), rules, now, uid)
 
 
 def _plan(
-    store: Store, known: Catalog, facts: list[BackupFact], rules: Retention, now: datetime, uid: str
+    store: Store, store_catalog: Catalog, facts: list[BackupFact], rules: Retention, now: datetime, uid: str
 ) -> RetentionPlan:
-    if (cause := _hold_reason(store, known, rules, now, uid)) is not None:
-        return RetentionPlan({m.body.id: (cause,) for m in known.manifests}, (), frozen=cause)
+    if (cause := _hold_reason(store, store_catalog, rules, now, uid)) is not None:
+        return RetentionPlan({m.body.id: (cause,) for m in store_catalog.manifests}, (), frozen=cause)
     policy = RetentionPolicy(
         days=rules.days,
         count=rules.count,
@@ -95,12 +95,12 @@ def _plan(
     return plan_retention(facts, policy, now)
 
 
-def _hold_reason(store: Store, known: Catalog, rules: Retention, now: datetime, uid: str) -> str | None:
+def _hold_reason(store: Store, store_catalog: Catalog, rules: Retention, now: datetime, uid: str) -> str | None:
     """Return the reason to put retention on hold, or None."""
-    if rules.expected is not None and (lost := integrity.find_losses(store, known, rules.expected)):
+    if rules.expected is not None and (lost := integrity.find_losses(store, store_catalog, rules.expected)):
         return f"{lost[0]} Nothing is deleted."
-    if known.broken:
-        return f"{_describe_broken(known.broken[0])} Nothing is deleted."
+    if store_catalog.broken:
+        return f"{_describe_broken(store_catalog.broken[0])} Nothing is deleted."
     return sharing.shared(store, uid, now)
 
 
@@ -131,35 +131,35 @@ def retain(
     if uid:
         sharing.write_note(store, uid)
     inventory = read_inventory(store, keys)
-    known = inventory.catalog
+    store_catalog = inventory.catalog
     # Use the store's clock. A wrong local clock could expire every backup at once.
     now = store.now()
-    planned = _plan(store, known, _facts(known, inventory.backups, rules), rules, now, uid)
-    by_id = {m.body.id: m for m in known.manifests}
+    planned = _plan(store, store_catalog, _facts(store_catalog, inventory.backups, rules), rules, now, uid)
+    by_id = {m.body.id: m for m in store_catalog.manifests}
     deleted = [] if deleted is None else deleted
-    stays = None
-    parents = known.parents
+    refusal = None
+    parents = store_catalog.parents
     grace = timedelta(hours=rules.grace_hours)
     expiry = plan_expiry(planned, _expiry_times(store, rules), parents, grace, now, dry_run=rules.dry_run)
     for backup_id in expiry.recall:
-        store.delete(_mark(rules, backup_id))
+        store.delete(_mark_key(rules, backup_id))
     if planned.frozen is None and not rules.dry_run:
         _remove_stale_tombstones(store, (by_id[backup_id] for backup_id in planned.keep), now)
     for backup_id in expiry.announce:
-        store.put(_mark(rules, backup_id), canonical({"backup": backup_id, "announced": names.timestamp(now)}))
+        store.put(_mark_key(rules, backup_id), canonical({"backup": backup_id, "announced": names.timestamp(now)}))
     for backup_id in expiry.delete[:MAX_DELETIONS]:
         try:
-            lineage.delete(store, by_id[backup_id], _unrelated_manifests(known, backup_id))
+            lineage.delete(store, by_id[backup_id], _unrelated_manifests(store_catalog, backup_id))
         except Refused as error:
             if error.reason != Reason.NEEDED_BY_INCREMENT:
                 raise
-            stays = str(error)  # an incremental backup started or finished after the catalog was read
+            refusal = str(error)  # an incremental backup started or finished after the catalog was read
             continue
         deleted.append(backup_id)
         if grace:
-            store.delete(_mark(rules, backup_id))
+            store.delete(_mark_key(rules, backup_id))
     waiting = {by_id[backup_id].body.file: after for backup_id, after in expiry.waiting.items()}
-    return Expired(tuple(deleted), len(known.manifests) - len(deleted), planned.frozen or stays, waiting)
+    return Expired(tuple(deleted), len(store_catalog.manifests) - len(deleted), planned.frozen or refusal, waiting)
 
 
 def _remove_stale_tombstones(store: Store, kept: Iterable[Manifest], now: datetime) -> None:
@@ -170,7 +170,7 @@ def _remove_stale_tombstones(store: Store, kept: Iterable[Manifest], now: dateti
             store.delete(entry.key)
 
 
-def _mark(rules: Retention, backup_id: str) -> str:
+def _mark_key(rules: Retention, backup_id: str) -> str:
     return f"{MARKS}/{rules.schedule or '-'}/{backup_id}.json"
 
 
@@ -180,13 +180,20 @@ def _expiry_times(store: Store, rules: Retention) -> dict[str, datetime]:
     return {e.key.rpartition("/")[2].removesuffix(".json"): e.modified for e in store.list(folder)}
 
 
-def _unrelated_manifests(known: Catalog, backup_id: str) -> frozenset[str]:
+def _unrelated_manifests(store_catalog: Catalog, backup_id: str) -> frozenset[str]:
     """Return the keys of manifests that do not have this backup as their parent and need not be read again."""
-    return frozenset(m.key for m in known.manifests if m.body.parent != backup_id)
+    return frozenset(m.key for m in store_catalog.manifests if m.body.parent != backup_id)
+
+
+def _best_backups(facts: list[BackupFact]) -> list[BackupFact]:
+    """Return the good backups, preferring those without a failed check, and among them those that a key opens."""
+    good = [backup for backup in facts if backup.good]
+    candidates = [backup for backup in good if not backup.failed] or good
+    return [backup for backup in candidates if backup.opened] or candidates
 
 
 def delete(
-    store: Store, wanted: Iterable[str], keys: Iterable[Kek], *, allow_last_good: bool, damaged: tuple[str, ...] = ()
+    store: Store, selectors: Iterable[str], keys: Iterable[Kek], *, allow_last_good: bool, damaged: tuple[str, ...] = ()
 ) -> tuple[str, ...]:
     """Delete the named backups and return their IDs. `damaged` has the IDs of backups that the caller found damaged.
 
@@ -194,24 +201,23 @@ def delete(
     NeededByIncrement if a remaining backup depends on a named one.
     """
     inventory = read_inventory(store, keys)
-    known = inventory.catalog
-    chosen = {m.body.id: m for m in (catalog.find(store, name) for name in wanted)}
-    facts = _facts(known, inventory.backups, Retention(unrestorable=damaged))
-    whole = [f for f in facts if f.good and not f.failed] or [f for f in facts if f.good]
-    good = [f.id for f in whole if f.opened] or [f.id for f in whole]
-    if not allow_last_good and good and chosen.keys() >= set(good):
+    store_catalog = inventory.catalog
+    chosen = {m.body.id: m for m in (catalog.find(store, name) for name in selectors)}
+    facts = _facts(store_catalog, inventory.backups, Retention(unrestorable=damaged))
+    best = _best_backups(facts)
+    if not allow_last_good and best and all(backup.id in chosen for backup in best):
         raise Refused(
             "No good backup would be left; make a new one first, or explicitly allow deleting the last good backup.",
             reason=Reason.LAST_GOOD_BACKUP,
         )
-    parents = known.parents
-    for manifest in known.manifests:
+    parents = store_catalog.parents
+    for manifest in store_catalog.manifests:
         if manifest.body.id not in chosen and (parent := parents[manifest.body.id]) in chosen:
             raise Refused(
                 f"{manifest.body.name} depends on {parent}: delete both or neither.",
                 reason=Reason.NEEDED_BY_INCREMENT,
             )
-    ordered = lineage.deletion_order(chosen, known)
+    ordered = lineage.deletion_order(chosen, store_catalog)
     for backup_id in ordered:
-        lineage.delete(store, chosen[backup_id], _unrelated_manifests(known, backup_id))
+        lineage.delete(store, chosen[backup_id], _unrelated_manifests(store_catalog, backup_id))
     return ordered

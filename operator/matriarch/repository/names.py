@@ -39,15 +39,20 @@ class BackupName:
         return f"backup-{timestamp(self.started)}-{self.id}"
 
     def file(self, *, compressed: bool, encrypted: bool, sqlite: bool = False) -> str:
-        return f"{self}{_endings('.db' if sqlite else '.sql', compressed, encrypted)}"
+        extension = ".db" if sqlite else ".sql"
+        return _with_extensions(f"{self}{extension}", compressed, encrypted)
 
     def member(self, file: str, *, compressed: bool, encrypted: bool) -> str:
         """Return the key of one object of a directory-format backup."""
-        return f"logical/{self}/{_endings(file, compressed, encrypted)}"
+        return f"logical/{self}/{_with_extensions(file, compressed, encrypted)}"
 
 
-def _endings(file: str, compressed: bool, encrypted: bool) -> str:
-    return f"{file}{'.gz' if compressed else ''}{'.enc' if encrypted else ''}"
+def _with_extensions(file: str, compressed: bool, encrypted: bool) -> str:
+    if compressed:
+        file += ".gz"
+    if encrypted:
+        file += ".enc"
+    return file
 
 
 def timestamp(moment: datetime) -> str:
@@ -105,35 +110,39 @@ def is_attempt_of(name: BackupName, chosen: BackupName) -> bool:
     return name.started == chosen.started and name.id[: len(chosen.id)] == chosen.id
 
 
-def find(wanted: str, backups: Iterable[BackupCandidate]) -> BackupName:
-    """Return the backup that `wanted` names, in any form of requirement C5.
+def find(selector: str, backups: Iterable[BackupCandidate]) -> BackupName:
+    """Return the backup that `selector` names.
 
     The forms are the file name with or without extensions, the ID, the resource name, `latest`, and the short form
     `backup-2024-01-15-123456`: a UTC date, then optionally a prefix of the ID or of the time of day (HHMMSS). Raises
     Refused (BackupNotFound, BackupAmbiguous) and never guesses.
     """
-    known = sorted(backups, key=lambda k: (k.name.started, k.name.id))
-    if not known:
+    candidates = sorted(backups, key=lambda backup: (backup.name.started, backup.name.id))
+    if not candidates:
         raise Refused("The store holds no complete backup.", reason=Reason.BACKUP_NOT_FOUND)
-    if wanted == "latest":
-        return known[-1].name
+    if selector == "latest":
+        return candidates[-1].name
 
-    exact = parse(wanted)
-    matches = [k for k in known if k.name == exact or k.name.id == wanted or k.resource == wanted]
-    if not matches and (short := _SHORT.fullmatch(wanted)) is not None:
-        matches = [k for k in known if _matches_short(k.name, short["day"], short["rest"] or "")]
-    match [*dict.fromkeys(k.name for k in matches)]:
-        case [one]:
-            return one
+    exact = parse(selector)
+    matches = [
+        backup
+        for backup in candidates
+        if backup.name == exact or backup.name.id == selector or backup.resource == selector
+    ]
+    if not matches and (short := _SHORT.fullmatch(selector)) is not None:
+        matches = [backup for backup in candidates if _matches_short(backup.name, short["day"], short["rest"] or "")]
+    match [*dict.fromkeys(backup.name for backup in matches)]:
+        case [name]:
+            return name
         case []:
             raise Refused(
-                f"No complete backup is named {wanted}; the newest is {known[-1].name}.",
+                f"No complete backup is named {selector}; the newest is {candidates[-1].name}.",
                 reason=Reason.BACKUP_NOT_FOUND,
             )
         case several:
             names = ", ".join(map(str, several[:_MAX_LISTED])) + (", …" if len(several) > _MAX_LISTED else "")
             raise Refused(
-                f"{wanted} matches {len(several)} backups ({names}); specify the full name or the ID.",
+                f"{selector} matches {len(several)} backups ({names}); specify the full name or the ID.",
                 reason=Reason.BACKUP_AMBIGUOUS,
             )
 

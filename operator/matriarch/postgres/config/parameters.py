@@ -39,6 +39,7 @@ FLOORS: Mapping[str, tuple[int, str]] = {
 """The minimum usable value of a parameter, in its own unit, and the reason. PostgreSQL's own ranges allow less."""
 
 _RENAMED = {"ssl_ecdh_curve": "ssl_groups"}  # PostgreSQL 18 still accepts the old name
+_CUSTOM_NAME = re.compile(r"[a-z_][a-z0-9_$]*(\.[a-z_][a-z0-9_$]*)+")  # such as app.tenant_id
 
 MAX_PROCESSES = 262_142
 """PostgreSQL does not start if the sum of its process limits exceeds this (MAX_BACKENDS, 2^18 - 1)."""
@@ -71,11 +72,10 @@ def validate(parameters: Mapping[str, str], version: str, *, own_image: bool = F
     `own_image` means that the user provides the image and is responsible for its libraries and locales. Raise Refused
     for an unknown version.
     """
-    known = catalogue(version)
-    findings = [
-        f for name in sorted(parameters) if (f := _check(name, str(parameters[name]), known, version, own_image))
-    ]
-    return findings or _check_together({name.lower(): str(value) for name, value in parameters.items()}, known)
+    definitions = catalogue(version)
+    results = (_check(name, str(parameters[name]), definitions, version, own_image) for name in sorted(parameters))
+    findings = [finding for finding in results if finding]
+    return findings or _check_together({name.lower(): str(value) for name, value in parameters.items()}, definitions)
 
 
 def merge(*layers: Mapping[str, str]) -> dict[str, str]:
@@ -85,33 +85,36 @@ def merge(*layers: Mapping[str, str]) -> dict[str, str]:
 
 def needs_restart(names: Iterable[str], version: str) -> tuple[str, ...]:
     """Return the `names` that take effect only after a restart. Unknown names, such as an extension's, are omitted."""
-    known = catalogue(version)
-    return tuple(sorted(n for n in {name.lower() for name in names} if n in known and known[n].needs_restart))
+    definitions = catalogue(version)
+    defined = {name.lower() for name in names}.intersection(definitions)
+    return tuple(sorted(name for name in defined if definitions[name].needs_restart))
 
 
 def change(old: Mapping[str, str], new: Mapping[str, str], version: str) -> Change:
     """Compare two valid parameter sets, and return how and in which order to apply them."""
-    known = catalogue(version)
+    definitions = catalogue(version)
     old = merge(old)
     new = merge(new)
-    differing = sorted(n for n in old.keys() | new.keys() if _differs(known.get(n), old.get(n), new.get(n)))
+    differing = sorted(n for n in old.keys() | new.keys() if _differs(definitions.get(n), old.get(n), new.get(n)))
     restart = needs_restart(differing, version)
-    steps = {n: _step(known[n], old.get(n), new.get(n)) for n in differing if n in SHARED_DEFAULTS}
+    directions = {n: _direction(definitions[n], old.get(n), new.get(n)) for n in differing if n in SHARED_DEFAULTS}
     return Change(
         reload=tuple(n for n in differing if n not in restart),
         restart=restart,
-        replicas_first=tuple(n for n in differing if steps.get(n, 0) > 0),
-        primary_first=tuple(n for n in differing if steps.get(n, 0) < 0),
+        replicas_first=tuple(n for n in differing if directions.get(n, 0) > 0),
+        primary_first=tuple(n for n in differing if directions.get(n, 0) < 0),
     )
 
 
-def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, own_image: bool) -> Finding | None:
+def _check(
+    name: str, value: str, definitions: Mapping[str, Parameter], version: str, own_image: bool
+) -> Finding | None:
     lower = name.lower()
-    parameter = known.get(lower) or known.get(_RENAMED.get(lower, ""))
+    parameter = definitions.get(lower) or definitions.get(_RENAMED.get(lower, ""))
     if lower in OWNED and (parameter is not None or lower not in IN_FORCE):
         return None if parameter and _is_in_force(parameter, value) else Finding(name, "OwnedParameter", refusal(lower))
     if parameter is None:
-        return _check_unknown(name, value, known, version)
+        return _check_unknown(name, value, definitions, version)
     if parameter.context == "internal":
         return Finding(
             name, "ReadOnlyParameter", f"parameter {name} cannot be set, because PostgreSQL only reports it: remove it"
@@ -120,8 +123,8 @@ def _check(name: str, value: str, known: Mapping[str, Parameter], version: str, 
         parameter.problem(value)
         or special_problem(parameter, value, own_image=own_image)
         or tls_problem(parameter.name, value)
-        or _plain(lower, value)
-        or _limit(parameter, value)
+        or _integer_problem(lower, value)
+        or _floor_problem(parameter, value)
     )
     if problem:
         return Finding(name, "InvalidParameter", f"parameter {name}: {problem}")
@@ -132,47 +135,47 @@ def _is_in_force(parameter: Parameter, value: str) -> bool:
     values = [table[parameter.name] for table in (IN_FORCE, ALSO_IN_FORCE) if parameter.name in table]
     if parameter.problem(value):
         return False
-    return parameter.name in LOG_FILE_SETTINGS or any(not _differs(parameter, value, each) for each in values)
+    return parameter.name in LOG_FILE_SETTINGS or any(not _differs(parameter, value, in_force) for in_force in values)
 
 
-def _check_unknown(name: str, value: str, known: Mapping[str, Parameter], version: str) -> Finding | None:
+def _check_unknown(name: str, value: str, definitions: Mapping[str, Parameter], version: str) -> Finding | None:
     lower = name.lower()
     prefix, dot, _ = lower.partition(".")
-    if dot and not any(other.startswith(f"{prefix}.") for other in known):
-        if not re.fullmatch(r"[a-z_][a-z0-9_$]*(\.[a-z_][a-z0-9_$]*)+", lower):
+    if dot and not any(other.startswith(f"{prefix}.") for other in definitions):
+        if not _CUSTOM_NAME.fullmatch(lower):
             return Finding(name, "UnknownParameter", f"parameter {name} is not a valid parameter name: correct it")
         if re.search(r"[\r\n\0]", value):
             return Finding(name, "InvalidParameter", f"parameter {name}: its value must be on one line")
         return None  # a custom setting, which PostgreSQL stores as a placeholder
-    close = difflib.get_close_matches(lower, [n for n in known if n not in OWNED], n=1, cutoff=0.7)
+    close = difflib.get_close_matches(lower, [n for n in definitions if n not in OWNED], n=1, cutoff=0.7)
     hint = f"did you mean {close[0]}?" if close else "remove it or correct its spelling"
     return Finding(name, "UnknownParameter", f"parameter {name} does not exist in PostgreSQL {version}: {hint}")
 
 
-def _plain(name: str, value: str) -> str | None:
+def _integer_problem(name: str, value: str) -> str | None:
     """Require a plain integer for the limits that standbys must match, because Matriarch parses those too."""
     if name in SHARED_DEFAULTS and not re.fullmatch(r"\d+", value):
         return f"{value!r} is not a plain whole number, such as {SHARED_DEFAULTS[name]}"
     return None
 
 
-def _limit(parameter: Parameter, value: str) -> str | None:
+def _floor_problem(parameter: Parameter, value: str) -> str | None:
     if parameter.name not in FLOORS:
         return None
-    least, reason = FLOORS[parameter.name]
-    if parameter.number(value) >= least or parameter.number(value) == -1:  # -1 means no limit
+    minimum, reason = FLOORS[parameter.name]
+    if parameter.number(value) >= minimum or parameter.number(value) == -1:  # -1 means no limit
         return None
-    return f"{value} is too low, because {reason}: use {least}{parameter.unit} or more"
+    return f"{value} is too low, because {reason}: use {minimum}{parameter.unit} or more"
 
 
 _STAGES = ("log_parser_stats", "log_planner_stats", "log_executor_stats")
 
 
-def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter]) -> list[Finding]:
+def _check_together(parameters: Mapping[str, str], definitions: Mapping[str, Parameter]) -> list[Finding]:
     """Check the constraints between parameters that PostgreSQL enforces at startup."""
 
     def number(name: str, default: int) -> Decimal:
-        return known[name].number(parameters.get(name, str(default)))
+        return definitions[name].number(parameters.get(name, str(default)))
 
     findings = []
     connections = number("max_connections", SHARED_DEFAULTS["max_connections"])
@@ -186,7 +189,7 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
                 f" superuser_reserved_connections and reserved_connections take {reserved}: raise it or lower those",
             )
         )
-    workers = "autovacuum_worker_slots" if "autovacuum_worker_slots" in known else "autovacuum_max_workers"
+    workers = "autovacuum_worker_slots" if "autovacuum_worker_slots" in definitions else "autovacuum_max_workers"
     processes = (
         connections
         + number(workers, 16 if workers == "autovacuum_worker_slots" else 3)
@@ -202,13 +205,13 @@ def _check_together(parameters: Mapping[str, str], known: Mapping[str, Parameter
                 f"{MAX_PROCESSES}: lower them",
             )
         )
-    parts = [n for n in _STAGES if truth(parameters.get(n, "off"))]
-    if parts and truth(parameters.get("log_statement_stats", "off")):
+    enabled_stages = [n for n in _STAGES if truth(parameters.get(n, "off"))]
+    if enabled_stages and truth(parameters.get("log_statement_stats", "off")):
         findings.append(
             Finding(
                 "log_statement_stats",
                 "InvalidParameter",
-                f"parameter log_statement_stats: PostgreSQL does not start if {parts[0]} is also on: remove "
+                f"parameter log_statement_stats: PostgreSQL does not start if {enabled_stages[0]} is also on: remove "
                 "one of them",
             )
         )
@@ -238,7 +241,8 @@ def _normalize(parameter: Parameter, value: str) -> object:
             return value
 
 
-def _step(parameter: Parameter, old: str | None, new: str | None) -> int:
+def _direction(parameter: Parameter, old: str | None, new: str | None) -> int:
+    """Return 1 if the limit is raised, -1 if it is lowered, and otherwise 0."""
     default = str(SHARED_DEFAULTS[parameter.name])
     before = parameter.number(old or default)
     after = parameter.number(new or default)

@@ -120,28 +120,29 @@ class Gcs(RemoteStore[GcsStore, Any]):
         return self._unless_missing(key, once)
 
     def pieces(self, key: str) -> Iterator[bytes]:
-        done = 0
+        received = 0
         total = -1
         generation = ""
         crc = Crc()
         expected_crc = None
         failing_since = 0.0
-        while total < 0 or done < total:
+        while total < 0 or received < total:
             try:
-                more = {"generation": generation, "start": str(done)} if total >= 0 else {}
-                with self._opened(key, more) as response:
+                resume = {"generation": generation, "start": str(received)} if total >= 0 else {}
+                with self._opened(key, resume) as response:
                     current_generation = header(response, "x-goog-generation")
                     if generation not in ("", current_generation):
                         raise object_replaced(self.address, key)
-                    generation, total = current_generation, done + length(response)
+                    generation = current_generation
+                    total = received + length(response)
                     expected_crc = expected_crc or stored_crc(response)
                     for piece in response.iter_content(PIECE):
-                        done += len(piece)
+                        received += len(piece)
                         crc.update(piece)
                         failing_since = 0.0
                         yield piece
-                if done < total:
-                    raise ConnectionError(f"the response ended at byte {done} of {total}")
+                if received < total:
+                    raise ConnectionError(f"the response ended at byte {received} of {total}")
             except MatriarchError:
                 raise
             except Exception as error:  # noqa: BLE001 - `_wait_to_resume` raises all but an outage
@@ -155,17 +156,19 @@ class Gcs(RemoteStore[GcsStore, Any]):
             raise unavailable(self.address, f"{key} was corrupted in transit")
 
     @contextmanager
-    def _opened(self, key: str, more: dict[str, str]) -> Iterator[Any]:
-        """Open a download. `more` can give the `start` offset and the required `generation`."""
+    def _opened(self, key: str, resume: dict[str, str]) -> Iterator[Any]:
+        """Open a download. `resume` can give the `start` offset and the required `generation`."""
         headers = {"Accept-Encoding": "identity"}
         params = {"alt": "media"}
-        if more:
-            headers["Range"] = f"bytes={more['start']}-"
-            params["ifGenerationMatch"] = more["generation"]
+        if resume:
+            headers["Range"] = f"bytes={resume['start']}-"
+            params["ifGenerationMatch"] = resume["generation"]
         with self.session.get(
             self._object(key), params=params, headers=headers, timeout=self.timeout, stream=True
         ) as response:
-            require_status(response, *((206,) if more.get("start", "0") != "0" else (200, 206)))
+            from_start = resume.get("start", "0") == "0"
+            accepted = (200, 206) if from_start else (206,)
+            require_status(response, *accepted)
             yield response
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
@@ -186,8 +189,8 @@ class Gcs(RemoteStore[GcsStore, Any]):
                 # A server that rejects early may disconnect before its error is read, so check for the object.
                 no_answer = status_of(error) is None
                 lost = lost or may_have_worked(error)  # record this before the check, which may also fail
-                taken = if_absent and (is_precondition_failed(error) or (no_answer and self.size(key) is not None))
-                if not taken:
+                key_exists = if_absent and (is_precondition_failed(error) or (no_answer and self.size(key) is not None))
+                if not key_exists:
                     raise
                 if not (lost and self.get(key) == data):
                     raise ObjectExists(key) from None
@@ -206,17 +209,17 @@ class Gcs(RemoteStore[GcsStore, Any]):
         """Return an object's size and metadata, or None if it does not exist."""
 
         def once() -> dict[str, Any]:
-            session_url, _ = self._get_json(self._object(key), fields="kind,size,metadata")
-            if "size" not in session_url:
+            metadata, _ = self._get_json(self._object(key), fields="kind,size,metadata")
+            if "size" not in metadata:
                 raise ConnectionError("the response has no size")
-            return session_url
+            return metadata
 
         return self._unless_missing(key, once)
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
-        below = f"{self._prefix}{folder}/" if folder else self._prefix
+        prefix = f"{self._prefix}{folder}/" if folder else self._prefix
         query = {
-            "prefix": below,
+            "prefix": prefix,
             "maxResults": str(_PAGE_SIZE),
             "fields": "kind,items(name,size,timeCreated),nextPageToken",
         }
@@ -224,11 +227,11 @@ class Gcs(RemoteStore[GcsStore, Any]):
             query["startOffset"] = self._prefix + after  # inclusive
         while True:
             page, _ = self.call(lambda: self._get_json(self._objects, **query))
-            for e in page.get("items", ()):
+            for item in page.get("items", ()):
                 # Objects are immutable and an overwrite creates a new generation, so this is the write time.
-                written = datetime.fromisoformat(e["timeCreated"])
-                if (key := e["name"].removeprefix(self._prefix)) != after and not is_stray(key):
-                    yield Entry(key, int(e["size"]), written)
+                written = datetime.fromisoformat(item["timeCreated"])
+                if (key := item["name"].removeprefix(self._prefix)) != after and not is_stray(key):
+                    yield Entry(key, int(item["size"]), written)
             if not page.get("nextPageToken"):
                 return
             query["pageToken"] = page["nextPageToken"]
@@ -263,11 +266,11 @@ class Gcs(RemoteStore[GcsStore, Any]):
         """
         if not is_missing(error):
             return False
-        wanted = self._prefix + key
+        name = self._prefix + key
         page, _ = self.call(
-            lambda: self._get_json(self._objects, prefix=wanted, maxResults="1", fields="kind,items(name)")
+            lambda: self._get_json(self._objects, prefix=name, maxResults="1", fields="kind,items(name)")
         )
-        return all(item["name"] != wanted for item in page.get("items", ()))
+        return all(item["name"] != name for item in page.get("items", ()))
 
 
 PART = 16 << 20  # bytes, a multiple of 256 KiB; two parts are in memory at once
@@ -282,15 +285,15 @@ class ResumableUpload:
         self._part = part or PART
         self._buffer = bytearray()
         self._session: str | None = None
-        self._sent = 0  # bytes submitted as parts
-        self._taken = False  # the key already exists; `finish` raises the error
+        self._sent_bytes = 0  # bytes submitted as parts
+        self._key_exists = False  # the key already exists; `finish` raises the error
         self._crc = Crc()
         self._token = secrets.token_hex(16)  # identifies the finished object as this upload's
         self._pool = ThreadPoolExecutor(max_workers=1, thread_name_prefix="upload")
         self._in_flight: Future[None] | None = None
 
     def write(self, data: bytes) -> None:
-        if self._taken:
+        if self._key_exists:
             return
         self._buffer += data
         while len(self._buffer) > self._part:  # the last part is never empty
@@ -302,12 +305,12 @@ class ResumableUpload:
                 self._await_part()
             except ObjectExists:
                 self._session = None
-                self._taken = True
+                self._key_exists = True
                 self._buffer.clear()
                 return
             self._crc.update(part)
-            self._in_flight = self._pool.submit(self._transmit, self._session, self._sent, part)
-            self._sent += len(part)
+            self._in_flight = self._pool.submit(self._transmit, self._session, self._sent_bytes, part)
+            self._sent_bytes += len(part)
 
     def _begin(self) -> str:
         """Start an upload session and return its URL. A retry may leave an unused session, which is harmless."""
@@ -334,7 +337,7 @@ class ResumableUpload:
             in_flight.result()
 
     def finish(self) -> None:
-        if self._taken:
+        if self._key_exists:
             self._pool.shutdown()
             raise ObjectExists(self._key)
         if self._session is None:
@@ -347,7 +350,7 @@ class ResumableUpload:
         try:
             self._await_part()
             self._pool.shutdown()
-            self._transmit(self._session, self._sent, last, total=self._sent + len(last))
+            self._transmit(self._session, self._sent_bytes, last, total=self._sent_bytes + len(last))
         except ObjectExists:
             self._session = None  # the conflict ended the session
             raise
@@ -356,38 +359,40 @@ class ResumableUpload:
     def _transmit(self, session: str, start: int, part: bytes, *, total: int | None = None) -> None:
         """Send a part until the store has all of it. `total` is set for the last part, which completes the object."""
         at = start
-        unsure = False
+        must_query_status = False
         lost = False
         end = start + len(part)
 
         def once() -> None:
-            nonlocal at, unsure, lost
+            nonlocal at, must_query_status, lost
             while True:
-                asked = unsure
-                unsure = True
+                is_status_query = must_query_status
+                must_query_status = True
                 try:
-                    body = b"" if asked else part[at - start :]
-                    done, at = self._send(session, None if asked else at, body, total)
+                    body = b"" if is_status_query else part[at - start :]
+                    is_complete, at = self._send(session, None if is_status_query else at, body, total)
                 except (ObjectExists, UploadSessionExpired):
                     raise
                 except Exception as error:
                     # After a lost response, a missing session or an existing key may mean that this upload finished.
-                    ended = is_missing(error) or is_precondition_failed(error)
-                    if ended and lost and total is not None and self._is_stored():
+                    session_ended = is_missing(error) or is_precondition_failed(error)
+                    if session_ended and lost and total is not None and self._is_stored():
                         return
                     if is_precondition_failed(error):
                         raise ObjectExists(self._key) from None
-                    if ended and not asked:  # the 404 may come from a proxy, so query the upload's status
+                    if (
+                        session_ended and not is_status_query
+                    ):  # the 404 may come from a proxy, so query the upload's status
                         raise ConnectionError("the store did not find the upload") from error
-                    if ended:
+                    if session_ended:
                         raise UploadSessionExpired("the upload session no longer exists") from error
                     lost = lost or may_have_worked(error)
                     raise
-                unsure = False
-                if done or (total is None and at == end):
+                must_query_status = False
+                if is_complete or (total is None and at == end):
                     return
                 if at < start:  # a 308 response with cut-off headers also looks like this
-                    unsure = True
+                    must_query_status = True
                     raise ConnectionError(f"the store reports {at} bytes but had acknowledged {start}")
                 if at > end:
                     raise UploadSessionExpired(f"the store reports {at} bytes but only {end} were sent")
@@ -397,41 +402,41 @@ class ResumableUpload:
         except UploadSessionExpired as error:
             raise unavailable(self._store.address, f"the upload of {self._key} cannot continue: {error}") from error
 
-    def _send(self, session: str, at: int | None, body: bytes, total: int | None) -> tuple[bool, int]:
+    def _send(self, session: str, offset: int | None, body: bytes, total: int | None) -> tuple[bool, int]:
         """Send one request. Return whether the object is complete and how many bytes the store has.
 
-        If `at` is None, only query the status.
+        If `offset` is None, only query the status.
         """
         headers = {"Content-Type": BINARY}
-        if at is None:
+        if offset is None:
             headers["Content-Range"] = "bytes */*"
         elif not body:  # the store has every byte but does not know the total
             headers["Content-Range"] = f"bytes */{total}"
         else:
-            headers["Content-Range"] = f"bytes {at}-{at + len(body) - 1}/{'*' if total is None else total}"
-        if total is not None and at is not None:
+            headers["Content-Range"] = f"bytes {offset}-{offset + len(body) - 1}/{'*' if total is None else total}"
+        if total is not None and offset is not None:
             headers["X-Goog-Hash"] = f"crc32c={self._crc.value()}"
         response = self._store.session.put(
             session, data=body, headers=headers, timeout=self._store.timeout, allow_redirects=False
         )
         if response.status_code == 308:
-            known = str(response.headers.get("Range") or "")  # absent if the store has no bytes
-            stored_bytes = int(known.rpartition("-")[2]) + 1 if known else 0
-            if at is not None and stored_bytes <= at:
-                raise ConnectionError(f"the store accepted no data after byte {at}")
+            stored_range = str(response.headers.get("Range") or "")  # absent if the store has no bytes
+            stored_bytes = int(stored_range.rpartition("-")[2]) + 1 if stored_range else 0
+            if offset is not None and stored_bytes <= offset:
+                raise ConnectionError(f"the store accepted no data after byte {offset}")
             return False, stored_bytes
         require_status(response, 200, 201)
         self._compare(response.json(), total)
         return True, total or 0
 
-    def _compare(self, made: Any, total: int | None) -> None:
+    def _compare(self, metadata: Any, total: int | None) -> None:
         """Check the size and CRC-32C that the store reports against what was sent."""
-        if "size" not in made or "crc32c" not in made:
+        if "size" not in metadata or "crc32c" not in metadata:
             raise ConnectionError("the response ended before the size and checksum")
         if total is None:
             raise UploadSessionExpired("the store completed the object before its last part")
-        if int(made["size"]) != total or made["crc32c"] != self._crc.value():
-            generation = int(made.get("generation") or 0)
+        if int(metadata["size"]) != total or metadata["crc32c"] != self._crc.value():
+            generation = int(metadata.get("generation") or 0)
             with suppress(Exception):  # no manifest refers to it, so `catalog.sweep` removes it otherwise
                 self._store.blob(self._key).delete(
                     if_generation_match=generation, timeout=self._store.timeout, retry=None

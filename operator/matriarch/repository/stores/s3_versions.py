@@ -51,22 +51,22 @@ def version_time(version: str, modified: datetime) -> datetime:
 class AsOf:
     """Implements `base.Store` for an S3 bucket as of a given time."""
 
-    def __init__(self, bucket: S3, moment: str) -> None:
-        """`moment` is an RFC 3339 time with a zone. Raises Refused (BadSpec)."""
+    def __init__(self, bucket: S3, as_of: str) -> None:
+        """`as_of` is an RFC 3339 time with a zone. Raises Refused (BadSpec)."""
         self._bucket = bucket
         try:
-            self._when = datetime.fromisoformat(moment)
+            self._as_of = datetime.fromisoformat(as_of)
         except ValueError:
             raise Refused(
-                f"{moment!r} is not a valid time; use the form 2026-03-01T14:05:00Z.", reason=Reason.BAD_SPEC
+                f"{as_of!r} is not a valid time; use the form 2026-03-01T14:05:00Z.", reason=Reason.BAD_SPEC
             ) from None
-        if self._when.tzinfo is None:
-            raise Refused(f"{moment!r} has no time zone; append Z for UTC.", reason=Reason.BAD_SPEC)
-        self._known: dict[str, Version | None] = {}
+        if self._as_of.tzinfo is None:
+            raise Refused(f"{as_of!r} has no time zone; append Z for UTC.", reason=Reason.BAD_SPEC)
+        self._cached_versions: dict[str, Version | None] = {}
 
     @property
     def address(self) -> str:
-        return f"{self._bucket.address} (as of {self._when.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ})"
+        return f"{self._bucket.address} (as of {self._as_of.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ})"
 
     def check(self) -> None:
         self._bucket.check()
@@ -76,26 +76,26 @@ class AsOf:
                 reason=Reason.NOT_VERSIONED,
             )
 
-    def _at(self, begin: str) -> dict[str, Version | None]:
-        """Return the version that each key with the prefix `begin` had at that time."""
+    def _list_versions(self, prefix: str) -> dict[str, Version | None]:
+        """Return the version that each key with this prefix had at that time."""
         newest: dict[str, tuple[tuple[object, ...], Version]] = {}
-        for key, size, modified, latest, version in self._bucket.versions(begin):
-            when = version_time(version, modified)
-            if when > self._when:
+        for key, size, modified, latest, version in self._bucket.versions(prefix):
+            written = version_time(version, modified)
+            if written > self._as_of:
                 continue
             # Within one second, a delete marker sorts after a version, unless that version is the latest.
-            order = (when, latest, size is None)
+            order = (written, latest, size is None)
             if key not in newest or order > newest[key][0]:
-                newest[key] = (order, Version(when, version if size is not None else None, size or 0))
+                newest[key] = (order, Version(written, version if size is not None else None, size or 0))
         return {key: version if version.id is not None else None for key, (_, version) in newest.items()}
 
-    def _of(self, key: str) -> Version | None:
-        if key not in self._known:
-            self._known[key] = self._at(key).get(key)
-        return self._known[key]
+    def _version_of(self, key: str) -> Version | None:
+        if key not in self._cached_versions:
+            self._cached_versions[key] = self._list_versions(key).get(key)
+        return self._cached_versions[key]
 
     def get(self, key: str) -> bytes | None:
-        if (version := self._of(key)) is None:
+        if (version := self._version_of(key)) is None:
             return None
         if version.size > MAX_GET_BYTES:
             raise object_too_large(self.address, key)
@@ -103,19 +103,19 @@ class AsOf:
 
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
-        if (version := self._of(key)) is None:
+        if (version := self._version_of(key)) is None:
             raise object_missing(self.address, key)
         yield self._bucket.pieces(key, VersionId=version.id)
 
     def size(self, key: str) -> int | None:
-        version = self._of(key)
+        version = self._version_of(key)
         return None if version is None else version.size
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
-        at = self._at(f"{folder}/" if folder else "")
-        self._known |= at
-        for key in sorted(at):
-            if key > after and not is_stray(key) and (version := at[key]) is not None:
+        versions = self._list_versions(f"{folder}/" if folder else "")
+        self._cached_versions |= versions
+        for key in sorted(versions):
+            if key > after and not is_stray(key) and (version := versions[key]) is not None:
                 yield Entry(key, version.size, version.modified)
 
     def now(self) -> datetime:

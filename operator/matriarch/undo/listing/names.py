@@ -60,16 +60,17 @@ class DatabaseNames:
 
     async def read(self, session: Session) -> None:
         """Add the names in the session's database. Those that are already known stay."""
-        for oid, file, schema, relation, name, partition in await session.fetch(
-            _RELATIONS, FIRST_USER_OID, AUDIT_OWNER
-        ):
-            self.tables.setdefault(file or oid, self.tables.setdefault(oid, name))
+        relations = await session.fetch(_RELATIONS, FIRST_USER_OID, AUDIT_OWNER)
+        for oid, file, schema, relation, name, partition in relations:
+            self.tables.setdefault(oid, name)
+            if file:
+                self.tables.setdefault(file, self.tables[oid])
             if oid == PG_TYPE:
                 self.type_files.add(file)
             if partition:
                 self.partitions[oid] = partition
             if name:
-                self.spellings[name] = {each.lower() for each in TableName(schema, relation).spellings()}
+                self.spellings[name] = {spelling.lower() for spelling in TableName(schema, relation).spellings()}
         for oids in await session.fetch(_REFERENCES):
             child, parent = map(self.tables.get, oids)
             if child and parent and child != parent:
@@ -85,9 +86,9 @@ class DatabaseNames:
     def removals(self, commit: DdlCommit) -> Iterator[Removal]:
         ddl = commit.ddl
         for kind, oids in (("dropped", ddl.dropped), ("truncated", ddl.truncated)):
-            whole = {self.tables.get(oid) for oid in oids if oid not in self.partitions}
+            entire_tables = {self.tables.get(oid) for oid in oids if oid not in self.partitions}
             for oid in sorted(oids):
-                if (name := self.tables.get(oid)) and (oid not in self.partitions or name not in whole):
+                if (name := self.tables.get(oid)) and (oid not in self.partitions or name not in entire_tables):
                     yield Removal(kind=kind, table=name, partition=self.partitions.get(oid, ""))
         if self._lacks_tables(ddl):
             yield Removal(kind="dropped" if ddl.drops_table else "truncated", table=UNKNOWN_TABLE)
@@ -96,8 +97,9 @@ class DatabaseNames:
                 yield Removal(kind="dropped", table=name, column=self.columns.get((oid, number), f"#{number}"))
 
     def _lacks_tables(self, ddl: TransactionDdl) -> bool:
-        is_dropped_unknown = ddl.drops_table and not self.tables.keys() >= ddl.dropped
-        return is_dropped_unknown or not self.tables.keys() >= ddl.truncated
+        if ddl.drops_table and any(oid not in self.tables for oid in ddl.dropped):
+            return True
+        return any(oid not in self.tables for oid in ddl.truncated)
 
     def _columns_of(self, commit: DdlCommit) -> list[tuple[int, int]]:
         return [
@@ -116,14 +118,19 @@ async def read_former_names(
     omitted: frozenset[str],
 ) -> None:
     """Add to `names` what these commits removed. Commits before the oldest usable backup are passed over."""
-    first = await in_thread(lambda: bisect_left(commits, x=True, key=lambda each: can_reach(source, wal, each.end.lsn)))
+
+    def is_reachable(commit: DdlCommit) -> bool:
+        return can_reach(source, wal, commit.end.lsn)
+
+    first = await in_thread(lambda: bisect_left(commits, x=True, key=is_reachable))
     if first == len(commits):
         return
     async with paused_standby(source, wal, commits[first].end.position, commits[-1].end.lsn, omitted) as standby:
         for commit in commits[first:]:
-            if (known := names[commit.ddl.database]).lacks_names(commit):
+            database_names = names[commit.ddl.database]
+            if database_names.lacks_names(commit):
                 await standby.pause_before(commit.end.position)
                 async with standby.session(commit.ddl.database) as session:
-                    await known.read(session)
+                    await database_names.read(session)
                 for oid in commit.ddl.dropped | commit.ddl.truncated:  # such as a view that it also created
-                    known.tables.setdefault(oid, None)
+                    database_names.tables.setdefault(oid, None)

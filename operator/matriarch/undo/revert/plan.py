@@ -68,9 +68,9 @@ def identical(left: Iterable[str], right: Iterable[str]) -> str:
 
     Equal bytes are the fast path. The text decides, because a value can have several binary forms.
     """
-    a = f"ROW({', '.join(left)})"
-    b = f"ROW({', '.join(right)})"
-    return f"(record_image_eq({a}, {b}) OR {a}::text = {b}::text)"
+    left_row = f"ROW({', '.join(left)})"
+    right_row = f"ROW({', '.join(right)})"
+    return f"(record_image_eq({left_row}, {right_row}) OR {left_row}::text = {right_row}::text)"
 
 
 async def load_difference(session: Session, table: TableDifference) -> None:
@@ -125,14 +125,16 @@ def changed_columns(then: list[Column], now: list[Column], *, is_rewritten: bool
     """Name the columns that were dropped, converted, or replaced by another column of their name."""
     by_number = {column.number: column for column in now}
     by_name = {column.name: column for column in now}
-    return [
-        old.name
-        for old in then
-        if (new := by_number.get(old.number)) is None
-        or by_name.get(old.name, new) != new
-        or (new.generated, new.is_always_identity) != (old.generated, old.is_always_identity)
-        or new.is_converted_from(old, is_rewritten=is_rewritten)
-    ]
+
+    def has_changed(old: Column) -> bool:
+        new = by_number.get(old.number)
+        if new is None or by_name.get(old.name, new) != new:
+            return True
+        if (new.generated, new.is_always_identity) != (old.generated, old.is_always_identity):
+            return True
+        return new.is_converted_from(old, is_rewritten=is_rewritten)
+
+    return [column.name for column in then if has_changed(column)]
 
 
 async def fill_plan(session: Session, table: LiveTable, *, lock: bool) -> None:
@@ -149,7 +151,8 @@ async def fill_plan(session: Session, table: LiveTable, *, lock: bool) -> None:
         await session.execute(table.shape.create_types())
     locking = "FOR NO KEY UPDATE" if lock else ""
     for leaf in table.leaves:
-        for statement in (_updated_rows, _inserted_rows, _deleted_rows) if leaf.key else (_rows_without_key,):
+        statements = (_updated_rows, _inserted_rows, _deleted_rows) if leaf.key else (_rows_without_key,)
+        for statement in statements:
             await run_as_owner(session, leaf.relation, f"INSERT INTO {table.plan} {statement(table, leaf, locking)}")
     await session.execute(f"SET LOCAL default_statistics_target = 10; ANALYZE {table.plan} (id, at, action, old_rel)")
 
@@ -163,10 +166,14 @@ async def share_plan(session: Session, table: LiveTable, columns: list[str], rea
         return table
     view = f"pg_temp.undo_keys_{uuid.uuid4().hex}"
     columns = list(dict.fromkeys(columns))
-    rows = [f"ROW({', '.join(fields(f'(p.{v})', columns))})::{view}_type AS {v}" for v in ("target", "live", "old")]
+
+    def values_of(version: str) -> str:
+        return ", ".join(fields(f"(p.{version})", columns))
+
+    rows = ", ".join(f"ROW({values_of(version)})::{view}_type AS {version}" for version in ("target", "live", "old"))
     await session.execute(f"""
-        CREATE VIEW {view}_type AS SELECT {", ".join(fields("(p.target)", columns))} FROM {table.plan} p;
-        CREATE VIEW {view} AS SELECT id, old_rel, live_rel, at, action, edited, {", ".join(rows)} FROM {table.plan} p;
+        CREATE VIEW {view}_type AS SELECT {values_of("target")} FROM {table.plan} p;
+        CREATE VIEW {view} AS SELECT id, old_rel, live_rel, at, action, edited, {rows} FROM {table.plan} p;
         GRANT SELECT ON {view} TO {reader.owner}
     """)
     return replace(table, plan_view=view)
@@ -174,7 +181,8 @@ async def share_plan(session: Session, table: LiveTable, columns: list[str], rea
 
 def _changes(table: LiveTable, leaf: LiveLeaf, kind: str) -> str:
     """Return a FROM item `r` with the leaf's updated, inserted or deleted rows."""
-    old, new = (table.shape.type_of(version) if table.shape else table.root.name for version in ("old", "new"))
+    old = table.shape.type_of("old") if table.shape else table.root.name
+    new = table.shape.type_of("new") if table.shape else table.root.name
     condition = {
         "updated": "old_rel IS NOT NULL AND new_rel",
         "inserted": "old_rel IS NULL AND new_rel",
@@ -246,10 +254,9 @@ def _inserted_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
 
 def _deleted_rows(table: LiveTable, leaf: LiveLeaf, locking: str) -> str:
     """A row is already back if an identical one exists that is not another of the transaction's rows."""
-    known = table.shape.fields["old"] if table.shape else table.names
-    is_back = (
-        f"l.at IS NOT NULL AND other.id IS NULL AND {identical(fields('(l.live)', known), fields('(c.old)', known))}"
-    )
+    old_columns = table.shape.fields["old"] if table.shape else table.names
+    same_values = identical(fields("(l.live)", old_columns), fields("(c.old)", old_columns))
+    is_back = f"l.at IS NOT NULL AND other.id IS NULL AND {same_values}"
     return f"""
         SELECT c.id, c.old_rel, NULL, NULL, NULL, CASE WHEN NOT ({is_back}) THEN 'insert' END,
                NULL, NULL, c.old, l.live, c.old, NULL

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
+from typing import Literal
 
 from matriarch.backup.postgresql.basebackup.delta import (
     Delta,
@@ -75,8 +76,8 @@ class _Plan:
 
 async def backup(request: PhysicalBackupRequest) -> OpenedManifest:
     """Make the backup and return its manifest, which includes any warnings. Raises MatriarchError."""
-    if (done := await asyncio.to_thread(_find_completed_attempt, request)) is not None:
-        return done
+    if (completed := await asyncio.to_thread(_find_completed_attempt, request)) is not None:
+        return completed
     chosen = request.chosen
     name = names.attempt_of(chosen) if chosen else BackupName(datetime.now(UTC), names.new_id())
     try:
@@ -117,52 +118,66 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
         )
     request.tracker.step("Connecting")
     await asyncio.to_thread(request.store.check)
-    off = await asyncio.to_thread(clock_warnings, request.store)
+    clock_skew_warnings = await asyncio.to_thread(clock_warnings, request.store)
     started = names.timestamp(name.started)
     slot = BackupSlot(request.server, request.pgdata)
     async with connected(request.server) as session, contextlib.aclosing(slot):
-        waits = partial(request.tracker.step, "Waiting for a checkpoint of the new timeline")
-        begun = await begin(session, request.pgdata, str(name), slot.reserve, waits)
+        report_wait = partial(request.tracker.step, "Waiting for a checkpoint of the new timeline")
+        begun = await begin(session, request.pgdata, str(name), slot.reserve, report_wait)
         await slot.advance(begun.start_lsn)
         if request.primary_only and begun.facts.role == "standby":
             raise not_the_primary(request.server.address)
         require_system(request.cluster, begun.facts)
         await asyncio.to_thread(ownership.claim, request.store, request.cluster, begun.facts.system_identifier, started)
         sealing = await asyncio.to_thread(_sealing, request, name, begun.facts)
-        base, of_it = await _choose_parent(request, session, begun)
+        base, ancestry = await _choose_parent(request, session, begun)
         async with Marker(request.store, name.id, base.parent.body.id if base else None) as marker:
             if base is not None and not await asyncio.to_thread(lineage.is_parent_intact, request.store, base.parent):
-                of_it = Lineage(type="full", because=f"{base.parent.body.id} is being deleted.")
+                ancestry = Lineage(type="full", because=f"{base.parent.body.id} is being deleted.")
                 base = None
             if base is None and request.incremental_only:
-                raise full_backup_needed(of_it)
+                raise full_backup_needed(ancestry)
             workers = PackWorkers(request, sealing, begun, session.is_closed)
             wal = WalCopier(request, begun, slot, workers)
             async with wal.following():
                 tree = await in_thread(lambda: walk(request.pgdata, request.stop.check))
                 plan = await in_thread(lambda: _plan(request, tree, base, begun.segment_blocks))
                 request.tracker.step("Reading", bytes_total=plan.size)
-                data = await in_thread(lambda: workers.read(packs(plan.whole)))
+                packed_files = await in_thread(lambda: workers.read(packs(plan.whole)))
                 pack_size = balanced_pack_size(plan.deltas, request.workers)
-                pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas, pack_size)))
+                packed_pages = await in_thread(lambda: workers.read(split_into_packs(plan.deltas, pack_size)))
             request.tracker.step("Completing")
             # A standby's pg_control holds the minimum recovery point. Read it after all pages and before backup mode
             # ends.
             control = await asyncio.to_thread(read_control, request.pgdata)
             ended = await end(session, begun, request.pgdata)
-            files = await wal.finish(ended.stop_lsn)
+            wal_files = await wal.finish(ended.stop_lsn)
             databases = await describe_largest(session, begun.facts, format_lsn(ended.stop_lsn))
             summaries = await summaries_before(session, begun, request.pgdata)
-            last = await in_thread(lambda: workers.write({CONTROL: control, "backup_label": ended.label.encode()}))
-            contents = _contents(name, tree, plan, (data, pages, *wal.stored, last), ended.stop_lsn)
-            if of_it is not None:
-                of_it = replace(of_it, whole_size=contents.whole_size)
-            stored_map = await in_thread(lambda: workers.write_map(contents))
-            read = (data, pages)
-            body = _body(
-                request, name, started, begun, sealing, contents, stored_map, read, ended.stop_lsn, files, of_it
+            packed_control = await in_thread(
+                lambda: workers.write({CONTROL: control, "backup_label": ended.label.encode()})
             )
-            body = _add_warnings(body, [*off, *tree.skipped[:_MAX_LISTED_PAGES]], contents)
+            contents = _contents(
+                name, tree, plan, (packed_files, packed_pages, *wal.stored, packed_control), ended.stop_lsn
+            )
+            if ancestry is not None:
+                ancestry = replace(ancestry, whole_size=contents.whole_size)
+            stored_map = await in_thread(lambda: workers.write_map(contents))
+            packed_data = (packed_files, packed_pages)
+            body = _body(
+                request,
+                name,
+                started,
+                begun,
+                sealing,
+                contents,
+                stored_map,
+                packed_data,
+                ended.stop_lsn,
+                wal_files,
+                ancestry,
+            )
+            body = _add_warnings(body, [*clock_skew_warnings, *tree.skipped[:_MAX_LISTED_PAGES]], contents)
             details = Details(sections=(), databases=databases, role_passwords=True)
             return await in_thread(
                 lambda: complete(
@@ -172,7 +187,9 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
                     sealing.dek,
                     marker,
                     [request.key] if request.key else [],
-                    lambda b: _all_objects_exist(request.store, b) and _has_parent(request.store, base),
+                    lambda final_body: (
+                        _all_objects_exist(request.store, final_body) and _has_parent(request.store, base)
+                    ),
                     next_xid=ended.next_xid,
                     architecture=process_architecture(),  # the files are read on the server's own machine
                     summaries=summaries,
@@ -210,18 +227,17 @@ def _plan(request: PhysicalBackupRequest, tree: Tree, base: ParentBackup | None,
     files = sorted(tree.files, key=order)
     if base is None:
         return _Plan(tuple(files))
-    deltas = {
-        delta.file.path: delta
-        for f in files
-        if (delta := plan_relation_delta(f, base.files, base.changes, segment_blocks))
-    }
-    others = {f.path: f for f in files if f.path not in deltas}
-    compared = [f for f in others.values() if not is_logged(f.path)]
-    same = find_unchanged(request.pgdata, compared, base.files, request.stop.check)
+    deltas: dict[str, Delta] = {}
+    for file in files:
+        if delta := plan_relation_delta(file, base.files, base.changes, segment_blocks):
+            deltas[delta.file.path] = delta
+    without_delta = {file.path: file for file in files if file.path not in deltas}
+    not_logged = [file for file in without_delta.values() if not is_logged(file.path)]
+    unchanged = find_unchanged(request.pgdata, not_logged, base.files, request.stop.check)
     return _Plan(
-        tuple(f for f in others.values() if f.path not in same),
-        tuple(deltas.values()),
-        {path: (others[path], known) for path, known in same.items()},
+        whole=tuple(file for file in without_delta.values() if file.path not in unchanged),
+        deltas=tuple(deltas.values()),
+        same={path: (without_delta[path], in_parent) for path, in_parent in unchanged.items()},
     )
 
 
@@ -297,27 +313,27 @@ def _body(
     sealing: Sealing,
     contents: FileMap,
     stored_map: DataObject,
-    data: tuple[PackedFiles, ...],
+    packed_data: tuple[PackedFiles, ...],
     stop_lsn: int,
-    needed: tuple[str, ...],
-    of_it: Lineage | None,
+    wal_files: tuple[str, ...],
+    ancestry: Lineage | None,
 ) -> Body:
-    checked = sum(f.pages for r in data for f in r.findings)
+    checked = sum(findings.pages for packed in packed_data for findings in packed.findings)
     physical = Physical(
         start_lsn=format_lsn(begun.start_lsn),
         stop_lsn=format_lsn(stop_lsn),
         timeline=begun.facts.timeline,
-        wal=needed,
+        wal=wal_files,
         wal_segment_size=begun.segment_size,
         files=len(contents.files),
         size=contents.size,
         packs=len(contents.packs),
         stored_size=sum(p.stored_size for p in contents.packs),
-        pages="suspect" if contents.bad_pages else "passed" if begun.checksums else "off",
+        pages=_checksum_verdict(contents, begun),
         pages_checked=checked,
         bad_pages=len(contents.bad_pages),
         zstd_level=request.level,
-        lineage=of_it,
+        lineage=ancestry,
     )
     return Body(
         format=FORMAT,
@@ -344,15 +360,21 @@ def _body(
     )
 
 
+def _checksum_verdict(contents: FileMap, begun: BackupStart) -> Literal["suspect", "passed", "off"]:
+    if contents.bad_pages:
+        return "suspect"
+    return "passed" if begun.checksums else "off"
+
+
 def _add_warnings(body: Body, warnings: list[str], contents: FileMap) -> Body:
     if body.encryption is None:
         warnings.append("This backup is not encrypted: anyone with read access to the store can read the data.")
     if body.physical is not None and body.physical.pages == "off":
         warnings.append("Data checksums are disabled on the server, so its pages were not checked for corruption.")
     if contents.bad_pages:
-        some = "; ".join(contents.bad_pages[:_MAX_LISTED_PAGES])
+        examples = "; ".join(contents.bad_pages[:_MAX_LISTED_PAGES])
         warnings.append(
-            f"Suspect: {len(contents.bad_pages)} pages failed checksum verification ({some}). The backup is "
+            f"Suspect: {len(contents.bad_pages)} pages failed checksum verification ({examples}). The backup is "
             "kept but does not count as a good backup; check the server's disk."
         )
     return replace(body, warnings=tuple(warnings))

@@ -46,14 +46,15 @@ from matriarch.sql.server import Server, Session
 
 _CONNECTION_LOST = 2  # psql's exit code
 _LOCALE_TIMEOUT = 120  # seconds
+_PSQL_VARIABLES = ("-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-v", "SHOW_CONTEXT=never")
 
 
 def check_object(
-    store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag, wanted: Sequence[Database] = ()
+    store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag, selected: Sequence[Database] = ()
 ) -> dict[str, list[MovedRows]]:
     """Read, decrypt, decompress and verify the whole backup. Raises Corrupt, naming the damaged object.
 
-    Returns the rows that must load earlier than they appear, for those `wanted` databases that have extensions.
+    Returns the rows that must load earlier than they appear, for those `selected` databases that have extensions.
     """
     tracker.step("Checking", bytes_total=opened.body.size)
 
@@ -67,7 +68,7 @@ def check_object(
     finder = RowFinder()
     moved = {}
     with failed_checks.recording(store, opened.manifest, Depth.READ):
-        if names := {database.name for database in wanted if set(database.extensions) - {"plpgsql"}}:
+        if names := {database.name for database in selected if set(database.extensions) - {"plpgsql"}}:
             splitter = Splitter(text, ProgressTracker())
             for section in opened.details.sections:
                 pieces = splitter.pieces(section)
@@ -90,8 +91,8 @@ async def load(
     server: Server,
     session: Session,
     opened: OpenedManifest,
-    places: dict[str, TargetDatabase],
-    wanted: list[Database],
+    destinations: dict[str, TargetDatabase],
+    selected: list[Database],
     created_roles: set[str],
     moved: Mapping[str, Sequence[MovedRows]],
 ) -> None:
@@ -102,29 +103,31 @@ async def load(
     tracker = request.tracker
     stop = request.stop
     tracker.step("Loading", bytes_total=opened.body.size)
-    by_name = {d.name: d for d in wanted}
+    by_name = {d.name: d for d in selected}
     text = read_text(request.store, opened)
     splitter = Splitter(text, tracker)
-    for_all: list[str] = []
+    global_statements: list[str] = []
     settings: dict[str, ApplicationSettings] = {}
     create_section = b""
-    given = request.task.left_out or LeftOut()
+    left_out = request.task.left_out or LeftOut()
     origin = opened.body.origin.system_identifier
-    filters = {d.name: await read_filter(session, d, given, origin, tracker.warnings.append) for d in wanted}
+    filters = {d.name: await read_filter(session, d, left_out, origin, tracker.warnings.append) for d in selected}
     major = session.get_server_version().major
 
     def locales_for(encoding: str) -> TargetLocales:
         return TargetLocales(session, encoding, tracker.warnings, fallback=request.task.locale_fallback)
 
-    locales = {d.name: locales_for(d.properties.encoding) for d in wanted}
+    locales = {d.name: locales_for(d.properties.encoding) for d in selected}
 
     def warn_once(warning: str) -> None:
         if warning not in tracker.warnings:
             tracker.warnings.append(warning)
 
-    def heard(line: str) -> None:
-        if (match := roles.PASSED_OVER.search(line)) and [warning := skip_warning(match[0])] != tracker.warnings[-1:]:
-            tracker.warnings.append(warning)
+    def on_message(line: str) -> None:
+        if match := roles.PASSED_OVER.search(line):
+            warning = skip_warning(match[0])
+            if not tracker.warnings or tracker.warnings[-1] != warning:
+                tracker.warnings.append(warning)
 
     async def feed(database: Database, sql: Iterator[memoryview]) -> None:
         name = database.name
@@ -144,7 +147,14 @@ async def load(
             adapt_locales=adapt_locales,
         )
         try:
-            await _feed(server, places[name].temporary, rewritten, stop, major=opened.body.origin.major, heard=heard)
+            await _feed(
+                server,
+                destinations[name].temporary,
+                rewritten,
+                stop,
+                major=opened.body.origin.major,
+                on_message=on_message,
+            )
         except Corrupt as error:
             filters[name].refuse_dependent(error)
             raise
@@ -155,22 +165,9 @@ async def load(
             tracker.note = "roles"
             saved = (await asyncio.to_thread(splitter.whole, section)).decode()
             saved = await locales_for("UTF8").adapt_roles(saved)
-            roles_sql, of_all = roles.split_settings(without_removed_settings(saved, major, warn_once).encode())
-            # Record the roles now. If the restore fails, other new roles may have been created by another client.
-            existing_roles = await target.roles(session)
-            created_roles |= roles.created_role_names(roles_sql) - existing_roles.keys()
-            if request.task.mode == "new" and await target.is_new(server, session):
-                roles_sql = roles.for_new_cluster(
-                    roles_sql, [role for role, is_super in existing_roles.items() if not is_super]
-                )
-                for_all += of_all
-            else:
-                roles_sql = roles.without_grants(roles_sql, existing_roles)
-            if stale := roles.stale_logins(roles_sql, existing_roles):
-                roles_sql += roles.clear_passwords_sql(stale)
-                tracker.warnings.append(
-                    f"Rotated logins of existing roles are restored without a password: {', '.join(stale)}."
-                )
+            saved = without_removed_settings(saved, major, warn_once)
+            roles_sql, deferred = await _prepare_roles(request, server, session, saved, created_roles)
+            global_statements += deferred
             # Use one transaction, because the next attempt would treat half-created roles as the target's own.
             await _feed(
                 server,
@@ -179,22 +176,22 @@ async def load(
                 stop,
                 "--single-transaction",
                 major=opened.body.origin.major,
-                heard=heard,
+                on_message=on_message,
             )
         elif section.kind == "create":
             create_section = await asyncio.to_thread(splitter.whole, section)
         elif section.kind == "database" and database in by_name:
-            place = places[database]
+            destination = destinations[database]
             tracker.note = f"database {database}"
             properties = await locales[database].adapt_properties(by_name[database].properties)
-            await session.execute(create_sql(properties, place.temporary, major))
+            await session.execute(create_sql(properties, destination.temporary, major))
             # Only superusers may connect until the database has its final name.
-            await session.execute(f"ALTER DATABASE {quote(place.temporary)} CONNECTION LIMIT 0")
-            on_target = await _target_settings(session, properties.owner, for_all)
-            settings[database] = settings_for_load(on_target, properties, create_section)
+            await session.execute(f"ALTER DATABASE {quote(destination.temporary)} CONNECTION LIMIT 0")
+            target_settings = await _target_settings(session, properties.owner, global_statements)
+            settings[database] = settings_for_load(target_settings, properties, create_section)
             # These defaults override all others, and reach the sessions of pg_restore through any proxy.
             defaults = {**settings[database].for_rows(), **TEXT_INPUT, **server.parameters}
-            await _set_defaults(session, f"ROLE SESSION_USER IN DATABASE {quote(place.temporary)}", defaults)
+            await _set_defaults(session, f"ROLE SESSION_USER IN DATABASE {quote(destination.temporary)}", defaults)
             await feed(by_name[database], reorder(splitter.pieces(section), moved.get(database, ())))
         else:
             await asyncio.to_thread(splitter.skip, section)
@@ -203,35 +200,63 @@ async def load(
         # Client tools before 17 write nothing that an older server rejects.
         older = session.get_server_version() < (17,) <= check_tool(opened)
         load = ParallelLoad(request, opened, server, older=older)
-        for name, known in by_name.items():
-            left = await in_thread(partial(load.database, name, places[name].temporary, settings[name].for_rows()))
-            await feed(known, iter([memoryview(left)]))
-    for name, place in places.items():  # Apply settings last, because they could change how the SQL is interpreted.
-        await session.execute(f"ALTER DATABASE {quote(place.temporary)} RESET ALL")
-        await session.execute(f"ALTER ROLE SESSION_USER IN DATABASE {quote(place.temporary)} RESET ALL")
+        for name, saved_database in by_name.items():
+            remaining_sql = await in_thread(
+                partial(load.database, name, destinations[name].temporary, settings[name].for_rows())
+            )
+            await feed(saved_database, iter([memoryview(remaining_sql)]))
+    for (
+        name,
+        destination,
+    ) in destinations.items():  # Apply settings last, because they could change how the SQL is interpreted.
+        await session.execute(f"ALTER DATABASE {quote(destination.temporary)} RESET ALL")
+        await session.execute(f"ALTER ROLE SESSION_USER IN DATABASE {quote(destination.temporary)} RESET ALL")
         if request.adopt_server_settings:
             inherited = {setting: value for role, setting, value in settings[name].entries if role is None}
-            await _set_defaults(session, f"DATABASE {quote(place.temporary)}", inherited)
-        for statement in properties_sql(by_name[name].properties, place.temporary):
+            await _set_defaults(session, f"DATABASE {quote(destination.temporary)}", inherited)
+        for statement in properties_sql(by_name[name].properties, destination.temporary):
             if accepted := without_removed_settings(statement, major, warn_once):
                 await session.execute(await locales[name].adapt_sql(accepted))
-    if for_all:
-        statements = memoryview("".join(for_all).encode())
-        await _feed(server, "postgres", iter([statements]), stop, major=opened.body.origin.major, heard=heard)
+    if global_statements:
+        statements = memoryview("".join(global_statements).encode())
+        await _feed(server, "postgres", iter([statements]), stop, major=opened.body.origin.major, on_message=on_message)
+
+
+async def _prepare_roles(
+    request: RestoreRequest, server: Server, session: Session, saved: str, created_roles: set[str]
+) -> tuple[bytes, list[str]]:
+    """Adapt the roles' SQL to the target. Return it, and the statements for all roles, which must be loaded last."""
+    roles_sql, global_statements = roles.split_settings(saved.encode())
+    # Record the roles now. If the restore fails, other new roles may have been created by another client.
+    existing_roles = await target.roles(session)
+    created_roles.update(roles.created_role_names(roles_sql) - existing_roles.keys())
+    if request.task.mode == "new" and await target.is_new(server, session):
+        ordinary_roles = [role for role, is_superuser in existing_roles.items() if not is_superuser]
+        roles_sql = roles.for_new_cluster(roles_sql, ordinary_roles)
+    else:
+        roles_sql = roles.without_grants(roles_sql, existing_roles)
+        global_statements = []
+    if stale := roles.stale_logins(roles_sql, existing_roles):
+        roles_sql += roles.clear_passwords_sql(stale)
+        request.tracker.warnings.append(
+            f"Rotated logins of existing roles are restored without a password: {', '.join(stale)}."
+        )
+    return roles_sql, global_statements
 
 
 async def _set_defaults(session: Session, subject: str, settings: Mapping[str, str]) -> None:
     for name, value in settings.items():
         with contextlib.suppress(asyncpg.DataError, asyncpg.SyntaxOrAccessError):  # The target may lack a locale.
-            await session.execute(f"ALTER {subject} SET {assignment(f'{name}={value}')}")
+            setting = assignment(f"{name}={value}")
+            await session.execute(f"ALTER {subject} SET {setting}")
 
 
-async def _target_settings(session: Session, owner: str, for_all: Sequence[str]) -> ApplicationSettings:
-    """Return the settings of a new database, with the `for_all` statements applied, which are loaded last."""
+async def _target_settings(session: Session, owner: str, global_statements: Sequence[str]) -> ApplicationSettings:
+    """Return the settings of a new database, with `global_statements` applied, which are loaded last."""
     trial = session.transaction()
     await trial.start()
     try:
-        for statement in for_all:
+        for statement in global_statements:
             if statement.lstrip().startswith("ALTER ROLE ALL SET "):
                 await session.execute(statement)
         return await application_settings(session, [owner], in_this_database=False)
@@ -246,15 +271,14 @@ async def _feed(
     stop: StopFlag,
     *options: str,
     major: int,
-    heard: Callable[[str], None] = lambda _: None,
+    on_message: Callable[[str], None] = lambda _: None,
 ) -> None:
     """Load one section with one psql. Raises Corrupt (RestoreFailed) or Unavailable, with psql's error message."""
     conninfo, environment = server.libpq(database, name="matriarch restore")
     # Do not use a single transaction by default. A failed restore drops the whole database anyway, and thousands of
     # tables would need as many locks.
-    arguments = ["psql", "-X", "-q", "-w", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-v", "SHOW_CONTEXT=never",
-                 *options, "--dbname", conninfo, "-f", "-"]  # fmt: skip
-    child = Subprocess(arguments, environment, stdin=True, major=major, on_line=heard)
+    arguments = ["psql", "-X", "-q", "-w", *_PSQL_VARIABLES, *options, "--dbname", conninfo, "-f", "-"]
+    child = Subprocess(arguments, environment, stdin=True, major=major, on_line=on_message)
 
     def work() -> int:
         # A proxy may have dropped the parameters from the login.
@@ -284,25 +308,25 @@ class Splitter:
     def __init__(self, text: Iterator[bytes], tracker: ProgressTracker) -> None:
         self._text = text
         self._tracker = tracker
-        self._held = memoryview(b"")
+        self._unread = memoryview(b"")
         self._offset = 0
 
     def pieces(self, section: Section) -> Iterator[memoryview]:
         if section.offset != self._offset:
             raise Corrupt("The sections in the manifest are not contiguous.", reason=Reason.MANIFEST_CORRUPT)
-        left = section.size
+        remaining = section.size
         self._offset += section.size
-        while left:
-            if not self._held:
+        while remaining:
+            if not self._unread:
                 piece = next(self._text, None)
                 if piece is None:
                     raise Corrupt(
                         "The dump is shorter than the sections in its manifest.", reason=Reason.OBJECT_CORRUPT
                     )
-                self._held = memoryview(piece)
-            part = self._held[:left]
-            self._held = self._held[left:]
-            left -= len(part)
+                self._unread = memoryview(piece)
+            part = self._unread[:remaining]
+            self._unread = self._unread[remaining:]
+            remaining -= len(part)
             self._tracker.add(len(part))
             yield part
 
@@ -316,5 +340,5 @@ class Splitter:
 
     def finish(self) -> None:
         """Read to the end of the stream, which triggers the digest check."""
-        if self._held or any(True for _ in self._text):
+        if self._unread or any(True for _ in self._text):
             raise Corrupt("The dump is longer than the sections in its manifest.", reason=Reason.OBJECT_CORRUPT)

@@ -69,11 +69,11 @@ from matriarch.sql.server import (
 from matriarch.sql.sessions import DRIVER_ERRORS
 
 # The first minor release of each major version whose psql supports \restrict.
-_RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
+_FIRST_MINOR_WITH_RESTRICT = {13: 22, 14: 19, 15: 14, 16: 10, 17: 6}
 
 RETRY_CLEANUP_TIMEOUT = 30.0  # Seconds for cleanup after a retryable error. The next attempt does the rest.
 FINAL_CLEANUP_TIMEOUT = 600.0  # Seconds for cleanup after a final error. Each DROP DATABASE waits for a checkpoint.
-_UNREACHED = (*DRIVER_ERRORS, MatriarchError)
+_TARGET_ERRORS = (*DRIVER_ERRORS, MatriarchError)
 
 
 async def restore(request: RestoreRequest) -> RestoreResult:
@@ -95,37 +95,37 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     recording = failed_checks.recording_failure(request.store, opened.manifest, Depth.RESTORE)
     async with recording if request.is_managed else contextlib.nullcontext():
         with blaming_locale_fallback(request.tracker.warnings):
-            done = await _restore(request, opened)
-    if not done.schemas and not task.left_out and len(done.databases) == len(opened.details.databases):
+            result = await _restore(request, opened)
+    if not result.schemas and not task.left_out and len(result.databases) == len(opened.details.databases):
         await asyncio.to_thread(failed_checks.record_success, request.store, opened.manifest, Depth.RESTORE)
-    return done
+    return result
 
 
 async def _restore(request: RestoreRequest, opened: OpenedManifest) -> RestoreResult:
     task = request.task
-    wanted = _select_databases(opened, task)
-    await asyncio.to_thread(_check_tools, wanted, task, opened.body.origin.major)
+    selected = _select_databases(opened, task)
+    await asyncio.to_thread(_check_tools, selected, task, opened.body.origin.major)
     if opened.body.directory is not None:
         await asyncio.to_thread(check_tool, opened)
     request.tracker.warnings += [
         f"The backup of {d.name} is partial. It omits the schemas {', '.join(d.omitted_schemas)}."
-        for d in wanted
+        for d in selected
         if d.omitted_schemas
     ]
-    request.tracker.warnings += interrupted_import.warnings(interrupted_import.in_backup(wanted))
+    request.tracker.warnings += interrupted_import.warnings(interrupted_import.in_backup(selected))
     if task.left_out:
-        wanted = exclude(wanted, task.left_out, request.tracker.warnings.append)
+        selected = exclude(selected, task.left_out, request.tracker.warnings.append)
     server, facts = await _target_server(request.servers)
     await _check_target(facts, opened)
     if not facts.superuser:
-        return await restore_as_owner(request, server, facts, opened, wanted)
-    if request.into_postgres and any(d.name == POSTGRES for d in wanted):
+        return await restore_as_owner(request, server, facts, opened, selected)
+    if request.into_postgres and any(d.name == POSTGRES for d in selected):
         try:
             if not await is_operator_server(server):
-                return await _restore_with_postgres(request, server, facts, opened, wanted)
+                return await _restore_with_postgres(request, server, facts, opened, selected)
         except DRIVER_ERRORS as error:
             raise _explain(error) from error
-    return await _restore_databases(request, server, facts, opened, wanted)
+    return await _restore_databases(request, server, facts, opened, selected)
 
 
 async def _restore_with_postgres(
@@ -134,39 +134,43 @@ async def _restore_with_postgres(
     """Restore `postgres` in place, and then the other databases. No transaction can span both steps."""
     postgres = next(d for d in selected if d.name == POSTGRES)
     others = [d for d in selected if d.name != POSTGRES]
-    first = await restore_into_postgres(request, server, facts, opened, postgres)
+    postgres_result = await restore_into_postgres(request, server, facts, opened, postgres)
     if not others:
-        return first
+        return postgres_result
     try:
-        rest = await _restore_databases(request, server, facts, opened, others)
+        others_result = await _restore_databases(request, server, facts, opened, others)
     except MatriarchError as error:
-        kept = f" Its replaced rows are in {', '.join(first.kept_schemas)}." if first.kept_schemas else ""
-        error.args = (f"Only the database postgres was restored.{kept} For the others: {error}",)
+        hint = (
+            f" Its replaced rows are in {', '.join(postgres_result.kept_schemas)}."
+            if postgres_result.kept_schemas
+            else ""
+        )
+        error.args = (f"Only the database postgres was restored.{hint} For the others: {error}",)
         raise
     return replace(
-        rest,
-        databases=first.databases + rest.databases,
-        tables=first.tables + rest.tables,
-        rows=first.rows + rest.rows,
-        sequences=first.sequences + rest.sequences,
-        superusers=first.superusers + rest.superusers,
-        roles_without_password=first.roles_without_password + rest.roles_without_password,
-        schemas=first.schemas,
-        kept_schemas=first.kept_schemas,
+        others_result,
+        databases=postgres_result.databases + others_result.databases,
+        tables=postgres_result.tables + others_result.tables,
+        rows=postgres_result.rows + others_result.rows,
+        sequences=postgres_result.sequences + others_result.sequences,
+        superusers=postgres_result.superusers + others_result.superusers,
+        roles_without_password=postgres_result.roles_without_password + others_result.roles_without_password,
+        schemas=postgres_result.schemas,
+        kept_schemas=postgres_result.kept_schemas,
     )
 
 
 async def _restore_databases(
-    request: RestoreRequest, server: Server, facts: ServerFacts, opened: OpenedManifest, wanted: list[Database]
+    request: RestoreRequest, server: Server, facts: ServerFacts, opened: OpenedManifest, selected: list[Database]
 ) -> RestoreResult:
     task = request.task
     if task.amcheck:
         find_tool("pg_amcheck", facts.major)
     session = await server.connect("postgres", name="matriarch restore")
     try:
-        wanted = await _skip_unloadable_postgres(request, session, wanted)
+        selected = await _skip_unloadable_postgres(request, session, selected)
         names = naming.target_names(
-            [d.name for d in wanted], [d.name for d in opened.details.databases], task.renamed or {}
+            [d.name for d in selected], [d.name for d in opened.details.databases], task.renamed or {}
         )
         if POSTGRES in names and POSTGRES not in (task.renamed or {}) and not request.is_temporary:
             request.tracker.warnings.append(
@@ -177,23 +181,27 @@ async def _restore_databases(
         await session.execute("SET default_transaction_read_only = off")
         server = replace(server, parameters=restore_parameters(facts.version_number))
         await target.lock(session)
-        if (done := await target.finished(session, task.restore_id)) is not None:
-            places = await _plan_targets(session, task, wanted, names)
-            await _resume_schedulers(request, server, wanted, places)
-            return await _finish_restore(request, session, server, places, replace(done, already_done=True))
+        if (earlier_result := await target.finished(session, task.restore_id)) is not None:
+            destinations = await _plan_targets(session, task, selected, names)
+            await _resume_schedulers(request, server, selected, destinations)
+            return await _finish_restore(
+                request, session, server, destinations, replace(earlier_result, already_done=True)
+            )
         if request.gate_closed:
             await databases.refuse_unsaved(session, list(names.values()))
         else:
             await target.reopen_interrupted(session, list(names.values()))
-        await extension_steps.check_target(session, wanted)
-        places = await _plan_targets(session, task, wanted, names)
+        await extension_steps.check_target(session, selected)
+        destinations = await _plan_targets(session, task, selected, names)
         if task.mode == "new":
-            await _refuse_filled(server, places)
+            await _require_empty(server, destinations)
         else:
-            await _refuse_partial(server, wanted, places)
-        moved = await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop, wanted)
-        own = task.mode == "in-place" and opened.body.origin.system_identifier == facts.system_identifier
-        return await _fill_and_switch(request, server, session, opened, wanted, places, moved, own=own)
+            await _refuse_partial(server, selected, destinations)
+        moved = await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop, selected)
+        is_same_system = task.mode == "in-place" and opened.body.origin.system_identifier == facts.system_identifier
+        return await _fill_and_switch(
+            request, server, session, opened, selected, destinations, moved, own=is_same_system
+        )
     except DRIVER_ERRORS as error:
         raise _explain(error) from error
     finally:
@@ -202,13 +210,13 @@ async def _restore_databases(
 
 
 # SQLSTATE classes of transient errors: connection, resources, operator intervention, system, and locks.
-_PASSING = ("08", "53", "57", "58", "55")
+_TRANSIENT_CLASSES = ("08", "53", "57", "58", "55")
 
 
 def _explain(error: Exception) -> MatriarchError:
     text = safe_error_text(error)
     state = getattr(error, "sqlstate", None)
-    if state is None or state[:2] in _PASSING:
+    if state is None or state[:2] in _TRANSIENT_CLASSES:
         return Unavailable(f"The target failed during the restore: {text}", reason=Reason.TARGET_UNAVAILABLE)
     return load_error("The target rejected a step of the restore", text)
 
@@ -244,15 +252,16 @@ async def _skip_unloadable_postgres(
     return others
 
 
-def _check_tools(wanted: list[Database], task: RestoreTask, backup_major: int) -> None:
+def _check_tools(selected: list[Database], task: RestoreTask, backup_major: int) -> None:
     major, minor = tool_version("psql", backup_major)
-    first = max(major, min(_RESTRICT))  # Older major versions never gained \restrict.
-    if any(d.restricted for d in wanted) and (major, minor) < (first, _RESTRICT.get(first, 0)):
-        problem = f"psql {major}.{minor} is too old for this dump; install {first}.{_RESTRICT[first]} or later."
-        raise tool_error(problem, "psql", max(first, backup_major))
-    if not task.trust_source and (loose := [d.name for d in wanted if not d.restricted]):
+    first_major = max(major, min(_FIRST_MINOR_WITH_RESTRICT))  # Older major versions never gained \restrict.
+    first_minor = _FIRST_MINOR_WITH_RESTRICT.get(first_major, 0)
+    if any(d.restricted for d in selected) and (major, minor) < (first_major, first_minor):
+        problem = f"psql {major}.{minor} is too old for this dump; install {first_major}.{first_minor} or later."
+        raise tool_error(problem, "psql", max(first_major, backup_major))
+    if not task.trust_source and (unrestricted := [d.name for d in selected if not d.restricted]):
         raise Refused(
-            f"The dump of {loose[0]} was made by a pg_dump that does not restrict psql meta-commands, so a "
+            f"The dump of {unrestricted[0]} was made by a pg_dump that does not restrict psql meta-commands, so a "
             "superuser of the source could run programs on this machine. If you trust the source, use "
             "--trust-source.",
             reason=Reason.VERSION_UNSUPPORTED,
@@ -282,28 +291,31 @@ async def _check_target(facts: ServerFacts, opened: OpenedManifest) -> None:
 
 
 async def _plan_targets(
-    session: Session, task: RestoreTask, wanted: list[Database], names: Mapping[str, str]
+    session: Session, task: RestoreTask, selected: list[Database], names: Mapping[str, str]
 ) -> list[TargetDatabase]:
     existing = {r[0] for r in await session.fetch("SELECT datname FROM pg_catalog.pg_database")}
-    places = []
-    for index, database in enumerate(wanted):
+    destinations = []
+    for index, database in enumerate(selected):
         name = names[database.name]
         temporary, old = target.names_for(task.restore_id, name, index)
-        places.append(TargetDatabase(name, temporary, old, name in existing, last_options(database.properties)))
-    return places
+        destinations.append(TargetDatabase(name, temporary, old, name in existing, last_options(database.properties)))
+    return destinations
 
 
-async def _refuse_filled(server: Server, places: list[TargetDatabase]) -> None:
-    for place in places:
-        if place.replaces and (thing := await target.find_object_in(server, place.name)) is not None:
-            raise target.not_empty_error(place.name, thing)
+async def _require_empty(server: Server, destinations: list[TargetDatabase]) -> None:
+    for destination in destinations:
+        if (
+            destination.replaces
+            and (existing_object := await target.find_object_in(server, destination.name)) is not None
+        ):
+            raise target.not_empty_error(destination.name, existing_object)
 
 
-async def _refuse_partial(server: Server, wanted: list[Database], places: list[TargetDatabase]) -> None:
-    for database, place in zip(wanted, places, strict=True):
-        if database.omitted_schemas and place.replaces and await target.find_object_in(server, place.name):
+async def _refuse_partial(server: Server, selected: list[Database], destinations: list[TargetDatabase]) -> None:
+    for database, destination in zip(selected, destinations, strict=True):
+        if database.omitted_schemas and destination.replaces and await target.find_object_in(server, destination.name):
             raise Refused(
-                f"A superuser's restore replaces all of {place.name}, but the backup omits the schemas "
+                f"A superuser's restore replaces all of {destination.name}, but the backup omits the schemas "
                 f"{', '.join(database.omitted_schemas)}. Restore as the role that took the backup, which replaces only "
                 "its own schemas, or into another database.",
                 reason=Reason.TARGET_NOT_EMPTY,
@@ -315,8 +327,8 @@ async def _fill_and_switch(
     server: Server,
     session: Session,
     opened: OpenedManifest,
-    wanted: list[Database],
-    places: list[TargetDatabase],
+    selected: list[Database],
+    destinations: list[TargetDatabase],
     moved: Mapping[str, list[MovedRows]],
     *,
     own: bool,
@@ -324,80 +336,82 @@ async def _fill_and_switch(
     """Load, compare and switch the databases. `own` means that the server is restored to its own earlier data."""
     task = request.task
     tracker = request.tracker
-    temporary = [p.temporary for p in places]
-    made: set[str] = set()  # Roles that this attempt created.
+    temporary = [p.temporary for p in destinations]
+    new_roles: set[str] = set()  # Roles that this attempt created.
     await target.drop_unfinished(session, server, temporary)
     await disk_space.refuse_full(server)
     try:
-        by_name = dict(zip([d.name for d in wanted], places, strict=True))
+        by_name = dict(zip([d.name for d in selected], destinations, strict=True))
         async with disk_space.stop_when_full(server, request.stop):
-            await load(request, server, session, opened, by_name, wanted, made, moved)
-        for database, place in zip(wanted, places, strict=True):
-            await extension_steps.after_load(server, database, place)
-        names = {place.temporary: place.name for place in places}
+            await load(request, server, session, opened, by_name, selected, new_roles, moved)
+        for database, destination in zip(selected, destinations, strict=True):
+            await extension_steps.after_load(server, database, destination)
+        names = {destination.temporary: destination.name for destination in destinations}
         # A database under a new name is a copy: the original still uses the subscriptions' slots.
-        copies = [place.temporary for name, place in by_name.items() if name != place.name]
+        copies = [destination.temporary for name, destination in by_name.items() if name != destination.name]
         disabled = await subscriptions.disable(session, copies, own=False)
         disabled += await subscriptions.disable(session, [t for t in temporary if t not in copies], own=own)
         jobs = directory_objects.jobs(opened, task.jobs)
-        tracker.step("Comparing", tables_total=sum(len(d.tables) for d in wanted))
-        for database, place in zip(wanted, places, strict=True):
-            await _compare(server, database, place, tracker, jobs, request.stop)
+        tracker.step("Comparing", tables_total=sum(len(d.tables) for d in selected))
+        for database, destination in zip(selected, destinations, strict=True):
+            await _compare(server, database, destination, tracker, jobs, request.stop)
         if task.amcheck:
             tracker.step("Amcheck")
-            for database, place in zip(wanted, places, strict=True):
-                await _amcheck(server, database, place, jobs, request.stop)
+            for database, destination in zip(selected, destinations, strict=True):
+                await _amcheck(server, database, destination, jobs, request.stop)
         request.stop.check()
         tracker.step("Switching")
         result = RestoreResult(
             backup_id=opened.body.id,
             backup_name=opened.body.name,
-            databases=tuple(place.name for place in places),
-            tables=sum(len(d.tables) for d in wanted),
-            rows=sum(t.rows for d in wanted for t in d.tables),
-            sequences=sum(len(d.sequences) for d in wanted),
+            databases=tuple(destination.name for destination in destinations),
+            tables=sum(len(d.tables) for d in selected),
+            rows=sum(t.rows for d in selected for t in d.tables),
+            sequences=sum(len(d.sequences) for d in selected),
             amcheck=task.amcheck,
-            subscriptions=subscriptions.format_subscriptions([(names[place], name) for place, name in disabled]),
+            subscriptions=subscriptions.format_subscriptions(
+                [(names[destination], name) for destination, name in disabled]
+            ),
             own=own,
         )
-        result = await created_roles.add_to_result(session, made, result)
-        await target.switch(session, server, places, task.restore_id, result, gate_closed=request.gate_closed)
+        result = await created_roles.add_to_result(session, new_roles, result)
+        await target.switch(session, server, destinations, task.restore_id, result, gate_closed=request.gate_closed)
     except BaseException as error:
         final = isinstance(error, (Refused, Corrupt))
-        within = FINAL_CLEANUP_TIMEOUT if final else RETRY_CLEANUP_TIMEOUT
-        await asyncio.shield(_undo(session, server, temporary, made, within, task.restore_id))
+        time_limit = FINAL_CLEANUP_TIMEOUT if final else RETRY_CLEANUP_TIMEOUT
+        await asyncio.shield(_clean_up(session, server, temporary, new_roles, time_limit, task.restore_id))
         raise
     tracker.step("Finishing")
-    await _resume_schedulers(request, server, wanted, places)
-    return await _finish_restore(request, session, server, places, result)
+    await _resume_schedulers(request, server, selected, destinations)
+    return await _finish_restore(request, session, server, destinations, result)
 
 
 async def _resume_schedulers(
-    request: RestoreRequest, server: Server, restored: list[Database], places: list[TargetDatabase]
+    request: RestoreRequest, server: Server, restored: list[Database], destinations: list[TargetDatabase]
 ) -> None:
-    for database, place in zip(restored, places, strict=True):
+    for database, destination in zip(restored, destinations, strict=True):
         try:
-            request.tracker.warnings += await extension_steps.resume_schedulers(server, database, place.name)
-        except _UNREACHED as error:  # The switch has committed, so the restore has succeeded.
+            request.tracker.warnings += await extension_steps.resume_schedulers(server, database, destination.name)
+        except _TARGET_ERRORS as error:  # The switch has committed, so the restore has succeeded.
             request.tracker.warnings.append(
-                f"Scheduled jobs in {place.name} may not run until PostgreSQL restarts: {safe_error_text(error)}"
+                f"Scheduled jobs in {destination.name} may not run until PostgreSQL restarts: {safe_error_text(error)}"
             )
 
 
 async def _finish_restore(
-    request: RestoreRequest, session: Session, server: Server, places: list[TargetDatabase], result: RestoreResult
+    request: RestoreRequest, session: Session, server: Server, destinations: list[TargetDatabase], result: RestoreResult
 ) -> RestoreResult:
-    old = [place.old for place in places]
+    old = [destination.old for destination in destinations]
     # A manual restore has no safety backup, and its user has chosen whether to drop the replaced databases.
-    lacking = await unsaved_objects.find(session, server, old) if request.gate_closed else {}
+    unsaved = await unsaved_objects.find(session, server, old) if request.gate_closed else {}
     keep_all = request.task.keep_old and request.task.mode == "in-place"  # Mode `new` replaces only empty databases.
-    kept = await target.drop_replaced(session, server, places, keep=old if keep_all else lacking)
-    left = subscriptions.format_subscriptions(await subscriptions.with_slots(session, kept))
-    return replace(result, kept=kept, left=left, unsaved=unsaved_objects.format_unsaved(lacking))
+    kept = await target.drop_replaced(session, server, destinations, keep=old if keep_all else unsaved)
+    remaining_subscriptions = subscriptions.format_subscriptions(await subscriptions.with_slots(session, kept))
+    return replace(result, kept=kept, left=remaining_subscriptions, unsaved=unsaved_objects.format_unsaved(unsaved))
 
 
-async def _undo(
-    session: Session, server: Server, temporary: list[str], made: set[str], within: float, restore_id: str
+async def _clean_up(
+    session: Session, server: Server, temporary: list[str], new_roles: set[str], time_limit: float, restore_id: str
 ) -> None:
     """Drop the temporary databases and new roles, as far as the target is reachable.
 
@@ -405,15 +419,15 @@ async def _undo(
     session can be terminated after its commit, while it waits for a synchronous replica.
     """
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(within):
-            with contextlib.suppress(*_UNREACHED):
+        async with asyncio.timeout(time_limit):
+            with contextlib.suppress(*_TARGET_ERRORS):
                 if await target.finished(session, restore_id) is not None:
                     return
             for name in temporary:  # Try each one separately, because its space may be just what the server needs.
-                with contextlib.suppress(*_UNREACHED):
+                with contextlib.suppress(*_TARGET_ERRORS):
                     await target.drop(session, server, [name])
-            with contextlib.suppress(*_UNREACHED):
-                await target.drop_roles(session, made)
+            with contextlib.suppress(*_TARGET_ERRORS):
+                await target.drop_roles(session, new_roles)
 
 
 async def _compare(
@@ -423,10 +437,10 @@ async def _compare(
     try:
         if warning := await databases.analyze(session, database.name):
             tracker.warnings.append(warning)
-        done = tracker.tables_done
-        known = await measure(session, server, destination.temporary, database.tables, jobs, stop, tracker)
-        tracker.tables_done = done
-        differences = await compare_database(session, database, tracker, known)
+        tables_done = tracker.tables_done
+        measured = await measure(session, server, destination.temporary, database.tables, jobs, stop, tracker)
+        tracker.tables_done = tables_done
+        differences = await compare_database(session, database, tracker, measured)
     finally:
         await session.close(timeout=5)
     if differences:
@@ -434,23 +448,26 @@ async def _compare(
 
 
 async def compare_database(
-    session: Session, database: Database, tracker: ProgressTracker, known: Mapping[tuple[str, str], Table] | None = None
+    session: Session,
+    database: Database,
+    tracker: ProgressTracker,
+    measured: Mapping[tuple[str, str], Table] | None = None,
 ) -> list[Difference]:
-    """Compare the session's database with its manifest entry. `known` holds tables that were already measured."""
-    done = tracker.tables_done
+    """Compare the session's database with its manifest entry. `measured` holds tables that were already measured."""
+    tables_done = tracker.tables_done
 
     def progress(tables: int) -> None:
-        tracker.tables_done = done + tables
+        tracker.tables_done = tables_done + tables
 
     unlogged = set(database.unlogged_skipped)
-    kept = {schema.name for schema in await read_schemas(session) if schema.kept}
-    unsaved = {*database.omitted_schemas, *kept} - {table.schema for table in database.tables}
+    kept_schemas = {schema.name for schema in await read_schemas(session) if schema.kept}
+    unsaved = {*database.omitted_schemas, *kept_schemas} - {table.schema for table in database.tables}
     differences = await fingerprint.compare(
         session,
         tables=database.tables,
         sequences=database.sequences,
         large_objects=database.large_objects,
-        measured_before=known,
+        measured_before=measured,
         ignored=lambda schema, _: schema in unsaved,
         progress=progress,
     )

@@ -34,6 +34,11 @@ Hashing needs several times that much memory. It fails at 512 MiB, where the tex
 """
 
 PIECE_BYTES = 1 << 20
+_TABLES_PER_LOCK = 100  # tables in one LOCK statement
+
+# Regular expressions as SQL literals. Both also match an element of an array.
+_BARE_NUMBER = "'(^|[{,])[0-9]+([,}]|$)'"
+_LEADING_BLANK_LINE = r"""'^(\n|\{.*[{,]"\n)'"""
 
 RESTORE_RECORDS = "matriarch.restores"
 """The table in the database `postgres` in which restores record their results."""
@@ -97,8 +102,8 @@ async def lock_tables(session: Session, tables: list[DumpedTable]) -> None:
 
     TRUNCATE and table rewrites are not MVCC-safe, so they must not run between two reads of the same snapshot.
     """
-    for start in range(0, len(tables), 100):
-        names = ", ".join(f"ONLY {t.identifier}" for t in tables[start : start + 100])
+    for start in range(0, len(tables), _TABLES_PER_LOCK):
+        names = ", ".join(f"ONLY {t.identifier}" for t in tables[start : start + _TABLES_PER_LOCK])
         await session.execute(f"LOCK TABLE {names} IN ACCESS SHARE MODE")
 
 
@@ -130,13 +135,7 @@ async def find_dangling_oid_columns(session: Session, table: DumpedTable) -> tup
 
     Such a value is dumped as a number. After a restore that OID may belong to another object, whose name is then shown.
     """
-    if not table.naming:
-        return ()
-    # Use the type's output function. A cast to text could be a function of the type's owner, and would run as our role.
-    texts = (f"pg_catalog.format('%s', {quote(c)})" for c in table.naming)
-    tests = ", ".join(f"coalesce(bool_or({text} ~ '(^|[{{,])[0-9]+([,}}]|$)'), false)" for text in texts)
-    (row,) = await session.fetch(f"SELECT {tests} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
-    return tuple(column for column, has_one in zip(table.naming, row, strict=True) if has_one)
+    return await _columns_matching(session, table, table.naming, _BARE_NUMBER)
 
 
 async def find_lossy_xml_columns(session: Session, table: DumpedTable) -> tuple[str, ...]:
@@ -145,12 +144,20 @@ async def find_lossy_xml_columns(session: Session, table: DumpedTable) -> tuple[
     PostgreSQL omits a redundant XML declaration and one leading line break on output, so such a value gets shorter each
     time it is dumped and loaded.
     """
-    if not table.xml:
+    return await _columns_matching(session, table, table.xml, _LEADING_BLANK_LINE)
+
+
+async def _columns_matching(
+    session: Session, table: DumpedTable, columns: tuple[str, ...], pattern: str
+) -> tuple[str, ...]:
+    """Return the columns in which the text of any value matches `pattern`."""
+    if not columns:
         return ()
-    blank = r"""'^(\n|\{.*[{,]"\n)'"""  # The second alternative matches an array element.
-    tests = ", ".join(f"coalesce(bool_or(pg_catalog.format('%s', {quote(c)}) ~ {blank}), false)" for c in table.xml)
+    # Use the type's output function. A cast to text could be a function of the type's owner, and would run as our role.
+    texts = (f"pg_catalog.format('%s', {quote(column)})" for column in columns)
+    tests = ", ".join(f"coalesce(bool_or({text} ~ {pattern}), false)" for text in texts)
     (row,) = await session.fetch(f"SELECT {tests} FROM ONLY {table.identifier}")  # noqa: S608 - quoted identifiers
-    return tuple(column for column, has_one in zip(table.xml, row, strict=True) if has_one)
+    return tuple(column for column, matches in zip(columns, row, strict=True) if matches)
 
 
 async def hash_table(session: Session, table: DumpedTable) -> Table:
@@ -166,23 +173,25 @@ async def measure_table(session: Session, expected: Table, existing: DumpedTable
 async def find_sequences(session: Session, ignored: Callable[[str, str], bool]) -> dict[SequenceFacts, Position]:
     """Return the dumped sequences with their positions as of now."""
     sequences = await read_sequences(session, DUMPED_RELATION)
-    return await read_positions(session, [each for each in sequences if not ignored(each.schema, each.name)])
+    return await read_positions(
+        session, [sequence for sequence in sequences if not ignored(sequence.schema, sequence.name)]
+    )
 
 
 def sequence_ranges(first: dict[SequenceFacts, Position], last: dict[SequenceFacts, Position]) -> tuple[Sequence, ...]:
     """Combine the sequence values read before and after a dump into manifest entries."""
-    ends = {each.oid: position for each, position in (*first.items(), *last.items())}
+    ends = {sequence.oid: position for sequence, position in (*first.items(), *last.items())}
     return tuple(
         Sequence(
-            schema=each.schema,
-            name=each.name,
-            increment=each.increment,
+            schema=sequence.schema,
+            name=sequence.name,
+            increment=sequence.increment,
             first=start.value,
             first_called=start.is_called,
-            last=ends[each.oid].value,
-            last_called=ends[each.oid].is_called,
+            last=ends[sequence.oid].value,
+            last_called=ends[sequence.oid].is_called,
         )
-        for each, start in first.items()
+        for sequence, start in first.items()
     )
 
 
@@ -233,22 +242,22 @@ async def _hash_large_objects(session: Session, piece: int | None) -> str:
     return (await hash_rows(session, values, objects)).hash
 
 
-async def _compare_large_objects(session: Session, wanted: LargeObjects) -> list[Difference]:
+async def _compare_large_objects(session: Session, expected: LargeObjects) -> list[Difference]:
     count = await session.fetchval("SELECT count(*) FROM pg_catalog.pg_largeobject_metadata")
-    if count != wanted.count:
-        return [Difference("large objects", f"found {count}, but the backup has {wanted.count}")]
-    if count == 0 or wanted.hash is None:
+    if count != expected.count:
+        return [Difference("large objects", f"found {count}, but the backup has {expected.count}")]
+    if count == 0 or expected.hash is None:
         return []
     try:
         async with session.transaction():
-            actual = await _hash_large_objects(session, wanted.piece)
+            actual = await _hash_large_objects(session, expected.piece)
     except asyncpg.InsufficientPrivilegeError:
         return []
     except (asyncpg.ProgramLimitExceededError, asyncpg.InternalServerError) as error:
         if isinstance(error, asyncpg.InternalServerError) and "invalid memory alloc request" not in str(error):
             raise
         actual = ""  # An object is too big to read whole, and the backup had none of that size.
-    return [] if actual == wanted.hash else [Difference("large objects", "their content differs from the backup")]
+    return [] if actual == expected.hash else [Difference("large objects", "their content differs from the backup")]
 
 
 async def compare(
@@ -271,40 +280,43 @@ async def compare(
     differences: list[Difference] = []
     totals: dict[str, tuple[Table, Table]] = {}  # Partition root → (expected, actual) totals.
     existing = {(t.schema, t.name): t for t in await find_tables(session) if not ignored(t.schema, t.name)}
-    for done, wanted in enumerate(tables, 1):
-        table = existing.pop((wanted.schema, wanted.name), None)
-        label = f"table {wanted.schema}.{wanted.name}"
+    for tables_done, expected in enumerate(tables, 1):
+        table = existing.pop((expected.schema, expected.name), None)
+        label = f"table {expected.schema}.{expected.name}"
         if table is None:
             differences.append(Difference(label, "is missing"))
             continue
-        if missing := sorted(set(wanted.columns or ()) - set(table.sorted_columns)):
+        if missing := sorted(set(expected.columns or ()) - set(table.sorted_columns)):
             differences.append(Difference(label, f"has no column {missing[0]}"))
             continue
-        actual = (measured_before or {}).get((wanted.schema, wanted.name)) or await measure_table(
-            session, wanted, table
-        )
-        if root := table.moves_within:
-            so_far = totals.get(root)
-            totals[root] = (
-                (_combine_tables(so_far[0], wanted), _combine_tables(so_far[1], actual)) if so_far else (wanted, actual)
-            )
+        measured = (measured_before or {}).get((expected.schema, expected.name))
+        actual = measured or await measure_table(session, expected, table)
+        root = table.moves_within
+        if root in totals:
+            expected_total, actual_total = totals[root]
+            totals[root] = _combine_tables(expected_total, expected), _combine_tables(actual_total, actual)
+        elif root:
+            totals[root] = expected, actual
         else:
-            differences += _compare_rows(label, wanted, actual)
-        progress(done)
-    for root, (wanted, actual) in totals.items():
-        differences += _compare_rows(f"partitioned table {root}", wanted, actual)
+            differences += _compare_rows(label, expected, actual)
+        progress(tables_done)
+    for root, (expected, actual) in totals.items():
+        differences += _compare_rows(f"partitioned table {root}", expected, actual)
     if exact:
         extra = (f"{t.schema}.{t.name}" for t in existing.values())
         differences += [Difference(f"table {name}", "is not in the backup", extra_table=name) for name in extra]
-    positions = {(each.schema, each.name): at for each, at in (await find_sequences(session, ignored)).items()}
+    positions = {
+        (sequence.schema, sequence.name): position
+        for sequence, position in (await find_sequences(session, ignored)).items()
+    }
     differences += _compare_sequences(sequences, positions)
     differences += await _compare_large_objects(session, large_objects)
     return differences
 
 
-def _combine_tables(one: Table, other: Table) -> Table:
+def _combine_tables(first: Table, second: Table) -> Table:
     """Combine the row counts and hashes of two tables."""
-    return replace(one, rows=one.rows + other.rows, hash=combine_hashes(one.hash, other.hash))
+    return replace(first, rows=first.rows + second.rows, hash=combine_hashes(first.hash, second.hash))
 
 
 def _compare_rows(label: str, expected: Table, actual: Table) -> list[Difference]:
@@ -315,9 +327,9 @@ def _compare_rows(label: str, expected: Table, actual: Table) -> list[Difference
     return []
 
 
-def _compare_sequences(wanted: tuple[Sequence, ...], actual: dict[tuple[str, str], Position]) -> list[Difference]:
+def _compare_sequences(sequences: tuple[Sequence, ...], actual: dict[tuple[str, str], Position]) -> list[Difference]:
     differences = []
-    for sequence in wanted:
+    for sequence in sequences:
         label = f"sequence {sequence.schema}.{sequence.name}"
         if (sequence.schema, sequence.name) not in actual:
             differences.append(Difference(label, "is missing"))

@@ -29,6 +29,8 @@ _FOR_ALL = re.compile(
     rb"ALTER ROLE ALL SET |DO \$\w+\$\nBEGIN\n  BEGIN GRANT |GRANT (?:SET|ALTER SYSTEM) ON PARAMETER "
     rb"|DO '[^;]+; ALTER ROLE ALL SET "
 )
+_ROLE_OPTIONS = r"(?P<attributes>[A-Z0-9 ]*?)(?: PASSWORD '[^']*')?(?: VALID UNTIL '[^']*')?;"
+_MAX_LISTED = 5  # role names in a warning
 SKIP_MARKER = "passed over: "
 """Starts the warning for a skipped statement. Stored backups contain it in their SQL: do not reword it."""
 PASSED_OVER = re.compile(f"{SKIP_MARKER}.*")
@@ -75,20 +77,20 @@ async def dump_roles(session: Session) -> RolesText:
         if not role.is_reserved:
             create = (f"{statement};" for statement in role.create_statements())
             parts.append(_if_missing(name, *create, *settings[name], *granted[name], *labels.get(role.oid, ())))
-            groups = (each for each in role.groups.values() if not each.role.startswith("matriarch_"))
-            memberships += [f"{each.grant_sql(name, session.get_server_version().major)};" for each in groups]
+            groups = (group for group in role.groups.values() if not group.role.startswith("matriarch_"))
+            memberships += [f"{group.grant_sql(name, session.get_server_version().major)};" for group in groups]
     parts.append("\n".join(sorted(memberships)))
     parts += [do_block(f"BEGIN\n  {grant}\nEND") for grant in granted[None]]
     parts += settings[""]
     text = "\n".join(("-- Roles. Those that exist stay as they are.\n", *parts)) + "\n"
-    known = await session.fetch(f"SELECT {_HASH} FROM pg_catalog.pg_roles")  # noqa: S608 - made of constants
-    return RolesText(text, passwords, frozenset(name for (name,) in known))
+    name_hashes = await session.fetch(f"SELECT {_HASH} FROM pg_catalog.pg_roles")  # noqa: S608 - made of constants
+    return RolesText(text, passwords, frozenset(name for (name,) in name_hashes))
 
 
 async def find_new_roles(session: Session, known: Collection[int]) -> dict[int, str]:
     """Return the roles that are not in `known`, by hash. A database dumped with a later snapshot may refer to them."""
-    late = f"SELECT {_HASH}, rolname FROM pg_catalog.pg_roles WHERE {_HASH} <> ALL ($1::bigint[])"  # noqa: S608 - as above
-    return {row[0]: row[1] for row in await session.fetch(f"{late} ORDER BY rolname", list(known))}
+    query = f"SELECT {_HASH}, rolname FROM pg_catalog.pg_roles WHERE {_HASH} <> ALL ($1::bigint[])"  # noqa: S608 - as above
+    return {row[0]: row[1] for row in await session.fetch(f"{query} ORDER BY rolname", list(known))}
 
 
 def placeholder_roles_sql(names: Iterable[str]) -> str:
@@ -99,10 +101,10 @@ def placeholder_roles_sql(names: Iterable[str]) -> str:
 
 def new_roles_warning(names: Sequence[str]) -> str:
     """Return a warning about roles that were created while the backup ran."""
-    more = f" and {len(names) - 5} more" if len(names) > 5 else ""
+    more = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
     return (
         "Roles created during the backup will be restored by name only, without login: "
-        f"{', '.join(names[:5])}{more}. The next backup will include them in full."
+        f"{', '.join(names[:_MAX_LISTED])}{more}. The next backup will include them in full."
     )
 
 
@@ -124,11 +126,17 @@ def for_new_cluster(text: bytes, existing: Iterable[str]) -> bytes:
     """
     sql = text.decode()
     for role in existing:
-        create = re.escape(f"{_missing(role)}CREATE ROLE {quote(role)} WITH ")
-        options = r"([A-Z0-9 ]*?)(?: PASSWORD '[^']*')?(?: VALID UNTIL '[^']*')?;"
-        alter = f"IF true THEN\n    ALTER ROLE {quote(role)} WITH "
-        sql = re.sub(create + options, lambda found, alter=alter: f"{alter}{found[1].replace('NOLOGIN ', '')};", sql)  # type: ignore[misc]
+        sql = _alter_instead_of_create(sql, role)
     return sql.encode()
+
+
+def _alter_instead_of_create(sql: str, role: str) -> str:
+    def alter(match: re.Match[str]) -> str:
+        attributes = match["attributes"].replace("NOLOGIN ", "")
+        return f"IF true THEN\n    ALTER ROLE {quote(role)} WITH {attributes};"
+
+    create = re.escape(f"{_missing(role)}CREATE ROLE {quote(role)} WITH ")
+    return re.sub(create + _ROLE_OPTIONS, alter, sql)
 
 
 def created_role_names(text: bytes) -> set[str]:
@@ -152,8 +160,8 @@ def clear_passwords_sql(names: Iterable[str]) -> bytes:
 
 def without_grants(text: bytes, members: Iterable[str]) -> bytes:
     """Remove the memberships of `members` from the SQL, so that those revoked since the backup are not restored."""
-    kept = {quote(member)[1:-1].encode() for member in members}
-    return _GRANT.sub(lambda found: b"" if found[1] in kept else found[0], text)
+    escaped_names = {quote(member)[1:-1].encode() for member in members}
+    return _GRANT.sub(lambda grant: b"" if grant[1] in escaped_names else grant[0], text)
 
 
 def split_settings(text: bytes) -> tuple[bytes, list[str]]:
@@ -184,7 +192,7 @@ async def _parameters(session: Session) -> defaultdict[str | None, list[str]]:
     """
     by_role = defaultdict(list)
     for grant in await _parameter_grants(session):
-        by_role[grant.grantee].append(_tried(grant.grant_sql(), "undefined_object OR invalid_name"))
+        by_role[grant.grantee].append(_warn_on_failure(grant.grant_sql(), "undefined_object OR invalid_name"))
     return by_role
 
 
@@ -200,11 +208,13 @@ async def _labels(session: Session) -> dict[int, list[str]]:
         WHERE classoid = 'pg_catalog.pg_authid'::regclass ORDER BY rolname, provider
     """):
         role = f"FOR {quote(row['provider'])} ON ROLE {quote(row['rolname'])}"
-        labels.setdefault(row["oid"], []).append(_tried(f"SECURITY LABEL {role} IS {literal(row['label'])}", "OTHERS"))
+        labels.setdefault(row["oid"], []).append(
+            _warn_on_failure(f"SECURITY LABEL {role} IS {literal(row['label'])}", "OTHERS")
+        )
     return labels
 
 
-def _tried(statement: str, failures: str) -> str:
+def _warn_on_failure(statement: str, failures: str) -> str:
     return (
         f"BEGIN {statement}; EXCEPTION WHEN {failures} THEN "
         f"RAISE WARNING '{SKIP_MARKER}% (%)', {literal(statement)}, SQLERRM; END;"

@@ -39,7 +39,7 @@ _ROOT = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _FOLDER = _ROOT | os.O_NOFOLLOW
 _FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC  # O_NONBLOCK keeps a FIFO from blocking the open.
 _FICLONERANGE = 0x4020940D  # linux/fs.h
-_NEVER = {errno.EOPNOTSUPP, errno.ENOTTY, errno.ENOSYS, errno.EXDEV, errno.EPERM}
+_CLONING_UNSUPPORTED = {errno.EOPNOTSUPP, errno.ENOTTY, errno.ENOSYS, errno.EXDEV, errno.EPERM}
 
 
 def check_directories(old: Path, new: Path) -> None:
@@ -53,8 +53,8 @@ def check_directories(old: Path, new: Path) -> None:
             reason=Reason.BAD_SPEC,
         ) from None
     resolved_old = old.resolve()
-    here = new.resolve()
-    if resolved_old.is_relative_to(here) or here.is_relative_to(resolved_old):
+    resolved_new = new.resolve()
+    if resolved_old.is_relative_to(resolved_new) or resolved_new.is_relative_to(resolved_old):
         raise Refused(
             f"Cannot reuse files from {old} because it overlaps the destination {new}; restore into a "
             "separate directory.",
@@ -67,18 +67,18 @@ class ExistingDirectory:
 
     def __init__(self, root: int) -> None:
         self._root = root
-        self._clones = True
+        self._can_clone = True
 
     def open(self, path: str) -> int | None:
         """Open a regular file without following symbolic links. Return None if that fails."""
         *folders, name = path.split("/")
-        with contextlib.ExitStack() as held:
-            here = self._root
+        with contextlib.ExitStack() as open_folders:
+            folder_fd = self._root
             try:
                 for folder in folders:
-                    here = os.open(folder, _FOLDER, dir_fd=here)
-                    held.callback(os.close, here)
-                fd = os.open(name, _FILE, dir_fd=here)
+                    folder_fd = os.open(folder, _FOLDER, dir_fd=folder_fd)
+                    open_folders.callback(os.close, folder_fd)
+                fd = os.open(name, _FILE, dir_fd=folder_fd)
             except OSError:
                 return None
         if not stat.S_ISREG(os.fstat(fd).st_mode):
@@ -99,13 +99,13 @@ class ExistingDirectory:
 
     def clone(self, fd: int, into: int, span: Span) -> bool:
         """Clone the span's extents into the new file. Return False, with nothing cloned, if that is not possible."""
-        if not self._clones:
+        if not self._can_clone:
             return False
         try:
             fcntl.ioctl(into, _FICLONERANGE, struct.pack("=qQQQ", fd, span.offset, span.size, span.offset))
         except OSError as error:
             # Other errors affect only this range. A fault in the new file shows up when it is written.
-            self._clones = error.errno not in _NEVER
+            self._can_clone = error.errno not in _CLONING_UNSUPPORTED
             return False
         return True
 
@@ -137,25 +137,25 @@ def copy_pack(
     `on_read` receives the size of each chunk that is read, and can raise to abort the restore. Only errors in the new
     directory raise OSError.
     """
-    wanted = [(piece, source.places[piece.at]) for _, piece in source.pieces if piece.at in source.places]
-    if not all(old.reaches(place.file.path, piece.end) for piece, place in wanted):
+    needed_pieces = [(piece, source.places[piece.at]) for _, piece in source.pieces if piece.at in source.places]
+    if not all(old.reaches(destination.file.path, piece.end) for piece, destination in needed_pieces):
         return None
     buffer = memoryview(bytearray(FRAME_BYTES))
-    taken = 0
-    for piece, place in wanted:
-        fd = old.open(place.file.path)
+    copied_bytes = 0
+    for piece, destination in needed_pieces:
+        fd = old.open(destination.file.path)
         if fd is None:
             return None
         try:
-            if not _take_piece(old, fd, piece, place, writer, buffer, on_read):
+            if not _copy_piece(old, fd, piece, destination, writer, buffer, on_read):
                 return None
         finally:
             os.close(fd)
-        taken += sum(span.size for span in spans(piece, place))
-    return taken
+        copied_bytes += sum(span.size for span in spans(piece, destination))
+    return copied_bytes
 
 
-def _take_piece(
+def _copy_piece(
     old: ExistingDirectory,
     fd: int,
     piece: Piece,
@@ -164,25 +164,25 @@ def _take_piece(
     buffer: memoryview,
     on_read: Callable[[int], None],
 ) -> bool:
-    to = writer(piece, destination)
+    output = writer(piece, destination)
     digest = hashlib.sha256()
-    good = False
+    is_verified = False
     try:
-        for part in parts(piece, destination, os.fstatvfs(to.fd).f_bsize):
-            cloned = part.clone and old.clone(fd, to.fd, part.span)
+        for part in parts(piece, destination, os.fstatvfs(output.fd).f_bsize):
+            cloned = part.clone and old.clone(fd, output.fd, part.span)
             position = part.span.at
-            for data in _read(to.fd if cloned else fd, part.span, buffer):
+            for data in _read(output.fd if cloned else fd, part.span, buffer):
                 on_read(len(data))
                 digest.update(data)
                 if not cloned:
-                    to.write(data, position)
+                    output.write(data, position)
                 position += len(data)
             if position < part.span.at + part.span.size:
                 return False
-        good = digest.hexdigest() == piece.sha256
-        return good
+        is_verified = digest.hexdigest() == piece.sha256
+        return is_verified
     finally:
-        to.close(good=good)
+        output.close(good=is_verified)
 
 
 def _read(fd: int, span: Span, buffer: memoryview) -> Iterator[memoryview]:
@@ -190,16 +190,16 @@ def _read(fd: int, span: Span, buffer: memoryview) -> Iterator[memoryview]:
 
     Errors are ignored for the new file too, because its cloned extents are those of the old directory.
     """
-    done = 0
-    while done < span.size:
+    bytes_read = 0
+    while bytes_read < span.size:
         try:
-            count = os.preadv(fd, [buffer[: span.size - done]], span.offset + done)
+            count = os.preadv(fd, [buffer[: span.size - bytes_read]], span.offset + bytes_read)
         except OSError:
             return
         if not count:
             return
         yield buffer[:count]
-        done += count
+        bytes_read += count
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,12 +216,13 @@ def parts(piece: Piece, destination: Destination, block: int) -> Iterator[Part]:
     `block` is the file system's block size in bytes. Only whole blocks of fully needed pieces are cloned. In other
     pieces, some pages come from another pack, which may have been written already.
     """
-    whole = spans(piece, Destination(destination.file, sys.maxsize))
-    alone = spans(piece, destination) == whole
-    for span in whole:
+    all_spans = spans(piece, Destination(destination.file, sys.maxsize))
+    is_fully_needed = spans(piece, destination) == all_spans
+    for span in all_spans:
+        # The first and the last block boundary in the span, relative to its start.
         begin = -(-span.offset // block) * block - span.offset
         end = (span.offset + span.size) // block * block - span.offset
-        if not alone or end - begin < MIN_CLONE_BYTES:
+        if not is_fully_needed or end - begin < MIN_CLONE_BYTES:
             yield Part(span, clone=False)
             continue
         for start, stop, clone in ((0, begin, False), (begin, end, True), (end, span.size, False)):

@@ -46,15 +46,15 @@ def verify(
     """
     tracker.step("Checking")
     merge_chain(store, opened, keys, known)  # Check that the parents have everything that it inherits.
-    below = []
+    parent_names = []
     for link in lineage.links(store, opened, keys, known) if chain else [opened]:
         if link is not opened:
-            below.append(link.body.name)
+            parent_names.append(link.body.name)
         with failed_checks.recording(store, link.manifest, Depth.READ):
             sealing, contents = read_map(store, link)
             tracker.step("Checking", bytes_total=contents.size)
             read_packs(store, all_packs(sealing, contents), workers, tracker, stop)
-    return tuple(below)
+    return tuple(parent_names)
 
 
 def merge_chain(
@@ -65,38 +65,38 @@ def merge_chain(
     This reads every map of the chain and checks that every pack exists with the right size. Raises Corrupt or Refused.
     """
     with failed_checks.recording(store, opened.manifest, Depth.READ, is_complete=False):
-        first, newest = read_map(store, opened)
-        merge = Merge(newest)
+        newest_sealing, newest_map = read_map(store, opened)
+        merge = Merge(newest_map)
         sources = list[SourcePack]()
         for link in lineage.links(store, opened, keys, known):
-            sealing, contents = (first, newest) if link is opened else read_map(store, link)
+            sealing, contents = (newest_sealing, newest_map) if link is opened else read_map(store, link)
             try:
                 sources += merge.add(sealing, contents)
             except ValueError as error:
                 raise damaged_object_error(link.body.object.path, str(error)) from None
         if not merge.is_complete:
             raise damaged_object_error(opened.body.object.path, "it inherits data, but does not name a parent backup")
-    return newest, sources
+    return newest_map, sources
 
 
 def read_map(store: Store, opened: OpenedManifest) -> tuple[Sealing, FileMap]:
     """Read a backup's map and check that every pack it lists exists with the right size. Raises Corrupt."""
     body = opened.body
     sealing = Sealing(backup_id=body.id, origin=body.origin, dek=opened.dek, encryption=body.encryption)
-    wanted = body.object
-    size = wanted.text_size
+    map_object = body.object
+    size = map_object.text_size
     pack = Pack(
-        path=wanted.path,
-        object_id=wanted.object_id,
-        stored_size=wanted.stored_size,
-        stored_sha256=wanted.stored_sha256,
+        path=map_object.path,
+        object_id=map_object.object_id,
+        stored_size=map_object.stored_size,
+        stored_sha256=map_object.stored_sha256,
         size=size,
     )
     text = b"".join(bytes(piece) for piece in read_object(store, pack, sealing, "map"))
-    if hashlib.sha256(text).hexdigest() != wanted.text_sha256:
-        raise damaged_object_error(wanted.path, "its content does not match the manifest")
+    if hashlib.sha256(text).hexdigest() != map_object.text_sha256:
+        raise damaged_object_error(map_object.path, "its content does not match the manifest")
     contents = FileMap.from_json(text, backup=body.id)
-    sizes = {e.key: e.size for e in store.list(wanted.path.rpartition("/")[0])}
+    sizes = {e.key: e.size for e in store.list(map_object.path.rpartition("/")[0])}
     for pack in contents.packs:
         if pack.path not in sizes:
             raise Corrupt(f"The object {store.address}/{pack.path} is missing.", reason=Reason.OBJECT_MISSING)
@@ -127,7 +127,7 @@ def read_packs(
         assert root is not None
         return file_writer.Writer(root, destination.file, spans(piece, destination))
 
-    def take(old: reuse.ExistingDirectory, source: SourcePack) -> bool:
+    def reuse_pack(old: reuse.ExistingDirectory, source: SourcePack) -> bool:
         read = 0
 
         def on_read(size: int) -> None:
@@ -136,32 +136,34 @@ def read_packs(
             read += size
             tracker.add(size)
 
-        taken = reuse.copy_pack(old, source, write, on_read)
+        reused_bytes = reuse.copy_pack(old, source, write, on_read)
         # Count the whole pack as done, or undo its progress because the download will count it.
-        tracker.count((source.pack.size if taken is not None else 0) - read)
+        tracker.count((source.pack.size if reused_bytes is not None else 0) - read)
         with lock:
-            tracker.reused += taken or 0
-        return taken is not None
+            tracker.reused += reused_bytes or 0
+        return reused_bytes is not None
 
-    def one(_: int, source: SourcePack) -> None:
-        if old is not None and take(old, source):
+    def read_pack(_: int, source: SourcePack) -> None:
+        if old is not None and reuse_pack(old, source):
             return
 
         def writer(piece: Piece) -> file_writer.Writer | None:
             destination = source.places.get(piece.at)
             return write(piece, destination) if root is not None and destination is not None else None
 
-        flow = _PackSplitter(source.pack, source.pieces, writer, hashes=hash_decrypted or source.sealing.dek is None)
+        splitter = _PackSplitter(
+            source.pack, source.pieces, writer, hashes=hash_decrypted or source.sealing.dek is None
+        )
         try:
             for data in read_object(store, source.pack, source.sealing, "pack"):
                 stop.check()
-                flow.take(data)
+                splitter.take(data)
                 tracker.add(len(data))
-            flow.finish()
+            splitter.finish()
         finally:
-            flow.close()
+            splitter.close()
 
-    work(spread_packs(sources, workers), workers, lambda: one, stop)
+    work(spread_packs(sources, workers), workers, lambda: read_pack, stop)
 
 
 def spread_packs(sources: Sequence[T], workers: int) -> list[T]:
@@ -169,8 +171,10 @@ def spread_packs(sources: Sequence[T], workers: int) -> list[T]:
 
     Adjacent packs hold parts of the same file, and only one writer at a time can hold that file's lock.
     """
-    stretch = -(-len(sources) // max(1, workers))
-    return [sources[at] for first in range(stretch) for at in range(first, len(sources), stretch)]
+    packs_per_worker = -(-len(sources) // max(1, workers))
+    return [
+        sources[index] for first in range(packs_per_worker) for index in range(first, len(sources), packs_per_worker)
+    ]
 
 
 class _PackSplitter:
@@ -186,48 +190,48 @@ class _PackSplitter:
     ) -> None:
         self._hashes = hashes
         self._pack = pack
-        self._make = writer
+        self._open_writer = writer
         self._pieces: Iterator[tuple[File, Piece]] = iter(pieces)
-        self._now: tuple[File, Piece] | None = None
+        self._current: tuple[File, Piece] | None = None
         self._writer: file_writer.Writer | None = None
         self._digest = hashlib.sha256()
-        self._done = 0
+        self._piece_offset = 0
 
     def take(self, data: memoryview) -> None:
         while data:
-            if self._now is None and not self._begin():
+            if self._current is None and not self._begin():
                 raise damaged_object_error(self._pack.path, "it has extra data after its last piece")
-            assert self._now is not None
-            _, piece = self._now
-            part = data[: piece.size - self._done]
+            assert self._current is not None
+            _, piece = self._current
+            part = data[: piece.size - self._piece_offset]
             data = data[len(part) :]
             if self._hashes:
                 self._digest.update(part)
             if self._writer is not None:
-                self._writer.write(part, self._done)
-            self._done += len(part)
-            if self._done == piece.size:
+                self._writer.write(part, self._piece_offset)
+            self._piece_offset += len(part)
+            if self._piece_offset == piece.size:
                 self._end()
 
     def _begin(self) -> bool:
-        self._now = next(self._pieces, None)
-        if self._now is None:
+        self._current = next(self._pieces, None)
+        if self._current is None:
             return False
-        self._writer = self._make(self._now[1])
+        self._writer = self._open_writer(self._current[1])
         self._digest = hashlib.sha256()
-        self._done = 0
+        self._piece_offset = 0
         return True
 
     def _end(self) -> None:
-        assert self._now is not None
-        file, piece = self._now
+        assert self._current is not None
+        file, piece = self._current
         if self._hashes and self._digest.hexdigest() != piece.sha256:
             raise damaged_object_error(self._pack.path, f"the SHA-256 of {file.path} does not match the backup")
         self.close()
-        self._now = None
+        self._current = None
 
     def finish(self) -> None:
-        if self._now is not None or next(self._pieces, None) is not None:
+        if self._current is not None or next(self._pieces, None) is not None:
             raise damaged_object_error(self._pack.path, "it ends before its last piece")
 
     def close(self) -> None:

@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import chain
-from typing import Any
+from typing import Any, NamedTuple
 
 from matriarch.backup.postgresql.wal_archive import objects
 from matriarch.backup.postgresql.wal_archive.idle_record import IDLE_RECORD
@@ -49,14 +49,13 @@ def list_data_keys(store: Store) -> Iterator[DataKeyEntry]:
     Raises Corrupt for a damaged file, and Refused (BackupNotFound) if the prefix is not a cluster's.
     """
     ownership.require_cluster(store)
-    known = catalog.read_catalog(store)
-    yield from _unreadable_entries(known)
+    backups = catalog.read_catalog(store)
+    yield from _unreadable_entries(backups)
 
-    def describe(data_key: Each) -> DataKeyEntry:
-        what, dek_id, own, _ = data_key
-        return DataKeyEntry(what, dek_id, _ids(store, dek_id, own))
+    def describe(data_key: _DataKey) -> DataKeyEntry:
+        return DataKeyEntry(data_key.description, data_key.id, _key_ids(store, data_key.id, data_key.embedded_slots))
 
-    yield from map_ahead(describe, _each(store, known), _WORKERS)
+    yield from map_ahead(describe, _data_keys(store, backups), _WORKERS)
 
 
 def rotate(
@@ -80,50 +79,66 @@ def rotate(
             reason="BadKey",
         )
     ownership.require_cluster(store)
-    known = catalog.read_catalog(store)  # Read it once, so that unreadable manifests are reported and not skipped.
+    backups = catalog.read_catalog(store)  # Read it once, so that unreadable manifests are reported and not skipped.
     new = with_store_salt(store, new)
-    done = list(_unreadable_entries(known))
+    entries = list(_unreadable_entries(backups))
 
-    def rotate_one(data_key: Each) -> DataKeyEntry:
-        what, dek_id, own, prove = data_key
+    def rotate_one(data_key: _DataKey) -> DataKeyEntry:
+        description, dek_id, embedded_slots, verify_key = data_key
         error = ""
         try:
             if not check_only:
-                add_slot(store, what, dek_id, own, old, new)
-            prove(_open(store, what, dek_id, own, (new,)))
+                add_slot(store, description, dek_id, embedded_slots, old, new)
+            verify_key(_open(store, description, dek_id, embedded_slots, (new,)))
         except (Refused, Corrupt) as failure:
             error = str(failure)
-        return DataKeyEntry(what, dek_id, _ids(store, dek_id, own), error)
+        return DataKeyEntry(description, dek_id, _key_ids(store, dek_id, embedded_slots), error)
 
-    for entry in map_ahead(rotate_one, _each(store, known), _WORKERS):
+    for entry in map_ahead(rotate_one, _data_keys(store, backups), _WORKERS):
         progress()
-        done.append(entry)
-    return done
+        entries.append(entry)
+    return entries
 
 
-def _unreadable_entries(known: catalog.Catalog) -> Iterator[DataKeyEntry]:
-    for broken in known.broken:
+def _unreadable_entries(backups: catalog.Catalog) -> Iterator[DataKeyEntry]:
+    for broken in backups.broken:
         yield DataKeyEntry(broken.key, "", (), str(broken.error))
 
 
 Slots = tuple[Mapping[str, Any], ...]
-Each = tuple[str, str, Slots, Callable[[Dek], None]]
 
 
-def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
-    """Yield a description, the ID, the embedded slots and a verification function for each data key."""
-    for manifest in known.manifests:
+class _DataKey(NamedTuple):
+    description: str
+    id: str
+    embedded_slots: Slots
+    verify: Callable[[Dek], None]  # raises unless it is given the right key
+
+
+def _data_keys(store: Store, backups: catalog.Catalog) -> Iterator[_DataKey]:
+    """Yield the data keys of the backups, and then those of the WAL archive."""
+    yield from _backup_keys(store, backups)
+    yield from _archive_keys(store)
+
+
+def _backup_keys(store: Store, backups: catalog.Catalog) -> Iterator[_DataKey]:
+    for manifest in backups.manifests:
         encryption = manifest.body.encryption
         if encryption is None:
             continue
 
-        def prove(dek: Dek, manifest: Any = manifest, encryption: Any = encryption) -> None:
+        def verify_key(dek: Dek, manifest: Any = manifest, encryption: Any = encryption) -> None:
             # Verify the data key against the manifest's HMAC, by opening the manifest with a temporary slot.
-            once = Kek.generate()
-            catalog.load_full_manifest(store, manifest).open([once], [*encryption.slots, once.wrap(dek)])
+            temporary_key = Kek.generate()
+            catalog.load_full_manifest(store, manifest).open(
+                [temporary_key], [*encryption.slots, temporary_key.wrap(dek)]
+            )
 
-        yield manifest.body.name, encryption.dek, encryption.slots, prove
-    seen: set[str] = set()
+        yield _DataKey(manifest.body.name, encryption.dek, encryption.slots, verify_key)
+
+
+def _archive_keys(store: Store) -> Iterator[_DataKey]:
+    seen_ids: set[str] = set()
     files = chain(((s.key, s.name) for s in read_listing(store).files), stream_records(store))
     if store.size(idle := IDLE_RECORD.key(encrypted=True)):
         files = chain(files, [(idle, IDLE_RECORD)])
@@ -136,29 +151,36 @@ def _each(store: Store, known: catalog.Catalog) -> Iterator[Each]:
     for file, head in map_ahead(read_header, encrypted, _WORKERS):
         system = system or system_of(store)
         peeked = objects.peek(file, head)
-        if peeked.header.dek_id in seen:
+        if peeked.header.dek_id in seen_ids:
             continue
-        seen.add(peeked.header.dek_id)
+        seen_ids.add(peeked.header.dek_id)
 
-        def trust(dek: Dek, name: WalName = file, header: Header = peeked.header, system: int = system) -> None:
+        def verify_header(dek: Dek, name: WalName = file, header: Header = peeked.header, system: int = system) -> None:
             objects.authenticate_header(name, header, dek, system)
 
-        yield f"WAL from {file}", peeked.header.dek_id, peeked.slots, trust
+        yield _DataKey(f"WAL from {file}", peeked.header.dek_id, peeked.slots, verify_header)
 
 
-def add_slot(store: Store, what: str, dek_id: str, own: Slots, old: tuple[Kek, ...], new: Kek) -> None:
-    """Add a slot for `new` to this data key, unless it has one. `own` holds the slots embedded in the object."""
-    if has_slot([new], own) or has_added_slot(store, dek_id, (new,)):
+def add_slot(
+    store: Store, description: str, dek_id: str, embedded_slots: Slots, old: tuple[Kek, ...], new: Kek
+) -> None:
+    """Add a slot for `new` to this data key, unless it has one."""
+    if has_slot([new], embedded_slots) or has_added_slot(store, dek_id, (new,)):
         return
-    slot = new.wrap(_open(store, what, dek_id, own, old))
+    slot = new.wrap(_open(store, description, dek_id, embedded_slots, old))
     with contextlib.suppress(ObjectExists):  # Another run got there first. The caller verifies its slot.
         store.put(slot_key(dek_id, slot["kek"]), canonical(slot), if_absent=True)
 
 
-def _open(store: Store, what: str, dek_id: str, own: Slots, keys: tuple[Kek, ...]) -> Dek:
-    return open_slots(dek_id, (*own, *added_slots(dek_id, own, keys, store.get, store.list)), keys, what=what)
+def _open(store: Store, description: str, dek_id: str, embedded_slots: Slots, keys: tuple[Kek, ...]) -> Dek:
+    return open_slots(
+        dek_id,
+        (*embedded_slots, *added_slots(dek_id, embedded_slots, keys, store.get, store.list)),
+        keys,
+        what=description,
+    )
 
 
-def _ids(store: Store, dek_id: str, own: Slots) -> tuple[str, ...]:
+def _key_ids(store: Store, dek_id: str, embedded_slots: Slots) -> tuple[str, ...]:
     added = [e.key.rpartition("/")[2].removesuffix(".json") for e in store.list(f"keys/{dek_id}")]
-    return tuple(dict.fromkeys([*(str(s.get("kek")) for s in own), *added]))
+    return tuple(dict.fromkeys([*(str(s.get("kek")) for s in embedded_slots), *added]))

@@ -44,13 +44,13 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         sharing.write_note(store, uid)
     if not task.wal:
         inventory = read_inventory(store, keys)
-        known = inventory.catalog
-        lost = integrity.find_losses(store, known, task.expected)
+        backups = inventory.catalog
+        lost = integrity.find_losses(store, backups, task.expected)
         return MaintenanceResult(
-            backups=len(known.manifests),
-            head=integrity.head(store, known, task.expected.head),
+            backups=len(backups.manifests),
+            head=integrity.head(store, backups, task.expected.head),
             lost=lost,
-            other_keys=manifest_reader.count_missing_keys(store, known, keys),
+            other_keys=manifest_reader.count_missing_keys(store, backups, keys),
             defects=_defects(inventory.backups, task.expected),
         )
     snapshot = expire.plan_expiry(
@@ -69,7 +69,7 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         backups=len(snapshot.known.manifests),
         head=integrity.head(store, snapshot.known, task.expected.head),
         lost=snapshot.archive.lost,
-        wal=_wal(snapshot, action, task, contents),
+        wal=_wal_result(snapshot, action, task, contents),
         other_keys=manifest_reader.count_missing_keys(store, snapshot.known, keys),
         defects=_defects(contents.backups, task.expected),
     )
@@ -87,11 +87,11 @@ def _defects(backups: tuple[StoredBackup, ...], expected: ExpectedStore) -> dict
     """Return the defects of the backups that have a Backup resource, which already shows its own bad pages."""
     stored = {backup.id: backup for backup in backups}
     defects = dict[str, str]()
-    for known in reversed(expected.backups):
-        if (backup := stored.get(known.id)) is None:
-            defects[known.id] = "Missing"
+    for manifest in reversed(expected.backups):
+        if (backup := stored.get(manifest.id)) is None:
+            defects[manifest.id] = "Missing"
         elif backup.defects and not backup.manifest.body.suspect:
-            defects[known.id] = backup.defects[0].kind.value
+            defects[manifest.id] = backup.defects[0].kind.value
     return dict(islice(defects.items(), MAX_DEFECTS))
 
 
@@ -99,36 +99,41 @@ def _gaps(contents: Restorable) -> tuple[GapResult, ...] | str:
     if isinstance(contents.gaps, str):
         return contents.gaps
     return tuple(
-        GapResult(since=timestamp(h.since), until=timestamp(h.until) if h.until else None, lacking=h.lacking)
-        for h in contents.gaps[-MAX_REPORTED_GAPS:]
+        GapResult(since=timestamp(gap.since), until=timestamp(gap.until) if gap.until else None, lacking=gap.lacking)
+        for gap in contents.gaps[-MAX_REPORTED_GAPS:]
     )
 
 
 def _bases(contents: Restorable) -> tuple[BaseResult, ...]:
     """Return the oldest and the two newest good physical backups after the last gap."""
     bases = [base_of(backup.manifest.body) for backup in reversed(contents.backups) if backup.id in contents.good]
-    for gap in () if isinstance(contents.gaps, str) else contents.gaps:
+    gaps = () if isinstance(contents.gaps, str) else contents.gaps
+    for gap in gaps:
         bases = [base for base in bases if gap.until is not None and base.finished >= gap.until]
+    oldest = bases[:1]
+    two_newest = bases[1:][-2:]
     return tuple(
         BaseResult(id=base.id, finished=timestamp(base.finished), timeline=base.timeline, lsn=format_lsn(base.stop))
-        for base in bases[:1] + bases[1:][-2:]
+        for base in oldest + two_newest
     )
 
 
-def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, contents: Restorable) -> WalResult:
+def _wal_result(
+    snapshot: ArchiveSnapshot, action: ExpiryAction, task: MaintenanceTask, contents: Restorable
+) -> WalResult:
     gaps = _gaps(contents)
     oldest = next((m.body for m in reversed(snapshot.known.manifests) if m.body.physical is not None), None)
     plan = snapshot.plan
     listing = snapshot.listing
-    deleted = turn.files if task.delete and turn.step is WalRetentionStep.DELETE else ()
+    deleted = action.files if task.delete and action.step is WalRetentionStep.DELETE else ()
     deleted_names = {file.name for file in deleted}
     deleted_bytes = sum(file.size for file in deleted)
     # Ask for another run only if the step was taken. If more files remain than one run deletes, the next continues.
-    again = _rest(turn, snapshot) if task.delete else None
+    next_run = _next_run_time(action, snapshot) if task.delete else None
     segments = (segment_name(timeline, number * SEGMENT_SIZE) for timeline, number in listing.segments.newest_first())
     newest = next((name for name in segments if name not in deleted_names), None)
     return WalResult(
-        step=turn.step.value if task.delete else WalRetentionStep.NOTHING.value,
+        step=action.step.value if task.delete else WalRetentionStep.NOTHING.value,
         going=plan.count - len(deleted),
         going_bytes=plan.size - deleted_bytes,
         deleted=len(deleted),
@@ -137,7 +142,7 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, c
         kept_bytes=listing.stored_bytes - plan.size,
         before=format_lsn(plan.before) if plan.frozen is None else None,
         because=plan.because,
-        again=None if again is None else timestamp(again),
+        again=None if next_run is None else timestamp(next_run),
         frozen=plan.frozen,
         newest=newest,
         gaps=None if isinstance(gaps, str) else gaps,
@@ -149,27 +154,27 @@ def _wal(snapshot: ArchiveSnapshot, turn: ExpiryAction, task: MaintenanceTask, c
     )
 
 
-def _rest(turn: ExpiryAction, snapshot: ArchiveSnapshot) -> datetime | None:
-    if turn.step is WalRetentionStep.DELETE and len(turn.files) < snapshot.plan.count:
+def _next_run_time(action: ExpiryAction, snapshot: ArchiveSnapshot) -> datetime | None:
+    if action.step is WalRetentionStep.DELETE and len(action.files) < snapshot.plan.count:
         return snapshot.archive.now
-    return turn.until
+    return action.until
 
 
-def summarize_maintenance(found: MaintenanceResult) -> str:
+def summarize_maintenance(result: MaintenanceResult) -> str:
     """Summarize the result in one sentence."""
-    if found.lost:
-        return f"The store has lost data: {found.lost[0]}"
-    if found.wal is None:
-        return f"The store has all {found.backups} expected backups."
-    wal = found.wal
+    if result.lost:
+        return f"The store has lost data: {result.lost[0]}"
+    if result.wal is None:
+        return f"The store has all {result.backups} expected backups."
+    wal = result.wal
     if wal.frozen is not None:
         return wal.frozen
     if wal.deleted:
         return f"Deleted {wal.deleted} archived files ({size(wal.deleted_bytes)}) and kept {wal.kept}."
     if wal.going:
-        when = f" and will be deleted after {wal.again}" if wal.again else ""
-        idle = f"{wal.going} files ({size(wal.going_bytes)})"
-        return f"{idle} in the archive are no longer needed{when}; {wal.kept} are kept."
+        deletion_notice = f" and will be deleted after {wal.again}" if wal.again else ""
+        expired = f"{wal.going} files ({size(wal.going_bytes)})"
+        return f"{expired} in the archive are no longer needed{deletion_notice}; {wal.kept} are kept."
     return f"All {wal.kept} archived files are kept: {wal.because} needs them."
 
 

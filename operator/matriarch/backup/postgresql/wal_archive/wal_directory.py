@@ -43,7 +43,7 @@ class WalDirectory:
         self.quarantine = Quarantine(pgdata.parent / "damaged-wal")  # outside the data, so that no backup has it
         self._buffers = threading.local()
         self._has_buffers = False
-        self._own = 0
+        self._first_identifier = 0
         self._lock = threading.Lock()
 
     def system_identifier(self) -> int:
@@ -67,10 +67,10 @@ class WalDirectory:
         """
         identifier = self.system_identifier()
         with self._lock:
-            self._own = self._own or identifier
-            if identifier != self._own:
+            self._first_identifier = self._first_identifier or identifier
+            if identifier != self._first_identifier:
                 raise Unavailable(
-                    f"the data directory now holds database system {identifier} instead of {self._own}",
+                    f"the data directory now holds database system {identifier} instead of {self._first_identifier}",
                     reason=ArchiveReason.OTHER_SYSTEM,
                 )
         return identifier
@@ -126,14 +126,14 @@ class WalDirectory:
             buffer = self._buffers.segment = bytearray(SEGMENT_SIZE)
             self._has_buffers = True
         view = memoryview(buffer)
-        done = 0
-        while done < SEGMENT_SIZE and (count := file.readinto(view[done:])):
-            done += count
-        if done != SEGMENT_SIZE:
-            return bytes(view[:done])
+        bytes_read = 0
+        while bytes_read < SEGMENT_SIZE and (count := file.readinto(view[bytes_read:])):
+            bytes_read += count
+        if bytes_read != SEGMENT_SIZE:
+            return bytes(view[:bytes_read])
         if name.kind == "segment" and (length := finished_length(name, buffer)):
-            for at in range(length, SEGMENT_SIZE, PAGE_SIZE):
-                view[at : at + PAGE_SIZE] = _EMPTY_PAGE
+            for offset in range(length, SEGMENT_SIZE, PAGE_SIZE):
+                view[offset : offset + PAGE_SIZE] = _EMPTY_PAGE
         return buffer
 
     def drop_buffers(self) -> bool:
@@ -164,14 +164,14 @@ class WalDirectory:
         primary wrote. The next timeline's segment has the same bytes up to the switch. Returns None for any other
         segment.
         """
-        found = None
-        left_at = 0
+        successor = None
+        switch_lsn = 0
         for switch in self._newest_history():
-            parent = found.timeline if found is not None else name.timeline
+            parent = successor.timeline if successor is not None else name.timeline
             if switch.parent == parent and name.start < switch.lsn < name.end:
-                found = WalName(segment_name(switch.timeline, name.start), "segment")
-                left_at = left_at or switch.lsn
-        return (found, left_at) if found is not None else None
+                successor = WalName(segment_name(switch.timeline, name.start), "segment")
+                switch_lsn = switch_lsn or switch.lsn
+        return (successor, switch_lsn) if successor is not None else None
 
     def is_past_timeline_end(self, name: WalName) -> bool:
         """Return whether the segment starts at or after the end of its timeline, so that no recovery reads it."""
