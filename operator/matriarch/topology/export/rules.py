@@ -34,14 +34,20 @@ def obstacles(sources: Sequence[Catalog], target: Catalog) -> Iterator[str]:
 
 def _differences(name: str, source: Table | None, target: Table | None) -> Iterator[str]:
     if source is None or target is None:
-        yield f"The {'source' if source is None else 'target'} lacks table {name}."
+        side = "source" if source is None else "target"
+        yield f"The {side} lacks table {name}."
         return
-    old, new = ({c.name: c.type + " (generated)" * c.generated for c in t.columns} for t in (source, target))
+    old = _column_types(source)
+    new = _column_types(target)
     for column in sorted(old.keys() | new.keys()):
         if old.get(column) != new.get(column):
             before = old.get(column, "missing")
             after = new.get(column, "missing")
             yield f"Column {column} of {name} is {before} in the source, and {after} in the target."
+
+
+def _column_types(table: Table) -> dict[str, str]:
+    return {column.name: f"{column.type} (generated)" if column.generated else column.type for column in table.columns}
 
 
 def sequence_states(sources: Sequence[Catalog], target: Catalog) -> dict[SequenceFacts, Position]:
@@ -51,11 +57,13 @@ def sequence_states(sources: Sequence[Catalog], target: Catalog) -> dict[Sequenc
     """
     furthest: dict[SequenceFacts, Position] = {}
     for source in sources:
-        positions = {each.identifier: at for each, at in source.sequences.items()}
+        positions = {sequence.identifier: position for sequence, position in source.sequences.items()}
         old = source.column_sequences
         origins = {new: old[column] for column, new in target.column_sequences.items() if column in old}
-        for each in target.sequences:
-            position = positions.get(origins.get(each, each).identifier)
-            if position and position.progress(each.increment) >= furthest.get(each, position).progress(each.increment):
-                furthest[each] = position
+        for sequence in target.sequences:
+            origin = origins.get(sequence, sequence)
+            if position := positions.get(origin.identifier):
+                previous = furthest.get(sequence, position)
+                if position.progress(sequence.increment) >= previous.progress(sequence.increment):
+                    furthest[sequence] = position
     return furthest

@@ -17,6 +17,10 @@ Templates = Mapping[str, Template]
 Conversions = Mapping[tuple[str, str], str]
 """The USING expressions of ALTER COLUMN ... TYPE, by table and column."""
 
+# Values of `Constraint.kind`.
+_FOREIGN_KEY = "f"
+_INDEX = "i"
+
 
 def bucket_statements(
     before: Templates, after: Templates, bucket: int, buckets: int, conversions: Conversions
@@ -24,7 +28,7 @@ def bucket_statements(
     """Return the statements for one bucket. Its schema must be the first in the search path."""
     old = _bucket_constraints(before)
     new = _bucket_constraints(after)
-    statements = [_drop_constraint(*old[each]) for each in reversed(old) if each not in new]
+    statements = [_drop_constraint(*old[constraint_id]) for constraint_id in reversed(old) if constraint_id not in new]
     statements += [f"DROP TABLE {quote(name)}" for name in before if name not in after]
     for name, table in after.items():
         previous = before.get(name)
@@ -33,23 +37,31 @@ def bucket_statements(
         else:
             statements += _alter_columns(previous, table, conversions, is_router=False)
         # A move replicates updates and deletes, which needs a way to identify the row.
-        if table.has_primary_key != (previous is None or previous.has_primary_key):
+        has_default_identity = previous is None or previous.has_primary_key
+        if table.has_primary_key != has_default_identity:
             identity = "DEFAULT" if table.has_primary_key else "FULL"
             statements.append(f"ALTER TABLE {quote(name)} REPLICA IDENTITY {identity}")
-    for each, (name, constraint) in new.items():
-        statements += _change_constraint(name, old[each][1] if each in old else None, constraint)
+    for constraint_id, (name, constraint) in new.items():
+        old_constraint = old[constraint_id][1] if constraint_id in old else None
+        statements += _change_constraint(name, old_constraint, constraint)
     return statements
 
 
 def _bucket_constraints(templates: Templates) -> dict[str, tuple[str, Constraint]]:
     """Return the constraints that buckets have, with their tables. Foreign keys come last, as they need the others."""
-    pairs = [(table.name, each) for table in templates.values() for each in table.constraints]
-    pairs.sort(key=lambda pair: pair[1].kind == "f")
-    return {each.id: (name, each) for name, each in pairs if each.enforced or each.kind != "f"}
+    constraints = {}
+    foreign_keys = {}
+    for table in templates.values():
+        for constraint in table.constraints:
+            if constraint.kind != _FOREIGN_KEY:
+                constraints[constraint.id] = (table.name, constraint)
+            elif constraint.enforced:
+                foreign_keys[constraint.id] = (table.name, constraint)
+    return constraints | foreign_keys
 
 
 def _drop_constraint(table: str, constraint: Constraint) -> str:
-    if constraint.kind == "i":
+    if constraint.kind == _INDEX:
         return f"DROP INDEX IF EXISTS {quote(constraint.name)}"
     return f"ALTER TABLE {quote(table)} DROP CONSTRAINT {quote(constraint.name)}"
 
@@ -58,13 +70,11 @@ def _change_constraint(table: str, old: Constraint | None, new: Constraint) -> I
     alter = f"ALTER TABLE {quote(table)}"
     name = quote(new.name)
     if old is None:
-        yield new.definition if new.kind == "i" else f"{alter} ADD CONSTRAINT {name} {new.definition}"
+        yield new.definition if new.kind == _INDEX else f"{alter} ADD CONSTRAINT {name} {new.definition}"
+    elif old.name != new.name and new.kind == _INDEX:
+        yield f"ALTER INDEX {quote(old.name)} RENAME TO {name}"
     elif old.name != new.name:
-        yield (
-            f"ALTER INDEX {quote(old.name)} RENAME TO {name}"
-            if new.kind == "i"
-            else f"{alter} RENAME CONSTRAINT {quote(old.name)} TO {name}"
-        )
+        yield f"{alter} RENAME CONSTRAINT {quote(old.name)} TO {name}"
     elif new.validated and not old.validated:
         yield f"{alter} VALIDATE CONSTRAINT {name}"
 
@@ -83,7 +93,9 @@ def _create_table(table: Template, bucket: int, buckets: int) -> list[str]:
 
 
 def _column_definition(column: Column, *, with_default: bool) -> str:
-    definition = f"{quote(column.name)} {column.type}" + " NOT NULL" * column.not_null
+    definition = f"{quote(column.name)} {column.type}"
+    if column.not_null:
+        definition += " NOT NULL"
     if column.generated:
         return f"{definition} GENERATED ALWAYS AS ({column.default}) STORED"
     return f"{definition} DEFAULT ({column.default})" if with_default and column.default else definition
@@ -92,45 +104,53 @@ def _column_definition(column: Column, *, with_default: bool) -> str:
 def _alter_columns(before: Template, after: Template, conversions: Conversions, *, is_router: bool) -> list[str]:
     """Only routers keep defaults, so that sequences and functions are needed only on the coordinator."""
     old = {column.number: column for column in before.columns}
-    kept = {column.number for column in after.columns}
+    remaining = {column.number for column in after.columns}
+    dropped = [column for column in before.columns if column.number not in remaining]
     # A generated column must be dropped before the columns that it reads.
-    dropped = sorted((old[number] for number in old.keys() - kept), key=lambda each: (not each.generated, each.number))
+    dropped.sort(key=lambda column: (not column.generated, column.number))
     actions = [f"DROP COLUMN {quote(column.name)}" for column in dropped]
     for column in after.columns:
-        previous = old.get(column.number)
-        alter = f"ALTER COLUMN {quote(column.name)}"
-        if previous is None:
-            actions.append(f"ADD COLUMN {_column_definition(column, with_default=True)}")
-            if column.default and not column.generated and not is_router:
-                actions.append(f"{alter} DROP DEFAULT")
-            continue
-        if previous.name != column.name:
-            actions.append(f"RENAME COLUMN {quote(previous.name)} TO {quote(column.name)}")
-        conversion = conversions.get((after.name, column.name))
-        retyped = previous.type != column.type
-        resets_default = is_router and not column.generated and (retyped or previous.default != column.default)
-        if resets_default and previous.default:
-            actions.append(f"{alter} DROP DEFAULT")
-        if retyped or conversion:
-            using = "NULL" if is_router and not column.generated else conversion
-            actions.append(f"{alter} TYPE {column.type}" + (f" USING {using}\n" if using else ""))
-        if resets_default and column.default:
-            actions.append(f"{alter} SET DEFAULT ({column.default})")
-        if previous.not_null != column.not_null:
-            actions.append(f"{alter} {'SET' if column.not_null else 'DROP'} NOT NULL")
-    return [f"ALTER TABLE {after.router if is_router else quote(after.name)} {action}" for action in actions]
+        if column.number in old:
+            conversion = conversions.get((after.name, column.name))
+            actions += _change_column(old[column.number], column, conversion, is_router=is_router)
+        else:
+            actions += _add_column(column, is_router=is_router)
+    table = after.router if is_router else quote(after.name)
+    return [f"ALTER TABLE {table} {action}" for action in actions]
+
+
+def _add_column(column: Column, *, is_router: bool) -> Iterator[str]:
+    yield f"ADD COLUMN {_column_definition(column, with_default=True)}"
+    if column.default and not column.generated and not is_router:
+        yield f"ALTER COLUMN {quote(column.name)} DROP DEFAULT"
+
+
+def _change_column(old: Column, new: Column, conversion: str | None, *, is_router: bool) -> Iterator[str]:
+    alter = f"ALTER COLUMN {quote(new.name)}"
+    if old.name != new.name:
+        yield f"RENAME COLUMN {quote(old.name)} TO {quote(new.name)}"
+    retyped = old.type != new.type
+    resets_default = is_router and not new.generated and (retyped or old.default != new.default)
+    if resets_default and old.default:
+        yield f"{alter} DROP DEFAULT"
+    if retyped or conversion:
+        expression = "NULL" if is_router and not new.generated else conversion
+        using = f" USING {expression}\n" if expression else ""  # The expression can end with a comment.
+        yield f"{alter} TYPE {new.type}{using}"
+    if resets_default and new.default:
+        yield f"{alter} SET DEFAULT ({new.default})"
+    if old.not_null != new.not_null:
+        yield f"{alter} SET NOT NULL" if new.not_null else f"{alter} DROP NOT NULL"
 
 
 def router_statements(before: Templates, after: Templates, placement: Mapping[int, str], *, cascade: bool) -> list[str]:
     """Return the statements for the coordinator. `cascade` also drops the views that depend on what is dropped."""
-    suffix = " CASCADE" * cascade
+    suffix = " CASCADE" if cascade else ""
     statements = [f"DROP TABLE {table.router}{suffix}" for name, table in before.items() if name not in after]
     for name, table in after.items():
-        partitions = [
-            each
-            for bucket, shard in placement.items()
-            for each in create_partition(table.schema, name, bucket, len(placement), shard)
-        ]
+        partitions: list[str] = []
+        for bucket, shard in placement.items():
+            partitions += create_partition(table.schema, name, bucket, len(placement), shard)
         drop_column = f"ALTER TABLE {table.router} DROP COLUMN "
         changes = _alter_columns(before[name], table, {}, is_router=True)
         changes = [change + suffix if change.startswith(drop_column) else change for change in changes]

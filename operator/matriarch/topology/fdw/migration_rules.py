@@ -9,7 +9,7 @@ from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
 from matriarch.sql.tokens import tokenize
 from matriarch.topology.fdw.ddl import Conversions, Templates
-from matriarch.topology.fdw.templates import Template
+from matriarch.topology.fdw.templates import Column, Template
 
 SHARED = r"(CREATE|ALTER|DROP) (TYPE|DOMAIN|SCHEMA|EXTENSION|COLLATION)\b"
 """Statements that run on every member, because the columns of sharded tables can depend on their objects."""
@@ -24,6 +24,13 @@ _FOR_ROUTER = (
     rf"|OWNER TO {IDENTIFIER}|ALTER (COLUMN )?{IDENTIFIER} RESTART[^,]*)$"
 )
 _ALTER_COLUMN = rf"\bALTER (?:COLUMN )?({IDENTIFIER}) "
+_DEFAULT_CHANGE = rf"{_ALTER_COLUMN}(?:SET|DROP) DEFAULT"
+_TYPE_CHANGE_WITH_USING = rf"{_ALTER_TABLE}.*?{_ALTER_COLUMN}(?:SET DATA )?TYPE\b.*\bUSING\b"
+_VALIDATED_FOREIGN_KEY = (
+    rf"{_ALTER_TABLE}ADD (?:CONSTRAINT {IDENTIFIER} )?FOREIGN KEY.*?\bREFERENCES ({QUALIFIED})(?!.* NOT VALID\b)"
+)
+_QUOTED_NAME = re.compile(r'"[^"]*"')
+_INNERMOST_BRACKETS = re.compile(r"\([^()]*\)|\[[^\[\]]*\]")
 
 
 class UnsupportedError(Exception):
@@ -52,27 +59,30 @@ class CannotResumeError(UnsupportedError):
 def mentioned(statement: Statement, templates: Templates) -> list[Template]:
     """Return the tables whose name, or the name of one of whose indexes, appears in the statement."""
     names = set(parse_name(statement.code.replace("[", " "), "postgresql"))
-    return [table for table in templates.values() if names & {table.name, *(each.name for each in table.constraints)}]
+
+    def is_mentioned(table: Template) -> bool:
+        return table.name in names or any(constraint.name in names for constraint in table.constraints)
+
+    return [table for table in templates.values() if is_mentioned(table)]
 
 
 def changes_structure(statement: Statement) -> bool:
     """Return whether the statement must find the templates under the sharded tables' names, instead of the routers."""
-    return bool(re.match(_STRUCTURE, _outside_parentheses(statement), re.IGNORECASE)) and not statement.match(
-        _FOR_ROUTER
-    )
+    is_structural = re.match(_STRUCTURE, _outside_parentheses(statement), re.IGNORECASE) is not None
+    return is_structural and not statement.match(_FOR_ROUTER)
 
 
 def _outside_parentheses(statement: Statement) -> str:
-    code = re.sub(r'"[^"]*"', "name", statement.code)
+    code = _QUOTED_NAME.sub("name", statement.code)
     count = 1
     while count:
-        code, count = re.subn(r"\([^()]*\)|\[[^\[\]]*\]", " ", code)
+        code, count = _INNERMOST_BRACKETS.subn(" ", code)
     return code
 
 
 def conversions(statement: Statement, tables: Collection[str]) -> Conversions:
     """Return the USING expression of a type change, which the catalog does not record."""
-    match = statement.match(rf"{_ALTER_TABLE}.*?{_ALTER_COLUMN}(?:SET DATA )?TYPE\b.*\bUSING\b")
+    match = statement.match(_TYPE_CHANGE_WITH_USING)
     if match is None or (table := parse_name(match[1], "postgresql")[-1]) not in tables:
         return {}
     if "," in _outside_parentheses(statement):
@@ -84,9 +94,7 @@ def conversions(statement: Statement, tables: Collection[str]) -> Conversions:
 
 def added_foreign_key(statement: Statement) -> tuple[str, str] | None:
     """Return the altered and the referenced table, if the statement only adds a foreign key and validates it."""
-    match = statement.match(
-        rf"{_ALTER_TABLE}ADD (?:CONSTRAINT {IDENTIFIER} )?FOREIGN KEY.*?\bREFERENCES ({QUALIFIED})(?!.* NOT VALID\b)"
-    )
+    match = statement.match(_VALIDATED_FOREIGN_KEY)
     return (match[1], match[2]) if match and "," not in _outside_parentheses(statement) else None
 
 
@@ -108,16 +116,17 @@ def new_unenforced(
     before: Templates, after: Templates, declared: Sequence[Table], unsharded: Collection[int]
 ) -> Iterator[str]:
     """Yield a message for each new constraint that the spec must accept. Keys to `unsharded` are judged later."""
-    known = {constraint.id for table in before.values() for constraint in table.constraints}
-    for name in sorted(after.keys() - {table.name for table in declared if table.unenforced}):
+    existing = {constraint.id for table in before.values() for constraint in table.constraints}
+    accepted = {table.name for table in declared if table.unenforced}
+    for name in sorted(after.keys() - accepted):
         for constraint in after[name].constraints:
-            if not constraint.enforced and constraint.id not in known and constraint.references not in unsharded:
+            if not constraint.enforced and constraint.id not in existing and constraint.references not in unsharded:
                 yield unenforced_message(constraint.name, name)
 
 
 def refusals(statement: Statement, before: Templates, after: Templates) -> Iterator[str]:
     """Yield the reasons why the statement's effect on the templates cannot be applied to the shards."""
-    defaults = re.findall(rf"{_ALTER_COLUMN}(?:SET|DROP) DEFAULT", statement.code, re.IGNORECASE)
+    defaults = re.findall(_DEFAULT_CHANGE, statement.code, re.IGNORECASE)
     for name, table in after.items():
         previous = before[name]
         if table == previous:
@@ -125,18 +134,25 @@ def refusals(statement: Statement, before: Templates, after: Templates) -> Itera
         key = next((column for column in table.columns if column.name == table.key), None)
         yield from table_refusals(table)
         old = {column.number: column for column in previous.columns}
-        if key is not None and (
-            key.number not in old or (old[key.number].name, old[key.number].type) != (key.name, key.type)
-        ):
+        if key is not None and _changes_name_or_type(old.get(key.number), key):
             yield f"The shard key {table.key} of table {name} cannot change"
         for column in table.columns:
-            was = old.get(column.number)
-            if column.identity != (was.identity if was else "") or (
-                was and was.generated and (column.generated, column.default) != (True, was.default)
-            ):
+            if _changes_generation(old.get(column.number), column):
                 yield f"Sharded table {name} cannot gain an identity column, or change how {column.name} is generated"
-            if was is None and column.name in parse_name(" ".join(defaults), "postgresql"):
+            if column.number not in old and column.name in parse_name(" ".join(defaults), "postgresql"):
                 yield f"One statement cannot add column {column.name} to sharded table {name} and change its default"
+
+
+def _changes_name_or_type(old: Column | None, new: Column) -> bool:
+    return old is None or (old.name, old.type) != (new.name, new.type)
+
+
+def _changes_generation(old: Column | None, new: Column) -> bool:
+    if old is None:
+        return new.identity != ""
+    if new.identity != old.identity:
+        return True
+    return old.generated and (not new.generated or new.default != old.default)
 
 
 def unenforced_message(constraints: str, table: str) -> str:

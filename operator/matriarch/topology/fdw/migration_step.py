@@ -32,6 +32,9 @@ from matriarch.topology.fdw.shards import read_shard
 from matriarch.topology.fdw.shared_objects import changes, read_shared_objects
 from matriarch.topology.fdw.templates import Template, read_sharded, read_templates, read_unsharded
 
+_DROP_CASCADE = r".*\bDROP\b.*(?<!DELETE)(?<!UPDATE) CASCADE\b"  # not the action of a foreign key
+_RUNS_CODE = r"(DO|CALL|SELECT)\b"
+
 _CHANGED_ROUTERS = """
 WITH definitions AS (
     SELECT attrelid, array_agg((attname, atttypid, atttypmod, attnotnull)::text ORDER BY attnum) AS columns
@@ -70,6 +73,11 @@ async def shards_ahead(members: Members, catalog: Catalog, digest: str) -> list[
     return ahead
 
 
+def _script_table(shard: str) -> str:
+    """Return the foreign table through which an insert runs a script on the shard."""
+    return quote(SCRATCH, f"matriarch_{shard}")
+
+
 @dataclass
 class StepTransaction:
     """Methods raise UnsupportedError or asyncpg's errors. The caller begins and ends the transaction."""
@@ -89,7 +97,7 @@ class StepTransaction:
         self.is_sharing = bool(self.templates or await self.session.fetch("SELECT FROM matriarch_fdw.shared LIMIT 1"))
         for shard in self.shards:
             await self.session.execute(
-                f"CREATE FOREIGN TABLE {quote(SCRATCH, f'matriarch_{shard}')} (search_path text, time_zone text, "
+                f"CREATE FOREIGN TABLE {_script_table(shard)} (search_path text, time_zone text, "
                 f"script text) SERVER {quote(shard)} OPTIONS (schema_name 'matriarch_fdw', table_name 'execute')"
             )
 
@@ -104,11 +112,11 @@ class StepTransaction:
             await self.change_templates(statement, tables)
             await self._share_new_types(before)
             await self.change_buckets(before, conversions)
-            cascade = bool(statement.match(r".*\bDROP\b.*(?<!DELETE)(?<!UPDATE) CASCADE\b"))
+            cascade = bool(statement.match(_DROP_CASCADE))
             for change in ddl.router_statements(before, self.templates, self.catalog.placement, cascade=cascade):
                 await self.session.execute(change)
             return
-        if self.is_sharing and (is_shared or statement.match(r"(DO|CALL|SELECT)\b")):
+        if self.is_sharing and (is_shared or statement.match(_RUNS_CODE)):
             await self._run_and_share(statement)
         else:
             await self.session.execute(statement.text)
@@ -134,11 +142,12 @@ class StepTransaction:
 
     async def _share_new_types(self, before: ddl.Templates) -> None:
         """The shards lack a type that a superuser has created, or a DO block before 0.4.0."""
-        known = {column.type for table in before.values() for column in table.columns}
+        old_types = {column.type for table in before.values() for column in table.columns}
         for table in self.templates.values():
-            if any("." in column.type and column.type not in known for column in table.columns):
-                for each in (await read_shared_objects(self.session)).required_by([ObjectId("pg_class", table.id)]):
-                    await self.share(each.create())
+            if any("." in column.type and column.type not in old_types for column in table.columns):
+                shared_objects = await read_shared_objects(self.session)
+                for required in shared_objects.required_by([ObjectId("pg_class", table.id)]):
+                    await self.share(required.create())
 
     async def change_templates(self, statement: Statement, tables: Sequence[Template]) -> None:
         """Run the statement with the templates of these tables in place of their routers, and check the result."""
@@ -151,7 +160,7 @@ class StepTransaction:
             )
         postponed = bool(tables) and await self._checks_rows_against_template(statement)
         try:
-            await session.execute(statement.text + "\nNOT VALID" * postponed)
+            await session.execute(f"{statement.text}\nNOT VALID" if postponed else statement.text)
         except asyncpg.ForeignKeyViolationError as error:
             if not tables:
                 raise
@@ -203,7 +212,7 @@ class StepTransaction:
         return ", ".join(map(quote, await self.session.fetchval("SELECT current_schemas(false)"))) or "pg_catalog"
 
     async def send(self, shard: str, search_path: str, script: str) -> None:
-        insert = f"INSERT INTO {quote(SCRATCH, f'matriarch_{shard}')} VALUES ($1, current_setting('timezone'), $2)"  # noqa: S608
+        insert = f"INSERT INTO {_script_table(shard)} VALUES ($1, current_setting('timezone'), $2)"  # noqa: S608
         try:
             await self.session.execute(insert, search_path, script)
         except (asyncpg.UndefinedFunctionError, asyncpg.UndefinedObjectError, asyncpg.UndefinedTableError) as error:
@@ -225,7 +234,8 @@ class StepTransaction:
                 f"Sharded table {bypassed} was changed indirectly, such as by a DO block or CASCADE. The shards follow "
                 "only plain statements about tables and indexes"
             )
-        if skipped := [each.message for each in await self._skipped_triggers() if each not in self._skipped_before]:
+        obstacles = await self._skipped_triggers()
+        if skipped := [obstacle.message for obstacle in obstacles if obstacle not in self._skipped_before]:
             raise rules.SpecChangeNeededError(". ".join(skipped))
         await guard_reference_tables(session)
         await enforce_policies(session)
@@ -235,4 +245,4 @@ class StepTransaction:
         await session.execute(record)
         for shard in self.shards:
             await self.send(shard, "pg_catalog", f"SET CONSTRAINTS ALL IMMEDIATE; {record}")
-            await session.execute(f"DROP FOREIGN TABLE {quote(SCRATCH, f'matriarch_{shard}')}")
+            await session.execute(f"DROP FOREIGN TABLE {_script_table(shard)}")

@@ -17,6 +17,7 @@ from matriarch.topology.fdw.migration_rules import table_refusals, unenforced_me
 from matriarch.topology.fdw.shared_objects import read_shared_objects
 from matriarch.topology.fdw.templates import Template, describe_tables
 
+_KINDS_WITH_INDEX = "ipux"  # index, primary key, unique and exclusion constraint
 _INCOMING_KEYS = """
 SELECT confrelid, array_agg(conname::text ORDER BY conname) FROM pg_constraint
 WHERE confrelid = ANY($1) AND conrelid <> ALL($2) AND conparentid = 0 GROUP BY 1
@@ -46,10 +47,11 @@ async def read_obstacles(
             if table.id in unsharded and not await _can_hash_key(session, table)
         ]
         obstacles += [Obstacle(message) async for message in _dependency_obstacles(session, topology.owner, unsharded)]
-        known, skipped = [await skipped_triggers(session, each) for each in (sharded, {**sharded, **unsharded})]
-        obstacles += not_accepted([each for each in skipped if each not in known], topology)
+        skipped_before = await skipped_triggers(session, sharded)
+        skipped_after = await skipped_triggers(session, {**sharded, **unsharded})
+        obstacles += not_accepted([trigger for trigger in skipped_after if trigger not in skipped_before], topology)
         obstacles += await unfiltered_roles(session, unsharded)
-    return [Obstacle(f"{each.message}.", each.unenforced) for each in obstacles]
+    return [Obstacle(f"{obstacle.message}.", obstacle.unenforced) for obstacle in obstacles]
 
 
 def _table_obstacles(
@@ -58,14 +60,15 @@ def _table_obstacles(
     """`incoming` has the foreign keys of reference tables, by the table that they refer to."""
     accepted = {(table.schema, table.name) for table in topology.tables if table.unenforced}
     names = Counter(table.name for table in tables)
-    names.update(each.name for table in tables for each in table.constraints if each.kind in "ipux")
+    for table in tables:
+        names.update(constraint.name for constraint in table.constraints if constraint.kind in _KINDS_WITH_INDEX)
     for name in (name for name, count in names.items() if count > 1):
         yield Obstacle(f"Two sharded tables or their indexes have the name {name}, in different schemas. Rename one")
     for table in tables:
         if table.id in unsharded:
             yield from map(Obstacle, table_refusals(table))
-        new = (each for each in table.constraints if table.id in unsharded or each.references in unsharded)
-        unenforced = [each.name for each in new if not each.enforced] + incoming.get(table.id, [])
+        new_keys = (key for key in table.constraints if table.id in unsharded or key.references in unsharded)
+        unenforced = [key.name for key in new_keys if not key.enforced] + incoming.get(table.id, [])
         if unenforced and (table.schema, table.name) not in accepted:
             yield Obstacle(unenforced_message(", ".join(unenforced), table.name), (table.schema, table.name))
 
@@ -85,25 +88,28 @@ async def _can_hash_key(session: Connection, table: Template) -> bool:
 async def _dependency_obstacles(session: Connection, owner: str, unsharded: Mapping[int, Table]) -> AsyncIterator[str]:
     shared = await read_shared_objects(session)
     dependencies = shared.dependencies
-    others = [row[0] for row in await session.fetch(_OTHER_OWNERS, owner)]
-    not_owned = {ObjectId("pg_class", row[0]) for row in await session.fetch(_OWNED_BY, list(unsharded), others)}
+    other_owners = [row[0] for row in await session.fetch(_OTHER_OWNERS, owner)]
+    not_owned = {ObjectId("pg_class", row[0]) for row in await session.fetch(_OWNED_BY, list(unsharded), other_owners)}
     for oid, table in unsharded.items():
-        own = ObjectId("pg_class", oid)
-        for used in sorted(dependencies.requirements(own) - shared.portable.keys()):
+        table_id = ObjectId("pg_class", oid)
+        for used in sorted(dependencies.requirements(table_id) - shared.portable.keys()):
             yield (
                 f"A column, check or index of sharded table {table.name} uses {await describe(session, used)}, which "
                 "shards cannot have: your functions and reference tables stay on the coordinator. Remove that use"
             )
-        keys = {part for part in dependencies.parts[own] if part.catalog == "pg_constraint"}
-        for each, dependent in (await find_dependents(session, dependencies, [own])).items():
+        keys = {part for part in dependencies.parts[table_id] if part.catalog == "pg_constraint"}
+        for object_id, dependent in (await find_dependents(session, dependencies, [table_id])).items():
             if dependent is None:
-                yield f"Sharded table {table.name} cannot keep the dependent {await describe(session, each)}. Remove it"
-            elif dependencies.uses[each] & keys:
+                description = await describe(session, object_id)
+                yield f"Sharded table {table.name} cannot keep the dependent {description}. Remove it"
+            elif dependencies.uses[object_id] & keys:
+                description = await describe(session, object_id)
                 yield (
-                    f"The {await describe(session, each)} relies on the primary key of sharded table {table.name}, "
+                    f"The {description} relies on the primary key of sharded table {table.name}, "
                     "which only the shards have. List all its columns in GROUP BY"
                 )
-            elif dependent.owner in others:
-                not_owned.add(each)
-    for each in sorted(not_owned):
-        yield f"Sharding must change {await describe(session, each)}, which {owner} does not own. Change its owner"
+            elif dependent.owner in other_owners:
+                not_owned.add(object_id)
+    for object_id in sorted(not_owned):
+        description = await describe(session, object_id)
+        yield f"Sharding must change {description}, which {owner} does not own. Change its owner"

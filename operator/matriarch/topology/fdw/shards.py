@@ -16,6 +16,7 @@ from matriarch.topology.engine import Members
 from matriarch.topology.fdw.coordinator import Catalog, is_installed
 from matriarch.topology.fdw.installation import ALLOW_DDL, SHARD_ROLE, shard_script
 
+_SALT_BYTES = 16
 _FDW_OPTIONS = {"async_capable": "true", "fetch_size": "1000"}
 _STATE = """
 SELECT version, digest, ARRAY(SELECT substr(nspname, 12)::int FROM pg_namespace WHERE nspname ~ '^matriarch_b[0-9]+$'),
@@ -76,11 +77,11 @@ async def read_shard(session: Connection) -> ShardState | None:
 
 async def update_address(coordinator: Connection, catalog: Catalog, topology: Topology, shard: Member) -> None:
     current = catalog.servers[shard.name]
-    changes = [
-        f"{'SET' if name in current else 'ADD'} {name} {literal(value)}"
-        for name, value in connection_options(topology, shard).items()
-        if current.get(name) != value
-    ]
+    changes = []
+    for name, value in connection_options(topology, shard).items():
+        if current.get(name) != value:
+            action = "SET" if name in current else "ADD"
+            changes.append(f"{action} {name} {literal(value)}")
     if changes:
         await coordinator.execute(f"ALTER SERVER {quote(shard.name)} OPTIONS ({', '.join(changes)})")
 
@@ -88,7 +89,8 @@ async def update_address(coordinator: Connection, catalog: Catalog, topology: To
 async def update_role_password(shard: Connection, password: str) -> None:
     stored = await shard.fetchval("SELECT rolpassword FROM pg_authid WHERE rolname = $1", SHARD_ROLE)
     if not scram.matches(password, stored):
-        await shard.execute(f"ALTER ROLE {SHARD_ROLE} PASSWORD {literal(scram.verifier(password, os.urandom(16)))}")
+        verifier = scram.verifier(password, os.urandom(_SALT_BYTES))
+        await shard.execute(f"ALTER ROLE {SHARD_ROLE} PASSWORD {literal(verifier)}")
 
 
 async def update_mapping(coordinator: Connection, shard: str, login: ShardLogin) -> None:
@@ -100,8 +102,12 @@ async def update_mapping(coordinator: Connection, shard: str, login: ShardLogin)
 
 
 def _create_mapping(shard: str, login: ShardLogin) -> str:
-    options = ", ".join(f"{name} {literal(value)}" for name, value in login.mapping_options.items())
+    options = _options_sql(login.mapping_options)
     return f"CREATE USER MAPPING FOR PUBLIC SERVER {quote(shard)} OPTIONS ({options})"
+
+
+def _options_sql(options: dict[str, str]) -> str:
+    return ", ".join(f"{name} {literal(value)}" for name, value in options.items())
 
 
 async def join(members: Members, coordinator: Connection, catalog: Catalog, shard: Member) -> None:
@@ -119,10 +125,10 @@ async def join(members: Members, coordinator: Connection, catalog: Catalog, shar
             await session.execute(shard_script(topology.owner))
         await update_role_password(session, login.password)
     async with members.connect(shard, as_owner=True) as session:
-        done = await session.fetchval("SELECT shared FROM matriarch_fdw.state")
+        last_applied = await session.fetchval("SELECT shared FROM matriarch_fdw.state")
         await session.execute(ALLOW_DDL)
         query = "SELECT number, search_path, statement FROM matriarch_fdw.shared WHERE number > $1 ORDER BY 1"
-        for number, search_path, statement in await coordinator.fetch(query, done):
+        for number, search_path, statement in await coordinator.fetch(query, last_applied):
             async with session.transaction():
                 await session.execute("SELECT set_config('search_path', $1, true)", search_path)
                 await session.execute(statement)
@@ -131,7 +137,7 @@ async def join(members: Members, coordinator: Connection, catalog: Catalog, shar
     options = connection_options(topology, shard) | _FDW_OPTIONS
     await coordinator.execute(
         f"CREATE SERVER {quote(shard.name)} TYPE 'matriarch shard' FOREIGN DATA WRAPPER postgres_fdw "
-        f"OPTIONS ({', '.join(f'{name} {literal(value)}' for name, value in options.items())});"
+        f"OPTIONS ({_options_sql(options)});"
         f"GRANT USAGE ON FOREIGN SERVER {quote(shard.name)} TO {quote(topology.owner)};"
         + _create_mapping(shard.name, login)
     )

@@ -82,15 +82,16 @@ class SharedObjects:
 
     def required_by(self, users: list[ObjectId]) -> list[SharedObject]:
         required = reachable(users, self.dependencies.requirements)
-        return [self.portable[each] for each in required if each in self.portable]
+        return [self.portable[object_id] for object_id in required if object_id in self.portable]
 
     def owned(self) -> list[ObjectId]:
         """Return the objects that the owner can create on a shard, without a superuser's extension."""
-        return [
-            each
-            for each, found in self.portable.items()
-            if found.is_owned and all(used.is_owned or used.kind != "EXTENSION" for used in self.required_by([each]))
-        ]
+        return [object_id for object_id in self.portable if self._can_owner_create(object_id)]
+
+    def _can_owner_create(self, object_id: ObjectId) -> bool:
+        if not self.portable[object_id].is_owned:
+            return False
+        return all(required.is_owned for required in self.required_by([object_id]) if required.kind == "EXTENSION")
 
 
 async def read_shared_objects(session: Connection) -> SharedObjects:
@@ -98,9 +99,9 @@ async def read_shared_objects(session: Connection) -> SharedObjects:
         local = {ObjectId(*row[:2]): SharedObject(*row[2:]) for row in await session.fetch(_OBJECTS)}
         dependencies = await read_dependencies(session)
     portable: dict[ObjectId, SharedObject] = {}
-    for each in reachable(local, dependencies.requirements):
-        if each in local and dependencies.requirements(each) <= portable.keys():
-            portable[each] = local.pop(each)
+    for object_id in reachable(local, dependencies.requirements):
+        if object_id in local and dependencies.requirements(object_id) <= portable.keys():
+            portable[object_id] = local.pop(object_id)
     return SharedObjects(portable, local, dependencies)
 
 
@@ -111,31 +112,32 @@ def changes(before: SharedObjects, after: SharedObjects, tables: list[ObjectId])
     """
     remaining = {**after.portable, **after.local}
     in_use = reachable(tables, after.dependencies.requirements)
-    kept = dict(before.portable)
-    for each, old in reversed(list(before.portable.items())):
-        new = remaining.get(each)
+    not_dropped = dict(before.portable)
+    for object_id, old in reversed(list(before.portable.items())):
+        new = remaining.get(object_id)
         if new is not None and (old.schema, old.definition) == (new.schema, new.definition):
             continue
-        if each in in_use:
+        if object_id in in_use:
             raise UnsupportedError(f"The shards cannot follow this change of {old.qualified} by a DO block or function")
         yield f"DROP {old.kind} IF EXISTS {old.qualified}"
-        del kept[each]
-    for each, old in kept.items():
-        yield from (_ignoring("undefined_object OR invalid_schema_name", s) for s in _alter(old, remaining[each]))
-    yield from (after.portable[each].create() for each in after.owned() if each not in kept)
+        del not_dropped[object_id]
+    for object_id, old in not_dropped.items():
+        for statement in _alter(old, remaining[object_id]):
+            yield _ignoring("undefined_object OR invalid_schema_name", statement)
+    yield from (after.portable[object_id].create() for object_id in after.owned() if object_id not in not_dropped)
 
 
 def _alter(old: SharedObject, new: SharedObject) -> Iterator[str]:
     if old.name != new.name:
         yield f"ALTER {old.kind} {old.qualified} RENAME TO {quote(new.name)}"
-    known = dict(old.labels)
+    old_labels = dict(old.labels)
     alter = f"ALTER TYPE {new.qualified}"
     position = ""
     for oid, label in new.labels:
-        if known.get(oid, label) != label:
-            yield f"{alter} RENAME VALUE {literal(known[oid])} TO {literal(label)}"
+        if old_labels.get(oid, label) != label:
+            yield f"{alter} RENAME VALUE {literal(old_labels[oid])} TO {literal(label)}"
     for oid, label in reversed(new.labels):
-        if oid not in known:
+        if oid not in old_labels:
             yield f"{alter} ADD VALUE IF NOT EXISTS {literal(label)}{position}"
         position = f" BEFORE {literal(label)}"
 

@@ -17,12 +17,12 @@ async def copy_settings(source: Connection, target: Connection) -> None:
     database = await source.fetchval("SELECT current_database()")
     roles = await read_roles(target, passwords=False)
     settings = [
-        each
-        for each in await read_stored_settings(source, ["", database])
-        if not each.role or (each.role in roles and not each.role.startswith("matriarch_"))
+        setting
+        for setting in await read_stored_settings(source, ["", database])
+        if not setting.role or (setting.role in roles and not setting.role.startswith("matriarch_"))
     ]
-    resets = {f"ALTER {each.subject} RESET ALL" for each in settings}
-    await _execute_unlogged(target, [*resets, *(each.set_sql() for each in settings)])
+    resets = {f"ALTER {setting.subject} RESET ALL" for setting in settings}
+    await _execute_unlogged(target, [*resets, *(setting.set_sql() for setting in settings)])
 
 
 async def copy_roles(source: Connection, target: Connection) -> None:
@@ -32,12 +32,11 @@ async def copy_roles(source: Connection, target: Connection) -> None:
     roles = [r for r in (await read_roles(source, passwords=True)).values() if not r.name.startswith("matriarch_")]
     missing = {role.name: role for role in roles if not role.is_reserved and role.name not in existing}
     statements = [statement for role in missing.values() for statement in role.create_statements()]
-    statements += [
-        membership.grant_sql(role.name, source.get_server_version().major)
-        for role in roles
-        for group, membership in role.groups.items()
-        if role.name in missing or group in missing
-    ]
+    version = source.get_server_version().major
+    for role in roles:
+        for group, membership in role.groups.items():
+            if role.name in missing or group in missing:
+                statements.append(membership.grant_sql(role.name, version))
     await _execute_unlogged(target, statements)
 
 

@@ -84,20 +84,21 @@ def _row(key: Key) -> str:
 
 async def read_tables(sessions: Mapping[str, Connection]) -> tuple[list[ComparedTable], list[str]]:
     """Set the sessions up. Return the tables that are defined alike on all writers, and the labels of the others."""
-    compared = []
-    for session in sessions.values():
-        await session.execute(_SETTINGS)
-        tables = await catalog.read_tables(session, _REPLICATED)
-        keys = await read_keys(session, (table.oid for table in tables))
-        compared.append(
-            {
-                _describe(t, key)
-                for t in tables
-                if (key := replica_identity_key(t, keys[t.oid]) or primary_key(keys[t.oid]))
-            }
-        )
-    alike = set.intersection(*compared)
-    return sorted(alike, key=lambda table: table.label), sorted({table.label for table in set.union(*compared) - alike})
+    by_writer = [await _read_writer_tables(session) for session in sessions.values()]
+    alike = set.intersection(*by_writer)
+    differing = set.union(*by_writer) - alike
+    return sorted(alike, key=lambda table: table.label), sorted({table.label for table in differing})
+
+
+async def _read_writer_tables(session: Connection) -> set[ComparedTable]:
+    await session.execute(_SETTINGS)
+    tables = await catalog.read_tables(session, _REPLICATED)
+    keys = await read_keys(session, (table.oid for table in tables))
+    described = set()
+    for table in tables:
+        if key := replica_identity_key(table, keys[table.oid]) or primary_key(keys[table.oid]):
+            described.add(_describe(table, key))
+    return described
 
 
 def _describe(table: catalog.Table, key: UniqueKey) -> ComparedTable:
@@ -113,9 +114,9 @@ def _describe(table: catalog.Table, key: UniqueKey) -> ComparedTable:
 async def read_orphan_checks(session: Connection) -> list[OrphanCheck]:
     checks = []
     for key in await read_foreign_keys(session, _VALIDATED):
-        own = [quote("child", name) for name in key.columns]
-        refers = compare_all(key.comparisons, [quote("parent", name) for name in key.parent_columns], own)
-        columns = ", ".join(own)
+        child_columns = [quote("child", name) for name in key.columns]
+        refers = compare_all(key.comparisons, [quote("parent", name) for name in key.parent_columns], child_columns)
+        columns = ", ".join(child_columns)
         orphans = f"""
             SELECT {row_hash(columns)}, count(*) FROM {key.child.own_rows} child
             WHERE num_nulls({columns}) = 0 AND NOT EXISTS (SELECT FROM {key.parent.own_rows} parent WHERE {refers})
