@@ -69,7 +69,8 @@ def load_context(paths: Sequence[Path], name: str | None) -> KubeContext:
     merger = _merge(paths)
     origin = ", ".join(merger.config_files) or ", ".join(map(str, paths))
     # The package takes the current context of the last file, and kubectl that of the first.
-    name = name or next(filter(None, (file.get("current-context") for file in merger.config_files.values())), None)
+    current_contexts = (file.get("current-context") for file in merger.config_files.values())
+    name = name or next(filter(None, current_contexts), None)
     if not name:
         raise Refused(f"{origin} names no current-context: choose one with `kubectl config use-context`.")
 
@@ -204,8 +205,9 @@ def _impersonation_headers(user: Mapping[str, Any]) -> tuple[tuple[str, str], ..
     }
     for key, values in user.get("as-user-extra", {}).items():
         headers[f"Impersonate-Extra-{quote(key, safe='')}"] = values
-    if not all(isinstance(values, list) and all(isinstance(v, str) for v in values) for values in headers.values()):
-        raise TypeError("impersonation fields must be strings")
+    for values in headers.values():
+        if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
+            raise TypeError("impersonation fields must be strings")
     return tuple((name, value) for name, values in headers.items() for value in values)
 
 

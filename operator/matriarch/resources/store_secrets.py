@@ -21,7 +21,8 @@ ACCESS_KEY_ID = "ACCESS_KEY_ID"
 SECRET_ACCESS_KEY = "SECRET_ACCESS_KEY"  # noqa: S105 - the name of a key
 CA = "ca.crt"
 KEY = "key"
-KEY_JSON, CREDENTIAL = "key.json", "credential"
+KEY_JSON = "key.json"
+CREDENTIAL = "credential"
 """The default keys within the Secrets."""
 KEY_FILE = "backup-key"
 """The file name of the encryption key in Jobs and instances. The store's earlier keys are mounted next to it."""
@@ -50,13 +51,16 @@ class SecretFiles:
         uses_alternatives = any(key in present for key in self.alternatives.values())
         if not uses_alternatives:
             return self
-        files = {key if key in present else self.spellings(key)[-1]: path for key, path in self.files.items()}
+        files = {}
+        for key, path in self.files.items():
+            spelling = key if key in present else self.alternatives.get(key, key)
+            files[spelling] = path
         return replace(self, files=files)
 
     def in_both_spellings(self) -> SecretFiles:
         """Return the files for an optional mount, whose Secret may appear or change while the Pod runs."""
-        others = {other: self.files[key] + ALTERNATIVE for key, other in self.alternatives.items()}
-        return replace(self, files={**others, **self.files})
+        extra_files = {spelling: self.files[key] + ALTERNATIVE for key, spelling in self.alternatives.items()}
+        return replace(self, files={**extra_files, **self.files})
 
 
 def projected_volume(name: str, secrets: Iterable[SecretFiles], *, optional: bool = False) -> dict[str, Any]:
@@ -97,11 +101,11 @@ def key_files(key: EncryptionKeyRef, earlier: Iterable[EncryptionKeyRef] = ()) -
 
     Earlier keys decrypt older data. They are optional, because their Secrets may have been deleted.
     """
-    others = (
+    earlier_files = (
         SecretFiles(secret=old.name, files={old.key or KEY: f"{KEY_FILE}.{number}"}, optional=True)
         for number, old in enumerate(earlier, start=1)
     )
-    return (SecretFiles(secret=key.name, files={key.key or KEY: KEY_FILE}), *others)
+    return (SecretFiles(secret=key.name, files={key.key or KEY: KEY_FILE}), *earlier_files)
 
 
 def files_of(store: BackupStore, *, deleting: bool = False) -> tuple[SecretFiles, ...]:
@@ -123,27 +127,30 @@ def identity_labels(store: BackupStore) -> dict[str, str]:
 
 
 def _s3_files(s3: S3Store, *, deleting: bool) -> tuple[SecretFiles, ...]:
-    of = s3.delete_credentials if deleting and s3.delete_credentials is not None else s3.credentials
-    if of is None:
+    credentials = s3.delete_credentials if deleting and s3.delete_credentials is not None else s3.credentials
+    if credentials is None:
         return _ca(s3.ca)
-    access, secret = _keys(of)
-    return (SecretFiles(secret=of.secret_name, files={access: "access-key", secret: "secret-key"}), *_ca(s3.ca))
+    access, secret = _keys(credentials)
+    files = {access: "access-key", secret: "secret-key"}
+    return (SecretFiles(secret=credentials.secret_name, files=files), *_ca(s3.ca))
 
 
 def _gcs_files(gcs: GcsStore) -> tuple[SecretFiles, ...]:
-    of = gcs.credentials
-    key = () if of is None else (SecretFiles(secret=of.secret_name, files={of.key or KEY_JSON: "key.json"}),)
-    return (*key, *_ca(gcs.ca))
+    if gcs.credentials is None:
+        return _ca(gcs.ca)
+    files = {gcs.credentials.key or KEY_JSON: "key.json"}
+    return (SecretFiles(secret=gcs.credentials.secret_name, files=files), *_ca(gcs.ca))
 
 
 def _azure_files(azure: AzureStore) -> tuple[SecretFiles, ...]:
-    if (of := azure.credentials) is None:
+    if azure.credentials is None:
         return _ca(azure.ca)
-    return (SecretFiles(secret=of.secret_name, files={of.key or CREDENTIAL: "azure-credential"}), *_ca(azure.ca))
+    files = {azure.credentials.key or CREDENTIAL: "azure-credential"}
+    return (SecretFiles(secret=azure.credentials.secret_name, files=files), *_ca(azure.ca))
 
 
-def _keys(of: S3Credentials) -> tuple[str, str]:
-    return of.access_key_id_key or ACCESS_KEY_ID, of.secret_access_key_key or SECRET_ACCESS_KEY
+def _keys(credentials: S3Credentials) -> tuple[str, str]:
+    return credentials.access_key_id_key or ACCESS_KEY_ID, credentials.secret_access_key_key or SECRET_ACCESS_KEY
 
 
 def _ca(ca: S3Ca | None) -> tuple[SecretFiles, ...]:

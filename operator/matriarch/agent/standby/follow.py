@@ -177,7 +177,7 @@ class Follower:
             (holder, address),
         ):
             self._offline_position.reset()
-        elif (end := await self._offline_position.end()) is not None:
+        elif (end := await self._offline_position.poll()) is not None:
             return await self._decide(lease, me, holder, address, end=end)
         return 0.5
 

@@ -37,7 +37,7 @@ class OfflineWalPosition:
         """Discard the observations, because PostgreSQL now responds or new WAL may arrive."""
         self._awaited = self._request_task = None
 
-    async def end(self) -> WalPosition | None:
+    async def poll(self) -> WalPosition | None:
         """Poll once, and return the end of WAL or None if it is not known yet. Streaming is stopped before a result."""
         instance = self._instance
         now = boottime()

@@ -49,38 +49,40 @@ def failed(entry: dict[str, Any], reason: str, now: datetime) -> dict[str, Any]:
     }
 
 
-def _succeeded(entry: dict[str, Any], found: result.MaintenanceResult, now: datetime) -> dict[str, Any]:
-    at = rfc3339(now)
-    new = {k: v for k, v in entry.items() if k not in ("failures", "error", "lost", "otherKeys")}
-    new |= {"finishedAt": at, "lookedAt": at, "backups": found.backups}
-    if found.other_keys:
-        new["otherKeys"] = [{"keyId": key, "backups": count} for key, count in found.other_keys.items()]
-    if found.lost:  # keep the recorded contents, so that the next check still expects them
+def _succeeded(entry: dict[str, Any], report: result.MaintenanceResult, now: datetime) -> dict[str, Any]:
+    finished_at = rfc3339(now)
+    updated = {k: v for k, v in entry.items() if k not in ("failures", "error", "lost", "otherKeys")}
+    updated |= {"finishedAt": finished_at, "lookedAt": finished_at, "backups": report.backups}
+    if report.other_keys:
+        updated["otherKeys"] = [{"keyId": key, "backups": count} for key, count in report.other_keys.items()]
+    if report.lost:  # keep the recorded contents, so that the next check still expects them
         since = entry.get("lostSince")
         if since is None or since == entry.get("accepted"):  # a loss after an accepted one must be accepted separately
-            since = at
-        new |= {"lost": [text[:MAX_STATUS_TEXT] for text in found.lost[:_MAX_LISTED]], "lostSince": since}
-        if found.head is not None:  # accepting the loss accepts every gap up to this sequence number
-            new["sequence"] = max(entry.get("sequence") or 0, found.head.sequence)
+            since = finished_at
+        updated |= {"lost": [text[:MAX_STATUS_TEXT] for text in report.lost[:_MAX_LISTED]], "lostSince": since}
+        if report.head is not None:  # accepting the loss accepts every gap up to this sequence number
+            updated["sequence"] = max(entry.get("sequence") or 0, report.head.sequence)
     else:
-        new.pop("lostSince", None)
-        if found.head is not None:
-            new |= {
-                "sequence": found.head.sequence,
-                "newestBackup": found.head.id,
-                "manifestSha256": found.head.sha256,
+        updated.pop("lostSince", None)
+        if report.head is not None:
+            updated |= {
+                "sequence": report.head.sequence,
+                "newestBackup": report.head.id,
+                "manifestSha256": report.head.sha256,
             }
-        if found.wal is not None and found.wal.newest is not None:
-            new["newestSegment"] = found.wal.newest
-    if found.wal is not None:
-        new["wal"] = _wal(entry.get("wal") or {}, found.wal, at) | _recoverable(found.wal, entry.get("startedAt") or at)
-    elif "wal" in new:  # the Job found no archive to check
-        new["wal"] = {k: v for k, v in new["wal"].items() if k not in ("gaps", "gapsUnknown")}
-        new["wal"] |= {"checkedAt": entry.get("startedAt") or at, "windows": [], "bases": []}
-    return new
+        if report.wal is not None and report.wal.newest is not None:
+            updated["newestSegment"] = report.wal.newest
+
+    checked_at = entry.get("startedAt") or finished_at
+    if report.wal is not None:
+        updated["wal"] = _wal(entry.get("wal") or {}, report.wal, finished_at) | _recoverable(report.wal, checked_at)
+    elif "wal" in updated:  # the Job found no archive to check
+        updated["wal"] = {k: v for k, v in updated["wal"].items() if k not in ("gaps", "gapsUnknown")}
+        updated["wal"] |= {"checkedAt": checked_at, "windows": [], "bases": []}
+    return updated
 
 
-def _wal(before: Mapping[str, Any], wal: result.WalResult, at: str) -> dict[str, Any]:
+def _wal(before: Mapping[str, Any], wal: result.WalResult, finished_at: str) -> dict[str, Any]:
     status: dict[str, Any] = {
         "step": wal.step,
         "goingFiles": wal.going,
@@ -91,7 +93,7 @@ def _wal(before: Mapping[str, Any], wal: result.WalResult, at: str) -> dict[str,
         "keptFor": wal.because[:MAX_SHORT_TEXT] or None,
         "nextAt": rfc3339(wal.again),
         "frozen": wal.frozen[:MAX_STATUS_TEXT] if wal.frozen else None,
-        "frozenSince": (before.get("frozenSince") or at) if wal.frozen else None,
+        "frozenSince": (before.get("frozenSince") or finished_at) if wal.frozen else None,
         "gaps": None if wal.gaps is None else [_gap(gap) for gap in wal.gaps],
         "gapsUnknown": wal.unsure,
         "oldestBackupAt": rfc3339(wal.oldest_backup),
@@ -99,7 +101,7 @@ def _wal(before: Mapping[str, Any], wal: result.WalResult, at: str) -> dict[str,
     }
     deletion = {k: before[k] for k in ("deletedFiles", "deletedBytes", "deletedAt") if k in before}
     if wal.deleted:
-        deletion = {"deletedFiles": wal.deleted, "deletedBytes": wal.deleted_bytes, "deletedAt": at}
+        deletion = {"deletedFiles": wal.deleted, "deletedBytes": wal.deleted_bytes, "deletedAt": finished_at}
     return without_none(status) | deletion
 
 
@@ -116,24 +118,24 @@ def _recoverable(wal: result.WalResult, checked_at: str) -> dict[str, Any]:
     }
 
 
-def _gap(found: result.GapResult) -> dict[str, Any]:
+def _gap(gap: result.GapResult) -> dict[str, Any]:
     return without_none(
-        {"since": rfc3339(found.since), "lacking": found.lacking[:MAX_SHORT_TEXT], "until": rfc3339(found.until)}
+        {"since": rfc3339(gap.since), "lacking": gap.lacking[:MAX_SHORT_TEXT], "until": rfc3339(gap.until)}
     )
 
 
 def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
-    found = []
+    store_conditions = []
     if stores:
-        found.append(_intact_condition(context.name, stores))
-    desired = context.archive
-    if desired is not None:
-        entry = next((e for e in stores if e["name"] == desired.name), {})
+        store_conditions.append(_intact_condition(context.name, stores))
+    archive = context.archive
+    if archive is not None:
+        entry = next((e for e in stores if e["name"] == archive.name), {})
         wal = entry.get("wal") or {}
         status, reason, message = expiry_verdict(
             Expiry(
                 now=context.now,
-                automatic=desired.expires,
+                automatic=archive.expires,
                 ran=bool(wal),
                 frozen=wal.get("frozen"),
                 frozen_since=parse_time(wal.get("frozenSince")),
@@ -141,29 +143,30 @@ def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Con
                 error=entry.get("error") or "",
                 outcome=_outcome(wal),
                 oldest_backup=parse_time(wal.get("oldestBackupAt")),
-                needed_days=_needed_days(context, desired.window_days),
-                holder=_holder(context, wal),
+                needed_days=_needed_days(context, archive.window_days),
+                holder=_explain_oldest_backup(context, wal),
             )
         )
-        found.append(Condition("WalExpiry", status, reason, message[:MAX_CONDITION_MESSAGE]))
+        store_conditions.append(Condition("WalExpiry", status, reason, message[:MAX_CONDITION_MESSAGE]))
         if (gap := archive_bases.reported_gap(context)) is not None:
-            found.append(wal_gaps.condition([gap]))
+            store_conditions.append(wal_gaps.condition([gap]))
         elif (gaps := _archive_gaps(wal)) is not None:
-            found.append(wal_gaps.condition(gaps))
-    return found
+            store_conditions.append(wal_gaps.condition(gaps))
+    return store_conditions
 
 
 def _needed_days(context: BackupContext, window_days: int) -> int:
     """The backup at the start of the window is up to twice as old as the window."""
     specs = [BackupScheduleSpec.model_validate(schedule["spec"]) for schedule in context.schedules]
     rules = [kept_days(spec, context.now, least_count=MIN_DAYS) for spec in specs if spec.method == "physical"]
-    return max(RETENTION_DAYS, 2 * window_days, *rules, *(retention(spec).store_days or 0 for spec in specs))
+    store_days = [retention(spec).store_days or 0 for spec in specs]
+    return max(RETENTION_DAYS, 2 * window_days, *rules, *store_days)
 
 
-def _holder(context: BackupContext, wal: Mapping[str, Any]) -> str:
+def _explain_oldest_backup(context: BackupContext, wal: Mapping[str, Any]) -> str:
     if (schedule := wal.get("oldestBackupSchedule")) is None:
         reason = "belongs to no schedule"
-    elif any(each["metadata"]["name"] == schedule for each in context.schedules):
+    elif any(resource["metadata"]["name"] == schedule for resource in context.schedules):
         reason = f"is pinned or was the last to be verified, or the retention of BackupSchedule {schedule} is on hold"
     else:
         reason = f"belongs to BackupSchedule {schedule}, which no longer exists"

@@ -34,6 +34,9 @@ from matriarch.resources.claim import VERSION
 from matriarch.resources.pod import CONTAINER
 
 _MAX_AGENT_MESSAGE = 512  # characters
+_MAX_WAITING_MESSAGE = 200  # characters
+_MAX_KEPT_DATA = 32  # entries
+_BACK_OFF = re.compile(r"back-off (?:(?P<minutes>\d+)m)?(?:(?P<seconds>\d+)s)?")  # back-off 1m20s restarting ...
 Object = Mapping[str, Any]
 
 LONG_BACK_OFF = 40
@@ -58,12 +61,19 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
     status = status_of(obj)
     annotations = metadata.get("annotations") or {}
     conditions = {c["type"]: c for c in status.get("conditions") or ()}
-    own = own_container(status, container)
-    state = own.get("state") or {}
-    ended = state.get("terminated") or (own.get("lastState") or {}).get("terminated") or {}
-    serves = agent is not None and agent.ready and own.get("ready") is False
+    container_status = own_container(status, container)
+    state = container_status.get("state") or {}
+    termination = state.get("terminated") or (container_status.get("lastState") or {}).get("terminated") or {}
+    serves = agent is not None and agent.ready and container_status.get("ready") is False
     others_unready = any(c["name"] != container and not c.get("ready") for c in status.get("containerStatuses") or ())
-    own_spec: Object = next((c for c in obj["spec"].get("containers") or () if c["name"] == container), {})
+    container_spec: Object = next((c for c in obj["spec"].get("containers") or () if c["name"] == container), {})
+    limits = (container_spec.get("resources") or {}).get("limits") or {}
+
+    # The transition time describes the whole Pod and its probe. It is meaningless if another container is not ready,
+    # or if only the agent reports readiness.
+    ready_changed = None
+    if not serves and not others_unready:
+        ready_changed = parse_time((conditions.get("Ready") or {}).get("lastTransitionTime"))
     return Pod(
         uid=metadata["uid"],
         hash=annotations.get(names.POD_HASH, ""),
@@ -72,18 +82,14 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
         finished=status.get("phase") in {"Failed", "Succeeded"},
         running="running" in state,
         ready=is_ready(status, container) or serves,
-        # The transition time describes the whole Pod and its probe. It is meaningless if another container is not
-        # ready, or if only the agent reports readiness.
-        ready_changed=None
-        if serves or others_unready
-        else parse_time((conditions.get("Ready") or {}).get("lastTransitionTime")),
+        ready_changed=ready_changed,
         created=parse_time(metadata.get("creationTimestamp")),
         node=obj["spec"].get("nodeName") or "",
         ip=status.get("podIP") or "",
         waiting=_waiting(state, conditions.get("PodScheduled") or {}),
-        killed=_is_backing_off_after_kill(own),
-        oom_killed_at=parse_time(ended.get("finishedAt")) if ended.get("reason") == "OOMKilled" else None,
-        cpu_limit=str(((own_spec.get("resources") or {}).get("limits") or {}).get("cpu") or ""),
+        killed=_is_backing_off_after_kill(container_status),
+        oom_killed_at=parse_time(termination.get("finishedAt")) if termination.get("reason") == "OOMKilled" else None,
+        cpu_limit=str(limits.get("cpu") or ""),
     )
 
 
@@ -126,15 +132,18 @@ def _is_backing_off_after_kill(container: Object) -> bool:
     last = (container.get("lastState") or {}).get("terminated") or {}
     if last.get("exitCode") != 128 + signal.SIGKILL or last.get("reason") == "OOMKilled":
         return False
-    backoff = re.search(r"back-off (?:(\d+)m)?(?:(\d+)s)?", waiting.get("message") or "")
-    seconds = int(backoff[1] or 0) * 60 + int(backoff[2] or 0) if backoff is not None else 0
+    backoff = _BACK_OFF.search(waiting.get("message") or "")
+    if backoff is None:
+        return False
+    seconds = int(backoff["minutes"] or 0) * 60 + int(backoff["seconds"] or 0)
     return waiting.get("reason") == "CrashLoopBackOff" and seconds >= LONG_BACK_OFF
 
 
 def _waiting(state: Object, scheduled: Object) -> str:
     for key in ("waiting", "terminated"):
         if details := state.get(key):
-            return ": ".join(t for t in (details.get("reason"), (details.get("message") or "")[:200]) if t)
+            message = (details.get("message") or "")[:_MAX_WAITING_MESSAGE]
+            return ": ".join(part for part in (details.get("reason"), message) if part)
     return (scheduled.get("message") or "")[:MAX_ERROR_EXCERPT] if scheduled.get("status") == "False" else ""
 
 
@@ -143,7 +152,8 @@ def claim(obj: Object) -> Claim:
     metadata = obj["metadata"]
     status = status_of(obj)
     capacity = (status.get("capacity") or {}).get("storage")
-    states = [c["type"] for c in status.get("conditions") or () if c.get("status") == "True"]
+    true_conditions = [condition for condition in status.get("conditions") or () if condition.get("status") == "True"]
+    states = [condition["type"] for condition in true_conditions]
     states.append((status.get("allocatedResourceStatuses") or {}).get("storage", ""))
     return Claim(
         uid=metadata["uid"],
@@ -159,12 +169,13 @@ def claim(obj: Object) -> Claim:
         terminating="deletionTimestamp" in metadata,
         capacity=int(quantity(capacity)) if capacity else None,
         resize_failed=any(state.endswith(("ResizeError", "ResizeInfeasible", "ResizeFailed")) for state in states),
-        resizing="; ".join(
-            f"{c['type']}{': ' if c.get('message') else ''}{(c.get('message') or '')[:MAX_ERROR_EXCERPT]}"
-            for c in status.get("conditions") or ()
-            if c.get("status") == "True"
-        ),
+        resizing="; ".join(map(_describe_condition, true_conditions)),
     )
+
+
+def _describe_condition(condition: Object) -> str:
+    message = (condition.get("message") or "")[:MAX_ERROR_EXCERPT]
+    return f"{condition['type']}: {message}" if message else str(condition["type"])
 
 
 def never_provisioned(claim: Object) -> bool:
@@ -185,13 +196,13 @@ def is_sqlite_claim(obj: Object) -> bool:
 def pooler(obj: Object) -> Pooler:
     """Return the facts of a pooler's Deployment."""
     status = status_of(obj)
-    seen = status.get("observedGeneration") == obj["metadata"].get("generation")
+    is_observed = status.get("observedGeneration") == obj["metadata"].get("generation")
     failures = (c for c in status.get("conditions") or () if (c["type"], c["status"]) == ("ReplicaFailure", "True"))
     return Pooler(
         name=obj["metadata"]["name"],
         wanted=int(obj["spec"].get("replicas") or 0),
         ready=int(status.get("readyReplicas") or 0),
-        current=int(status.get("updatedReplicas") or 0) if seen else 0,
+        current=int(status.get("updatedReplicas") or 0) if is_observed else 0,
         # The message begins with the name of the rejected Pod, which differs in each attempt.
         refusal=next((c.get("message", "").split(" is forbidden: ")[-1][:MAX_ERROR_EXCERPT] for c in failures), ""),
     )
@@ -199,9 +210,7 @@ def pooler(obj: Object) -> Pooler:
 
 def agent(response: Object) -> Agent:
     """Parse an agent's InstanceStatus. Fields that an older agent omits get neutral defaults."""
-    switchover = response.get("switchover") or {}
     pending = response.get("pending_restart") or {}
-    fault = response.get("illness") or {}
     disk = response.get("disk") or {}
     return Agent(
         role=_ROLES.get(response.get("role", ""), "none"),
@@ -225,17 +234,15 @@ def agent(response: Object) -> Agent:
             Stream(str(s["instance"]), str(s.get("incarnation")), str(s.get("state")), s.get("lag_bytes"))
             for s in response.get("streams") or ()
         ),
-        switchover=(str(switchover["to"]), str(switchover.get("state")), str(switchover.get("message") or ""))
-        if switchover.get("to")
-        else None,
+        switchover=_switchover(response.get("switchover")),
         site=_site(response.get("site")),
         warnings=tuple(map(str, response.get("warnings") or ())),
-        fault=ReplicaFault(*(str(fault.get(k) or "") for k in ("ailment", "why", "remedy", "note"))) if fault else None,
+        fault=_fault(response.get("illness")),
         volume=str(disk.get("state") or "ok"),
         writes_stopped=bool(disk.get("writes_stopped")),
         read_only=bool(disk.get("read_only")),
         lease=_known_lease(response.get("lease")),
-        kept_data=tuple(map(str, response.get("kept_data") or ()))[:32],
+        kept_data=tuple(map(str, response.get("kept_data") or ()))[:_MAX_KEPT_DATA],
         promised=int(response.get("promised") or 0),
         fenced=int(response.get("fenced") or 0),
         refusal=str(response.get("refusal") or "")[:_MAX_AGENT_MESSAGE],
@@ -251,6 +258,18 @@ def agent(response: Object) -> Agent:
         closed_by=str(response.get("closed_by") or ""),
         crash=str(response.get("crash") or ""),
     )
+
+
+def _switchover(report: Object | None) -> tuple[str, str, str] | None:
+    if not report or not report.get("to"):
+        return None
+    return str(report["to"]), str(report.get("state")), str(report.get("message") or "")
+
+
+def _fault(report: Object | None) -> ReplicaFault | None:
+    if not report:
+        return None
+    return ReplicaFault(*(str(report.get(key) or "") for key in ("ailment", "why", "remedy", "note")))
 
 
 def _archive(report: Object | None) -> Archive | None:
@@ -303,7 +322,6 @@ def parse_saved_state(status: Object) -> SavedState:
     handled = status.get("handled") or {}
     last = status.get("switchover") or {}
     rollout = status.get("rollout") or {}
-    hibernation = status.get("hibernation")
     conditions = {c.get("type"): c for c in status.get("conditions") or ()}
     ready = conditions.get("Ready") or {}
     available = conditions.get("Available") or {}
@@ -318,6 +336,9 @@ def parse_saved_state(status: Object) -> SavedState:
             message=last.get("message") or "",
             finished=parse_time(last.get("finishedAt")),
         )
+    hibernation = None
+    if saved := status.get("hibernation"):
+        hibernation = Hibernation(saved["state"], datetime.fromisoformat(saved["since"]))
     return SavedState(
         primary_handled=handled.get("primary"),
         request_handled=handled.get("switchover"),
@@ -336,7 +357,5 @@ def parse_saved_state(status: Object) -> SavedState:
         placing_since=parse_time(rollout.get("placingSince")),
         storage=_storage_state(status["storage"]) if "storage" in status else None,
         placed=frozenset(i["name"] for i in status.get("instanceStatuses") or () if i.get("node")),
-        hibernation=Hibernation(hibernation["state"], datetime.fromisoformat(hibernation["since"]))
-        if hibernation
-        else None,
+        hibernation=hibernation,
     )

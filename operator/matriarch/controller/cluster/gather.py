@@ -10,6 +10,7 @@ import asyncio
 import json
 from collections.abc import Mapping
 from dataclasses import replace
+from datetime import datetime
 from typing import Any
 
 from matriarch.api.cluster.defaults import fill
@@ -154,6 +155,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     key = Key("DatabaseCluster", metadata["namespace"], metadata["name"])
     now = env.now()
     existing, lease = await asyncio.gather(owned(key, env), env.kube.get("Lease", key.namespace, key.name))
+
     cluster = parse(with_version(resource, data_version(lease, existing.values())))
     refused = [] if accepted else [*refusals(cluster), *version_conflicts(resource, cluster)]
     if cluster.status.system_identifier is not None:  # the cluster predates the rule, and bootstrap is immutable
@@ -164,42 +166,50 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         refused.append(missing_image_error(env.settings, resource, defaults.version))
     if not accepted:
         refused += [f.message for f in findings(defaults, own_image=skips_library_check(cluster))]
-    own = env.settings.postgres_images.get(defaults.version, image)
+
+    operator_image = env.settings.postgres_images.get(defaults.version, image)
     preload = await cluster_preload(cluster, env)
     reset = await resets_sessions(cluster, env)
-    blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, own, preload, reset)
+    blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, operator_image, preload, reset)
     blueprint = with_temporary_instance(blueprint)
     refused += source_conflicts(blueprint)
-    refused += [] if accepted else ownership_conflicts(blueprint, existing)
+    if not accepted:
+        refused += ownership_conflicts(blueprint, existing)
+
     facts = ClusterSnapshot(
         desired=desired_cluster(blueprint),
         instances=(),
         memory=cluster_facts.parse_saved_state(resource.get("status") or {}),
     )
     view = ClusterView(resource, now, blueprint, facts, {}, existing, pooler_pods=await _pooler_pods(blueprint, env))
-    problem = _store_lease(lease, view)
-    taken = await ownership.find_name_conflicts(view, env)
+    lease_problem = _store_lease(lease, view)
+    name_conflicts = await ownership.find_name_conflicts(view, env)
     restore_problem = await check_restore_hold(view, env)
     view.closed_by, closed_for = closed_by
     env.upgrades.seen(key, facts.memory.updating_since)
+
     blueprint = view.blueprint
     view.answers = await _query_agents(view, env)
-    instances = _instances(view, taken)
+    instances = _instances(view, name_conflicts)
     pods = (obj for ref, obj in view.existing.items() if ref.kind == "Pod")
     env.image_canary.seen(pods, {i.name for i in instances if i.pod is not None and i.pod.ready})
     if is_behind(view.lease.state if view.lease is not None else None, instances):
         # Usually the Lease just changed while the agents were being queried.
         lease = await env.kube.get("Lease", key.namespace, key.name)
-        problem = _store_lease(lease, view)
+        lease_problem = _store_lease(lease, view)
+
     refused += volume_conflicts(blueprint, instances, upgraded=recorded_version(lease) is not None)
     view.architectures = await architecture.read_architectures(view, env)
-    refused += [] if accepted else architecture.selector_conflicts(view)
+    if not accepted:
+        refused += architecture.selector_conflicts(view)
+
     facts = replace(facts, instances=instances)
-    given = await read_given_passwords(blueprint, env.kube, superuser_access=defaults.superuser_access)
-    view.given_passwords = given.values
-    advice = filter(None, (*given.advice, volume_replacement.advice(facts), architecture.mixed_advice(view)))
+    given_passwords = await read_given_passwords(blueprint, env.kube, superuser_access=defaults.superuser_access)
+    view.given_passwords = given_passwords.values
+    advice = filter(None, (*given_passwords.advice, volume_replacement.advice(facts), architecture.mixed_advice(view)))
     facts = replace(facts, desired=replace(facts.desired, advice=(*facts.desired.advice, *advice)))
-    without = tuple(s for s in credential_secrets(blueprint) if not desired_password(view, s))
+    without_password = tuple(s for s in credential_secrets(blueprint) if not desired_password(view, s))
+
     await plan_own_certificate(view, env)
     desired = desired_objects(view, instances, valid=not refused)
     authority, leaves = certificates_of(view, now)
@@ -207,22 +217,12 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     view.facts = replace(
         facts,
         lease=view.lease.state if view.lease is not None else None,
-        lease_problem=problem,
+        lease_problem=lease_problem,
         erasing=ERASING in annotations_of(lease),
         refusals=tuple(refused),
-        missing=tuple(
-            ref
-            for ref, obj in desired.items()
-            if not (
-                is_subset(comparable(obj), existing.get(ref))
-                or env.mutated_objects.expected(obj, existing.get(ref), now)
-            )
-            or has_stale_pooler_entries(obj, existing.get(ref))
-            or has_stale_annotations(obj, existing.get(ref))
-            or has_stale_source_ranges(obj, existing.get(ref), MANAGER)
-        ),
+        missing=tuple(ref for ref, obj in desired.items() if _needs_apply(obj, existing.get(ref), env, now)),
         surplus=tuple(surplus_objects(view)),
-        taken=taken,
+        taken=name_conflicts,
         unlabelled=ownership.unlabelled(view),
         unowned=ownership.unowned(view),
         certificates=plan_certificates(authority, leaves, now),
@@ -235,14 +235,29 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         generation=metadata["generation"],
         crowded=env.upgrades.crowded(key, view.now, env.settings.updates_at_once),
         tried_by=env.image_canary.tried_by(key, view.blueprint.image, view.now),
-        policy_noted=lease is None
-        or annotations_of(lease).items() >= lease_notes(view.blueprint, lease["metadata"]["uid"]).items(),
-        passwords=without,
-        awaited_passwords=given.missing,
-        kept_passwords=tuple(s for s in without if passwords.saved_password(view, s)),
-        passwords_changed=bool(passwords.pending_changes(view, taken)),
+        policy_noted=lease is None or _has_current_notes(lease, view.blueprint),
+        passwords=without_password,
+        awaited_passwords=given_passwords.missing,
+        kept_passwords=tuple(s for s in without_password if passwords.saved_password(view, s)),
+        passwords_changed=bool(passwords.pending_changes(view, name_conflicts)),
     )
     return view
+
+
+def _needs_apply(desired: Object, actual: Object | None, env: Env, now: datetime) -> bool:
+    """Return whether an object is missing, differs from its desired state, or has entries that must be removed."""
+    matches = is_subset(comparable(desired), actual) or env.mutated_objects.expected(desired, actual, now)
+    return (
+        not matches
+        or has_stale_pooler_entries(desired, actual)
+        or has_stale_annotations(desired, actual)
+        or has_stale_source_ranges(desired, actual, MANAGER)
+    )
+
+
+def _has_current_notes(lease: Object, blueprint: Blueprint) -> bool:
+    notes = lease_notes(blueprint, lease["metadata"]["uid"])
+    return annotations_of(lease).items() >= notes.items()
 
 
 async def _pooler_pods(blueprint: Blueprint, env: Env) -> tuple[str, ...]:
@@ -272,11 +287,8 @@ def _store_lease(lease: Object | None, view: ClusterView) -> str:
 
 def agent_addresses(view: ClusterView) -> dict[str, str]:
     """Return the IP address of each running Pod."""
-    return {
-        name: pod.ip
-        for (kind, name), obj in view.existing.items()
-        if kind == "Pod" and (pod := cluster_facts.pod(obj)).ip and pod.running
-    }
+    pods = {name: cluster_facts.pod(obj) for (kind, name), obj in view.existing.items() if kind == "Pod"}
+    return {name: pod.ip for name, pod in pods.items() if pod.ip and pod.running}
 
 
 async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, Any]]:
@@ -286,17 +298,17 @@ async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, A
         return {}
     limit = view.blueprint.defaults.health_timeout_milliseconds / 1000
     targets = agent_addresses(view)
-    ask = env.agents.poll if len(env.settled) > _FEW_CLUSTERS else env.agents.status
+    request_status = env.agents.poll if len(env.settled) > _FEW_CLUSTERS else env.agents.status
 
-    async def one(instance: str, ip: str) -> Mapping[str, Any] | None:
+    async def query_agent(instance: str, ip: str) -> Mapping[str, Any] | None:
         try:
-            return await ask(credentials, instance, ip, limit=limit)
+            return await request_status(credentials, instance, ip, limit=limit)
         except MatriarchError:
             return None  # the missing response is itself a fact for the plan
 
     with env.worker_slots.waiting():
-        answers = await asyncio.gather(*(one(i, ip) for i, ip in targets.items()))
-    return {i: a for i, a in zip(targets, answers, strict=True) if a is not None}
+        answers = await asyncio.gather(*(query_agent(name, ip) for name, ip in targets.items()))
+    return {name: answer for name, answer in zip(targets, answers, strict=True) if answer is not None}
 
 
 def _instances(view: ClusterView, taken: tuple[Ref, ...]) -> tuple[Instance, ...]:
@@ -309,17 +321,18 @@ def _instances(view: ClusterView, taken: tuple[Ref, ...]) -> tuple[Instance, ...
         claim = view.existing.get(Ref("PersistentVolumeClaim", name))
         response = view.answers.get(name)
         agent = cluster_facts.agent(response) if response is not None else None
+        pod_facts = None
+        if pod is not None:
+            pod_facts = replace(
+                cluster_facts.pod(pod, agent),
+                locked_out=cluster_facts.locked_out(pod, account, response, view.now),
+                lacks_archive_secrets=not archive.is_mounted(blueprint, pod),
+            )
         instances.append(
             Instance(
                 name=name,
                 wanted_hash=pod_hash(blueprint, name),
-                pod=replace(
-                    cluster_facts.pod(pod, agent),
-                    locked_out=cluster_facts.locked_out(pod, account, response, view.now),
-                    lacks_archive_secrets=not archive.is_mounted(blueprint, pod),
-                )
-                if pod is not None
-                else None,
+                pod=pod_facts,
                 claim=cluster_facts.claim(claim) if claim is not None else None,
                 agent=agent,
                 taken=any(ref in taken for ref in ownership.needs(blueprint.name, name)),

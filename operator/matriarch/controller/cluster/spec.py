@@ -31,14 +31,20 @@ from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.members import PARENT_LABEL
 
 _RESERVED_CONNECTIONS = 10  # connections reserved for the superuser and the agent
+_MAX_SHOWN_ERRORS = 5
+_BUFFER_BYTES = 8192  # the unit of shared_buffers
+_SYSTEM_IDENTIFIER = re.compile(r"-(\d+)$")  # at the end of a folder's name
 
 
 def parse(resource: Object) -> DatabaseCluster:
     try:
         return DatabaseCluster.model_validate(resource)
     except ValidationError as e:
-        problems = "; ".join(f"{'.'.join(map(str, d['loc']))}: {d['msg']}" for d in e.errors()[:5])
-        raise Unreadable(f"the resource is invalid ({problems}); correct it") from e
+        problems = []
+        for error in e.errors()[:_MAX_SHOWN_ERRORS]:
+            path = ".".join(map(str, error["loc"]))
+            problems.append(f"{path}: {error['msg']}")
+        raise Unreadable(f"the resource is invalid ({'; '.join(problems)}); correct it") from e
 
 
 class Unreadable(MatriarchError):  # noqa: N818 - named after the outcome
@@ -51,13 +57,14 @@ def skips_library_check(cluster: DatabaseCluster) -> bool:
 
 
 def findings(defaults: ClusterDefaults, *, own_image: bool) -> list[parameters.Finding]:
-    of_pooler = [
-        parameters.Finding(name, "InvalidParameter", f"spec.pooler.parameters: {problem}")
-        for name, value in (defaults.pooler.parameters if defaults.pooler else {}).items()
-        if (problem := setting_problem(name, value))
-    ]
+    pooler_findings = []
+    if defaults.pooler:
+        for name, value in defaults.pooler.parameters.items():
+            if problem := setting_problem(name, value):
+                message = f"spec.pooler.parameters: {problem}"
+                pooler_findings.append(parameters.Finding(name, "InvalidParameter", message))
     try:
-        return parameters.validate(defaults.parameters, defaults.version, own_image=own_image) + of_pooler
+        return parameters.validate(defaults.parameters, defaults.version, own_image=own_image) + pooler_findings
     except MatriarchError:
         return []  # an unknown version, which validation has already rejected
 
@@ -73,6 +80,7 @@ def desired_cluster(blueprint: Blueprint) -> DesiredCluster:
     annotations = blueprint.cluster.metadata.annotations
     restore_name, _, restore = annotations.get(names.FILLED_BY, "").partition("/")
     restore_name, restore = awaited_restore(blueprint.cluster, "physical") or (restore_name, restore)
+    pooler_suffixes = defaults.pooler.suffixes if defaults.pooler is not None else ()
     return DesiredCluster(
         cluster=blueprint.name,
         instances=blueprint.instances,
@@ -89,9 +97,7 @@ def desired_cluster(blueprint: Blueprint) -> DesiredCluster:
         storage=int(quantity(spec.storage.size)),
         health_interval=defaults.health_interval_milliseconds / 1000,
         advice=tuple(filter(None, _advice(blueprint))),
-        poolers=tuple(names.pooler_service(blueprint.name, suffix) for suffix in defaults.pooler.suffixes)
-        if defaults.pooler is not None
-        else (),
+        poolers=tuple(names.pooler_service(blueprint.name, suffix) for suffix in pooler_suffixes),
         replica=defaults.replica is not None and defaults.replica.enabled,
         source=defaults.replica.source if defaults.replica is not None else "",
         archives=defaults.wal_archive is not None and not defaults.wal_archive.waits,
@@ -112,16 +118,17 @@ def source_conflicts(blueprint: Blueprint) -> list[str]:
     A replica cluster has its source's system identifier. If its name and namespace also match, so does its folder.
     """
     archive = blueprint.defaults.replica.archive if blueprint.defaults.replica is not None else None
-    system = re.search(r"-(\d+)$", archive.folder) if archive is not None else None
+    system = _SYSTEM_IDENTIFIER.search(archive.folder) if archive is not None else None
     if archive is None or system is None:
         return []
-    own = backup_store.folder(blueprint.namespace, blueprint.name, system[1])
-    followed = _address(archive.store, archive.folder)
+    own_folder = backup_store.folder(blueprint.namespace, blueprint.name, system[1])
+    source_address = _address(archive.store, archive.folder)
+    stores = blueprint.cluster.spec.backup.stores if blueprint.cluster.spec.backup else ()
     return [
         f"spec.backup.stores: {store.name} resolves to {archive.folder}, where the source writes, because "
         "this cluster has the source's name and namespace; give the store another prefix"
-        for store in (blueprint.cluster.spec.backup.stores if blueprint.cluster.spec.backup else ())
-        if store.local is None and _address(store, own) == followed
+        for store in stores
+        if store.local is None and _address(store, own_folder) == source_address
     ]
 
 
@@ -139,8 +146,10 @@ def _number(defaults: ClusterDefaults, name: str) -> Decimal:
 
 def module_advice(blueprint: Blueprint) -> list[str]:
     """Name the parameters of unloaded modules, except those with which a Restore holds every possible scheduler."""
-    own = {name: value for name, value in blueprint.defaults.parameters.items() if HOLD_PARAMETERS.get(name) != value}
-    return unloaded_module_advice(own, blueprint.preload.libraries)
+    user_parameters = {
+        name: value for name, value in blueprint.defaults.parameters.items() if HOLD_PARAMETERS.get(name) != value
+    }
+    return unloaded_module_advice(user_parameters, blueprint.preload.libraries)
 
 
 def _advice(blueprint: Blueprint) -> list[str]:
@@ -152,23 +161,7 @@ def _advice(blueprint: Blueprint) -> list[str]:
         advice.append(
             "With two instances and durability required, writes wait whenever either instance is unavailable."
         )
-    limits = (blueprint.cluster.spec.resources.limits if blueprint.cluster.spec.resources is not None else None) or {}
-    if (
-        "memory" in limits
-        and _number(blueprint.defaults, "shared_buffers") * 8192 >= quantity(limits["memory"]) * 3 / 4
-    ):
-        advice.append(
-            f"shared_buffers takes most or all of the memory limit of {limits['memory']}: PostgreSQL is "
-            "OOM-killed when the buffers fill. A quarter of the limit is usual."
-        )
-    slot_bytes = _number(blueprint.defaults, "max_slot_wal_keep_size") * 2**20
-    if not 0 <= slot_bytes <= quantity(blueprint.cluster.spec.storage.size) / 2:
-        advice.append(
-            "max_slot_wal_keep_size allows more than half of the volume: an unavailable replica or a forgotten slot "
-            "can fill it, which stops writes."
-        )
-    if _number(blueprint.defaults, "max_wal_size") * 2**20 > quantity(blueprint.cluster.spec.storage.size) / 2:
-        advice.append("max_wal_size allows more than half of the volume: a bulk load can fill it, which stops writes.")
+    advice += _size_advice(blueprint)
     if blueprint.cluster.spec.tls is None and lacks_ecdsa_cipher(blueprint.defaults.parameters):
         advice.append(
             "ssl_ciphers has no cipher for the cluster's ECDSA certificate, so TLS 1.2 clients cannot connect: "
@@ -177,16 +170,48 @@ def _advice(blueprint: Blueprint) -> list[str]:
     if (archive := blueprint.defaults.wal_archive) is not None and not archive.waits:
         advice.append(backup_store.lock_advice(archive.store, archive.window_days, "the recovery window"))
         advice.append(_split_store_advice(blueprint, archive.name))
-    if (pooler_defaults := blueprint.defaults.pooler) is not None:
-        most = pooler_defaults.instances * pooler_defaults.max_connections
-        limit = blueprint.defaults.parameters.get("max_connections", str(SHARED_DEFAULTS["max_connections"]))
-        if limit.isdigit() and most > int(limit) - _RESERVED_CONNECTIONS:
-            advice.append(
-                f"{pooler_defaults.instances} poolers may open {most} connections for each user of each database, but "
-                f"max_connections is {limit}: lower maxConnections or raise max_connections."
-            )
-        if pooler_defaults.pool_mode == "session":
-            advice.append("With poolMode session, a switchover closes client connections.")
+    return advice + _pooler_advice(blueprint.defaults)
+
+
+def _size_advice(blueprint: Blueprint) -> list[str]:
+    """Warn of parameters that are too large for the memory limit or the volume."""
+    spec = blueprint.cluster.spec
+    advice = []
+    limits = (spec.resources.limits if spec.resources is not None else None) or {}
+    if (
+        "memory" in limits
+        and _number(blueprint.defaults, "shared_buffers") * _BUFFER_BYTES >= quantity(limits["memory"]) * 3 / 4
+    ):
+        advice.append(
+            f"shared_buffers takes most or all of the memory limit of {limits['memory']}: PostgreSQL is "
+            "OOM-killed when the buffers fill. A quarter of the limit is usual."
+        )
+    slot_bytes = _number(blueprint.defaults, "max_slot_wal_keep_size") * 2**20
+    half_volume = quantity(spec.storage.size) / 2
+    if not 0 <= slot_bytes <= half_volume:
+        advice.append(
+            "max_slot_wal_keep_size allows more than half of the volume: an unavailable replica or a forgotten slot "
+            "can fill it, which stops writes."
+        )
+    if _number(blueprint.defaults, "max_wal_size") * 2**20 > half_volume:
+        advice.append("max_wal_size allows more than half of the volume: a bulk load can fill it, which stops writes.")
+    return advice
+
+
+def _pooler_advice(defaults: ClusterDefaults) -> list[str]:
+    pooler = defaults.pooler
+    if pooler is None:
+        return []
+    advice = []
+    connections = pooler.instances * pooler.max_connections
+    limit = defaults.parameters.get("max_connections", str(SHARED_DEFAULTS["max_connections"]))
+    if limit.isdigit() and connections > int(limit) - _RESERVED_CONNECTIONS:
+        advice.append(
+            f"{pooler.instances} poolers may open {connections} connections for each user of each database, but "
+            f"max_connections is {limit}: lower maxConnections or raise max_connections."
+        )
+    if pooler.pool_mode == "session":
+        advice.append("With poolMode session, a switchover closes client connections.")
     return advice
 
 
@@ -211,11 +236,11 @@ def _split_store_advice(blueprint: Blueprint, archive: str) -> str:
 def version_conflicts(resource: Object, cluster: DatabaseCluster) -> list[str]:
     """Return an error if the resource asks for a lower version than `cluster`, which has the version of the data."""
     desired = str(resource["spec"].get("version"))
-    requested = cluster.spec.version
-    if desired not in VERSIONS or requested is None or int(desired) >= int(requested):
+    current = cluster.spec.version
+    if desired not in VERSIONS or current is None or int(desired) >= int(current):
         return []
     return [
-        f"spec.version: the volumes hold data of PostgreSQL {requested}, which {desired} cannot read; set that version"
+        f"spec.version: the volumes hold data of PostgreSQL {current}, which {desired} cannot read; set that version"
     ]
 
 
@@ -230,12 +255,11 @@ def volume_conflicts(blueprint: Blueprint, instances: tuple[Instance, ...], *, u
         for i in instances
         if i.claim is not None and i.claim.sqlite
     ]
-    other = {i.claim.version for i in instances if i.claim is not None and i.claim.version} - {
-        blueprint.defaults.version
-    }
-    if other and not upgraded:
+    versions = {i.claim.version for i in instances if i.claim is not None and i.claim.version}
+    other_versions = versions - {blueprint.defaults.version}
+    if other_versions and not upgraded:
         conflicts.append(
-            f"spec.version: the volumes hold data of PostgreSQL {', '.join(sorted(other))}, "
+            f"spec.version: the volumes hold data of PostgreSQL {', '.join(sorted(other_versions))}, "
             f"which {blueprint.defaults.version} cannot read; set that version"
         )
     return conflicts

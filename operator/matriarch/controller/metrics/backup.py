@@ -38,8 +38,9 @@ def backup_gauges(
         gauges["matriarch_backup_last_success_timestamp_seconds"] = success.timestamp()
     if (failure := parse_time(summary.get("lastFailureAt"))) is not None:
         gauges["matriarch_backup_last_failure_timestamp_seconds"] = failure.timestamp()
-    if healthy[1] not in _NOT_ASKED_FOR:
-        gauges["matriarch_backup_unhealthy"] = float(healthy[0] == "False")
+    health_status, health_reason = healthy
+    if health_reason not in _NOT_ASKED_FOR:
+        gauges["matriarch_backup_unhealthy"] = float(health_status == "False")
     if key_gone is not None:
         gauges["matriarch_backup_key_gone"] = float(key_gone)
     gauges |= archive_gauges(status) | _stores(summary.get("stores") or (), now)
@@ -60,9 +61,10 @@ def archive_gauges(status: Mapping[str, Any]) -> dict[str, float]:
         gauges["matriarch_wal_archive_oldest_pending_seconds"] = float(archive.get("oldestPendingSeconds") or 0)
         if (stored := parse_time(archive.get("lastStoredAt"))) is not None:
             gauges["matriarch_wal_archive_last_stored_timestamp_seconds"] = stored.timestamp()
-    behind = [b for i in status.get("instanceStatuses") or () if (b := i.get("summariesBehindBytes")) is not None]
-    if behind:
-        gauges["matriarch_wal_summaries_behind_bytes"] = float(max(behind))
+    lags = [instance.get("summariesBehindBytes") for instance in status.get("instanceStatuses") or ()]
+    known_lags = [lag for lag in lags if lag is not None]
+    if known_lags:
+        gauges["matriarch_wal_summaries_behind_bytes"] = float(max(known_lags))
     return gauges
 
 
@@ -71,14 +73,18 @@ def _stores(stores: Iterable[Mapping[str, Any]], now: datetime | None) -> dict[s
     if not stores:
         return {}
     gauges = {
-        "matriarch_backup_store_lost": float(any(s.get("lost") for s in stores)),
-        "matriarch_backup_store_look_failures": float(max(s.get("failures") or 0 for s in stores)),
+        "matriarch_backup_store_lost": float(any(store.get("lost") for store in stores)),
+        "matriarch_backup_store_look_failures": float(max(store.get("failures") or 0 for store in stores)),
     }
-    archives = [s["wal"] for s in stores if s.get("wal")]
+    archives = [store["wal"] for store in stores if store.get("wal")]
     gap_lists = [wal["gaps"] for wal in archives if wal.get("gaps") is not None]
     if gap_lists:
-        gauges["matriarch_wal_archive_gap"] = float(any(not gap.get("until") for gaps in gap_lists for gap in gaps))
+        has_open_gap = any(not gap.get("until") for gaps in gap_lists for gap in gaps)
+        gauges["matriarch_wal_archive_gap"] = float(has_open_gap)
     if archives and now is not None:
-        since = [t for wal in archives if (t := parse_time(wal.get("frozenSince"))) is not None]
-        gauges["matriarch_wal_expiry_frozen_seconds"] = max(0.0, *((now - t).total_seconds() for t in since), 0.0)
+        frozen_seconds = 0.0
+        for wal in archives:
+            if (frozen_since := parse_time(wal.get("frozenSince"))) is not None:
+                frozen_seconds = max(frozen_seconds, (now - frozen_since).total_seconds())
+        gauges["matriarch_wal_expiry_frozen_seconds"] = frozen_seconds
     return gauges

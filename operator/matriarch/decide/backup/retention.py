@@ -132,8 +132,8 @@ def _apply_rules(backups: Iterable[BackupFact], policy: RetentionPolicy, now: da
     newest_first = sorted(facts.values(), key=lambda b: (b.finished, b.id), reverse=True)
     ours = [b for b in newest_first if policy.schedule is None or b.schedule == policy.schedule]
     good = [b for b in ours if b.good]
-    known = [b for b in good if b.opened]
-    counted = [b for b in known if b.tables != 0] or known
+    authenticated = [b for b in good if b.opened]
+    counted = [b for b in authenticated if b.tables != 0] or authenticated
 
     if (cause := _freeze_reason(newest_first, ours, counted, facts, policy, now)) is not None:
         return RetentionPlan({b.id: (cause,) for b in newest_first}, (), frozen=cause)
@@ -259,16 +259,20 @@ def _window_base_backups(newest_first: list[BackupFact], since: datetime) -> lis
     While no authenticated backup predates the window, earlier backups under another key are kept too. After a key
     change one of them is the real start of the window, and which one is not known here.
     """
-    bases = [b for b in newest_first if b.good and b.physical]
-    opened = [b for b in bases if b.opened]
-    if (base := next((b for b in opened if b.finished <= since), None)) is not None:
-        within = [b for b in opened if b.finished > since]
-        return [
-            (base, "start of the recovery window"),
-            *((b, "next start of the recovery window") for b in within[-1:]),
-        ]
-    others = [(b, "possible start of the recovery window") for b in bases if not b.opened and b.finished <= since]
-    return [*((b, "start of the recovery window") for b in opened[-1:]), *others]
+    bases = [backup for backup in newest_first if backup.good and backup.physical]
+    authenticated = [backup for backup in bases if backup.opened]
+    before = [backup for backup in authenticated if backup.finished <= since]
+    within = [backup for backup in authenticated if backup.finished > since]
+    needed = []
+    if before:
+        needed.append((before[0], "start of the recovery window"))
+        if within:
+            needed.append((within[-1], "next start of the recovery window"))
+        return needed
+    if within:
+        needed.append((within[-1], "start of the recovery window"))
+    under_other_keys = [backup for backup in bases if not backup.opened and backup.finished <= since]
+    return needed + [(backup, "possible start of the recovery window") for backup in under_other_keys]
 
 
 def _freeze_reason(

@@ -169,11 +169,11 @@ def plan_wal(archive: Archive, window: timedelta | None, limit: int | None = Non
     survey = _survey(archive, window)
     if survey.future is not None:
         return WalPlan((), 0, f"{survey.future.name} is dated in the future; correct the clocks. No WAL is deleted.")
-    before, because = _needed(archive)
+    before, needed_by = _needed(archive)
     # One recent file keeps all files after it, so that the rest of a timeline stays contiguous.
     if window and survey.window_start is not None and survey.window_start < before:
         before = survey.window_start
-        because = f"the window of {window.days} days"
+        needed_by = f"the window of {window.days} days"
     # The newest segment is always kept, so that a later run can see that the archive was not emptied or rolled back.
     newest = max(survey.timeline_ends.items(), default=None)
 
@@ -182,9 +182,9 @@ def plan_wal(archive: Archive, window: timedelta | None, limit: int | None = Non
 
     # PostgreSQL finds the newest timeline by counting up from the backup's, so the history files above that must have
     # no gaps. Those below it are never read, and each is deleted after the last WAL of its timeline.
-    lowest = min(b.timeline for b in archive.backups)
-    alive = {timeline for timeline, end in survey.timeline_ends.items() if not is_expendable(timeline, end)}
-    files = [file for file in survey.histories if file.timeline < lowest and file.timeline not in alive]
+    lowest = min(backup.timeline for backup in archive.backups)
+    needed_timelines = {timeline for timeline, end in survey.timeline_ends.items() if not is_expendable(timeline, end)}
+    files = [file for file in survey.histories if file.timeline < lowest and file.timeline not in needed_timelines]
     count = len(files)
     size = sum(file.size for file in files)
     for file in archive.files:
@@ -194,7 +194,7 @@ def plan_wal(archive: Archive, window: timedelta | None, limit: int | None = Non
             files.append(file)
             if limit is not None and len(files) > 2 * limit:
                 files = _oldest(files, limit)
-    return WalPlan(tuple(_oldest(files, limit)), before, because=because, count=count, size=size)
+    return WalPlan(tuple(_oldest(files, limit)), before, because=needed_by, count=count, size=size)
 
 
 def _oldest(files: list[WalFact], limit: int | None) -> list[WalFact]:
@@ -243,19 +243,21 @@ def _freeze_reason(archive: Archive) -> str | None:
         return archive.shared
     if archive.broken:
         return f"{archive.broken[0]} cannot be read; check it for damage. No WAL is deleted."
-    if not any(b.good for b in archive.backups):
+    if not any(backup.good for backup in archive.backups):
         return "There is no good physical backup, so all WAL is kept."
     if any(lsn <= 0 for lsn in archive.elsewhere):
         return "A backup in another store has no known start position; no WAL is deleted."
     if archive.running:
         return f"Backup {archive.running[0]} is running; no WAL is deleted meanwhile."
-    for b in archive.backups:
-        if not b.authentic:
-            return f"The manifest of {b.id} cannot be authenticated with its key; no WAL is deleted."
-        if b.segment_size != SEGMENT_SIZE:
-            return f"{b.id} has WAL segments of {b.segment_size} bytes, unlike the archive; no WAL is deleted."
-        if b.start <= 0 or b.timeline < 1:
-            return f"{b.id} has no valid start position; no WAL is deleted."
-        if b.finished - archive.now > MAX_CLOCK_SKEW:
-            return f"{b.id} is dated in the future; correct the clocks. No WAL is deleted."
+    for backup in archive.backups:
+        if not backup.authentic:
+            return f"The manifest of {backup.id} cannot be authenticated with its key; no WAL is deleted."
+        if backup.segment_size != SEGMENT_SIZE:
+            return (
+                f"{backup.id} has WAL segments of {backup.segment_size} bytes, unlike the archive; no WAL is deleted."
+            )
+        if backup.start <= 0 or backup.timeline < 1:
+            return f"{backup.id} has no valid start position; no WAL is deleted."
+        if backup.finished - archive.now > MAX_CLOCK_SKEW:
+            return f"{backup.id} is dated in the future; correct the clocks. No WAL is deleted."
     return None

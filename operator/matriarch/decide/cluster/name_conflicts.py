@@ -6,6 +6,7 @@ conflicting objects, and none of its Pods is deleted unless it could be recreate
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from matriarch.decide.cluster.actions import Action, CreateClaim, CreatePod, DeletePod, Plan
@@ -26,6 +27,7 @@ WAITING = frozenset(
     }
 )
 """Reasons that a missing object can cause. Other reasons are more urgent, so the conflict is appended to them."""
+_MAX_LISTED = 4
 
 
 def has_started(facts: ClusterSnapshot) -> bool:
@@ -53,13 +55,16 @@ def drop_conflicting_objects(facts: ClusterSnapshot) -> ClusterSnapshot:
     plan = facts.certificates
     if Ref("Secret", f"{facts.desired.cluster}-ca") in taken:
         plan = CertificatePlan()
-    issue, refresh = (tuple(s for s in part if Ref("Secret", s) not in taken) for part in (plan.issue, plan.refresh))
+
+    def available(secrets: Iterable[str]) -> tuple[str, ...]:
+        return tuple(name for name in secrets if Ref("Secret", name) not in taken)
+
     return replace(
         facts,
         taken=tuple(ref for ref in facts.taken if ref.kind != "Lease"),
         missing=tuple(ref for ref in facts.missing if ref not in taken),
-        passwords=tuple(s for s in facts.passwords if Ref("Secret", s) not in taken),
-        certificates=replace(plan, issue=issue, refresh=refresh),
+        passwords=available(facts.passwords),
+        certificates=replace(plan, issue=available(plan.issue), refresh=available(plan.refresh)),
     )
 
 
@@ -67,15 +72,15 @@ def drop_blocked_actions(plan: Plan, facts: ClusterSnapshot) -> Plan:
     """Return the plan without the actions that the conflicts prevent, and with a message about the conflicts."""
     if not facts.taken:
         return plan
-    stuck = {i.name for i in facts.instances if i.taken}
-    staying = stuck & set(facts.desired.instances) if not facts.suspended else set()
+    blocked = {i.name for i in facts.instances if i.taken}
+    irreplaceable = blocked & set(facts.desired.instances) if not facts.suspended else set()
 
     def possible(action: Action) -> bool:
         match action:
             case CreateClaim(instance) | CreatePod(instance):
-                return instance not in stuck
+                return instance not in blocked
             case DeletePod(instance):
-                return instance not in staying
+                return instance not in irreplaceable
         return True
 
     actions = tuple(a for a in plan.actions if possible(a))
@@ -95,16 +100,20 @@ def _sentence(facts: ClusterSnapshot, outcome: str) -> str:
     cluster = facts.desired.cluster
     taken = [f"{kind} {name}" for kind, name in facts.taken]
     several = len(taken) > 1
-    listed = ", ".join(taken[:4]) + (f" and {len(taken) - 4} more" if len(taken) > 4 else "")
-    fixes = [f"delete or rename {'them' if several else 'it'}"]
+    listed = ", ".join(taken[:_MAX_LISTED])
+    if len(taken) > _MAX_LISTED:
+        listed += f" and {len(taken) - _MAX_LISTED} more"
+    fixes = ["delete or rename them" if several else "delete or rename it"]
     if not has_started(facts):
         fixes.append("give the cluster another name")
     if any(Ref("Secret", f"{cluster}-{suffix}") in facts.taken for suffix in ("app", "superuser")):
         fixes.append("name your Secret in spec.passwords to use its password and leave it unchanged")
-    if (own := next((ref for ref in facts.taken if _may_be_handed_over(ref, facts)), None)) is not None:
-        fixes.append(f"label {own.kind} {own.name} matriarch.dev/cluster={cluster} to let the cluster adopt it")
-    whose = "already exist and do not belong" if several else "already exists and does not belong"
-    return f"{listed} {whose} to cluster {cluster}, so {outcome}: {', or '.join(fixes)}."
+    adoptable = next((ref for ref in facts.taken if _may_be_handed_over(ref, facts)), None)
+    if adoptable is not None:
+        label = f"matriarch.dev/cluster={cluster}"
+        fixes.append(f"label {adoptable.kind} {adoptable.name} {label} to let the cluster adopt it")
+    predicate = "already exist and do not belong" if several else "already exists and does not belong"
+    return f"{listed} {predicate} to cluster {cluster}, so {outcome}: {', or '.join(fixes)}."
 
 
 def _may_be_handed_over(ref: Ref, facts: ClusterSnapshot) -> bool:

@@ -42,6 +42,11 @@ def _faults(status: Object, types: Iterable[str] | None = None) -> tuple[Finding
     return tuple(_finding(condition) for condition in selected if _is_fault(condition))
 
 
+def _messages(status: Object, condition_type: str) -> tuple[str, ...]:
+    conditions = status.get("conditions") or ()
+    return tuple(condition["message"] for condition in conditions if condition["type"] == condition_type)
+
+
 def _is_fault(condition: Object) -> bool:
     bad_status = "True" if condition["type"] in PROBLEM_WHEN_TRUE else "False"
     return bool(condition["status"] == bad_status and condition["reason"] != "NotEnabled")
@@ -82,7 +87,8 @@ def _health(spec: Object, status: Object, result: TaskResult) -> None:
 
 def _updates(spec: Object, status: Object, result: TaskResult) -> None:
     version = status.get("postgresVersion")
-    result.log(f"The cluster runs {f'PostgreSQL {version}' if version else 'SQLite'}.")
+    engine = f"PostgreSQL {version}" if version else "SQLite"
+    result.log(f"The cluster runs {engine}.")
     if spec.get("image"):
         result.log("spec.image is set, so minor updates need a new value there.")
     else:
@@ -94,17 +100,18 @@ def _updates(spec: Object, status: Object, result: TaskResult) -> None:
 
 def _objectives(_: Object, status: Object, result: TaskResult) -> None:
     result.findings = _faults(status, ("ObjectivesMet", "BackupKeysPresent", "StoreIntact", "WalContinuous"))
-    result.lines += tuple(each["message"] for each in status.get("conditions") or () if each["type"] == "ObjectivesMet")
+    result.lines += _messages(status, "ObjectivesMet")
 
 
 def _documentation(spec: Object, status: Object, result: TaskResult) -> None:
     """Record the facts that a recovery runbook must agree with."""
     stores = (spec.get("backup") or {}).get("stores") or ()
+    store_names = ", ".join(store["name"] for store in stores)
     objectives = ", ".join(f"{name.upper()} {value}" for name, value in (spec.get("objectives") or {}).items())
     result.log("Compare your runbook with these facts.")
     result.log(f"Instances: {spec.get('instances') or 1}, with {spec['storage']['size']} each.")
-    result.log(f"Backup stores: {', '.join(store['name'] for store in stores) or 'none'}.")
-    result.lines += tuple(c["message"] for c in status.get("conditions") or () if c["type"] == "BackupsEncrypted")
+    result.log(f"Backup stores: {store_names or 'none'}.")
+    result.lines += _messages(status, "BackupsEncrypted")
     result.log(f"Objectives: {objectives or 'none'}.")
     result.findings = _faults(status, ("BackupKeySaved",))
     if not objectives:
@@ -126,7 +133,7 @@ class Drills:
 
 def plan_drills(schedules: Sequence[Object], request: str, annotation: str, accept_since: datetime) -> Drills:
     """Decide which drills to request with the value `request`. A drill that passed since `accept_since` counts."""
-    ask = []
+    to_request = []
     waiting = []
     records = []
     without_backup = []
@@ -135,7 +142,7 @@ def plan_drills(schedules: Sequence[Object], request: str, annotation: str, acce
         status = status_of(schedule)
         state = status.get("drill") or {}
         last = status.get("lastDrill")
-        asked = annotations_of(schedule).get(annotation)
+        last_request = annotations_of(schedule).get(annotation)
         is_recent = last and last["result"] == "Passed" and datetime.fromisoformat(last["finishedAt"]) > accept_since
         if last and (is_recent or (state.get("handled") == request and not state.get("active"))):
             records.append((name, last))
@@ -143,9 +150,10 @@ def plan_drills(schedules: Sequence[Object], request: str, annotation: str, acce
             without_backup.append(name)
         else:
             waiting.append(name)
-            if asked != request and asked in (None, state.get("handled")) and not state.get("active"):
-                ask.append(name)  # Otherwise this would overwrite a user's request.
-    return Drills(tuple(ask), tuple(waiting), tuple(records), tuple(without_backup))
+            is_pending = last_request not in (None, state.get("handled"))  # A user's request must not be overwritten.
+            if last_request != request and not is_pending and not state.get("active"):
+                to_request.append(name)
+    return Drills(tuple(to_request), tuple(waiting), tuple(records), tuple(without_backup))
 
 
 def drill_result(name: str, drills: Drills, *, dry_run: bool) -> TaskResult:

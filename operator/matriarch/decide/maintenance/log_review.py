@@ -15,21 +15,47 @@ from matriarch.reports.insights import Finding
 
 LOG_TASKS = ("error-log", "security-review", "security-audit")
 LISTED_GROUPS = 10
+LISTED_OTHER_CODES = 20
 MANY_DENIALS = 100
 
 _DAYS = {"daily": 1, "weekly": 7, "monthly": 31, "quarterly": 92}
 _MEANINGS = {  # of common codes, and of classes
-    "08": "connection error", "0A": "not supported", "22": "invalid data", "22012": "division by zero",
-    "23": "constraint violation", "23502": "not-null violation", "23503": "foreign key violation",
-    "23505": "unique violation", "25": "invalid transaction state", "25006": "read-only transaction",
-    "28": "login refused", "28P01": "wrong password or user", "3D000": "unknown database",
-    "40001": "serialization failure", "40P01": "deadlock", "42": "invalid statement", "42501": "permission denied",
-    "42601": "syntax error", "42703": "unknown column", "42P01": "unknown table", "53": "insufficient resources",
-    "53100": "disk full", "53200": "out of memory", "53300": "too many connections", "54": "limit exceeded",
-    "55P03": "lock not available", "57014": "cancelled or timed out", "57P01": "session terminated",
-    "57P03": "server not ready", "58": "system error", "58030": "I/O error", "P0": "raised by PL/pgSQL",
-    "XX": "internal error", "XX001": "corrupt data", "XX002": "corrupt index",
-}  # fmt: skip
+    "08": "connection error",
+    "0A": "not supported",
+    "22": "invalid data",
+    "22012": "division by zero",
+    "23": "constraint violation",
+    "23502": "not-null violation",
+    "23503": "foreign key violation",
+    "23505": "unique violation",
+    "25": "invalid transaction state",
+    "25006": "read-only transaction",
+    "28": "login refused",
+    "28P01": "wrong password or user",
+    "3D000": "unknown database",
+    "40001": "serialization failure",
+    "40P01": "deadlock",
+    "42": "invalid statement",
+    "42501": "permission denied",
+    "42601": "syntax error",
+    "42703": "unknown column",
+    "42P01": "unknown table",
+    "53": "insufficient resources",
+    "53100": "disk full",
+    "53200": "out of memory",
+    "53300": "too many connections",
+    "54": "limit exceeded",
+    "55P03": "lock not available",
+    "57014": "cancelled or timed out",
+    "57P01": "session terminated",
+    "57P03": "server not ready",
+    "58": "system error",
+    "58030": "I/O error",
+    "P0": "raised by PL/pgSQL",
+    "XX": "internal error",
+    "XX001": "corrupt data",
+    "XX002": "corrupt index",
+}
 
 
 @dataclass(slots=True)
@@ -54,17 +80,24 @@ def skipped_log(task: str, cause: str) -> TaskResult:
 
 def with_log_reviews(parts: Sequence[TaskResult], reviews: Sequence[TaskResult]) -> list[TaskResult]:
     """Add the reviews to a run's other results. The monitor's counters alone do not make `error-log` done."""
-    if any((each.name, each.outcome) == ("error-log", "skipped") for each in reviews):
-        parts = [replace(p, outcome="skipped") if (p.name, p.outcome) == ("error-log", "done") else p for p in parts]
-    return [*parts, *reviews]
+    was_skipped = any(review.name == "error-log" and review.outcome == "skipped" for review in reviews)
+    results = []
+    for part in parts:
+        if was_skipped and part.name == "error-log" and part.outcome == "done":
+            results.append(replace(part, outcome="skipped"))
+        else:
+            results.append(part)
+    return [*results, *reviews]
 
 
 def review_log(task: str, tally: LogTally, logs: Sequence[Coverage]) -> TaskResult:
     periods: dict[str, list[str]] = defaultdict(list)
     for log in logs:
         if log.first is not None and log.last is not None and log.last >= tally.since:
-            shorter = " (the node has no earlier entries)" if log.first > tally.since else ""
-            periods[f"{_period(max(log.first, tally.since), log.last)}{shorter}"].append(log.name)
+            period = _period(max(log.first, tally.since), log.last)
+            if log.first > tally.since:
+                period += " (the node has no earlier entries)"
+            periods[period].append(log.name)
     failures = [log for log in logs if log.failure]
     if periods:
         covered = (f"Read the log of {', '.join(names)} from {period}." for period, names in periods.items())
@@ -72,7 +105,8 @@ def review_log(task: str, tally: LogTally, logs: Sequence[Coverage]) -> TaskResu
     else:
         result = skipped_log(task, str(failures[0].failure) if failures else "the nodes have no entries.")
     for log in failures:
-        title = f"The log of {log.name} was not reviewed{' to its end' if log.last else ''}: {log.failure}"
+        extent = " to its end" if log.last else ""
+        title = f"The log of {log.name} was not reviewed{extent}: {log.failure}"
         result.report(Finding("log-not-read", "warning", log.name, title, "Remove the cause, and run the task again."))
     result.report(*(_security_findings(tally) if tally.security_only else _damage_findings(tally)))
     return result
@@ -91,7 +125,7 @@ def _group_lines(tally: LogTally) -> Iterator[str]:
     for source, group in ordered[LISTED_GROUPS:]:
         rest[source.sqlstate] += group.count
     if rest:
-        codes = ", ".join(f"{count:,} x {sqlstate}" for sqlstate, count in rest.most_common(20))
+        codes = ", ".join(f"{count:,} x {sqlstate}" for sqlstate, count in rest.most_common(LISTED_OTHER_CODES))
         yield f"The other groups have {rest.total():,} entries, including {codes}."
     if tally.unreadable:
         yield f"Errors that were not grouped, because they are not complete lines of JSON: {tally.unreadable:,}."
@@ -99,9 +133,10 @@ def _group_lines(tally: LogTally) -> Iterator[str]:
 
 def _by_importance(tally: LogTally) -> list[tuple[Source, Group]]:
     """Each SQLSTATE's largest group comes before any second one, so that a flood of one error hides no other."""
-    largest = sorted(tally.groups.items(), key=lambda item: (not item[0].is_damage, -item[1].count))
-    leaders = {source.sqlstate: source for source, _ in reversed(largest)}
-    return sorted(largest, key=lambda item: leaders[item[0].sqlstate] != item[0])
+    sources = sorted(tally.groups, key=lambda source: (not source.is_damage, -tally.groups[source].count))
+    first_of_code = {source.sqlstate: source for source in reversed(sources)}
+    sources.sort(key=lambda source: source != first_of_code[source.sqlstate])
+    return [(source, tally.groups[source]) for source in sources]
 
 
 def _damage_findings(tally: LogTally) -> Iterator[Finding]:

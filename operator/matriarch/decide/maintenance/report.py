@@ -156,7 +156,8 @@ def _bounded_task(task: TaskResult, entries: int) -> TaskResult:
         lines += (f"Only the worst {entries} of {len(findings)} findings are listed.",)
     if len(lines) > entries + 1:
         head = entries // 2
-        lines = (*lines[:head], f"({len(lines) - entries} more lines)", *lines[head - entries :])
+        tail = entries - head
+        lines = (*lines[:head], f"({len(lines) - entries} more lines)", *lines[-tail:])
     return replace(
         task, lines=tuple(line[:MAX_TEXT] for line in lines), findings=tuple(map(_shortened, findings[:entries]))
     )
@@ -177,7 +178,10 @@ def _shortened(finding: Finding) -> Finding:
 
 def unique_findings(tasks: Iterable[TaskResult]) -> list[Finding]:
     """Return the findings of all tasks, worst first. Several tasks can report the same one."""
-    findings = {(each.id, each.database, each.subject): each for task in tasks for each in task.findings}
+    findings = {}
+    for task in tasks:
+        for finding in task.findings:
+            findings[finding.id, finding.database, finding.subject] = finding
     return sorted(findings.values(), key=lambda finding: _SEVERITIES.index(finding.severity))
 
 

@@ -7,7 +7,7 @@ every operation in parentheses. That makes a SQL parser unnecessary.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Literal, NamedTuple
 
 from matriarch.insights.postgresql.plans import CONDITIONS, Plan, unquote
@@ -51,6 +51,11 @@ class IndexKey(NamedTuple):
         return f"{self.expression} {self.options}".strip()
 
 
+class _ScanKey(NamedTuple):
+    alias: str
+    key: IndexKey
+
+
 class Comparison(NamedTuple):
     """A condition on a column of a scan, or on an expression of its columns."""
 
@@ -85,24 +90,33 @@ def orderings(plan: Plan) -> Iterator[tuple[str, list[IndexKey]]]:
     """Yield the orders in which an index would let a scan stop early: below a LIMIT, and for `min` and `max`."""
     has_limit = plan.has("Limit")
     for node in plan.nodes():
-        alias = ""
-        keys = []
         if has_limit:
-            for text in node.get("Sort Key", ()):
-                match = _ORDER.fullmatch(text)
-                parsed = match and _parse_key(plan, _unwrap(match[1]))
-                if not match or not parsed or alias not in ("", parsed[0]) or not parsed[1].is_complete:
-                    break
-                alias = parsed[0]
-                keys.append(parsed[1]._replace(options=match[2]))
-        if keys:
-            yield alias, keys
+            alias, keys = _leading_sort_keys(plan, node.get("Sort Key", ()))
+            if keys:
+                yield alias, keys
         if node["Node Type"] == "Aggregate" and node.get("Strategy") == "Plain":
             for match in _EXTREME.finditer(" ".join(node.get("Output", ()))):
                 # The output of a query on a single table is not qualified.
                 owner = plan.aliases.get(unquote(match["alias"])) if match["alias"] else next(iter(plan.scans), None)
                 if owner:
                     yield owner, [IndexKey(match["column"], (match["column"],))]
+
+
+def _leading_sort_keys(plan: Plan, sort_keys: Iterable[str]) -> tuple[str, list[IndexKey]]:
+    """Return the first sort keys that one index could supply, and the alias of their scan."""
+    alias = ""
+    keys = []
+    for text in sort_keys:
+        match = _ORDER.fullmatch(text)
+        if not match:
+            break
+        expression, order = match.groups()
+        parsed = _parse_key(plan, _unwrap(expression))
+        if not parsed or alias not in ("", parsed.alias) or not parsed.key.is_complete:
+            break
+        alias = parsed.alias
+        keys.append(parsed.key._replace(options=order))
+    return alias, keys
 
 
 def _parse(plan: Plan, condition: str, kind: ConditionKind) -> Iterator[Comparison]:
@@ -119,31 +133,33 @@ def _parse(plan: Plan, condition: str, kind: ConditionKind) -> Iterator[Comparis
         for side, relation, operand in ((left, operator, right), (right, _MIRRORED.get(operator), left)):
             column = _parse_key(plan, side)
             other = _parse_key(plan, operand)
-            if relation and column and not (other and other[0] == column[0]):
+            if relation and column and not (other and other.alias == column.alias):
                 yield Comparison(*column, relation, operand, "join" if other else kind)
     elif parts[1:] in (["IS", "NULL"], ["IS", "NOT", "NULL"]):
         if column := _parse_key(plan, parts[0]):
             yield Comparison(*column, "IS", " ".join(parts[2:]), kind)
-    elif len(rest := [part for part in parts if part not in ("NOT", "IS", "TRUE", "FALSE")]) == 1:
-        column = _parse_key(plan, rest[0])
-        if column and column[1].is_column:  # a Boolean
+    else:
+        operands = [part for part in parts if part not in ("NOT", "IS", "TRUE", "FALSE")]
+        column = _parse_key(plan, operands[0]) if len(operands) == 1 else None
+        if column and column.key.is_column:  # a Boolean
             yield Comparison(*column, "=", "", kind)
 
 
-def _parse_key(plan: Plan, expression: str) -> tuple[str, IndexKey] | None:
+def _parse_key(plan: Plan, expression: str) -> _ScanKey | None:
     """Return the alias and the key, if all columns of the expression belong to one scan."""
     if match := _PLAIN.fullmatch(expression) or _CASE_FOLDED.fullmatch(expression):
         column = match["column"]
         function = match.groupdict().get("function")
         alias = unquote(match["alias"])
         key = IndexKey(f"{function}({column})" if function else column, (column,))
-        return (plan.aliases[alias], key) if alias in plan.aliases else None
-    texts = [
-        "",
-        *(CONSTANT if kind in ("literal", "parameter") else text for kind, text in tokenize(expression)),
-        "",
-        "",
-    ]
+        return _ScanKey(plan.aliases[alias], key) if alias in plan.aliases else None
+    return _parse_expression_key(plan, expression)
+
+
+def _parse_expression_key(plan: Plan, expression: str) -> _ScanKey | None:
+    """Turn an expression into an index key, by masking its constants and removing the alias from its columns."""
+    masked = [CONSTANT if kind in ("literal", "parameter") else text for kind, text in tokenize(expression)]
+    texts = ["", *masked, "", ""]  # The loop looks at the tokens on both sides of a dot.
     if {"SubPlan", "InitPlan", "ANY", "ALL"} & set(texts):
         return None
     aliases = set()
@@ -157,7 +173,8 @@ def _parse_key(plan: Plan, expression: str) -> tuple[str, IndexKey] | None:
         return None
     bare = _unwrap("".join(texts))
     is_domain = bare in plan.relation(plan.scans[owner].nodes[0]).domain_casts
-    return owner, IndexKey(columns[0] if is_domain else f"({bare})", tuple(dict.fromkeys(columns)))
+    key = IndexKey(columns[0] if is_domain else f"({bare})", tuple(dict.fromkeys(columns)))
+    return _ScanKey(owner, key)
 
 
 def _unwrap(expression: str) -> str:

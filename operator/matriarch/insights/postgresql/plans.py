@@ -13,6 +13,8 @@ from matriarch.postgres.sql import quote
 
 CONDITIONS = ("Hash Cond", "Merge Cond", "Join Filter", "Index Cond", "Recheck Cond", "Filter")
 MAX_LINES = 100
+_MAX_EXPRESSION_LENGTH = 1000
+_PARTITION_NUMBER = re.compile(r"_\d+$")  # The partitions of `orders o` have the aliases o_1, o_2 and so on.
 _SCANS = ("Seq Scan", "Index Scan", "Index Only Scan", "Bitmap Heap Scan")
 
 Node = dict[str, Any]
@@ -66,19 +68,19 @@ class Scan:
 
     @property
     def kind(self) -> TableKind:
-        return next((one.kind for one in self.relations.values() if one.kind != "table"), "table")
+        return next((relation.kind for relation in self.relations.values() if relation.kind != "table"), "table")
 
     @property
     def pages(self) -> int:
-        return sum(one.pages for one in self.relations.values())
+        return sum(relation.pages for relation in self.relations.values())
 
     @property
     def rows(self) -> float:
-        return sum(one.rows for one in self.relations.values())
+        return sum(relation.rows for relation in self.relations.values())
 
     @property
     def row_security(self) -> bool:
-        return any(one.row_security for one in self.relations.values())
+        return any(relation.row_security for relation in self.relations.values())
 
     @property
     def is_sequential(self) -> bool:
@@ -136,14 +138,15 @@ class Plan:
     @cached_property
     def aliases(self) -> dict[str, str]:
         """The key in `scans` for each name that expressions use. Joins and sorts name the parent of partitions."""
-        own = {node["Alias"]: alias for alias, scan in self.scans.items() for node in scan.nodes}
-        parents = {
-            name: alias
-            for alias, scan in self.scans.items()
-            for name in (scan.table.name, re.sub(r"_\d+$", "", alias))
-            if scan.kind != "table"
-        }
-        return parents | own
+        of_nodes = {}
+        of_parents = {}
+        for alias, scan in self.scans.items():
+            for node in scan.nodes:
+                of_nodes[node["Alias"]] = alias
+            if scan.kind != "table":
+                of_parents[scan.table.name] = alias
+                of_parents[_PARTITION_NUMBER.sub("", alias)] = alias
+        return of_parents | of_nodes
 
     def tables(self) -> set[Table]:
         return {scan.table for scan in self.scans.values()}
@@ -152,11 +155,13 @@ class Plan:
         """Return the plan much as EXPLAIN prints it, without the constants that views and policies contribute."""
         lines = []
         for depth, node in _walk(self.root):
-            lines.append("    " * depth + ("-> " if depth else "") + _heading(node))
+            prefix = "    " * depth + "-> " if depth else ""
+            indent = " " * (len(prefix) + 2)
+            lines.append(prefix + _heading(node))
             for label in ("Sort Key", "Group Key", *CONDITIONS):
                 if value := node.get(label):
                     expression = redact_expression(value if isinstance(value, str) else ", ".join(value))
-                    lines.append("    " * depth + ("     " if depth else "  ") + f"{label}: {expression[:1000]}")
+                    lines.append(f"{indent}{label}: {expression[:_MAX_EXPRESSION_LENGTH]}")
         return "\n".join(lines if len(lines) <= MAX_LINES else [*lines[:MAX_LINES], "..."])
 
 
@@ -181,7 +186,7 @@ def _heading(node: Node) -> str:
     if "Index Name" in node:
         words.append(f"using {node['Index Name']}")
     if "Relation Name" in node:
-        words.append(
-            f"on {node['Relation Name']}" + ("" if node["Alias"] == node["Relation Name"] else f" {node['Alias']}")
-        )
+        words.append(f"on {node['Relation Name']}")
+        if node["Alias"] != node["Relation Name"]:
+            words.append(node["Alias"])
     return f"{' '.join(words)}  (cost={node['Startup Cost']:.2f}..{node['Total Cost']:.2f} rows={node['Plan Rows']})"

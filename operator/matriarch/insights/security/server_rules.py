@@ -23,7 +23,7 @@ def _is_loopback(address: str) -> bool:
 
 
 def tls_disabled(settings: ServerSettings) -> Iterator[Finding]:
-    addresses = [each.strip() for each in settings.listen_addresses.split(",") if each.strip()]
+    addresses = [address.strip() for address in settings.listen_addresses.split(",") if address.strip()]
     if addresses and not settings.ssl:
         yield Finding(
             "tls-disabled",
@@ -35,22 +35,27 @@ def tls_disabled(settings: ServerSettings) -> Iterator[Finding]:
         )
 
 
+def _rule_text(rule: HbaRule) -> str:
+    address = "/".join(filter(None, (rule.address, rule.netmask)))
+    fields = (rule.type, ",".join(rule.databases), ",".join(rule.users), address, rule.method)
+    return " ".join(filter(None, fields))
+
+
 def hba_rules(rules: Sequence[HbaRule]) -> Iterator[Finding]:
     for index, rule in enumerate(rules):
         if rule.method == "reject":
             continue
         is_local = rule.type == "local" or (_is_loopback(rule.address or "") and rule.netmask not in _ANY_NETMASK)
-        address = "/".join(filter(None, (rule.address, rule.netmask)))
-        text = " ".join(filter(None, (rule.type, ",".join(rule.databases), ",".join(rule.users), address, rule.method)))
         subject = f"pg_hba.conf:{rule.line}"
-        evidence: dict[str, Value] = {"rule": text}
+        evidence: dict[str, Value] = {"rule": _rule_text(rule)}
         if rule.method == "trust":
+            safe_method = "peer" if rule.type == "local" else "scram-sha-256"
             yield Finding(
                 "trust-authentication",
                 "warning" if is_local else "critical",
                 subject,
                 f"Line {rule.line} of pg_hba.conf admits clients without authentication",
-                f"Change its method to {'peer' if rule.type == 'local' else 'scram-sha-256'}, and reload the server.",
+                f"Change its method to {safe_method}, and reload the server.",
                 evidence,
             )
         may_be_plain = not is_local and rule.type in ("host", "hostnossl", "hostnogssenc")
@@ -79,7 +84,8 @@ def _rejects_plain_clients(earlier: HbaRule, rule: HbaRule) -> bool:
     )
     databases = set(rule.databases) - set(earlier.databases)
     covers_databases = not databases or ("all" in earlier.databases and "replication" not in databases)
-    return covers_address and covers_databases and ("all" in earlier.users or set(rule.users) <= set(earlier.users))
+    covers_users = "all" in earlier.users or set(rule.users) <= set(earlier.users)
+    return covers_address and covers_databases and covers_users
 
 
 def plain_sessions(groups: Sequence[PlainSessions]) -> Iterator[Finding]:
@@ -104,14 +110,16 @@ def superusers(roles: Sequence[Role]) -> Iterator[Finding]:
         if not role.is_superuser or _is_matriarch_role(role):
             continue
         if not role.is_bootstrap:
-            in_use = any(each.is_connected and role.name in (each.name, acting_role(each.name)) for each in roles)
+            in_use = any(login.is_connected and role.name in (login.name, acting_role(login.name)) for login in roles)
+            fix = "Grant it only the privileges that it needs. A superuser can run programs on the server."
+            if in_use:
+                fix += " It has sessions now, so test their application without SUPERUSER first."
             yield Finding(
                 "superuser",
                 "warning",
                 role.name,
                 f"Role {role.name} is a superuser",
-                "Grant it only the privileges that it needs. A superuser can run programs on the server."
-                + " It has sessions now, so test their application without SUPERUSER first." * in_use,
+                fix,
                 {"canLogin": role.can_login},
                 None if in_use else f"ALTER ROLE {quote(role.name)} NOSUPERUSER;",
             )
@@ -133,13 +141,17 @@ def _rotated_roles(roles: Sequence[Role]) -> set[str]:
 
 def _may_log_in_otherwise(role: Role, rules: Sequence[HbaRule]) -> bool:
     """Return whether a rule may admit the role without a stored password. Patterns count, except for Matriarch's."""
+    if role.is_connected:
+        return True
     names = {"all", role.name, *(f"+{group}" for group in role.groups)}
-    return role.is_connected or any(
-        user in names or (user.startswith("/") and not user.startswith("/^matriarch_"))
-        for rule in rules
-        if rule.method not in ("reject", "password", "md5", "scram-sha-256")
-        for user in rule.users
-    )
+    for rule in rules:
+        if rule.method in ("reject", "password", "md5", "scram-sha-256"):
+            continue
+        for user in rule.users:
+            is_pattern = user.startswith("/") and not user.startswith("/^matriarch_")
+            if user in names or is_pattern:
+                return True
+    return False
 
 
 def passwords(roles: Sequence[Role], rules: Sequence[HbaRule]) -> Iterator[Finding]:
