@@ -82,7 +82,8 @@ def runs(names: Sequence[str] = (), *, quick: bool = False) -> list[Run]:
     found = [_run_of(c, None) for c in CONFIGURATIONS if not quick or c.quick]
     found += [_run_of(by_name[m.configuration], m) for m in MUTANTS if not quick or m.quick]
     if unknown := set(names) - {r.name for r in found}:
-        raise ModelError(f"nothing is named {', '.join(sorted(unknown))}; there are {', '.join(r.name for r in found)}")
+        available = ", ".join(run.name for run in found)
+        raise ModelError(f"nothing is named {', '.join(sorted(unknown))}; there are {available}")
     return [r for r in found if not names or r.name in names]
 
 
@@ -91,10 +92,15 @@ def _run_of(configuration: Configuration, mutant: Mutant | None) -> Run:
         c = configuration
         return Run(c.name, c.file, c.defines, c.what, broken=False, limit=c.limit)
     overridden = {d.split("=")[0] for d in mutant.defines}
-    kept = tuple(d for d in configuration.defines if d.split("=")[0] not in overridden)
-    what = f"{mutant.rule}; in {configuration.name}"
+    inherited = tuple(d for d in configuration.defines if d.split("=")[0] not in overridden)
+    description = f"{mutant.rule}; in {configuration.name}"
     return Run(
-        mutant.name, configuration.file, (*kept, *mutant.defines, mutant.switch), what, broken=True, limit=mutant.limit
+        mutant.name,
+        configuration.file,
+        (*inherited, *mutant.defines, mutant.switch),
+        description,
+        broken=True,
+        limit=mutant.limit,
     )
 
 
@@ -137,13 +143,13 @@ def _search(folder: Path, limit: float) -> tuple[str, float, int]:
 
 def _build(argv: Sequence[str], folder: Path) -> None:
     try:
-        done = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=BUILD_LIMIT, check=False)
+        result = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=BUILD_LIMIT, check=False)
     except subprocess.TimeoutExpired as e:
         raise ModelError(f"{argv[0]} was not done after {BUILD_LIMIT} s: something else keeps this machine busy") from e
     except FileNotFoundError as e:
         raise ModelError(f"{argv[0]} is not installed (Debian: apt-get install spin gcc libc6-dev)") from e
-    if done.returncode:
-        raise ModelError(f"{' '.join(argv)}: {done.stdout[-2000:]}{done.stderr[-2000:]}")
+    if result.returncode:
+        raise ModelError(f"{' '.join(argv)}: {result.stdout[-2000:]}{result.stderr[-2000:]}")
 
 
 def _trail(folder: Path, source: str, switches: Sequence[str]) -> str:
@@ -152,13 +158,14 @@ def _trail(folder: Path, source: str, switches: Sequence[str]) -> str:
     if not trails:
         return ""
     argv = ("spin", *switches, "-t", "-k", trails[0].name, "-T", source)
-    shown = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=300, check=False).stdout
-    steps = shown.split("spin: ")[0].splitlines() if "spin: trail ends" not in shown else []
-    for line in shown.splitlines() if not steps else ():
-        if line.startswith(("spin: trail ends", "#processes")):
-            break
-        if not line.startswith("spin: "):
-            steps.append(line)
+    output = subprocess.run(argv, cwd=folder, capture_output=True, text=True, timeout=300, check=False).stdout
+    steps = output.split("spin: ")[0].splitlines() if "spin: trail ends" not in output else []
+    if not steps:
+        for line in output.splitlines():
+            if line.startswith(("spin: trail ends", "#processes")):
+                break
+            if not line.startswith("spin: "):
+                steps.append(line)
     return "\n".join(step.strip() for step in steps)
 
 

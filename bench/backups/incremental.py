@@ -144,8 +144,12 @@ def populated_server(folder: Path, size: float) -> Iterator[tuple[Postgres, int]
     """Yield a server with WAL summarization and a table of `size` GB, and the table's row count."""
     server = Postgres(folder).create()
     try:
-        server.sql("ALTER SYSTEM SET summarize_wal = on", "ALTER SYSTEM SET max_wal_size = '2GB'",
-                   "SELECT pg_reload_conf()", "CHECKPOINT")  # fmt: skip
+        server.sql(
+            "ALTER SYSTEM SET summarize_wal = on",
+            "ALTER SYSTEM SET max_wal_size = '2GB'",
+            "SELECT pg_reload_conf()",
+            "CHECKPOINT",
+        )
         rows = max(1000, round(size * GB / _ROW_BYTES))
         server.sql(_FILL.format(rows=rows), "CREATE INDEX ON orders (id)", "VACUUM ANALYZE orders", "CHECKPOINT")
         recycle_wal(server)

@@ -35,12 +35,14 @@ from dev.clusters.cluster import Nodes
 from dev.host import PROJECT, DevError, need_tools, say
 
 
+def _case_help(case: Case) -> str:
+    cpu_limit = case.cpu_limit or "none"
+    note = "" if case.by_default else ", only on request"
+    return f"  {case.name:<17} {case.about} ({case.seconds} s, CPU limit {cpu_limit}{note})"
+
+
 def _parser() -> argparse.ArgumentParser:
-    cases = (
-        f"  {case.name:<17} {case.about} ({case.seconds} s, CPU limit {case.cpu_limit or 'none'}"
-        f"{'' if case.by_default else ', only on request'})"
-        for case in CASES.values()
-    )
+    cases = [_case_help(case) for case in CASES.values()]
     parser = argparse.ArgumentParser(
         prog="python -m bench.stability",
         description=__doc__,
@@ -111,7 +113,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     supported = {name: case for name, case in CASES.items() if not (args.peer and case.needs_operator)}
     if unsupported := set(args.case or ()) - set(supported):
         parser.error(f"--peer does not support {', '.join(sorted(unsupported))}")
-    cases = [case for name, case in supported.items() if (name in args.case if args.case else case.by_default)]
+    if args.case:
+        cases = [case for name, case in supported.items() if name in args.case]
+    else:
+        cases = [case for case in supported.values() if case.by_default]
     results: list[Result] = []
     with AbortCatcher("stability") as ended:
         results.extend(_measure(cases, args))

@@ -113,27 +113,42 @@ def _bulk_load(trial: Trial) -> None:
 
 def _overload(trial: Trial) -> None:
     with _busy_machine(trial, 100):
-        for left in range(trial.seconds, 0, -60):
-            say(f"{left} s left, load average {os.getloadavg()[0]:.0f}, {trial.writers.acknowledged()} commits")
-            time.sleep(min(left, 60))
+        for remaining in range(trial.seconds, 0, -60):
+            say(f"{remaining} s left, load average {os.getloadavg()[0]:.0f}, {trial.writers.acknowledged()} commits")
+            time.sleep(min(remaining, 60))
 
 
 # Cases with the same CPU limit are adjacent, because they share a database cluster.
 CASES: Mapping[str, Case] = {
     case.name: case
     for case in (
-        Case("cpu-250m", "80 CPU-bound clients", _cpu_load, 40, cpu_limit="250m"),
-        Case("connection-storm", "40 clients reconnect for every statement", _connection_storm, 25, cpu_limit="250m"),
-        Case("cpu-500m", "80 CPU-bound clients", _cpu_load, 40),
-        Case("primary-stall", "the primary's volume is frozen", lambda trial: _stall(trial, [trial.primary]), 10),
-        Case("replica-stall", "both replicas' volumes are frozen", lambda trial: _stall(trial, trial.replicas), 10),
-        Case("bulk-load", "400 MB and an index, on volumes that write 25 MB/s and a busy machine", _bulk_load, 40),
-        Case("slow-api", "API responses take 2 to 6 s while a backup runs", slow_api, 300, needs_operator=True),
+        Case("cpu-250m", "80 CPU-bound clients", _cpu_load, seconds=40, cpu_limit="250m"),
+        Case(
+            "connection-storm",
+            "40 clients reconnect for every statement",
+            _connection_storm,
+            seconds=25,
+            cpu_limit="250m",
+        ),
+        Case("cpu-500m", "80 CPU-bound clients", _cpu_load, seconds=40),
+        Case(
+            "primary-stall", "the primary's volume is frozen", lambda trial: _stall(trial, [trial.primary]), seconds=10
+        ),
+        Case(
+            "replica-stall",
+            "both replicas' volumes are frozen",
+            lambda trial: _stall(trial, trial.replicas),
+            seconds=10,
+        ),
+        Case(
+            "bulk-load", "400 MB and an index, on volumes that write 25 MB/s and a busy machine", _bulk_load, seconds=40
+        ),
+        Case("slow-api", "API responses take 2 to 6 s while a backup runs", slow_api, seconds=300, needs_operator=True),
         Case(
             "kill-under-load",
             "the postmaster is killed during the CPU load",
             _kill_under_load,
-            10,
+            seconds=10,
             allowed_epochs=1,
             by_default=False,
             needs_operator=True,
@@ -142,7 +157,7 @@ CASES: Mapping[str, Case] = {
             "overload",
             "100 busy processes on the machine",
             _overload,
-            600,
+            seconds=600,
             cpu_limit=None,
             allowed_epochs=1,
             by_default=False,

@@ -52,7 +52,7 @@ def pgbench(database: Database, statement: str, seconds: int, *options: str) -> 
     environment = {"PGPASSWORD": unquote(uri.password or ""), "PGHOSTADDR": database.names[uri.hostname or ""]}
     without_password = database.uri.replace(f":{uri.password}@", "@")
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             ["pgbench", "--no-vacuum", "--file=-", f"--time={seconds}", *options, without_password],
             input=statement,
             env={**os.environ, **environment, "LC_ALL": "C"},
@@ -63,10 +63,10 @@ def pgbench(database: Database, statement: str, seconds: int, *options: str) -> 
         )
     except subprocess.TimeoutExpired as error:
         raise DevError(f"pgbench was still running after {error.timeout:.0f} s") from error
-    processed = re.search(r"actually processed: (\d+)", done.stdout)
-    aborted = set(re.findall(r"client (\d+) (?:script \d+ )?aborted", done.stderr))
+    processed = re.search(r"actually processed: (\d+)", result.stdout)
+    aborted = set(re.findall(r"client (\d+) (?:script \d+ )?aborted", result.stderr))
     return PgbenchReport(
         transactions=int(processed[1]) if processed else 0,
-        aborted_clients=len(aborted) or int(done.returncode != 0),
-        first_error=done.stderr.partition("\n")[0],
+        aborted_clients=len(aborted) or int(result.returncode != 0),
+        first_error=result.stderr.partition("\n")[0],
     )

@@ -18,10 +18,12 @@ def _leadership(kubectl: Kubectl) -> list[object]:
     """Return values that change if the operator's Lease is acquired again, or an operator restarts."""
     leases = [lease["spec"] for lease in kubectl.list("lease", NAMESPACE)]
     pods = kubectl.list("pod", NAMESPACE, OPERATOR)
-    return [
-        *(lease.get(key) for lease in leases for key in ("holderIdentity", "acquireTime", "leaseTransitions")),
-        sum(container["restartCount"] for pod in pods for container in pod["status"].get("containerStatuses", ())),
-    ]
+    values: list[object] = []
+    for lease in leases:
+        values += [lease.get("holderIdentity"), lease.get("acquireTime"), lease.get("leaseTransitions")]
+    containers = [container for pod in pods for container in pod["status"].get("containerStatuses", ())]
+    restarts = sum(container["restartCount"] for container in containers)
+    return [*values, restarts]
 
 
 def slow_api(trial: Trial) -> None:
@@ -39,9 +41,9 @@ def slow_api(trial: Trial) -> None:
             time.sleep(5)  # the operator's open connections are reset first
             one_shot(kubectl, backup, cluster.namespace, timeout=BACKUP_TIMEOUT - 5)
             result.observations.append(f"the backup completed after {time.monotonic() - started:.0f} s")
-            while (left := started + trial.seconds - time.monotonic()) > 0:
-                say(f"the backup is complete, {left:.0f} s left")
-                time.sleep(min(left, 60))
+            while (remaining := started + trial.seconds - time.monotonic()) > 0:
+                say(f"the backup is complete, {remaining:.0f} s left")
+                time.sleep(min(remaining, 60))
         finally:
             after = _leadership(kubectl)
             change = f"the operator lost its Lease or restarted: {before} became {after}"

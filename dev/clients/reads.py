@@ -49,18 +49,18 @@ class Resource:
 
 def resources(groups: list[Object]) -> dict[str, Resource]:
     """Index resources by each lower-case name that kubectl accepts. The first group wins a name conflict."""
-    known: dict[str, Resource] = {}
+    by_name: dict[str, Resource] = {}
     for group in groups:
         for version in group["versions"][:1]:  # the preferred one
             api_version = "/".join(filter(None, (group["metadata"].get("name"), version["version"])))
-            for one in version.get("resources", ()):
+            for entry in version.get("resources", ()):
                 resource = Resource(
-                    api_version, one["resource"], one["responseKind"]["kind"], one["scope"] == "Namespaced"
+                    api_version, entry["resource"], entry["responseKind"]["kind"], entry["scope"] == "Namespaced"
                 )
-                qualified = f"{one['resource']}.{group['metadata'].get('name', '')}"
-                for name in (one["resource"], qualified, resource.kind.lower(), *one.get("shortNames", ())):
-                    known.setdefault(name, resource)
-    return known
+                qualified = f"{entry['resource']}.{group['metadata'].get('name', '')}"
+                for name in (entry["resource"], qualified, resource.kind.lower(), *entry.get("shortNames", ())):
+                    by_name.setdefault(name, resource)
+    return by_name
 
 
 @dataclass(slots=True)
@@ -69,10 +69,10 @@ class Reads:
 
     server: str
     context: ssl.SSLContext
-    _known: dict[str, Resource] = field(default_factory=dict)
+    _resources: dict[str, Resource] = field(default_factory=dict)
 
     def get(self, kind: str, name: str, namespace: str | None) -> Object | None:
-        """Return the object, or None if it does not exist. Raises NotPlain."""
+        """Return the object, or None if it does not exist. Raises NeedsKubectl."""
         resource = self._resource(kind)
         status, found = self._request(f"{resource.path(namespace or 'default')}/{quote(name, safe='')}")
         if name and status == 200:
@@ -82,7 +82,7 @@ class Reads:
         raise NeedsKubectl
 
     def list(self, kind: str, namespace: str | None, labels: str) -> list[Object]:
-        """All of a kind that have these labels, in one namespace or in all. Raises NotPlain."""
+        """Return all objects of a kind that have these labels, in one namespace or in all. Raises NeedsKubectl."""
         resource = self._resource(kind)
         status, found = self._request(f"{resource.path(namespace)}?labelSelector={quote(labels, safe='')}")
         if status != 200:
@@ -90,10 +90,10 @@ class Reads:
         return [resource.shown(item) for item in found["items"]]
 
     def _resource(self, kind: str) -> Resource:
-        if kind.lower() not in self._known:  # its CRD may be new
+        if kind.lower() not in self._resources:  # its CRD may be new
             responses = [self._request(path, _DISCOVERY)[1] for path in ("/api", "/apis")]
-            self._known = resources([group for response in responses for group in response.get("items", ())])
-        if (resource := self._known.get(kind.lower())) is None:
+            self._resources = resources([group for response in responses for group in response.get("items", ())])
+        if (resource := self._resources.get(kind.lower())) is None:
             raise NeedsKubectl
         return resource
 
@@ -110,7 +110,7 @@ class Reads:
 
 
 def of(kubeconfig: Path) -> Reads:
-    """Return the reader for a local cluster's admin kubeconfig, using the keys next to it. Raises NotPlain."""
+    """Return the reader for a local cluster's admin kubeconfig, using the keys next to it. Raises NeedsKubectl."""
     if kubeconfig.name != "admin.kubeconfig":
         raise NeedsKubectl
     try:

@@ -20,6 +20,13 @@ from dev.host import listen
 FIRST_PROGRESS_DELAY = 2.0  # seconds before the first progress line
 PROGRESS_INTERVAL = 5.0  # seconds between progress lines without a terminal
 SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
+SPINNER_INTERVAL = 0.1
+
+CLEAR_LINE = "\r\x1b[2K"
+BOLD = "1"
+DIM = "2"
+GREEN = "32"
+BOLD_RED = "31;1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,8 +95,8 @@ class Display:
             done.set()
             progress.join()
             seconds = time.monotonic() - started
-            mark = self.paint("failed", "31;1") if failed else self.paint("ok", "32")
-            start = "\r\x1b[2K" if self.live else ""
+            mark = self.paint("failed", BOLD_RED) if failed else self.paint("ok", GREEN)
+            start = CLEAR_LINE if self.live else ""
             self.say(f"{start}{number} {title:<58} {mark} {seconds:6.1f} s")
             if step.result and not failed:
                 for line in step.result.splitlines():
@@ -99,16 +106,22 @@ class Display:
 
     def _show_progress(self, step: Step, number: str, started: float, done: threading.Event) -> None:
         frame = 0
-        while not done.wait(0.1 if self.live else FIRST_PROGRESS_DELAY if frame == 0 else PROGRESS_INTERVAL):
+        while not done.wait(self._delay_before(frame)):
             seconds = time.monotonic() - started
             note = f": {step.note}" if step.note else ""
             if self.live:
                 line = f"{number} {SPINNER[frame % len(SPINNER)]} {step.title}{note}"[:100]
-                self._stream.write(f"\r\x1b[2K{line} {self.paint(f'{seconds:.0f} s', '2')}")
+                elapsed = self.paint(f"{seconds:.0f} s", DIM)
+                self._stream.write(f"{CLEAR_LINE}{line} {elapsed}")
                 self._stream.flush()
             else:
                 self.say(f"        {seconds:5.0f} s{note or ': at work'}")
             frame += 1
+
+    def _delay_before(self, frame: int) -> float:
+        if self.live:
+            return SPINNER_INTERVAL
+        return FIRST_PROGRESS_DELAY if frame == 0 else PROGRESS_INTERVAL
 
     def summary(self) -> None:
         """Print all steps with their durations and results."""
@@ -116,4 +129,4 @@ class Display:
         width = max(len(f.title) for f in self.finished)
         for finished in self.finished:
             self.say(f"  {finished.title:<{width}}  {finished.seconds:6.1f} s  {finished.result}")
-        self.say(f"  {self.paint('all together', '1'):<{width}}  {self.seconds:6.1f} s")
+        self.say(f"  {self.paint('all together', BOLD):<{width}}  {self.seconds:6.1f} s")

@@ -48,9 +48,10 @@ def _sections(command: TyperCommand | TyperGroup, path: str) -> Iterator[str]:
     yield f"\n## {path}\n\n{_escape(text)}\n"
     if preformatted:
         yield f"\n```text\n{preformatted}\n```\n"
-    yield f"\n```text\n{' '.join([path, *command.collect_usage_pieces(context)])}\n```\n"
-    own = [parameter for parameter in command.params if parameter.name not in ("kube_context", "kubeconfig")]
-    records = [record for parameter in own if (record := parameter.get_help_record(context))]
+    usage = " ".join([path, *command.collect_usage_pieces(context)])
+    yield f"\n```text\n{usage}\n```\n"
+    parameters = [parameter for parameter in command.params if parameter.name not in ("kube_context", "kubeconfig")]
+    records = [record for parameter in parameters if (record := parameter.get_help_record(context))]
     if records:
         yield "\n| Argument or option | Description |\n|---|---|\n"
     for name, description in records:
@@ -70,4 +71,6 @@ def _escape(text: str) -> str:
     def replace(found: re.Match[str]) -> str:
         return found[0] if found[0].startswith("`") else replacements.get(found[0], f"`{found[0]}`")
 
-    return re.sub(r"`[^`]*`|(?<![\w-])--[a-z][a-z-]*|[<*]", replace, text)
+    code_span = r"`[^`]*`"
+    option = r"(?<![\w-])--[a-z][a-z-]*"
+    return re.sub(f"{code_span}|{option}|[<*]", replace, text)

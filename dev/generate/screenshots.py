@@ -52,7 +52,7 @@ WORKLOAD = (
     (8, "Project", 'UPDATE "Project" SET "updatedAt" = now() WHERE "id" = $1'),
     (5, "User", 'UPDATE "User" SET "updatedAt" = now() WHERE "id" = $1'),
     (1, "Project", 'SELECT "id", "path", "size" FROM "ProjectFile" WHERE "projectId" = $1 ORDER BY "path"'),
-)  # fmt: skip
+)
 # A transaction that was left open, and the statements that queue behind it.
 BLOCKING_CHAIN = (
     """BEGIN; UPDATE "ProjectFile" SET "size" = 0 WHERE "id" = 'none'""",

@@ -45,7 +45,9 @@ class Summary:
     def format(self) -> str:
         """Return the closing lines. The last one is `N passed, N failed, N skipped`."""
         lines = [f"left out: {entry}" for entry in (*self.left_out, *self.not_run)]
-        lines += [f"left out: {count} of the tests in {what}" for what, count in sorted(Counter(self.missing).items())]
+        lines += [
+            f"left out: {count} of the tests in {folder}" for folder, count in sorted(Counter(self.missing).items())
+        ]
         lines += [f"cause: {entry}" for entry in self.causes]
         for test in self.retried:
             outcome = "failed" if test in self.failed else "passed"

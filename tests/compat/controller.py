@@ -95,6 +95,7 @@ def http_get(port: int, path: str) -> str:
 
 
 def _describe(item: Object) -> Iterator[tuple[str, str]]:
+    """Yield the compatibility items of an object, each with its key in an observation."""
     metadata = item["metadata"]
     kind = item["kind"]
     labels = metadata.get("labels", {})
@@ -114,17 +115,26 @@ def _describe(item: Object) -> Iterator[tuple[str, str]]:
     container = pod["containers"][0]
     yield "pod_commands", f"{name}: {' '.join(container['command'])}"
     if kind == "Job":
-        sources = (source for volume in pod["volumes"] for source in volume.get("projected", {}).get("sources", ()))
-        for secret in (source["secret"] for source in sources if "secret" in source):
-            yield from (
-                ("secret_keys", f"Secret {secret['name']} is read at {i['key']}") for i in secret.get("items", ())
-            )
-        for rule in item["spec"].get("podFailurePolicy", {}).get("rules", ()):
-            codes = rule.get("onExitCodes", {}).get("values", ())
-            yield from (("job_exit_codes", f"{name}: {code} {rule['action']}") for code in codes)
-        task = next(variable["value"] for variable in container["env"] if variable["name"] == "MATRIARCH_JOB")
-        if json.loads(task)["task"] != "predecessor":  # always runs in the operator's own image
-            yield from (("job_task_fields", path) for path in key_paths(json.loads(task), "MATRIARCH_JOB"))
+        yield from _describe_job(item, name)
+
+
+def _describe_job(job: Object, name: str) -> Iterator[tuple[str, str]]:
+    pod = job["spec"]["template"]["spec"]
+    for volume in pod["volumes"]:
+        for source in volume.get("projected", {}).get("sources", ()):
+            secret = source.get("secret", {})
+            for entry in secret.get("items", ()):
+                yield "secret_keys", f"Secret {secret['name']} is read at {entry['key']}"
+
+    for rule in job["spec"].get("podFailurePolicy", {}).get("rules", ()):
+        for code in rule.get("onExitCodes", {}).get("values", ()):
+            yield "job_exit_codes", f"{name}: {code} {rule['action']}"
+
+    variables = pod["containers"][0]["env"]
+    task = json.loads(next(variable["value"] for variable in variables if variable["name"] == "MATRIARCH_JOB"))
+    if task["task"] != "predecessor":  # always runs in the operator's own image
+        for path in key_paths(task, "MATRIARCH_JOB"):
+            yield "job_task_fields", path
 
 
 @contextlib.contextmanager
@@ -133,10 +143,10 @@ def running(checkout: Checkout, folder: Path, release: Release = RELEASES[-1]) -
     with apiserver.running(folder) as server:
         kubectl = Kubectl(server.kubeconfig)
         _install_definitions(kubectl, checkout)
-        for each in RELEASES[: RELEASES.index(release) + 1]:
-            _create_resources(kubectl, each.data / "resources.yaml", NAMESPACES[each])
-            for cluster in _CLUSTERS_WITH_CA.get(each, ()):
-                _create_ca(kubectl, cluster, NAMESPACES[each])
+        for included in RELEASES[: RELEASES.index(release) + 1]:
+            _create_resources(kubectl, included.data / "resources.yaml", NAMESPACES[included])
+            for cluster in _CLUSTERS_WITH_CA.get(included, ()):
+                _create_ca(kubectl, cluster, NAMESPACES[included])
         controller = Controller(kubectl, free_port("127.0.0.1"), folder / "controller.log")
         module = V0_3_FIRST.read("entry-points")["controller"]["module"]
         settings = {

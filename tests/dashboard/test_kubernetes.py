@@ -383,9 +383,15 @@ async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
     await world.create("Backup", "base", {"cluster": "orders", "method": "physical"})
     store = {"name": "offsite", "s3": {"bucket": "backups"}}
     await set_status(
-        world, "Backup", "base", phase="Complete", backupName=FILE, id="abcdef2345", store=store,
+        world,
+        "Backup",
+        "base",
+        phase="Complete",
+        backupName=FILE,
+        id="abcdef2345",
+        store=store,
         finishedAt="2026-03-01T02:00:09Z",
-    )  # fmt: skip
+    )
     window = {
         "store": "offsite",
         "place": "s3://backups",

@@ -45,20 +45,13 @@ def scaled_rules(thresholds: Mapping[str, Mapping[int, int]]) -> list[Object]:
 def scrape_job(kubectl: Kubectl, file: str, namespace: str) -> Object:
     """Translate a PodMonitor as the Prometheus operator does, for the Pods that are in `namespace` now."""
     monitor = yaml.safe_load((FOLDER / file).read_text())
-    selector = monitor["spec"]["selector"]
+    selector = _selector_text(monitor["spec"]["selector"])
     (endpoint,) = monitor["spec"]["podMetricsEndpoints"]
-    terms = [f"{key}={value}" for key, value in selector["matchLabels"].items()]
-    terms += [
-        f"{e['key']} {e['operator'].lower()} ({','.join(e['values'])})" for e in selector.get("matchExpressions", ())
-    ]
-    targets = [
-        {"targets": [f"{pod['status']['podIP']}:{port['containerPort']}"], "labels": _target_labels(pod, container)}
-        for pod in json.loads(kubectl.run("get", "pods", "-n", namespace, "-l", ",".join(terms), "-o", "json"))["items"]
-        if pod["status"]["phase"] == "Running" and "deletionTimestamp" not in pod["metadata"]
-        for container in (*pod["spec"]["containers"], *pod["spec"].get("initContainers", ()))
-        for port in container.get("ports", ())
-        if port.get("name") == endpoint["port"]
-    ]
+    pods = json.loads(kubectl.run("get", "pods", "-n", namespace, "-l", selector, "-o", "json"))["items"]
+    targets = []
+    for pod in pods:
+        if pod["status"]["phase"] == "Running" and "deletionTimestamp" not in pod["metadata"]:
+            targets += _pod_targets(pod, endpoint["port"])
     return {
         "job_name": monitor["metadata"]["name"],
         "metrics_path": endpoint["path"],
@@ -69,6 +62,23 @@ def scrape_job(kubectl: Kubectl, file: str, namespace: str) -> Object:
             for step in endpoint.get("relabelings", ())
         ],
     }
+
+
+def _selector_text(selector: Object) -> str:
+    """Render a label selector for `kubectl -l`."""
+    terms = [f"{key}={value}" for key, value in selector["matchLabels"].items()]
+    for expression in selector.get("matchExpressions", ()):
+        values = ",".join(expression["values"])
+        terms.append(f"{expression['key']} {expression['operator'].lower()} ({values})")
+    return ",".join(terms)
+
+
+def _pod_targets(pod: Object, port_name: str) -> Iterator[Object]:
+    for container in (*pod["spec"]["containers"], *pod["spec"].get("initContainers", ())):
+        for port in container.get("ports", ()):
+            if port.get("name") == port_name:
+                address = f"{pod['status']['podIP']}:{port['containerPort']}"
+                yield {"targets": [address], "labels": _target_labels(pod, container)}
 
 
 def _target_labels(pod: Object, container: Object) -> dict[str, str]:

@@ -36,9 +36,11 @@ class Server:
     log: Path
 
     def request(self, method: str, path: str, body: object = None, **headers: str) -> http.client.HTTPResponse:
-        sent = {"Content-Type": "application/json"} | {name.replace("_", "-"): v for name, v in headers.items()}
+        all_headers = {"Content-Type": "application/json"} | {name.replace("_", "-"): v for name, v in headers.items()}
         with closing(http.client.HTTPConnection("localhost", self.port, timeout=60)) as connection:
-            connection.request(method, path, None if body is None else json.dumps(body), sent | {"Connection": "close"})
+            connection.request(
+                method, path, None if body is None else json.dumps(body), all_headers | {"Connection": "close"}
+            )
             return connection.getresponse()
 
     def call(self, method: str, path: str, body: object = None, **headers: str) -> tuple[int, Any]:
@@ -81,8 +83,8 @@ def serve_arguments(folder: Path, *options: str, **variables: str) -> dict[str, 
 def serving(folder: Path, url: str, *options: str, **variables: str) -> Iterator[Server]:
     server = Server(free_port("127.0.0.1"), folder / "serve.log")
     with server.log.open("w") as log:
-        how = serve_arguments(folder, "--url", url, "--port", str(server.port), *options, **variables)
-        process = subprocess.Popen(**how, stdout=log, stderr=log)
+        arguments = serve_arguments(folder, "--url", url, "--port", str(server.port), *options, **variables)
+        process = subprocess.Popen(**arguments, stdout=log, stderr=log)
     try:
         output = server.log.read_text
         wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=180, show=output)
@@ -106,6 +108,6 @@ def fuzz_api(url: str, *options: str) -> None:
     ]  # fmt: skip
     environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
     with tempfile.TemporaryDirectory() as folder:
-        done = subprocess.run(arguments, cwd=folder, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout[-8000:] + done.stderr
-    assert f"Tested: {len(ROUTES)}" in done.stdout, done.stdout
+        result = subprocess.run(arguments, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout[-8000:] + result.stderr
+    assert f"Tested: {len(ROUTES)}" in result.stdout, result.stdout

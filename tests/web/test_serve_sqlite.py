@@ -66,7 +66,7 @@ def test_a_lost_table_and_a_lost_file_are_restored(tmp_path: Path, database: Pat
         assert query(database, "SELECT count(*) FROM note") == [2]
         (replaced,) = (path for path in tmp_path.glob("dev*") if path != database)
         assert query(replaced, "SELECT name FROM sqlite_schema") == ["later"]
-        assert [each["verified"] for each in server.get(BACKUPS)["backups"]] == [True]
+        assert [entry["verified"] for entry in server.get(BACKUPS)["backups"]] == [True]
 
         database.unlink()
         wait("the loss", lambda: server.call("GET", "/api/database/health")[0] == 503 or None, timeout=30)
@@ -83,8 +83,8 @@ def test_one_operation_runs_at_a_time_and_a_repeat_starts_none(tmp_path: Path, d
             _, first = server.call("POST", BACKUPS, CREATE, Idempotency_Key="monday")
             assert server.refusal("POST", BACKUPS, CREATE) == (409, "OperationRunning")
             assert server.refusal("POST", BACKUPS, RESTORE) == (409, "OperationRunning")
-            other = {**CREATE, "method": "logical"}
-            assert server.refusal("POST", BACKUPS, other, Idempotency_Key="monday") == (422, "KeyReused")
+            different_body = {**CREATE, "method": "logical"}
+            assert server.refusal("POST", BACKUPS, different_body, Idempotency_Key="monday") == (422, "KeyReused")
         assert server.finish(CREATE, Idempotency_Key="monday")["name"] == first["name"]
         assert server.get(BACKUPS)["total"] == 2
     with serving(tmp_path, URL) as restarted:
@@ -194,10 +194,10 @@ def test_it_listens_only_on_loopback(server: Server) -> None:
     ],
 )
 def test_a_bad_start_is_explained(server: Server, tmp_path: Path, options: Any, variables: Any, reason: str) -> None:
-    how = serve_arguments(tmp_path, "--url", URL, "--port", str(server.port), *options, **variables)
-    done = subprocess.run(**how, capture_output=True, text=True, check=False, timeout=60)
-    assert done.returncode != 0
-    assert done.stderr.endswith(f"[{reason}]\n"), done.stderr
+    arguments = serve_arguments(tmp_path, "--url", URL, "--port", str(server.port), *options, **variables)
+    result = subprocess.run(**arguments, capture_output=True, text=True, check=False, timeout=60)
+    assert result.returncode != 0
+    assert result.stderr.endswith(f"[{reason}]\n"), result.stderr
 
 
 def test_schemathesis_finds_no_fault(server: Server) -> None:

@@ -55,7 +55,16 @@ def test_records_round_trip() -> None:
 
 
 def test_record_is_built_from_run_metrics() -> None:
-    metrics = Figures(Gap(31.0, 5, open_end=True), 31.5, 0.02, 10, 1, 2, (5, 6), {"x": 1})
+    metrics = Figures(
+        gap=Gap(31.0, 5, open_end=True),
+        slowest_client=31.5,
+        gap_before=0.02,
+        acknowledged=10,
+        failed=1,
+        unknown=2,
+        lost=(5, 6),
+        errors={"x": 1},
+    )
     run = record(
         metrics,
         product="patroni",
@@ -98,7 +107,16 @@ def test_markdown_table_lists_matriarch_first_and_notes_failures() -> None:
 
 
 def test_new_connections_have_their_own_outage_and_their_losses_count() -> None:
-    sessions = Figures(Gap(2.0, 5, open_end=False), 2.0, 0.02, 10, 0, 0, (), {})
+    sessions = Figures(
+        gap=Gap(2.0, 5, open_end=False),
+        slowest_client=2.0,
+        gap_before=0.02,
+        acknowledged=10,
+        failed=0,
+        unknown=0,
+        lost=(),
+        errors={},
+    )
     both = sessions.with_new_connections(replace(sessions, gap=Gap(180.0, 5, open_end=False), lost=(7,)))
     assert (both.gap.seconds, both.new_connection_gap, both.acknowledged, both.lost) == (2.0, 180.0, 20, (7,))
     records = [RUN, replace(RUN, new_connection_outage_s=180.0)]

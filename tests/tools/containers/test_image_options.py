@@ -41,9 +41,9 @@ class Laptop:
         )
 
     def names(self, *arguments: str, **variables: str) -> dict[str, str]:
-        done = self.run(*arguments, **variables)
-        assert done.returncode == 0, done.stderr
-        return {kind: image["name"] for kind, image in json.loads(done.stdout).items()}
+        result = self.run(*arguments, **variables)
+        assert result.returncode == 0, result.stderr
+        return {kind: image["name"] for kind, image in json.loads(result.stdout).items()}
 
     def calls(self, command: str) -> list[str]:
         return [call for call in (self.home / "calls").read_text().splitlines() if call.split()[0] == command]
@@ -57,9 +57,9 @@ def laptop(tmp_path: Path) -> Laptop:
 
 
 def test_packages_change_only_the_postgresql_images(laptop: Laptop) -> None:
-    every = ("names", "postgres", "postgres-18", "operator")
-    plain = laptop.names(*every)
-    extended = laptop.names(*every, MATRIARCH_PACKAGES="bb aa")
+    arguments = ("names", "postgres", "postgres-18", "operator")
+    plain = laptop.names(*arguments)
+    extended = laptop.names(*arguments, MATRIARCH_PACKAGES="bb aa")
     assert [kind for kind in plain if plain[kind] != extended[kind]] == ["postgres", "postgres-18"]
     assert laptop.names("build", "postgres", "--packages", "aa bb aa") == {"postgres": extended["postgres"]}
     assert ["PACKAGES=aa bb " in call and REGISTRY_BASE in call for call in laptop.calls("build")] == [True, True]
@@ -68,9 +68,9 @@ def test_packages_change_only_the_postgresql_images(laptop: Laptop) -> None:
 def test_the_image_for_18_takes_its_own_packages_and_any_platform(laptop: Laptop) -> None:
     options = ("--packages", "aa postgresql-18-repack", "--platform", "linux/arm64")
     laptop.names("build", "postgres-18", *options, MATRIARCH_TESTING_ARCHIVE="file:/snapshot")
-    parent, own, _ = laptop.calls("build")
-    assert ("PACKAGES=aa --" in parent, "PACKAGES=postgresql-18-repack --" in own) == (True, True)
-    assert ["TESTING_ARCHIVE=file:/snapshot " in call for call in (parent, own)] == [True, True]
+    parent, child, _ = laptop.calls("build")
+    assert ("PACKAGES=aa --" in parent, "PACKAGES=postgresql-18-repack --" in child) == (True, True)
+    assert ["TESTING_ARCHIVE=file:/snapshot " in call for call in (parent, child)] == [True, True]
 
 
 def test_pgdg_builds_18_from_the_containerfile_that_compiles_no_server(laptop: Laptop) -> None:
@@ -86,9 +86,9 @@ def test_pgdg_builds_18_from_the_containerfile_that_compiles_no_server(laptop: L
     "variable", [{"MATRIARCH_PGDG_MIRROR": "https://me:hunter2@localhost/apt"}, {"MATRIARCH_PGDG_KEY": "README.md"}]
 )
 def test_a_mirror_setting_that_could_put_a_secret_into_the_image_is_refused(laptop: Laptop, variable: dict) -> None:
-    done = laptop.run("build", "--package-source=pgdg", **variable)
-    assert (done.returncode, laptop.calls("build"), "hunter2" in done.stderr) == (1, [], False)
-    assert next(iter(variable)) in done.stderr
+    result = laptop.run("build", "--package-source=pgdg", **variable)
+    assert (result.returncode, laptop.calls("build"), "hunter2" in result.stderr) == (1, [], False)
+    assert next(iter(variable)) in result.stderr
 
 
 def test_later_builds_keep_a_refresh(laptop: Laptop) -> None:
@@ -116,12 +116,12 @@ def test_a_refresh_fails_if_the_base_cannot_be_pulled(laptop: Laptop) -> None:
 
 
 def test_another_platform_has_its_own_tag(laptop: Laptop) -> None:
-    own = laptop.names("names", "operator")
-    assert laptop.names("names", "operator", "--platform", "linux/arm64") == own
-    other = laptop.names("build", "operator", MATRIARCH_PLATFORM="linux/amd64")
-    assert other != own
+    native = laptop.names("names", "operator")
+    assert laptop.names("names", "operator", "--platform", "linux/arm64") == native
+    cross_built = laptop.names("build", "operator", MATRIARCH_PLATFORM="linux/amd64")
+    assert cross_built != native
     assert ["--platform linux/amd64" in call for call in laptop.calls("build")] == [True, True]
-    assert laptop.names("names", "operator", DOCKER_DEFAULT_PLATFORM="linux/amd64") == other
+    assert laptop.names("names", "operator", DOCKER_DEFAULT_PLATFORM="linux/amd64") == cross_built
 
 
 @pytest.mark.parametrize(
@@ -137,21 +137,21 @@ def test_another_platform_has_its_own_tag(laptop: Laptop) -> None:
     ],
 )
 def test_a_bad_option_changes_nothing(laptop: Laptop, option: str, named: str) -> None:
-    done = laptop.run("build", "--refresh", option)
-    assert (done.returncode, len(done.stderr.splitlines())) == (1, 1)
-    assert named in done.stderr
+    result = laptop.run("build", "--refresh", option)
+    assert (result.returncode, len(result.stderr.splitlines())) == (1, 1)
+    assert named in result.stderr
     assert laptop.calls("build") == laptop.calls("pull") == []
 
 
 def test_an_unknown_package_is_named_although_buildkit_prints_much_more(laptop: Laptop) -> None:
     log = "#9 RUN echo \"PACKAGES: '$name'\"\n#9 4.102 PACKAGES: apt cannot install 'postgiss'\n" + "context\n" * 60
     (laptop.home / "fail-build").write_text(log)
-    done = laptop.run("build", "postgres", "--packages", "postgiss")
-    assert (done.returncode, done.stderr.splitlines()[-1]) == (1, "PACKAGES: apt cannot install 'postgiss'")
+    result = laptop.run("build", "postgres", "--packages", "postgiss")
+    assert (result.returncode, result.stderr.splitlines()[-1]) == (1, "PACKAGES: apt cannot install 'postgiss'")
 
 
 def test_a_stopped_docker_is_named_as_the_cause(laptop: Laptop) -> None:
     (laptop.home / "fail-version").touch()
-    done = laptop.run("build", "operator")
-    assert done.returncode == 1
-    assert "start Docker" in done.stderr
+    result = laptop.run("build", "operator")
+    assert result.returncode == 1
+    assert "start Docker" in result.stderr

@@ -53,8 +53,8 @@ def clock_offsets(process: subprocess.Popen[str]) -> list[int]:
     process.stdin.write("\n")
     process.stdin.flush()
     readings = [float(text) for text in process.stdout.readline().split()]
-    ours = (time.time(), time.monotonic(), time.clock_gettime(time.CLOCK_BOOTTIME))
-    return [round(theirs - own) for theirs, own in zip(readings, ours, strict=True)]
+    local_readings = (time.time(), time.monotonic(), time.clock_gettime(time.CLOCK_BOOTTIME))
+    return [round(reading - local) for reading, local in zip(readings, local_readings, strict=True)]
 
 
 def test_only_the_wall_clock_is_stepped_and_reset(
@@ -71,9 +71,9 @@ def test_only_the_wall_clock_is_stepped_and_reset(
 
 def test_loaded_requires_the_library_in_every_process(process: subprocess.Popen[str]) -> None:
     clock_offsets(process)  # wait until it has started
-    mine, theirs = (Process(pid, 1, 0, "python") for pid in (os.getpid(), process.pid))
-    assert clock.loaded([theirs])
-    assert not clock.loaded([mine, theirs])
+    without_library, with_library = (Process(pid, 1, 0, "python") for pid in (os.getpid(), process.pid))
+    assert clock.loaded([with_library])
+    assert not clock.loaded([without_library, with_library])
     assert not clock.loaded([])
 
 

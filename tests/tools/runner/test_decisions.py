@@ -23,8 +23,14 @@ BACKUP = Area("backup", 10, tests=["tests/postgres/**", "tests/e2e/**"], sources
 GCS = Area("gcs", 5, cases=["tests/postgres/test_a.py::**gcs**"], sources=["**/gcs*"], programs=["fake-gcs-server"])
 AREAS = [CORE, BACKUP, GCS]
 FILES = [
-    *("README.md", "operator/common/log.py", "operator/backup/dump.py", "operator/backup/gcs.py"),
-    *("tests/unit/deep/test_a.py", "tests/postgres/test_a.py", "tests/postgres/test_b.py", "tests/e2e/test_a.py"),
+    "README.md",
+    "operator/common/log.py",
+    "operator/backup/dump.py",
+    "operator/backup/gcs.py",
+    "tests/unit/deep/test_a.py",
+    "tests/postgres/test_a.py",
+    "tests/postgres/test_b.py",
+    "tests/e2e/test_a.py",
 ]
 
 
@@ -191,21 +197,9 @@ def test_recent_changes_of_a_full_a_shallow_and_a_missing_history(tmp_path: Path
     for hour, name in ((0, "first"), (1, "old"), (20, "a"), (21, "b"), (22, "b")):
         (full / name).write_text(str(hour))
         run("git", "add", name, cwd=full)
-        run(
-            *(
-                "git",
-                "-c",
-                "user.name=test",
-                "-c",
-                "user.email=test@example.com",
-                "commit",
-                "--no-gpg-sign",
-                "-m",
-                name,
-            ),
-            cwd=full,
-            env={**os.environ, "GIT_COMMITTER_DATE": f"2020-01-01T{hour:02}:00:00Z"},
-        )
+        identity = ("-c", "user.name=test", "-c", "user.email=test@example.com")
+        environment = {**os.environ, "GIT_COMMITTER_DATE": f"2020-01-01T{hour:02}:00:00Z"}
+        run("git", *identity, "commit", "--no-gpg-sign", "-m", name, cwd=full, env=environment)
     run("git", "clone", "--depth=1", full.as_uri(), shallow)
     none.mkdir()
     assert ci.recent_changes(full) == ["b", "b", "a"]

@@ -78,7 +78,7 @@ def run(*arguments):
     return result.exit_code, json.loads(result.stdout or "null")
 
 
-def fill(store, root: Path, case):
+def create_damaged_store(store, root: Path, case):
     backups = {
         name: add_backup(store, age, key=KEY, kind="physical", physical=PHYSICAL)
         for name, age in (("old", 0.3), ("full", 0.2))
@@ -90,8 +90,10 @@ def fill(store, root: Path, case):
         store, 0.1, key=KEY, kind="physical", physical=replace(PHYSICAL, lineage=link, pages=pages)
     )
     for number in (2, 4) if case.damage == "missing WAL" else (2, 3, 4):
-        store.put(key := f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
-        os.utime(root / key, (time.time() - 3600 + 60 * number,) * 2)
+        key = f"wal/00000001/00000001{number:016X}.zst.enc"
+        store.put(key, b"wal")
+        stored_at = time.time() - 3600 + 60 * number
+        os.utime(root / key, (stored_at, stored_at))
     victim = backups[case.of]
     data = root / victim.body.object.path
     match case.damage:
@@ -123,18 +125,22 @@ async def serve(root):
     database = SqliteDatabase(root.with_name("orders.db"))
     database.engine = "postgresql"  # The file stands in for the server that the backups are from.
     backend = LocalBackend(settings, database, Mock())
-    only = Selection()
-    return await backend.backup_health(only), await backend.backups(only, 10), await backend.overview(only)
+    selection = Selection()
+    return (
+        await backend.backup_health(selection),
+        await backend.backups(selection, 10),
+        await backend.overview(selection),
+    )
 
 
 def backups_check(overview):
     return next(check["healthy"] for check in health.database_health(overview)["checks"] if check["name"] == "backups")
 
 
-async def operate(store, made):
+async def run_controller(store, manifests):
     """Run the maintenance Job that the controller asks for on the store. Return the cluster and its Backups."""
     resources = []
-    for number, manifest in enumerate(made.values()):
+    for number, manifest in enumerate(manifests.values()):
         body = manifest.body
         status = {"id": body.id, "manifestSha256": manifest.sha256, "finishedAt": f"{body.finished[:19]}Z"}
         resources.append(kubernetes.backup(3 - number, of=None, physical={"pages": body.physical.pages}, **status))
@@ -158,12 +164,12 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     monkeypatch.setattr(METRICS, "clusters", {})
     root = tmp_path / "store"
     now = datetime.now(UTC)
-    backups = fill(store, root, case)
+    backups = create_damaged_store(store, root, case)
     listing_code, listing = run("backups", "--store", str(root))
     _, verified = run("verify", "--store", str(root), "--recovery")
     _, maintained = run("maintain", "--url", f"file:{tmp_path}/orders.db", "--store", str(root), "--task", "health")
     served_health, served, served_overview = asyncio.run(serve(root))
-    cluster, resources = asyncio.run(operate(store, backups))
+    cluster, resources = asyncio.run(run_controller(store, backups))
     gauges = METRICS.clusters["prod", "orders"]
 
     good = {
@@ -221,6 +227,6 @@ def test_backups_warns_of_a_gap_that_may_still_be_filled(store, tmp_path):
     add_backup(store, 0.1, key=KEY, kind="physical", physical=PHYSICAL)
     for number in (2, 4):
         store.put(f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
-    done = CliRunner().invoke(app, ["backups", "--store", str(tmp_path / "store")])
-    assert done.exit_code == 0
-    assert f"00000001{3:016X}" in done.stderr
+    result = CliRunner().invoke(app, ["backups", "--store", str(tmp_path / "store")])
+    assert result.exit_code == 0
+    assert f"00000001{3:016X}" in result.stderr

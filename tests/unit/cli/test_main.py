@@ -189,9 +189,14 @@ def test_exit_codes(error: Any, code: int) -> None:
 
 @pytest.mark.parametrize(
     ("age", "text"),
-    [(timedelta(seconds=5), "5s ago"), (timedelta(minutes=5), "5m ago"), (timedelta(hours=30), "30h ago"),
-     (timedelta(days=40), "40d ago"), (timedelta(seconds=-5), "0s ago")],
-)  # fmt: skip
+    [
+        (timedelta(seconds=5), "5s ago"),
+        (timedelta(minutes=5), "5m ago"),
+        (timedelta(hours=30), "30h ago"),
+        (timedelta(days=40), "40d ago"),
+        (timedelta(seconds=-5), "0s ago"),
+    ],
+)
 def test_ago(age: timedelta, text: str) -> None:
     assert terminal.ago((NOW - age).isoformat(), NOW) == text
     assert terminal.ago("-", NOW) == "-"
@@ -252,13 +257,28 @@ def test_the_status_of_a_healthy_cluster() -> None:
         readyInstances=2,
         instanceStatuses=[
             {"name": "orders-1", "role": "primary", "ready": True, "state": "running", "node": "a", "timeline": 4},
-            {"name": "orders-2", "role": "replica", "ready": True, "state": "running", "node": "b", "lagBytes": 16384,
-             "lagSeconds": 0.12, "upstream": "orders-1"},
-            {"name": "orders-3", "role": "replica", "ready": True, "state": "running", "node": "c", "lagBytes": 0,
-             "upstream": "orders-2"},
+            {
+                "name": "orders-2",
+                "role": "replica",
+                "ready": True,
+                "state": "running",
+                "node": "b",
+                "lagBytes": 16384,
+                "lagSeconds": 0.12,
+                "upstream": "orders-1",
+            },
+            {
+                "name": "orders-3",
+                "role": "replica",
+                "ready": True,
+                "state": "running",
+                "node": "c",
+                "lagBytes": 0,
+                "upstream": "orders-2",
+            },
         ],
         backup={"lastSuccessAt": "2026-11-23T02:00:00Z"},
-    )  # fmt: skip
+    )
     assert render_status(obj, NOW).splitlines() == [
         "orders (prod)   PostgreSQL 17.6   READY   2/3   gen 12 seen",
         "primary     orders-1   a   ready   running   timeline 4",

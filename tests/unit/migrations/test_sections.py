@@ -44,13 +44,31 @@ def test_sections_in_any_order_keep_their_line_numbers() -> None:
 @pytest.mark.parametrize(
     "divider",
     [
-        "-- Down", "-- DOWN MIGRATION", "-- ==== Rollback ====", "/* down */", "-- //@UNDO", "-- !Downs",
+        "-- Down",
+        "-- DOWN MIGRATION",
+        "-- ==== Rollback ====",
+        "/* down */",
+        "-- //@UNDO",
+        "-- !Downs",
         "-- +mig Down",
-        "-- tool:down", "-- name: down", "-- [down]", "-- Revert", "-- downgrade()", "-- Down: restore the plans",
-        "-- DOWN (rollback)", "-- Rollback script", "-- migrate down", "---- >8 ----", "-- up above / down below",
-        "-- +goose Down", "-- To undo:", "-- Undo changes", "-- Revert this migration", "-- ==== ROLLBACK plans ====",
+        "-- tool:down",
+        "-- name: down",
+        "-- [down]",
+        "-- Revert",
+        "-- downgrade()",
+        "-- Down: restore the plans",
+        "-- DOWN (rollback)",
+        "-- Rollback script",
+        "-- migrate down",
+        "---- >8 ----",
+        "-- up above / down below",
+        "-- +goose Down",
+        "-- To undo:",
+        "-- Undo changes",
+        "-- Revert this migration",
+        "-- ==== ROLLBACK plans ====",
     ],
-)  # fmt: skip
+)
 def test_an_unknown_or_unpaired_divider_is_refused(divider: str) -> None:
     assert parse_migration("1_a", f"{UP};\n{divider}\n{DOWN};").refusal
 
@@ -93,11 +111,21 @@ def test_the_context_reveals_a_divider(text: str) -> None:
         *(
             f"{UP};\n{prose}\n{DOWN};"
             for prose in (
-                "-- Round down", "-- Down votes are counted separately", "-- Revert the change of migration 12",
-                "-- Downgrade expired accounts", "-- Rollback: not needed", "-- Down migration is not supported",
-                "--rollback DROP TABLE a;", "-- Rollback:\n-- DROP TABLE a;", "-- Undo log", "-- Drop-down options",
+                "-- Round down",
+                "-- Down votes are counted separately",
+                "-- Revert the change of migration 12",
+                "-- Downgrade expired accounts",
+                "-- Rollback: not needed",
+                "-- Down migration is not supported",
+                "--rollback DROP TABLE a;",
+                "-- Rollback:\n-- DROP TABLE a;",
+                "-- Undo log",
+                "-- Drop-down options",
                 "-- Revert migration 012",
-                "-- See 1_a.down.sql", "-- 1_a.down.sql reverts this", "-- Down: none", "-- ==== Down votes ====",
+                "-- See 1_a.down.sql",
+                "-- 1_a.down.sql reverts this",
+                "-- Down: none",
+                "-- ==== Down votes ====",
             )
         ),
         f"-- Rollback:\n-- DROP TABLE a;\n{UP};\n{DOWN};",
@@ -114,7 +142,7 @@ def test_the_context_reveals_a_divider(text: str) -> None:
         f"INSERT INTO a VALUES ('\n-- Up\n-- Down\n');\n{UP};",
         f"DO $$ BEGIN\n-- Rollback\nNULL; END $$;\n{UP};",
     ],
-)  # fmt: skip
+)
 def test_prose_is_no_divider(text: str) -> None:
     assert len(statements(text)) == 2
 

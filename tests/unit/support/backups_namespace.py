@@ -86,12 +86,17 @@ def make_resource(kind: str, name: str, spec: Object, status: Object | None = No
         "apiVersion": "matriarch.dev/v1alpha1",
         "kind": kind,
         "metadata": {
-            "name": name, "namespace": "prod", "uid": f"uid-{name}", "generation": 1, "resourceVersion": "1",
-            "creationTimestamp": "2026-01-01T00:00:00Z", **metadata,
+            "name": name,
+            "namespace": "prod",
+            "uid": f"uid-{name}",
+            "generation": 1,
+            "resourceVersion": "1",
+            "creationTimestamp": "2026-01-01T00:00:00Z",
+            **metadata,
         },
         "spec": spec,
         "status": status or {},
-    }  # fmt: skip
+    }
 
 
 def cluster(*stores: str, **backup: Any) -> Object:
@@ -110,9 +115,14 @@ def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **
     chosen = f"id{days_ago}aa"
     at = f"{created_at:%Y-%m-%dT%H:%M:%SZ}"
     status = {
-        "phase": "Complete", "id": chosen, "backupName": f"backup-{created_at:%Y-%m-%dT%H:%M:%S}.000Z-{chosen}.sql.gz",
-        "finishedAt": at, "store": store(where), "folder": f"prod/orders-{SYSTEM}", "systemIdentifier": SYSTEM,
+        "phase": "Complete",
+        "id": chosen,
+        "backupName": f"backup-{created_at:%Y-%m-%dT%H:%M:%S}.000Z-{chosen}.sql.gz",
+        "finishedAt": at,
+        "store": store(where),
+        "folder": f"prod/orders-{SYSTEM}",
+        "systemIdentifier": SYSTEM,
         **status,
-    }  # fmt: skip
+    }
     labels = {"matriarch.dev/schedule": of} if of else {}
     return make_resource("Backup", f"b{days_ago}", {"cluster": "orders"}, status, labels=labels, creationTimestamp=at)

@@ -22,9 +22,20 @@ from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.stored_backups import KEY, ORIGIN, add_backup
 
 PHYSICAL = Physical(
-    start_lsn="0/2000028", stop_lsn="0/2000100", timeline=1, wal=(), wal_segment_size=16 << 20, files=1, size=30 << 20,
-    packs=0, stored_size=0, pages="passed", pages_checked=1, bad_pages=0, zstd_level=1,
-)  # fmt: skip
+    start_lsn="0/2000028",
+    stop_lsn="0/2000100",
+    timeline=1,
+    wal=(),
+    wal_segment_size=16 << 20,
+    files=1,
+    size=30 << 20,
+    packs=0,
+    stored_size=0,
+    pages="passed",
+    pages_checked=1,
+    bad_pages=0,
+    zstd_level=1,
+)
 
 
 @dataclass

@@ -11,12 +11,29 @@ from matriarch.resources.jobs.job import JobTemplate
 from matriarch.resources.store_secrets import SecretFiles
 
 MADE = BackupResult(
-    id="k3vq7m2xw4", name="backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc", sequence=1,
-    started="2026-03-01T02:00:00.000Z", finished="2026-03-01T02:09:00.000Z", size=1, stored_size=1, location="s3://b/x",
-    sha256="0", manifest="manifests/1", manifest_sha256="1", encrypted=True, key_id=None, server_version="17.6",
-    system_identifier="7", timeline=1, snapshot_lsn="0/1", source="primary", instance=None, databases=(), tables=1,
+    id="k3vq7m2xw4",
+    name="backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc",
+    sequence=1,
+    started="2026-03-01T02:00:00.000Z",
+    finished="2026-03-01T02:09:00.000Z",
+    size=1,
+    stored_size=1,
+    location="s3://b/x",
+    sha256="0",
+    manifest="manifests/1",
+    manifest_sha256="1",
+    encrypted=True,
+    key_id=None,
+    server_version="17.6",
+    system_identifier="7",
+    timeline=1,
+    snapshot_lsn="0/1",
+    source="primary",
+    instance=None,
+    databases=(),
+    tables=1,
     rows=1,
-)  # fmt: skip
+)
 
 
 SPEC = JobSpec(

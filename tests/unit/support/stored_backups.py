@@ -26,9 +26,16 @@ from matriarch.repository.stores.local import LocalDirectory
 KEY = Kek.of(b"k" * 32)
 SYSTEM = "7000000000000000001"
 ORIGIN = Origin(
-    namespace="prod", cluster="orders", cluster_uid="u", instance="orders-2", system_identifier=SYSTEM, timeline=3,
-    source="standby", server_version="17.6", tool_version="test",
-)  # fmt: skip
+    namespace="prod",
+    cluster="orders",
+    cluster_uid="u",
+    instance="orders-2",
+    system_identifier=SYSTEM,
+    timeline=3,
+    source="standby",
+    server_version="17.6",
+    tool_version="test",
+)
 
 
 @pytest.fixture
@@ -47,7 +54,8 @@ def add_backup(
     name = BackupName(finished, names.new_id())
     path = f"logical/{name.file(compressed=True, encrypted=key is not None)}"
     if more.get("physical"):  # only its manifest is real
-        path = f"physical/{name.id}/map.json.zst{'.enc' if key else ''}"
+        suffix = ".enc" if key else ""
+        path = f"physical/{name.id}/map.json.zst{suffix}"
         more = {**more, "file": str(name)}
     dek = Dek.generate() if key else None
     encryption = Encryption(suite=SUITE, dek=dek.id, slots=(key.wrap(dek),)) if key and dek else None
@@ -59,11 +67,27 @@ def add_backup(
     details = Details(sections=packer.sections, databases=(), role_passwords=True)
     sequence, previous = catalog.newest(store)
     body = Body(
-        format=1, kind="logical", sequence=sequence + 1, previous=previous, id=name.id, name=str(name),
-        file=path.rpartition("/")[2], started=names.timestamp(finished), finished=names.timestamp(finished),
-        resource=None, schedule=None, scheduled_for=None, origin=ORIGIN, snapshot_lsn="0/0", encryption=encryption,
-        object=data, tables=0, rows=0, warnings=(), details="",
-    )  # fmt: skip
+        format=1,
+        kind="logical",
+        sequence=sequence + 1,
+        previous=previous,
+        id=name.id,
+        name=str(name),
+        file=path.rpartition("/")[2],
+        started=names.timestamp(finished),
+        finished=names.timestamp(finished),
+        resource=None,
+        schedule=None,
+        scheduled_for=None,
+        origin=ORIGIN,
+        snapshot_lsn="0/0",
+        encryption=encryption,
+        object=data,
+        tables=0,
+        rows=0,
+        warnings=(),
+        details="",
+    )
     manifest = write(replace(body, **more), details, dek)
     store.put(manifest.key, manifest.raw, if_absent=True)
     return manifest
@@ -82,7 +106,7 @@ def object_keys(store: LocalDirectory) -> set[str]:
     return {e.key for e in store.list("")}
 
 
-def add_key_slot(store: LocalDirectory, made: Manifest, old: Kek, new: Kek) -> None:
+def add_key_slot(store: LocalDirectory, manifest: Manifest, old: Kek, new: Kek) -> None:
     """Add a slot for the new key to one backup, as a key rotation does."""
-    assert made.body.encryption is not None
-    add_slot(store, made.body.name, made.body.encryption.dek, made.body.encryption.slots, (old,), new)
+    assert manifest.body.encryption is not None
+    add_slot(store, manifest.body.name, manifest.body.encryption.dek, manifest.body.encryption.slots, (old,), new)

@@ -16,8 +16,13 @@ from matriarch.web.kubernetes.lookup import only_cluster
 
 NOW = datetime(2026, 3, 2, 2, 0, 0, tzinfo=UTC)
 TYPES: dict[str, Any] = {
-    "string": str, "integer": int, "boolean": bool, "object": dict, "array": list, "null": type(None),
-}  # fmt: skip
+    "string": str,
+    "integer": int,
+    "boolean": bool,
+    "object": dict,
+    "array": list,
+    "null": type(None),
+}
 
 
 def conforms(value: Any, schema: dict[str, Any], at: str = "") -> None:
@@ -39,11 +44,19 @@ def backup(name: str, created: str, **status: Any) -> dict[str, Any]:
 
 
 OLD = backup(
-    "old", "2026-03-01T02:00:00Z",
-    phase="Complete", id="k3vq7m2xw4", backupName="backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc",
-    startedAt="2026-03-01T02:00:01Z", finishedAt="2026-03-01T02:00:09Z", sizeBytes=300, storedBytes=90, encrypted=True,
-    store={"name": "offsite"}, progress={"step": "Storing", "percent": 100},
-)  # fmt: skip
+    "old",
+    "2026-03-01T02:00:00Z",
+    phase="Complete",
+    id="k3vq7m2xw4",
+    backupName="backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.sql.gz.enc",
+    startedAt="2026-03-01T02:00:01Z",
+    finishedAt="2026-03-01T02:00:09Z",
+    sizeBytes=300,
+    storedBytes=90,
+    encrypted=True,
+    store={"name": "offsite"},
+    progress={"step": "Storing", "percent": 100},
+)
 NEW = backup("new", "2026-03-02T01:00:00Z", phase="Running", progress={"step": "Dumping", "percent": 40})
 FRESH = {k: v for k, v in backup("fresh", "2026-03-02T01:59:00Z").items() if k != "status"}
 SCHEDULE = {

@@ -47,9 +47,11 @@ class Api:
         self.late: list[dict[str, Any]] = []
         self.down = False
         self.history: list[LeaseState] = []
-        self._store(lease_codec.to_manifest(
-            state, cluster="orders", namespace="prod", renew_time="t0", labels={}, resource_version=""
-        ))  # fmt: skip
+        self._store(
+            lease_codec.to_manifest(
+                state, cluster="orders", namespace="prod", renew_time="t0", labels={}, resource_version=""
+            )
+        )
 
     def _store(self, obj: dict[str, Any]) -> None:
         self.version += 1
@@ -187,7 +189,18 @@ class Stage:
 
     def senders(self) -> list[WalSender]:
         return [
-            WalSender(n, STREAM_ROLE, str(m), "10.0.0.1", "streaming", 100, 100, 100, None, START)
+            WalSender(
+                pid=n,
+                role=STREAM_ROLE,
+                application_name=str(m),
+                address="10.0.0.1",
+                state="streaming",
+                sent_lsn=100,
+                flush_lsn=100,
+                replay_lsn=100,
+                slot=None,
+                started=START,
+            )
             for n, m in enumerate((B, C))
             if self.instance.config is not None and m.instance in self.instance.config.instances
         ]
@@ -201,13 +214,13 @@ class Stage:
     def check(self) -> None:
         """Assert that fencing matches the current Lease, and every Lease that a late write could produce."""
         for state in (self.api.state, *(lease_codec.from_manifest(o).state for o in self.live())):
-            sent = self.beats.last
+            heartbeat = self.beats.last
             if state.mode == "alone" or state.epoch != 5:
                 continue
             assert self.guardian.armed, f"the Lease is in {state.mode} mode, but the fence is not armed"
-            assert sent is not None
-            assert sent.fence
-            assert sent.by_lease or state.mode != "async", "in async mode the deadline must follow Lease renewals"
+            assert heartbeat is not None
+            assert heartbeat.fence
+            assert heartbeat.by_lease or state.mode != "async", "in async mode the deadline must follow Lease renewals"
 
     def live(self) -> list[dict[str, Any]]:
         """Late writes that can still land."""

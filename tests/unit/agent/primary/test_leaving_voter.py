@@ -44,9 +44,15 @@ def world(monkeypatch: pytest.MonkeyPatch, number: str = "1") -> tuple[Any, list
         raise Unavailable("no answer")
 
     instance.server = FakeServer(  # type: ignore[assignment]
-        ensure_slots=ensure_slots, promote=noop, set_standby_names=noop, end_client_sessions=noop,
-        summarizer_failed=noop, write_record=noop, wake_slot_worker=noop, drop_leftovers=no_answer,
-    )  # fmt: skip
+        ensure_slots=ensure_slots,
+        promote=noop,
+        set_standby_names=noop,
+        end_client_sessions=noop,
+        summarizer_failed=noop,
+        write_record=noop,
+        wake_slot_worker=noop,
+        drop_leftovers=no_answer,
+    )
     instance.peers = SimpleNamespace(get=no_answer)  # type: ignore[assignment]
     instance.routing = SimpleNamespace(route_writes_here=noop)  # type: ignore[assignment]
     return instance, kept

@@ -29,7 +29,18 @@ FLUSHED = 4 * REPLAYED_ALIKE
 
 def sender(member: Member, to_replay: int) -> WalSender:
     replayed = FLUSHED - to_replay
-    return WalSender(1, STREAM_ROLE, str(member), "10.0.0.1", "streaming", FLUSHED, FLUSHED, replayed, None, START)
+    return WalSender(
+        pid=1,
+        role=STREAM_ROLE,
+        application_name=str(member),
+        address="10.0.0.1",
+        state="streaming",
+        sent_lsn=FLUSHED,
+        flush_lsn=FLUSHED,
+        replay_lsn=replayed,
+        slot=None,
+        started=START,
+    )
 
 
 @pytest.mark.parametrize(
@@ -46,9 +57,12 @@ def sender(member: Member, to_replay: int) -> WalSender:
     ],
 )
 async def test_terminating_primary_chooses_best_target(
-    monkeypatch: pytest.MonkeyPatch, priorities: dict[str, int], to_replay: dict[Member, int] | None,
-    refused: tuple[Member, ...], target: Member,
-) -> None:  # fmt: skip
+    monkeypatch: pytest.MonkeyPatch,
+    priorities: dict[str, int],
+    to_replay: dict[Member, int] | None,
+    refused: tuple[Member, ...],
+    target: Member,
+) -> None:
     chosen: list[Member] = []
 
     async def replication() -> list[WalSender]:
@@ -142,23 +156,23 @@ async def test_postgresql_stops_cleanly_after_failed_switchover(
     monkeypatch: pytest.MonkeyPatch, mode: Literal["quorum", "async"]
 ) -> None:
     """Otherwise PID 1 would kill it, leaving unreplicated writes in async mode or crash recovery in quorum mode."""
-    done: list[str] = []
+    calls: list[str] = []
 
     async def switchover(*_: object, **__: object) -> None:
-        done.append("switchover")
+        calls.append("switchover")
         raise Unavailable("the API server does not answer")
 
     async def check_target(_: object, to: str) -> Member:
         return next(v for v in QUORUM.voters if v.instance == to)
 
     async def fence(*_: object) -> None:
-        done.append("fence")
+        calls.append("fence")
 
     async def short_grace(_: object) -> bool:
         return False
 
     async def stop(*_: object, **__: object) -> bool:
-        done.append("stop")
+        calls.append("stop")
         return True
 
     async def replication() -> list[WalSender]:
@@ -180,21 +194,21 @@ async def test_postgresql_stops_cleanly_after_failed_switchover(
         primary=PrimaryState(switchover={}),
     )
     await shutdown.step_down(instance)
-    assert done == ["switchover", "stop", *(["fence"] if mode == "quorum" else [])]
+    assert calls == ["switchover", "stop", *(["fence"] if mode == "quorum" else [])]
 
 
-def terminating_instance(done: list[str], **state: object) -> Any:
+def terminating_instance(calls: list[str], **state: object) -> Any:
     """Return an instance whose PostgreSQL stops on request."""
 
     async def stop(*_: object, **__: object) -> bool:
-        done.append("stop")
+        calls.append("stop")
         return True
 
     async def replication() -> list[WalSender]:
         return []
 
     async def disarm() -> None:
-        done.append("disarm")
+        calls.append("disarm")
 
     server = FakeServer(stop=stop, replication=replication)
     defaults = {"lease": QUORUM, "is_holder": True, "config": None}
@@ -202,8 +216,8 @@ def terminating_instance(done: list[str], **state: object) -> Any:
 
 
 async def test_running_switchover_is_not_started_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    done: list[str] = []
-    instance = terminating_instance(done, server_role="primary", primary=PrimaryState(switchover={"state": "running"}))
+    calls: list[str] = []
+    instance = terminating_instance(calls, server_role="primary", primary=PrimaryState(switchover={"state": "running"}))
 
     async def short_grace(_: object) -> bool:
         return False
@@ -234,7 +248,7 @@ async def test_running_switchover_is_not_started_again(monkeypatch: pytest.Monke
 )
 async def test_lease_holder_without_running_primary_stops_heartbeats(state: dict[str, object], *, silent: bool) -> None:
     """Voters that hear its beats would not elect until its Pod is gone."""
-    done: list[str] = []
-    instance = terminating_instance(done, **state)
+    calls: list[str] = []
+    instance = terminating_instance(calls, **state)
     await shutdown.step_down(instance)
-    assert (instance.fencing.heartbeats_stopped, done) == (silent, ["stop", "disarm"] if silent else ["stop"])
+    assert (instance.fencing.heartbeats_stopped, calls) == (silent, ["stop", "disarm"] if silent else ["stop"])

@@ -182,9 +182,16 @@ def test_forced_promotion_replays_whole_archive_first() -> None:
 def server(position: WalPosition) -> ServerStatus:
     """A standby without a stream."""
     return ServerStatus(
-        in_recovery=True, timeline=position.timeline, flushed_lsn=0, received_lsn=position.lsn,
-        replayed_lsn=position.lsn, lag_seconds=None, system_identifier="7", version="17", started=AT,
-    )  # fmt: skip
+        in_recovery=True,
+        timeline=position.timeline,
+        flushed_lsn=0,
+        received_lsn=position.lsn,
+        replayed_lsn=position.lsn,
+        lag_seconds=None,
+        system_identifier="7",
+        version="17",
+        started=AT,
+    )
 
 
 def reader(report: FollowerReport) -> SourceArchive:

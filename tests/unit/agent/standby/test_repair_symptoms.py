@@ -62,9 +62,11 @@ class Standby:
             replayed += pace
             position = WalPosition(1, (replayed if received is None else received) * MIB)
             status: Any = SimpleNamespace(
-                position=position, replayed_lsn=replayed * MIB, receiver=self.receiver,
+                position=position,
+                replayed_lsn=replayed * MIB,
+                receiver=self.receiver,
                 received_lsn=None if received is None else received * MIB,
-            )  # fmt: skip
+            )
             await self.repair._observe(status, self.now)
         found = diagnose(self.repair._observation)
         return found.fault if found is not None else None

@@ -83,10 +83,12 @@ async def test_manually_paused_delayed_replica_is_not_rewound(
     """A rewind after a failover would destroy the data that the pause preserves."""
     instance: Any = follower._instance
     instance.__dict__.update(
-        delay=3600, addresses={"orders-1": "10.0.0.1"}, config=None,
+        delay=3600,
+        addresses={"orders-1": "10.0.0.1"},
+        config=None,
         lease=SimpleNamespace(holder=HOLDER, mode="quorum", promoting=None),
         poll_postgres=AsyncMock(return_value=SimpleNamespace(receiver=None)),
-    )  # fmt: skip
+    )
     monkeypatch.setattr(follow, "apply_config", AsyncMock())
     monkeypatch.setattr(follow, "standby_gate_state", lambda _: "open")
     decide = AsyncMock(return_value=0.0)
@@ -174,9 +176,11 @@ async def test_designated_primary_reclones_if_source_keeps_refusing_rewind() -> 
     server = FakeServer(rewind_blocker=AsyncMock(side_effect=Unavailable("no connection")), rewind=AsyncMock())
     follower = SourceFollower.__new__(SourceFollower)
     parts: Any = {
-        "_instance": FakeInstance(server=server), "_rewinds": Rewinds(refusals=MAX_REFUSALS),
-        "upstream": lambda: None, "clone": AsyncMock(),
-    }  # fmt: skip
+        "_instance": FakeInstance(server=server),
+        "_rewinds": Rewinds(refusals=MAX_REFUSALS),
+        "upstream": lambda: None,
+        "clone": AsyncMock(),
+    }
     follower.__dict__.update(parts)
     await follower._rewind()
     assert parts["clone"].await_count == 0

@@ -43,9 +43,12 @@ def _instance(member: Member, **server: Any) -> Any:
 async def test_tablespace_on_primary_prevents_reclone(monkeypatch: pytest.MonkeyPatch, has_tablespaces: bool) -> None:
     empty = AsyncMock(return_value=[])
     primary = _instance(
-        A, member_slots=empty, replication=empty, oldest_wal_lsn=AsyncMock(return_value=0),
+        A,
+        member_slots=empty,
+        replication=empty,
+        oldest_wal_lsn=AsyncMock(return_value=0),
         has_tablespaces=AsyncMock(return_value=has_tablespaces),
-    )  # fmt: skip
+    )
     replica = _instance(B, kind=AsyncMock(return_value="standby"), assert_no_tablespaces=AsyncMock())
     replica.peers = SimpleNamespace(post=AsyncMock(return_value=await upstream.report_upstream(primary, B.instance)))
     follower = Follower(replica)

@@ -16,8 +16,12 @@ def test_parameters_become_text_with_names_in_lower_case() -> None:
     typed = {"random_page_cost": 1.1, "jit": False, "huge_pages": True, "TimeZone": "UTC", "cpu_tuple_cost": 0.00001}
     parameters = cluster(parameters=typed).spec.parameters
     assert parameters == {
-        "random_page_cost": "1.1", "jit": "off", "huge_pages": "on", "timezone": "UTC", "cpu_tuple_cost": "1e-05"
-    }  # fmt: skip
+        "random_page_cost": "1.1",
+        "jit": "off",
+        "huge_pages": "on",
+        "timezone": "UTC",
+        "cpu_tuple_cost": "1e-05",
+    }
     assert validate(parameters, "17") == []
 
 

@@ -52,29 +52,41 @@ def test_unset_variables_keep_their_defaults() -> None:
 
 def test_every_variable_is_translated() -> None:
     found = translated(
-        **S3, BACKUP_S3_REGION="eu-central-1", BACKUP_SCHEDULE="5 4 * * *", BACKUP_RETENTION_DAYS="7",
-        BACKUP_COMPRESSION="false", BACKUP_ENCRYPTION="true", BACKUP_ENCRYPTION_KEY=KEY, BACKUP_LOCAL="no",
-        BACKUP_GCS_BUCKET="offsite", BACKUP_GCS_PROJECT_ID="acme-1", BACKUP_GCS_KEY_FILE="/k.json",
-    )  # fmt: skip
+        **S3,
+        BACKUP_S3_REGION="eu-central-1",
+        BACKUP_SCHEDULE="5 4 * * *",
+        BACKUP_RETENTION_DAYS="7",
+        BACKUP_COMPRESSION="false",
+        BACKUP_ENCRYPTION="true",
+        BACKUP_ENCRYPTION_KEY=KEY,
+        BACKUP_LOCAL="no",
+        BACKUP_GCS_BUCKET="offsite",
+        BACKUP_GCS_PROJECT_ID="acme-1",
+        BACKUP_GCS_KEY_FILE="/k.json",
+    )
     backup = found["DatabaseCluster", "orders"]["spec"]["backup"]
     assert backup == {
         "stores": [
             {
                 "name": "s3",
                 "s3": {
-                    "bucket": "acme", "region": "eu-central-1", "credentials": {"secretName": "orders-backup-s3"},
+                    "bucket": "acme",
+                    "region": "eu-central-1",
+                    "credentials": {"secretName": "orders-backup-s3"},
                 },
             },
             {
                 "name": "gcs",
                 "gcs": {
-                    "bucket": "offsite", "projectId": "acme-1", "credentials": {"secretName": "orders-backup-gcs"},
+                    "bucket": "offsite",
+                    "projectId": "acme-1",
+                    "credentials": {"secretName": "orders-backup-gcs"},
                 },
             },
         ],
         "encryption": {"keySecret": {"name": "orders-backup-encryption"}},
         "compression": "none",
-    }  # fmt: skip
+    }
     assert found["Secret", "orders-backup-s3"]["stringData"] == {"ACCESS_KEY_ID": "a", "SECRET_ACCESS_KEY": "b"}
     assert found["Secret", "orders-backup-gcs"]["stringData"] == {"key.json": "content of /k.json"}
     assert found["Secret", "orders-backup-encryption"]["stringData"] == {"key": KEY}

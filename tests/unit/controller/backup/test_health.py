@@ -43,9 +43,13 @@ async def test_manual_backup_replaces_scheduled_one_only_in_same_store(
 
 @pytest.mark.parametrize(
     ("system", "of", "healthy"),
-    [(SYSTEM, "nightly", ("True", "BackedUp")), ("7999", "nightly", ("Unknown", "NoBackupYet")),
-     ("7999", None, ("False", "NoBackup")), (None, None, ("False", "NoBackup"))],
-)  # fmt: skip
+    [
+        (SYSTEM, "nightly", ("True", "BackedUp")),
+        ("7999", "nightly", ("Unknown", "NoBackupYet")),
+        ("7999", None, ("False", "NoBackup")),
+        (None, None, ("False", "NoBackup")),
+    ],
+)
 async def test_backups_of_deleted_cluster_with_same_name_do_not_count(
     system: str | None, of: str | None, healthy: tuple[str, str]
 ) -> None:

@@ -33,9 +33,17 @@ def backup_context(size: str, memory: str | None) -> BackupContext:
         }
     )
     return BackupContext(
-        namespace="prod", name="orders", now=datetime(2026, 3, 1, tzinfo=UTC), cluster_object=None, cluster=cluster,
-        defaults=None, backups=(), restores=(), schedules=(), proven=(),
-    )  # fmt: skip
+        namespace="prod",
+        name="orders",
+        now=datetime(2026, 3, 1, tzinfo=UTC),
+        cluster_object=None,
+        cluster=cluster,
+        defaults=None,
+        backups=(),
+        restores=(),
+        schedules=(),
+        proven=(),
+    )
 
 
 @pytest.mark.parametrize(

@@ -45,14 +45,15 @@ def test_backup_deleted_by_retention_is_not_a_loss() -> None:
         pytest.param(replace(CONTENTS, there=LINKS[:1] + LINKS[2:]), "id2 is missing", id="one manifest removed"),
         pytest.param(replace(CONTENTS, there=(), buried=()), "id3", id="all manifests removed"),
         pytest.param(
-            replace(CONTENTS, there=(LINKS[0], replace(LINKS[1], sha256="forged"), LINKS[2])), "id2 has been replaced",
+            replace(CONTENTS, there=(LINKS[0], replace(LINKS[1], sha256="forged"), LINKS[2])),
+            "id2 has been replaced",
             id="one replaced",
         ),
         pytest.param(replace(CONTENTS, wal=frozenset({"A1"})), "A2 was the newest", id="WAL rolled back"),
         pytest.param(replace(CONTENTS, wal=frozenset()), "A2", id="WAL emptied"),
         pytest.param(replace(CONTENTS, buried=(link(9, previous=8),)), "id9 (number 9) follows", id="gap in the chain"),
     ],
-)  # fmt: skip
+)
 def test_missing_or_replaced_data_is_reported(contents: StoreContents, fragment: str) -> None:
     assert any(fragment in sentence for sentence in describe_losses(EXPECTED, contents))
 

@@ -94,9 +94,19 @@ def test_messages_do_not_change_with_the_clock(age: int, later: int) -> None:
 
 @pytest.mark.parametrize(
     ("text", "value"),
-    [("critical", 900), ("important", 3600), ("non-critical", 14_400), ("user-data", 300), ("project-data", 900),
-     ("analytics", 3600), ("90s", 90), ("30m", 1800), ("4h", 14_400), ("2d", 172_800)],
-)  # fmt: skip
+    [
+        ("critical", 900),
+        ("important", 3600),
+        ("non-critical", 14_400),
+        ("user-data", 300),
+        ("project-data", 900),
+        ("analytics", 3600),
+        ("90s", 90),
+        ("30m", 1800),
+        ("4h", 14_400),
+        ("2d", 172_800),
+    ],
+)
 def test_presets_and_durations_convert_to_seconds(text: str, value: int) -> None:
     assert seconds(text) == value
 

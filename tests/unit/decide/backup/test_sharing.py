@@ -50,9 +50,14 @@ def test_note_outlasts_the_refresh_interval_and_expires_before_the_alert() -> No
     assert OVERDUE_AFTER + MAX_PAUSE < GONE_AFTER < MAX_FROZEN_TIME
 
 
-@pytest.mark.parametrize(("reason", "note_size", "continues"), [
-    (Reason.STORE_FULL, 12, True), (Reason.STORE_FULL, None, False), (Reason.STORE_UNAVAILABLE, 12, False),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("reason", "note_size", "continues"),
+    [
+        (Reason.STORE_FULL, 12, True),
+        (Reason.STORE_FULL, None, False),
+        (Reason.STORE_UNAVAILABLE, 12, False),
+    ],
+)
 def test_full_store_is_tolerated_only_if_the_note_already_exists(
     reason: Reason, note_size: int | None, continues: bool
 ) -> None:

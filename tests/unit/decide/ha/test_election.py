@@ -269,8 +269,12 @@ def test_gate_stays_closed_while_the_old_primary_may_serve_reads(facts: dict[str
 def test_strict_reads_never_overlap(last_answer_age: int, renewal_age: int) -> None:
     """The primary fences itself T_fence + 0.2 s after it sent its last acknowledged heartbeat or renewal."""
     opens_at = gate_opens_at(
-        evidence="silent", clean=False, strict=True, renewal_seen=NOW - renewal_age,
-        last_grant=NOW - last_answer_age, swapped=NOW,
-    )  # fmt: skip
+        evidence="silent",
+        clean=False,
+        strict=True,
+        renewal_seen=NOW - renewal_age,
+        last_grant=NOW - last_answer_age,
+        swapped=NOW,
+    )
     ended = max(NOW - last_answer_age, NOW - renewal_age) + T_FENCE + SECOND // 5
     assert opens_at >= ended

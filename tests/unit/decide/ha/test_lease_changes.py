@@ -14,9 +14,18 @@ from matriarch.postgres.timeline import Switch, WalPosition
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 QUORUM = LeaseState(
-    epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, nonce="x", system_identifier="7",
-    opened=True, lineage=(Switch(2, 1, 100),), claimed=2,
-)  # fmt: skip
+    epoch=5,
+    holder=A,
+    bootstrap="orders-1",
+    mode="quorum",
+    voters=(B, C),
+    k=1,
+    nonce="x",
+    system_identifier="7",
+    opened=True,
+    lineage=(Switch(2, 1, 100),),
+    claimed=2,
+)
 
 
 def test_takeover_keeps_all_voters_and_not_only_those_that_answered() -> None:
@@ -225,9 +234,17 @@ def test_in_place_restore_starts_a_higher_epoch_without_the_old_voters() -> None
     line = (Switch(3, 1, 100),)
     begun = lease_changes.bootstrapped(ready, new, "8", "n", line, [7, 2])
     assert begun == LeaseState(
-        epoch=8, holder=new, bootstrap="orders-1", nonce="n", system_identifier="8", lineage=line, claimed=9,
-        leaving=("orders-4",), loss=led.loss, replaced=("7",),
-    )  # fmt: skip
+        epoch=8,
+        holder=new,
+        bootstrap="orders-1",
+        nonce="n",
+        system_identifier="8",
+        lineage=line,
+        claimed=9,
+        leaving=("orders-4",),
+        loss=led.loss,
+        replaced=("7",),
+    )
     assert begun.mode == "alone", "no previous voter has the restored data"
     assert lease_event(LeaseSnapshot.of(ready), LeaseSnapshot.of(begun)) == "replace"
     with pytest.raises(IllegalTransition, match="in mode quorum"):

@@ -32,9 +32,14 @@ def reporting(
     member: Member, lease: LeaseState | None = KNOWN, *, leads: bool = False, promised: int = 5, fenced: int = 0
 ) -> Instance:
     agent = Agent(
-        role="primary" if leads else "replica", state="running", ready=True, incarnation=member.incarnation,
-        lease=lease, promised=promised, fenced=fenced,
-    )  # fmt: skip
+        role="primary" if leads else "replica",
+        state="running",
+        ready=True,
+        incarnation=member.incarnation,
+        lease=lease,
+        promised=promised,
+        fenced=fenced,
+    )
     return Instance(member.instance, claim=Claim("u", 1), agent=agent)
 
 

@@ -30,9 +30,17 @@ LATE = 100 * ELECTION_GRACE
 
 def facts(**given_: object) -> RoleFacts:
     base = RoleFacts(
-        instance="orders-1", me=A, data="primary", server="primary", lease=HELD, lease_fresh=True,
-        system_identifier="7", authority=5, promised=5, now=LATE,
-    )  # fmt: skip
+        instance="orders-1",
+        me=A,
+        data="primary",
+        server="primary",
+        lease=HELD,
+        lease_fresh=True,
+        system_identifier="7",
+        authority=5,
+        promised=5,
+        now=LATE,
+    )
     return replace(base, **given_)  # type: ignore[arg-type]
 
 
@@ -425,7 +433,9 @@ def test_deposed_primary_is_stopped_even_if_peers_know_a_newer_lease() -> None:
 
 
 any_facts = st.builds(
-    RoleFacts, instance=st.just("orders-1"), me=st.sampled_from([None, A, Member("orders-1", "other")]),
+    RoleFacts,
+    instance=st.just("orders-1"),
+    me=st.sampled_from([None, A, Member("orders-1", "other")]),
     data=st.sampled_from(["none", "primary", "standby", "broken"]),
     server=st.sampled_from(["stopped", "starting", "primary", "standby"]),
     lease=st.sampled_from(
@@ -433,11 +443,18 @@ any_facts = st.builds(
     ),
     current_restore=st.sampled_from(["", "r0", "r1"]),
     staged_restores=st.sampled_from([(), ("r0",), ("r1",), ("r0", "r1")]),
-    lease_fresh=st.booleans(), system_identifier=st.sampled_from(["", "7", "8"]), authority=st.integers(0, 6),
-    promised=st.integers(0, 7), promise_heard=st.integers(0, 7), fenced=st.integers(0, 5), single=st.booleans(),
-    now=st.just(LATE), quiet_since=st.sampled_from([0, LATE]), claiming=st.booleans(),
+    lease_fresh=st.booleans(),
+    system_identifier=st.sampled_from(["", "7", "8"]),
+    authority=st.integers(0, 6),
+    promised=st.integers(0, 7),
+    promise_heard=st.integers(0, 7),
+    fenced=st.integers(0, 5),
+    single=st.booleans(),
+    now=st.just(LATE),
+    quiet_since=st.sampled_from([0, LATE]),
+    claiming=st.booleans(),
     epoch_seen=st.sampled_from([0, LATE]),
-)  # fmt: skip
+)
 
 
 @given(any_facts)

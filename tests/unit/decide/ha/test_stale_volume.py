@@ -17,9 +17,16 @@ from matriarch.postgres.timeline import Switch, WalPosition
 A = Member("orders-1", "a")
 B = Member("orders-2", "b")
 LEASE = LeaseState(
-    epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B,), k=1, lineage=(Switch(3, 1, 100),), claimed=3,
+    epoch=5,
+    holder=A,
+    bootstrap="orders-1",
+    mode="quorum",
+    voters=(B,),
+    k=1,
+    lineage=(Switch(3, 1, 100),),
+    claimed=3,
     wal=WalPosition(3, 900),
-)  # fmt: skip
+)
 ROLLED_BACK = VolumeFacts(LEASE, timeline=3, has_lease_wal=False)
 
 

@@ -28,9 +28,15 @@ from tests.unit.support.cluster_world import World, new_cluster
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 REBOUND = replace(A, incarnation="b" * 12)  # A's volume under a new claim
 ALONE = LeaseState(
-    epoch=7, holder=A, bootstrap="orders-1", system_identifier="7", opened=True, lineage=(Switch(3, 1, 100),),
-    claimed=4, wal=WalPosition(3, 900),
-)  # fmt: skip
+    epoch=7,
+    holder=A,
+    bootstrap="orders-1",
+    system_identifier="7",
+    opened=True,
+    lineage=(Switch(3, 1, 100),),
+    claimed=4,
+    wal=WalPosition(3, 900),
+)
 QUORUM = replace(ALONE, mode="quorum", voters=(B, C), k=1, wal=None)
 AT = WalPosition(3, 500)
 ALLOWED = TakeoverFacts(7, B, ALONE, AT, SILENCE_TIMEOUT)

@@ -276,9 +276,13 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
     ],
 )
 def test_next_change(
-    lease: LeaseState, desired: DesiredQuorum, streams: list[Stream], absent_for: dict[Member, int], kind: str | None,
+    lease: LeaseState,
+    desired: DesiredQuorum,
+    streams: list[Stream],
+    absent_for: dict[Member, int],
+    kind: str | None,
     voters: tuple[Member, ...],
-) -> None:  # fmt: skip
+) -> None:
     change = next_change(lease, desired, streams, absent_for)
     assert (change.kind if change else None) == kind
     if change:
@@ -322,9 +326,10 @@ subsets = st.lists(st.sampled_from(M[1:]), unique=True).map(lambda ms: tuple(sor
 
 @settings(max_examples=300)
 @given(
-    subsets.filter(bool), st.integers(1, 3),
+    subsets.filter(bool),
+    st.integers(1, 3),
     st.lists(st.tuples(subsets, subsets, st.integers(0, 3), st.booleans(), st.integers(0, 4)), max_size=8),
-)  # fmt: skip
+)
 def test_commit_and_election_quorums_intersect_at_every_step_of_every_change(
     voters: tuple[Member, ...], k: int, rounds: list[tuple[tuple[Member, ...], tuple[Member, ...], int, bool, int]]
 ) -> None:

@@ -141,8 +141,11 @@ def test_repairs_escalate_in_order_and_each_gets_time_to_work(fault: replica_rep
 
 def test_clone_is_not_used_for_faults_that_it_cannot_fix() -> None:
     assert {a for a, ladder in ESCALATIONS.items() if "clone" not in ladder} == {
-        "VolumeFull", "ReplayPaused", "SettingsFail", "NoConnections",
-    }  # fmt: skip
+        "VolumeFull",
+        "ReplayPaused",
+        "SettingsFail",
+        "NoConnections",
+    }
 
 
 def test_each_setting_raised_on_the_primary_triggers_a_restart() -> None:

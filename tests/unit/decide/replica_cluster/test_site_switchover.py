@@ -126,10 +126,19 @@ class World:
         self.read(site)
         lease = site.known
         facts = RoleFacts(
-            instance=f"{site.name}-1", me=lease.holder, data=site.data, server=site.server, lease=lease,  # type: ignore[arg-type]
-            lease_fresh=site.fresh, timeline=site.timeline, system_identifier="7", authority=site.authority,
-            fenced=site.fenced, single=True, now=1 << 60,
-        )  # fmt: skip
+            instance=f"{site.name}-1",
+            me=lease.holder,
+            data=site.data,
+            server=site.server,
+            lease=lease,  # type: ignore[arg-type]
+            lease_fresh=site.fresh,
+            timeline=site.timeline,
+            system_identifier="7",
+            authority=site.authority,
+            fenced=site.fenced,
+            single=True,
+            now=1 << 60,
+        )
         match next_step(facts).kind:
             case "lead":
                 if lease.promoting is not None:

@@ -46,8 +46,8 @@ def test_application_is_scaled_to_zero_and_awaited(mode: Mode) -> None:
     assert (stopping.step, has_actions(stopping)) == (RestoreStep.STOP_APPLICATION, False)
     assert "Deployment shop" in stopping.verdict.message
     assert plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(STOPPED,))).step is RestoreStep.CLOSE
-    again = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, replicas=2),)))
-    assert again.scale, "the workload was scaled up meanwhile"
+    scaled_up = plan_restore(facts(mode, RestoreStep.STOP_APPLICATION, workloads=(replace(STOPPED, replicas=2),)))
+    assert scaled_up.scale, "the workload was scaled up meanwhile"
 
 
 @pytest.mark.parametrize("mode", IN_PLACE)
@@ -74,7 +74,7 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "reason"),
+    ("snapshot", "reason"),
     [
         (
             facts(Mode.IN_PLACE, RestoreStep.STOP_APPLICATION, workloads=(SHOP,), step_started=LATE),
@@ -119,8 +119,8 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
         (facts(Mode.IN_PLACE, created=LATE - timedelta(hours=3), selects="app=shop"), "MissingApplication"),
     ],
 )
-def test_blocked_step_fails_the_restore_without_changes(given: RestoreFacts, reason: str) -> None:
-    plan = plan_restore(given)
+def test_blocked_step_fails_the_restore_without_changes(snapshot: RestoreFacts, reason: str) -> None:
+    plan = plan_restore(snapshot)
     assert (plan.phase, plan.verdict.reason, has_actions(plan)) == (Phase.FAILED, reason, False)
     assert plan.finished
     assert not refuses_clients({s: st for s, st in plan.steps.items() if st is not StepState.FAILED}) or plan.phase.over
@@ -132,12 +132,12 @@ def test_pod_evicted_after_hours_gets_time_to_be_rescheduled(mode: Mode) -> None
     between = step_job(JobState.ACTIVE, job={"waiting": "It has no Pod now."}, began=True)
     hold = replace(LEADS, restore="r1") if mode is Mode.REPLACE else LEADS
     for active in (moved, between):
-        given = facts(mode, RestoreStep.RESTORE, hold=hold, work=active, step_started=LATE)
-        assert plan_restore(given).phase is Phase.RUNNING
+        snapshot = facts(mode, RestoreStep.RESTORE, hold=hold, work=active, step_started=LATE)
+        assert plan_restore(snapshot).phase is Phase.RUNNING
     safety = BackupOutcome(phase=Phase.RUNNING, waiting="Its Pod has no node.", progress_at=NOW - MINUTE)
-    given = facts(mode, RestoreStep.SAFETY, safety=safety, step_started=LATE)
-    assert plan_restore(given).phase is Phase.RUNNING
-    assert plan_restore(replace(given, safety=replace(safety, progress_at=NOW - HOUR))).phase is Phase.FAILED
+    snapshot = facts(mode, RestoreStep.SAFETY, safety=safety, step_started=LATE)
+    assert plan_restore(snapshot).phase is Phase.RUNNING
+    assert plan_restore(replace(snapshot, safety=replace(safety, progress_at=NOW - HOUR))).phase is Phase.FAILED
 
 
 def test_selector_without_matches_is_reported_before_any_action() -> None:
@@ -155,8 +155,8 @@ def test_gate_reopens_and_the_application_restarts(mode: Mode) -> None:
         {"orders-2": ClientAccess(requested_by="r1", lets_in=True)},
         {"orders-1": OPEN},
     ):
-        waits = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=access))
-        assert (waits.step, has_actions(waits)) == (RestoreStep.OPEN, False)
+        waiting = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=access))
+        assert (waiting.step, has_actions(waiting)) == (RestoreStep.OPEN, False)
     opened = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=ALL_OPEN, workloads=(STOPPED,)))
     assert opened.step is RestoreStep.START_APPLICATION
     silent = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, step_started=LATE))
@@ -164,19 +164,19 @@ def test_gate_reopens_and_the_application_restarts(mode: Mode) -> None:
         "the data is restored, so the application need not wait for the agents"
     )
     assert plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(STOPPED,))).start
-    left = replace(STOPPED, stopped_by="r0")
-    done = plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(left, SHOP)))
-    assert done.phase is Phase.COMPLETE
+    stopped_by_other = replace(STOPPED, stopped_by="r0")
+    finished = plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(stopped_by_other, SHOP)))
+    assert finished.phase is Phase.COMPLETE
 
 
 @pytest.mark.parametrize("mode", list(Mode))
 def test_clients_are_kept_out_from_before_the_safety_backup_until_the_data_is_replaced(mode: Mode) -> None:
-    out = {step for step in STEPS[mode] if refuses_clients(states_at_step(mode, step))}
+    closed_steps = {step for step in STEPS[mode] if refuses_clients(states_at_step(mode, step))}
     steps = STEPS[mode]
     if mode.in_place:
-        assert out == set(steps[steps.index(RestoreStep.CLOSE) : steps.index(RestoreStep.OPEN)])
-        assert RestoreStep.SAFETY in out
-        assert RestoreStep.RESTORE in out
+        assert closed_steps == set(steps[steps.index(RestoreStep.CLOSE) : steps.index(RestoreStep.OPEN)])
+        assert RestoreStep.SAFETY in closed_steps
+        assert RestoreStep.RESTORE in closed_steps
     else:
-        assert out == set()
+        assert closed_steps == set()
     assert not refuses_clients({})

@@ -36,12 +36,16 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
             id="WAL ended before the target",
         ),
         pytest.param(
-            ["FATAL:  recovery ended before configured recovery target was reached"], NotReached, "before the backup",
+            ["FATAL:  recovery ended before configured recovery target was reached"],
+            NotReached,
+            "before the backup",
             id="nothing was replayed",
         ),
         pytest.param(["PANIC:  WAL contains references to invalid pages"], Corrupt, "invalid pages", id="bad WAL"),
         pytest.param(
-            ["FATAL:  requested timeline 4 is not a child of this server's history"], Corrupt, "timeline 4",
+            ["FATAL:  requested timeline 4 is not a child of this server's history"],
+            Corrupt,
+            "timeline 4",
             id="unrelated timeline",
         ),
         pytest.param(
@@ -79,7 +83,7 @@ LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123
             id="target within the backup",
         ),
     ],
-)  # fmt: skip
+)
 def test_postgres_log_determines_the_error(log_lines: list[str], kind: type[MatriarchError], fragment: str) -> None:
     error = _error_from_log(deque(log_lines))
     assert type(error) is kind

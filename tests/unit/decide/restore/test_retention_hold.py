@@ -22,7 +22,7 @@ AT = "2026-03-09T12:00:00Z"
 MANUAL = {"matriarch.dev/drill": "1"}
 
 
-def last(reason: str, message: str = "It is so.") -> LastDrill:
+def last_drill(reason: str, message: str = "It is so.") -> LastDrill:
     return LastDrill(passed=reason == "Passed", backup="b1", reason=reason, message=message)
 
 
@@ -40,32 +40,44 @@ def last(reason: str, message: str = "It is so.") -> LastDrill:
     ],
 )
 def test_newest_conclusive_drill_decides_the_hold(newest_first: tuple[str, ...], blocking: str | None) -> None:
-    found = blocking_drill(last(reason) for reason in newest_first)
+    found = blocking_drill(last_drill(reason) for reason in newest_first)
     assert (found.reason if found else None) == blocking
 
 
 def test_damage_holds_retention_and_a_full_volume_does_not() -> None:
     damage = list(Reason)[list(Reason).index(Reason.OBJECT_CORRUPT) :]
-    assert {r for r in damage if blocking_drill([last(str(r))]) is None} == {Reason.OUT_OF_MEMORY, Reason.TIMED_OUT}
+    assert {r for r in damage if blocking_drill([last_drill(str(r))]) is None} == {
+        Reason.OUT_OF_MEMORY,
+        Reason.TIMED_OUT,
+    }
     full = 'PostgreSQL does not come up: could not write to file "x": No space left on device'
-    assert blocking_drill([last("RestoreFailed", full)]) is None
-    assert blocking_drill([last("RestoreFailed")]) is not None
+    assert blocking_drill([last_drill("RestoreFailed", full)]) is None
+    assert blocking_drill([last_drill("RestoreFailed")]) is not None
 
 
 def test_hold_message_names_the_backup_and_the_fixes() -> None:
-    message = hold_message(last("ObjectCorrupt"), "nightly")
+    message = hold_message(last_drill("ObjectCorrupt"), "nightly")
     assert len(message) <= 1024
     for word in ("Backup b1", "ObjectCorrupt", "matriarch drill nightly", "delete-backup", "spec.drill"):
         assert word in message
 
 
-def drilled(*reasons: str, planned: bool = True, annotations: Object | None = None, **spec: Any) -> Object:
+def schedule_with_drills(*reasons: str, planned: bool = True, annotations: Object | None = None, **spec: Any) -> Object:
     found = schedule(**spec)
-    records = [
-        {"backup": "b1", "result": "Passed" if r == "Passed" else "Failed", "reason": r, "message": "So it is.",
-         "startedAt": AT, "finishedAt": AT, **({"scheduledFor": AT} if planned else {})}
-        for r in reasons
-    ]  # fmt: skip
+    records = []
+    for reason in reasons:
+        result = "Passed" if reason == "Passed" else "Failed"
+        record = {
+            "backup": "b1",
+            "result": result,
+            "reason": reason,
+            "message": "So it is.",
+            "startedAt": AT,
+            "finishedAt": AT,
+        }
+        if planned:
+            record["scheduledFor"] = AT
+        records.append(record)
     found["status"] = {"lastDrill": records[0], "drills": records, "drill": {"handled": "1", "lastRun": AT}}
     found["metadata"]["annotations"] = annotations or {}
     return found
@@ -74,14 +86,16 @@ def drilled(*reasons: str, planned: bool = True, annotations: Object | None = No
 @pytest.mark.parametrize(
     ("found", "held"),
     [
-        pytest.param(drilled("ObjectCorrupt", **OFTEN), True, id="damaged"),
-        pytest.param(drilled("TimedOut", "ObjectCorrupt", **OFTEN), True, id="not cleared by a timeout"),
-        pytest.param(drilled("TimedOut", **OFTEN), False, id="too slow"),
-        pytest.param(drilled("Passed", "ObjectCorrupt", **OFTEN), False, id="later drill passed"),
-        pytest.param(drilled("ObjectCorrupt"), False, id="drills disabled"),
-        pytest.param(drilled("ObjectCorrupt", planned=False, annotations=MANUAL), True, id="manual"),
-        pytest.param(drilled("ObjectCorrupt", planned=False), False, id="manual, annotation removed"),
-        pytest.param(drilled("ObjectCorrupt", annotations=MANUAL), False, id="disabled, with an old manual request"),
+        pytest.param(schedule_with_drills("ObjectCorrupt", **OFTEN), True, id="damaged"),
+        pytest.param(schedule_with_drills("TimedOut", "ObjectCorrupt", **OFTEN), True, id="not cleared by a timeout"),
+        pytest.param(schedule_with_drills("TimedOut", **OFTEN), False, id="too slow"),
+        pytest.param(schedule_with_drills("Passed", "ObjectCorrupt", **OFTEN), False, id="later drill passed"),
+        pytest.param(schedule_with_drills("ObjectCorrupt"), False, id="drills disabled"),
+        pytest.param(schedule_with_drills("ObjectCorrupt", planned=False, annotations=MANUAL), True, id="manual"),
+        pytest.param(schedule_with_drills("ObjectCorrupt", planned=False), False, id="manual, annotation removed"),
+        pytest.param(
+            schedule_with_drills("ObjectCorrupt", annotations=MANUAL), False, id="disabled, with an old manual request"
+        ),
     ],
 )
 async def test_retention_is_a_dry_run_while_the_newest_drill_reports_damage(found: Object, held: bool) -> None:
@@ -96,13 +110,15 @@ async def test_retention_is_a_dry_run_while_the_newest_drill_reports_damage(foun
 
 
 async def test_pending_retention_job_is_updated_when_the_hold_starts_and_ends() -> None:
-    namespace = Namespace(cluster(), drilled("Passed", **OFTEN), backup(40), backup(0))
+    namespace = Namespace(cluster(), schedule_with_drills("Passed", **OFTEN), backup(40), backup(0))
     await reconcile_schedule(KEY, namespace.env())
     metadata = {"name": "pod", "creationTimestamp": "2026-03-10T02:00:00Z"}
     namespace.found["Pod", "pod"] = {"kind": "Pod", "metadata": metadata, "status": {"phase": "Pending"}}
     for reason, held in (("EmptyBackup", True), ("Passed", False)):
         next(o for (kind, _), o in namespace.found.items() if kind == "Job")["metadata"]["uid"] = reason
-        namespace.found["BackupSchedule", "nightly"]["status"]["drills"] = drilled(reason)["status"]["drills"]
+        namespace.found["BackupSchedule", "nightly"]["status"]["drills"] = schedule_with_drills(reason)["status"][
+            "drills"
+        ]
         await reconcile_schedule(KEY, namespace.env())
         await reconcile_schedule(KEY, namespace.env())
         retain = namespace.task().retain
@@ -123,7 +139,7 @@ async def test_pending_retention_job_is_updated_when_the_hold_starts_and_ends() 
 async def test_hold_is_recognized_by_its_reason_and_not_its_message(
     stored: Object, drill: str, kept: bool, reason: str | None
 ) -> None:
-    found = drilled(drill, **OFTEN)
+    found = schedule_with_drills(drill, **OFTEN)
     found["status"]["retention"] = {"after": "uid-b0", **stored}
     namespace = Namespace(cluster(), found, backup(0))
     await reconcile_schedule(KEY, namespace.env())
@@ -145,5 +161,5 @@ async def test_store_outage_during_wal_replay_is_not_damage(reason: str, kind: t
 
     with pytest.raises(kind, match="no answer") as raised:
         await recovered.explaining_wal_failures(start, [FetchResult("no", "00000001: no answer", reason)])
-    failed = last(str(raised.value.reason))
+    failed = last_drill(str(raised.value.reason))
     assert (blocking_drill([failed]) is None) is (kind is Unavailable)

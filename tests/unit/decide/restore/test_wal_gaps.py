@@ -28,7 +28,7 @@ def base(number: int, timeline: int = 1) -> BaseBackup:
 
 def stored(*numbers: Iterable[int]) -> dict[tuple[int, int], datetime]:
     """Return archived segments, with one argument per timeline, starting at timeline 1."""
-    return {(timeline, n): at(n) for timeline, some in enumerate(numbers, 1) for n in some}
+    return {(timeline, n): at(n) for timeline, segments in enumerate(numbers, 1) for n in segments}
 
 
 def name(number: int, timeline: int = 1) -> str:
@@ -49,32 +49,49 @@ LATER = base(20).finished
         pytest.param([base(5)], stored(range(3, 30)), {}, [], id="none"),
         pytest.param([base(5)], {}, {}, [], id="no archive"),
         pytest.param(
-            [base(5)], stored([*range(3, 9), *range(11, 30)]), {},
-            [gap(at(8), None, f"{name(9)} to {name(10)} are missing (2 segments).")], id="after the newest backup",
+            [base(5)],
+            stored([*range(3, 9), *range(11, 30)]),
+            {},
+            [gap(at(8), None, f"{name(9)} to {name(10)} are missing (2 segments).")],
+            id="after the newest backup",
         ),
         pytest.param(
-            [base(5), base(7), base(20)], stored([*range(3, 9), *range(10, 30)]), {},
-            [gap(at(8), LATER, f"{name(9)} is missing.")], id="between backups",
+            [base(5), base(7), base(20)],
+            stored([*range(3, 9), *range(10, 30)]),
+            {},
+            [gap(at(8), LATER, f"{name(9)} is missing.")],
+            id="between backups",
         ),
         pytest.param([base(20)], stored([*range(3, 9), *range(10, 30)]), {}, [], id="no backup from before it is kept"),
         pytest.param([base(5), base(20)], stored(range(15, 30)), {}, [], id="before there was an archive"),
         pytest.param(
-            [base(5)], stored(range(15, 17)), {},
+            [base(5)],
+            stored(range(15, 17)),
+            {},
             [gap(base(5).finished, None, f"{name(5)} to {name(14)} are missing (10 segments).")],
             id="no backup since archiving started",
         ),
         pytest.param([base(5)], stored(range(3, 20), range(20, 30)), SWITCH, [], id="a failover"),
         pytest.param(
-            [base(5)], stored(range(3, 19), range(20, 30)), SWITCH,
-            [gap(at(18), None, f"{name(19)} is missing.")], id="lost with the old primary",
+            [base(5)],
+            stored(range(3, 19), range(20, 30)),
+            SWITCH,
+            [gap(at(18), None, f"{name(19)} is missing.")],
+            id="lost with the old primary",
         ),
         pytest.param(
-            [base(5)], stored(range(3, 20), range(20, 30)), {},
-            [gap(at(19), None, "00000002.history is missing.")], id="missing history file",
+            [base(5)],
+            stored(range(3, 20), range(20, 30)),
+            {},
+            [gap(at(19), None, "00000002.history is missing.")],
+            id="missing history file",
         ),
         pytest.param(
-            [base(25)], stored(range(3, 27), range(20, 30)), SWITCH,
-            [gap(at(26), None, "no backup leads to timeline 2.")], id="backup on an abandoned timeline",
+            [base(25)],
+            stored(range(3, 27), range(20, 30)),
+            SWITCH,
+            [gap(at(26), None, "no backup leads to timeline 2.")],
+            id="backup on an abandoned timeline",
         ),
         pytest.param([base(5), base(25, 2)], stored(range(3, 20), range(20, 30)), {}, [], id="backup on timeline 2"),
         pytest.param([base(29, 2)], stored(range(3, 20)), {}, [], id="its WAL is not stored yet"),
@@ -83,11 +100,14 @@ LATER = base(20).finished
             [base(5), base(20, 2)], stored(range(3, 20)) | {(2, 20): NOW}, SWITCH, [], id="its WAL was stored just now"
         ),
         pytest.param(
-            [base(5), base(20, 2)], stored([*range(3, 18), 19]) | {(2, 20): NOW}, SWITCH,
-            [gap(at(17), LATER, f"{name(18)} is missing.")], id="gap before a failover",
+            [base(5), base(20, 2)],
+            stored([*range(3, 18), 19]) | {(2, 20): NOW},
+            SWITCH,
+            [gap(at(17), LATER, f"{name(18)} is missing.")],
+            id="gap before a failover",
         ),
     ],
-)  # fmt: skip
+)
 def test_find_gaps_reports_unrestorable_ranges(
     bases: list[BaseBackup],
     files: dict[tuple[int, int], datetime],
@@ -118,12 +138,12 @@ def test_continuity_is_unknown_when_it_cannot_be_checked() -> None:
 
 
 def test_condition_is_false_only_for_a_gap_without_a_later_backup() -> None:
-    known = gap(at(8), at(20), "x is missing.")
-    assert (condition([]).status, condition([known]).status) == ("True", "True")
-    found = condition([known, gap(at(30), None, "y is missing.")])
+    closed_gap = gap(at(8), at(20), "x is missing.")
+    assert (condition([]).status, condition([closed_gap]).status) == ("True", "True")
+    found = condition([closed_gap, gap(at(30), None, "y is missing.")])
     assert (found.status, found.reason) == ("False", "WalGap")
     assert "after 2026-02-26T02:00:00Z" in found.message
-    for message in (found.message, condition([known]).message):  # logical backups are unaffected
+    for message in (found.message, condition([closed_gap]).message):  # logical backups are unaffected
         assert "cannot be restored from physical backups and WAL: in the archive" in message
 
 

@@ -43,8 +43,12 @@ def failure(status: int, message: str = "", reason: str = "") -> Exception:
         (failure(401, "Invalid Credentials", "authError"), Refused, "CredentialsRefused", "service account's key"),
         (failure(403, "x has no storage.objects.list", "forbidden"), Refused, "CredentialsRefused", "role"),
         (failure(403, "Rate Limit Exceeded", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "is unavailable"),
-        (failure(403, "Object is subject to bucket's retention policy", "retentionPolicyNotMet"), Refused,
-         "StoreRefused", "without a retention policy"),
+        (
+            failure(403, "Object is subject to bucket's retention policy", "retentionPolicyNotMet"),
+            Refused,
+            "StoreRefused",
+            "without a retention policy",
+        ),
         (failure(404, "The specified bucket does not exist.", "notFound"), Refused, "BucketMissing", "bucket backups"),
         (failure(429, "rate of requests", "rateLimitExceeded"), Unavailable, "StoreUnavailable", "rate of requests"),
         (failure(408), Unavailable, "StoreUnavailable", ""),
@@ -55,8 +59,12 @@ def failure(status: int, message: str = "", reason: str = "") -> Exception:
         (auth.DefaultCredentialsError("none"), Refused, "CredentialsMissing", "GOOGLE_APPLICATION_CREDENTIALS"),
         (auth.RefreshError("invalid_grant: Invalid JWT Signature."), Refused, "CredentialsRefused", "Signature"),
         (auth.RefreshError("away", retryable=True), Unavailable, "StoreUnavailable", "away"),
-        (auth.RefreshError("Invalid JWT: Token must be a short-lived token (60 minutes)"), Refused, "ClockSkewed",
-         "clock"),
+        (
+            auth.RefreshError("Invalid JWT: Token must be a short-lived token (60 minutes)"),
+            Refused,
+            "ClockSkewed",
+            "clock",
+        ),
         (auth.TransportError("no route"), Unavailable, "StoreUnavailable", "no route"),
         (SSLError("CERTIFICATE_VERIFY_FAILED"), Refused, "StoreRefused", "not trusted"),
         (SSLError("EOF in the handshake"), Unavailable, "StoreUnavailable", "handshake"),
@@ -68,7 +76,7 @@ def failure(status: int, message: str = "", reason: str = "") -> Exception:
         (InvalidURL("no host"), Refused, "StoreRefused", "settings"),
         (OSError("network down"), Unavailable, "StoreUnavailable", "network down"),
     ],
-)  # fmt: skip
+)
 def test_error_maps_to_type_reason_and_message(
     error: Exception, kind: type[Any], reason: str, expected_text: str
 ) -> None:

@@ -48,9 +48,14 @@ def test_backoff_doubles_up_to_a_limit() -> None:
     assert (found, stop.pauses) == ("done", [0.5, 1, 2, 4, 8, 10, 10])
 
 
-@pytest.mark.parametrize(("error", "limit", "expected"), [
-    (OSError(), 0, Unavailable), (PermissionError(), 99, Refused), (ObjectExists("k"), 99, ObjectExists),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("error", "limit", "expected"),
+    [
+        (OSError(), 0, Unavailable),
+        (PermissionError(), 99, Refused),
+        (ObjectExists("k"), 99, ObjectExists),
+    ],
+)
 def test_no_retry_after_time_limit_or_permanent_error(
     error: Exception, limit: float, expected: type[Exception]
 ) -> None:

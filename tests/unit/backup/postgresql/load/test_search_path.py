@@ -33,9 +33,18 @@ def test_search_path_combines_settings_of_the_owner(
 ) -> None:
     paths = tuple(Setting(role=role, name="search_path", value=value) for role, value in settings)
     properties = Properties(
-        owner="app", encoding="UTF8", provider="c", collate="C", ctype="C", locale=None, icu_rules=None,
-        connection_limit=-1, comment=None, grants=None, settings=(Setting(role=None, name="jit", value="off"), *paths),
-    )  # fmt: skip
+        owner="app",
+        encoding="UTF8",
+        provider="c",
+        collate="C",
+        ctype="C",
+        locale=None,
+        icu_rules=None,
+        connection_limit=-1,
+        comment=None,
+        grants=None,
+        settings=(Setting(role=None, name="jit", value="off"), *paths),
+    )
     target = ApplicationSettings(
         ["app"], [(None, "search_path", default_path or ""), ("app", "search_path", role_path or "")]
     )

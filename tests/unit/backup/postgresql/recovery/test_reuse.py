@@ -39,9 +39,13 @@ def make_file(path: str) -> File:
 def make_piece(path: str, pages: list[int], at: int = 0) -> Piece:
     data = b"".join(CONTENT[path][p * PAGE : (p + 1) * PAGE] for p in pages)
     return Piece(
-        pack=0, at=at, offset=pages[0] * PAGE, size=len(data), sha256=hashlib.sha256(data).hexdigest(),
+        pack=0,
+        at=at,
+        offset=pages[0] * PAGE,
+        size=len(data),
+        sha256=hashlib.sha256(data).hexdigest(),
         runs=pack_runs(np.array(pages, np.uint32)),
-    )  # fmt: skip
+    )
 
 
 def bits(mask: list[bool]) -> bytes:

@@ -67,40 +67,44 @@ def test_parent_of_cluster_folder_is_refused(tmp_path: Path) -> None:
 
 def test_rotation_covers_all_objects_and_resumes_after_crashes(store: LocalDirectory) -> None:
     backups = [add_backup(store, age) for age in (2, 1)]
-    name = [parse_wal_name(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 4)]
-    for n, one in enumerate(name, 1):
-        wal_repository(store, KEY, day=n // 2).put(one, wal_segment(1, n, system=int(SYSTEM)))
+    names = [parse_wal_name(segment_name(1, n * SEGMENT_SIZE)) for n in range(1, 4)]
+    for n, name in enumerate(names, 1):
+        wal_repository(store, KEY, day=n // 2).put(name, wal_segment(1, n, system=int(SYSTEM)))
     before = {key: store.get(key) for key in object_keys(store)}
-    assert all(h.error for h in key_rotation.rotate(store, [], NEW, check_only=True))
-    runs = 0
+    assert all(entry.error for entry in key_rotation.rotate(store, [], NEW, check_only=True))
+    crashes = 0
     while True:
         try:
-            done = key_rotation.rotate(CrashingStore(store), [KEY], NEW)  # type: ignore[arg-type]  # a store, by delegation
+            # a store, by delegation
+            rotated = key_rotation.rotate(CrashingStore(store), [KEY], NEW)  # type: ignore[arg-type]
             break
         except SimulatedCrash:
-            runs += 1
-    assert 1 <= runs <= len(done) == 2 + 3  # Several slots are written at once.
-    assert not any(h.error for h in done)
+            crashes += 1
+    assert 1 <= crashes <= len(rotated) == 2 + 3  # Several slots are written at once.
+    assert not any(entry.error for entry in rotated)
     assert {key: store.get(key) for key in before} == before
-    assert all(set(h.keys) == {KEY.id, NEW.id} for h in key_rotation.list_data_keys(store))
+    assert all(set(entry.keys) == {KEY.id, NEW.id} for entry in key_rotation.list_data_keys(store))
     for manifest in backups:
         assert manifest_reader.open_manifest(store, manifest, [NEW]).body == manifest.body
-    assert wal_repository(store, NEW).get(name[2]) == wal_segment(1, 3, system=int(SYSTEM))
+    assert wal_repository(store, NEW).get(names[2]) == wal_segment(1, 3, system=int(SYSTEM))
     after = object_keys(store)
-    assert not any(h.error for h in key_rotation.rotate(store, [KEY], NEW))
+    assert not any(entry.error for entry in key_rotation.rotate(store, [KEY], NEW))
     assert object_keys(store) == after
 
 
 def test_foreign_key_and_forged_slot_are_reported(store: LocalDirectory) -> None:
-    mine = add_backup(store, 2)
-    other = add_backup(store, 1, key=FOREIGN)
-    done = {h.what: h for h in key_rotation.rotate(store, [KEY], NEW)}
-    assert done[mine.body.name].error == ""
-    assert FOREIGN.id in done[other.body.name].error
+    readable = add_backup(store, 2)
+    foreign = add_backup(store, 1, key=FOREIGN)
+    rotated = {entry.what: entry for entry in key_rotation.rotate(store, [KEY], NEW)}
+    assert rotated[readable.body.name].error == ""
+    assert FOREIGN.id in rotated[foreign.body.name].error
     # Store a slot that holds the wrong data key.
-    encryption = other.body.encryption
+    encryption = foreign.body.encryption
     assert encryption is not None
     store.put(manifest_reader.slot_key(encryption.dek, NEW.id), canonical(NEW.wrap(Dek(b"x" * 32, encryption.dek))))
-    assert "altered" in {h.what: h for h in key_rotation.rotate(store, [KEY, FOREIGN], NEW)}[other.body.name].error
+    assert (
+        "altered"
+        in {entry.what: entry for entry in key_rotation.rotate(store, [KEY, FOREIGN], NEW)}[foreign.body.name].error
+    )
     with pytest.raises(Refused):
         key_rotation.rotate(store, [KEY, NEW], NEW)

@@ -18,7 +18,8 @@ H2 = "00000002.history"
 
 
 def make_state(ready: str, **fields: object) -> ArchiverState:
-    return ArchiverState(tuple(parse_wal_name(n) for n in ready.split()), **fields)  # type: ignore[arg-type]  # given by tests
+    # given by tests
+    return ArchiverState(tuple(parse_wal_name(n) for n in ready.split()), **fields)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -86,13 +87,23 @@ names = st.sampled_from([A1, A2, A3, B3, B4, H2, f"{A3}.partial", f"{A1}.0000002
 
 
 @given(
-    st.sets(names), st.sets(names), st.sets(names), st.sets(st.just(2)), st.integers(0, 3), st.floats(0, 20),
+    st.sets(names),
+    st.sets(names),
+    st.sets(names),
+    st.sets(st.just(2)),
+    st.integers(0, 3),
+    st.floats(0, 20),
     st.dictionaries(names, st.builds(Backoff, st.integers(0, 3), st.floats(0, 20))),
-)  # fmt: skip
+)
 def test_plan_invariants_hold_for_any_state(
-    ready: set[str], stored: set[str], running: set[str], histories: set[int], failures: int, until: float,
+    ready: set[str],
+    stored: set[str],
+    running: set[str],
+    histories: set[int],
+    failures: int,
+    until: float,
     pauses: dict[str, Backoff],
-) -> None:  # fmt: skip
+) -> None:
     store = Backoff(failures, until if failures else 0.0)
     state = ArchiverState(tuple(parse_wal_name(n) for n in ready), stored, running, histories, pauses, store)
     started = [n.text for n in next_files(state, parallel=4, now=10.0)]
