@@ -26,6 +26,9 @@ T = TypeVar("T")
 
 NOTHING_LEFT = "no partial results were left behind"
 
+_RED = 31  # ANSI colour code
+_CLEAR_LINE = "\r\x1b[K"
+
 
 class Exit(IntEnum):
     """Exit codes. DEGRADED means unhealthy or failed; UNREACHABLE means that a server did not respond."""
@@ -54,7 +57,8 @@ def exit_for(error: MatriarchError) -> Exit:
 def fail(error: MatriarchError) -> NoReturn:
     reason = getattr(error, "reason", "")
     label = "damaged" if isinstance(error, Corrupt) else "error"
-    note(f"{_paint(label, 31)}: {error}" + (f" [{reason}]" if reason else ""))
+    suffix = f" [{reason}]" if reason else ""
+    note(f"{_paint(label, _RED)}: {error}{suffix}")
     raise SystemExit(exit_for(error))
 
 
@@ -111,21 +115,26 @@ def show_result(document: Any, text: str, *, as_json: bool) -> None:
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """Format aligned columns, two spaces apart. Control characters in the rows are replaced."""
-    cells = [list(head), *([printable(c) for c in row] for row in rows)]
-    widths = [max(len(row[i]) for row in cells) for i in range(len(head))]
-    return "\n".join("  ".join(c.ljust(w) for c, w in zip(row, widths, strict=True)).rstrip() for row in cells)
+    cells = [list(head)]
+    cells += [list(map(printable, row)) for row in rows]
+    widths = [max(len(row[column]) for row in cells) for column in range(len(head))]
+    lines = []
+    for row in cells:
+        padded = [cell.ljust(width) for cell, width in zip(row, widths, strict=True)]
+        lines.append("  ".join(padded).rstrip())
+    return "\n".join(lines)
 
 
 def printable(text: str) -> str:
     return "".join(c if c.isprintable() else "?" for c in text)
 
 
-def ago(moment: str, now: datetime | None = None) -> str:
+def ago(timestamp: str, now: datetime | None = None) -> str:
     """Format an RFC 3339 time as an age such as `7h ago`. Return any other text unchanged."""
     try:
-        seconds = ((now or datetime.now(UTC)) - datetime.fromisoformat(moment)).total_seconds()
+        seconds = ((now or datetime.now(UTC)) - datetime.fromisoformat(timestamp)).total_seconds()
     except ValueError:
-        return moment
+        return timestamp
     for unit, length in (("d", 86400), ("h", 3600), ("m", 60)):
         if seconds >= 2 * length:
             return f"{int(seconds // length)}{unit} ago"
@@ -187,22 +196,22 @@ async def _run_interruptible(
 
 async def _progress(line: Callable[[], str]) -> None:
     """Show progress: one line updated in place on a terminal, otherwise a new line every 10 s."""
-    moving = sys.stderr.isatty()
+    in_place = sys.stderr.isatty()
     started = time.monotonic()
     await asyncio.sleep(2)
     try:
         while True:
             text = printable(line())
             seconds = int(time.monotonic() - started)
-            if moving:
+            if in_place:
                 width = os.get_terminal_size(sys.stderr.fileno()).columns
-                sys.stderr.write("\r\x1b[K" + f"{text} ({seconds} s)"[: width - 1])
+                sys.stderr.write(_CLEAR_LINE + f"{text} ({seconds} s)"[: width - 1])
                 sys.stderr.flush()
             else:
                 note(f"{text} ({seconds} s)")
-            await asyncio.sleep(0.5 if moving else 10)
+            await asyncio.sleep(0.5 if in_place else 10)
     finally:
-        if moving:
+        if in_place:
             with contextlib.suppress(OSError):
-                sys.stderr.write("\r\x1b[K")
+                sys.stderr.write(_CLEAR_LINE)
                 sys.stderr.flush()

@@ -20,6 +20,9 @@ from matriarch.migrations.source.names import file_number
 from matriarch.migrations.statements import split_statements
 
 _SESSION_SETTING = r"(SET|RESET) (?:SESSION )?(search_path|ROLE)\b"
+_MENTIONS_SESSION_SETTING = re.compile(r"search_path|set\s+(session\s+)?role")  # cheaper than splitting the file
+_ON_DELETE_ACTION = re.compile(r"\bON\s+DELETE\s+(CASCADE|SET)\b", re.IGNORECASE)
+_REMOVES_ROWS = re.compile(r"\b(DELETE\s+FROM|REPLACE\s+INTO)\b", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +43,8 @@ class Plan:
 
     def unallowed(self, migration: str, allow_destructive: Collection[str]) -> list[str]:
         """Return the further allowances that a migration's text asks for."""
-        return [entry for f in self.findings if f.migration == migration for entry in f.unallowed(allow_destructive)]
+        findings = [finding for finding in self.findings if finding.migration == migration]
+        return [entry for finding in findings for entry in finding.unallowed(allow_destructive)]
 
     @property
     def pending(self) -> tuple[str, ...]:
@@ -127,7 +131,10 @@ async def pending_files(database: Database, source: MigrationSource, plan: Plan)
 def unrecorded(history: ForeignHistory, rows: Sequence[HistoryRow]) -> set[str]:
     """Return the migrations of another tool's history that ours has not taken over, and the user has not overruled."""
     settled = {row.migration_name for row in rows if row.rolled_back_at is None or row.logs == MARKED_PENDING}
-    return (history.applied - settled) | (history.unresolved.keys() - {row.migration_name for row in rows})
+    recorded = {row.migration_name for row in rows}
+    applied = history.applied - settled
+    unresolved = history.unresolved.keys() - recorded
+    return applied | unresolved
 
 
 def _compare_foreign(
@@ -166,12 +173,11 @@ def _renamed(source: MigrationSource, pending: Sequence[MigrationFile], rows: Se
 
 def _cascade_warnings(source: MigrationSource, pending: Sequence[MigrationFile]) -> Iterator[str]:
     """The tools that read `NAME.up.sql` disagree on what happens to the children of a replaced row."""
-    action = re.compile(r"\bON\s+DELETE\s+(CASCADE|SET)\b", re.IGNORECASE)
-    if source.layout != "golang-migrate" or not any(action.search(file.sql) for file in source.files):
+    if source.layout != "golang-migrate" or not any(_ON_DELETE_ACTION.search(file.sql) for file in source.files):
         return
     unstated = {f.name for f in source.files if f.foreign_keys == "off" and "foreign_keys" not in f.sql.lower()}
     for file in pending:
-        if file.name in unstated and re.search(r"\b(DELETE\s+FROM|REPLACE\s+INTO)\b", file.sql, re.IGNORECASE):
+        if file.name in unstated and _REMOVES_ROWS.search(file.sql):
             yield (
                 f"Migration {file.name} replaces rows with foreign keys {file.foreign_keys}. Start it with `PRAGMA "
                 "foreign_keys = ON` if that should cascade, or with OFF if it should not."
@@ -181,11 +187,15 @@ def _cascade_warnings(source: MigrationSource, pending: Sequence[MigrationFile])
 def _session_warnings(files: Sequence[MigrationFile], engine: Engine) -> Iterator[str]:
     """Other tools keep a session's settings for later files, so their result depends on what one deploy includes."""
     for file in files[:-1]:
-        if not re.search(r"search_path|set\s+(session\s+)?role", file.sql.lower()):
+        if not _MENTIONS_SESSION_SETTING.search(file.sql.lower()):
             continue
-        matches = (statement.match(_SESSION_SETTING) for statement in split_statements(file.sql, engine))
-        last = {match[2].lower(): match[1].upper() for match in matches if match}
-        for setting in (setting for setting, verb in last.items() if verb == "SET"):
+        last_verbs: dict[str, str] = {}  # SET or RESET, by setting
+        for statement in split_statements(file.sql, engine):
+            if match := statement.match(_SESSION_SETTING):
+                verb, setting = match.groups()
+                last_verbs[setting.lower()] = verb.upper()
+        still_set = [setting for setting, verb in last_verbs.items() if verb == "SET"]
+        for setting in still_set:
             yield f"SET {setting} in {file.name} ends with that file. Repeat it in later migrations that rely on it."
 
 

@@ -32,6 +32,7 @@ from matriarch.sql.rows import Checksum
 from matriarch.sql.server import Server, Session
 
 _BATCH_BYTES = 512 << 10  # A batch costs one round trip for each column that the server parses.
+_MONEY_DECIMALS = 2
 
 _Columns = Mapping[str, Sequence[Any]]
 _Texts = Iterable[str | None]
@@ -79,9 +80,13 @@ class Check:
         """Yield the first row of each checked batch and, if `encode` is set, the lines to send."""
         plan = table.plan
         selected = table.plan.selected_columns
-        dates = {name: DateSurvey(each.type) for name, each in plan.columns.items() if each.type.name in DATETIME_TYPES}
-        for batch in plan.read_batches(self.source, _BATCH_BYTES if plan.is_parsed_by_server else load.BATCH_BYTES):
-            values = dict(zip(selected, zip(*batch, strict=True), strict=False))
+        dates = {
+            name: DateSurvey(column.type) for name, column in plan.columns.items() if column.type.name in DATETIME_TYPES
+        }
+        batch_bytes = _BATCH_BYTES if plan.is_parsed_by_server else load.BATCH_BYTES
+        for batch in plan.read_batches(self.source, batch_bytes):
+            batch_columns = zip(*batch, strict=True)
+            values = dict(zip(selected, batch_columns, strict=False))  # This omits the rows' sizes, which come last.
             sent: list[list[bytes]] = []
             expected: list[list[bytes]] = []
             for name in plan.columns:
@@ -121,7 +126,7 @@ class Check:
             for name, column in plan.columns.items()
             if (column.type.element or column.type).name == "money" and self.source.has_nonzero(plan.name, name)
         ]
-        if columns and (scale := await target.read_money_scale(server)) != 2:
+        if columns and (scale := await target.read_money_scale(server)) != _MONEY_DECIMALS:
             message = (
                 f"the target's lc_monetary has {scale} decimal places, but the move writes money with 2; make the "
                 "column numeric, and change it back after the move"
@@ -184,7 +189,7 @@ class Check:
     def check_constraints(self, plan: TablePlan, plans: Sequence[TablePlan]) -> None:
         """Report rows that violate the target's foreign and unique keys. Blocks while SQLite searches."""
         self.tracker.note = f"keys of {plan.name}"
-        by_oid = {other.target.oid: other for other in plans}
+        by_oid = {table.target.oid: table for table in plans}
         for foreign_key in plan.target.foreign_keys:
             parent = by_oid.get(foreign_key.parent.oid)
             columns = plan.source_columns(foreign_key.columns)

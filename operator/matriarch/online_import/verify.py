@@ -48,10 +48,14 @@ async def accept_definitions(run: ImportRun, consent: Callable[[str], None]) -> 
     source, target = await description.describe_both(run)
     if not (keys := description.changed_on_both_sides(source, target, state.agreed)):
         return
-    ours, theirs = await description.describe_both(run, as_text=True)
-    pairs = {key: [" ".join(side.get(key, "").split()) for side in (ours, theirs)] for key in keys}
-    # Every version prints a quoted function body as it was written.
-    pairs = {key: pair for key, pair in pairs.items() if len({text.partition("$function$")[2] for text in pair}) == 1}
+    source_texts, target_texts = await description.describe_both(run, as_text=True)
+    pairs: dict[str, tuple[str, str]] = {}
+    for key in keys:
+        source_text = _one_line(source_texts.get(key, ""))
+        target_text = _one_line(target_texts.get(key, ""))
+        # Every version prints a quoted function body as it was written.
+        if _function_body(source_text) == _function_body(target_text):
+            pairs[key] = (source_text, target_text)
     if pairs:
         shown = "".join(f"\n{key}\n  source: {old}\n  target: {new}" for key, (old, new) in pairs.items())
         consent(f"The two versions print these definitions differently. Continue only if they mean the same.{shown}")
@@ -59,18 +63,28 @@ async def accept_definitions(run: ImportRun, consent: Callable[[str], None]) -> 
         await run.save()
 
 
+def _one_line(text: str) -> str:
+    return " ".join(text.split())
+
+
+def _function_body(definition: str) -> str:
+    return definition.partition("$function$")[2]
+
+
 async def compare_schemas(run: ImportRun) -> Verification:
     state = run.state
     live = run.live.session
     source, target = await description.describe_both(run)
     differences = description.differences(source, target, state.equivalent)
-    outside = [*await description.unsupported_objects(live), *await description.extension_rows(live)]
+    not_replicated = [*await description.unsupported_objects(live), *await description.extension_rows(live)]
     if not state.offline:
         published = await ReplicationLink(run, state.live).published()
-        outside += [
-            f"table {t}" for t in await read_tables(live) if state.replicates(t) and t.identifier not in published
+        not_replicated += [
+            f"table {table}"
+            for table in await read_tables(live)
+            if state.replicates(table) and table.identifier not in published
         ]
-    differences = [f"{name}: not replicated" for name in outside] + differences
+    differences = [f"{name}: not replicated" for name in not_replicated] + differences
     if not differences and state.agreed is not None:
         state.agreed = description.fingerprints(source, target)
     return Verification(schema_objects=len(source), differences=tuple(differences))
@@ -85,8 +99,10 @@ async def verify(run: ImportRun) -> Verification:
         tables = [
             table for table in await read_tables(run.live.session) if run.state.offline or run.state.replicates(table)
         ]
-        rows, found = await _compare_rows(run, tables)
-        result = Verification(tables=len(tables), rows=rows, schema_objects=result.schema_objects, differences=found)
+        rows, differences = await _compare_rows(run, tables)
+        result = Verification(
+            tables=len(tables), rows=rows, schema_objects=result.schema_objects, differences=differences
+        )
     run.state.verified_at = None if result.differences else f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
     run.state.timeline = "" if result.differences else await timeline(run.target)
     await run.save()
@@ -98,23 +114,24 @@ async def _compare_rows(run: ImportRun, tables: Sequence[ImportedTable]) -> tupl
     rows = 0
     differences = []
     for _ in range(_ROUNDS):
-        again = []
+        rewritten = []
         async with run.live.worker() as live, run.follower.worker() as follower:
             await _take_snapshots(run, live, follower)
             for table in reversed(tables):
                 run.tracker.note = str(table)
-                ours, theirs = await together(_hash(live, table), _hash(follower, table))
-                if ours is None or theirs is None:
-                    again.append(table)
+                on_live, on_follower = await together(_hash(live, table), _hash(follower, table))
+                if on_live is None or on_follower is None:
+                    rewritten.append(table)
                     continue
-                if ours != theirs:
-                    counts = f"{ours.rows:,} on the {run.live.name}, {theirs.rows:,} on the {run.follower.name}"
+                if on_live != on_follower:
+                    counts = f"{on_live.rows:,} on the {run.live.name}, {on_follower.rows:,} on the {run.follower.name}"
                     differences.append(f"table {table}: the rows differ ({counts})")
-                rows += ours.rows
+                rows += on_live.rows
                 run.tracker.tables_done += 1
                 run.tracker.count(table.size)
-        if not (tables := again):
+        if not rewritten:
             return rows, tuple(differences)
+        tables = rewritten
     raise Unavailable(f"{tables[0]} was truncated during every attempt to compare it.", reason=Reason.SOURCE_CHANGED)
 
 

@@ -35,7 +35,8 @@ class TableChanges:
     @property
     def counts(self) -> dict[str, int]:
         """The numbers that are not zero."""
-        return {verb: rows for verb in ("inserted", "updated", "deleted") if (rows := getattr(self, verb))}
+        numbers = {"inserted": self.inserted, "updated": self.updated, "deleted": self.deleted}
+        return {verb: rows for verb, rows in numbers.items() if rows}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,9 +71,13 @@ class ListedTransaction:
 
     @property
     def changes(self) -> list[str]:
-        rows = [f"{t.table} ({', '.join(f'{n} {verb}' for verb, n in t.counts.items())})" for t in self.tables]
-        other = ["rewrites a table, or drops an index or a sequence"] if self.drops_files and not self.removals else []
-        return [*map(str, self.removals), *other, *rows]
+        descriptions = [str(removal) for removal in self.removals]
+        if self.drops_files and not self.removals:
+            descriptions.append("rewrites a table, or drops an index or a sequence")
+        for changes in self.tables:
+            counts = ", ".join(f"{rows} {verb}" for verb, rows in changes.counts.items())
+            descriptions.append(f"{changes.table} ({counts})")
+        return descriptions
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,21 +89,22 @@ class TransactionList:
     @property
     def entries(self) -> list[ListedTransaction]:
         """Runs and single commits together: first the removals from the newest, then the others by size."""
-        both = (*self.runs, *self.transactions)
-        return sorted(both, key=lambda each: (each.until if each.removals else "", self._size(each)), reverse=True)
+        return sorted([*self.runs, *self.transactions], key=self._rank, reverse=True)
+
+    def _rank(self, entry: ListedTransaction) -> tuple[str, int]:
+        removed_at = entry.until if entry.removals else ""
+        return removed_at, self._size(entry)
 
     def _size(self, entry: ListedTransaction) -> int:
         """A run does not count a commit that has most of its rows, because the rest is probably routine traffic."""
-        tables = {each.table for each in entry.tables}
-        if entry.commits > 1 and not entry.removals:
-            for commit in self.transactions:
-                is_during = commit.database == entry.database and entry.committed <= commit.committed <= entry.until
-                if (
-                    is_during
-                    and entry.rows / 2 < commit.rows < entry.rows
-                    and {t.table for t in commit.tables} <= tables
-                ):
-                    return entry.rows - commit.rows
+        if entry.commits <= 1 or entry.removals:
+            return entry.rows
+        tables = {changes.table for changes in entry.tables}
+        for commit in self.transactions:
+            is_during = commit.database == entry.database and entry.committed <= commit.committed <= entry.until
+            has_most_rows = entry.rows / 2 < commit.rows < entry.rows
+            if is_during and has_most_rows and all(changes.table in tables for changes in commit.tables):
+                return entry.rows - commit.rows
         return entry.rows
 
 
@@ -131,7 +137,7 @@ class UndoResult:
 
     @property
     def has_taken_keys(self) -> bool:
-        """Whether new rows keep a span's rows from returning."""
+        """Whether new rows have the keys or unique values of rows that the undo of a span would restore."""
         return bool(self.until) and self.outcome != "Applied" and any(c.kind == "ValueTaken" for c in self.conflicts)
 
     @property

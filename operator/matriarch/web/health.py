@@ -7,12 +7,12 @@ from typing import Literal
 
 from matriarch.common.errors import Refused
 from matriarch.web import models
-from matriarch.web.responses import NEEDED
+from matriarch.web.responses import BACKUP_HEALTH_CONDITIONS
 
 CHECKS: Mapping[Literal["database", "replication", "backups", "storage"], tuple[str, ...]] = {
     "database": ("StatusCurrent", "Available", "Ready", "PoolerAvailable", "PrimarySlow"),
     "replication": ("StatusCurrent", "ReplicasHealthy", "SyncDegraded", "FollowsSource"),
-    "backups": (*NEEDED, "Shipping"),
+    "backups": (*BACKUP_HEALTH_CONDITIONS, "Shipping"),
     "storage": ("VolumePressure",),
 }
 """The conditions behind each check. Other conditions are advice, and do not make a cluster degraded."""

@@ -25,7 +25,7 @@ CONDITIONS = (
     "ObjectivesMet",
 )
 """The DatabaseCluster conditions that concern backups."""
-NEEDED = ("BackupHealthy", "ArchivingWal", "StoreIntact", "WalContinuous", "BackupKeysPresent")
+BACKUP_HEALTH_CONDITIONS = ("BackupHealthy", "ArchivingWal", "StoreIntact", "WalContinuous", "BackupKeysPresent")
 """The conditions that determine health. If one is False, a backup or part of one is missing, or will be."""
 OVERDUE_AFTER = timedelta(minutes=15)
 """How far a schedule's next run may be in the past before the operator is reported as not working.
@@ -108,11 +108,11 @@ def backups(
     ordered = sorted(found, key=lambda b: (b["metadata"]["creationTimestamp"], b["metadata"]["name"]), reverse=True)
     schedules = tuple(schedules)
     proven = records.verified_backup_ids(ordered, restores, schedules)
-    expiring = {
-        one["backup"]: one["after"]
-        for schedule in schedules
-        for one in (records.status(schedule).get("retention") or {}).get("expiring") or ()
-    }
+    expiring: dict[str, models.Time] = {}
+    for schedule in schedules:
+        retention = records.status(schedule).get("retention") or {}
+        for entry in retention.get("expiring") or ():
+            expiring[entry["backup"]] = entry["after"]
     return {
         "total": len(ordered),
         "backups": [backup(b, proven=proven, expiring=expiring) for b in ordered[:most]],
@@ -122,33 +122,37 @@ def backups(
 def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> models.Health:
     """Return the health response. `healthy` needs positive evidence, so it is false while the state is unknown."""
     status = records.status(cluster)
-    last = status.get("backup") or {}
+    backup_status = status.get("backup") or {}
     archive = status.get("walArchive")
     runs = [
-        (records.status(s)["nextRun"], s["metadata"]["name"])
-        for s in schedules
-        if records.status(s).get("nextRun") and not s["spec"].get("suspend")
+        (records.status(schedule)["nextRun"], schedule["metadata"]["name"])
+        for schedule in schedules
+        if records.status(schedule).get("nextRun") and not schedule["spec"].get("suspend")
     ]
     upcoming = min(runs, default=None)
     conditions = [condition for kind in CONDITIONS if (condition := _condition(cluster, kind))]
-    wrong = [
+    problems = [
         condition.get("message") or condition["type"]
         for condition in conditions
-        if condition["type"] in NEEDED and condition["status"] == "False"
+        if condition["type"] in BACKUP_HEALTH_CONDITIONS and condition["status"] == "False"
     ]
-    backups = _condition(cluster, "BackupHealthy")
-    if backups.get("status") not in ("True", "False"):
-        wrong.append("The cluster's backup health is not known yet.")
-    if upcoming is not None and datetime.fromisoformat(upcoming[0]) + OVERDUE_AFTER < now:
-        wrong.append(f"The run of {upcoming[1]} at {upcoming[0]} has not started: check that the operator is running.")
-    success = occurrence(last.get("lastSuccessAt"), now)
+    backup_healthy = _condition(cluster, "BackupHealthy")
+    if backup_healthy.get("status") not in ("True", "False"):
+        problems.append("The cluster's backup health is not known yet.")
+    if upcoming is not None:
+        run_time, schedule_name = upcoming
+        if datetime.fromisoformat(run_time) + OVERDUE_AFTER < now:
+            problems.append(
+                f"The run of {schedule_name} at {run_time} has not started: check that the operator is running."
+            )
+    success = occurrence(backup_status.get("lastSuccessAt"), now)
     return {
-        "healthy": not wrong,
-        "message": " ".join(wrong) or backups.get("message") or "",
+        "healthy": not problems,
+        "message": " ".join(problems) or backup_healthy.get("message") or "",
         "cluster": cluster["metadata"]["name"],
         "namespace": cluster["metadata"]["namespace"],
-        "lastSuccess": {**success, "backupId": last.get("lastBackupName")} if success is not None else None,
-        "lastFailure": occurrence(last.get("lastFailureAt"), now),
+        "lastSuccess": {**success, "backupId": backup_status.get("lastBackupName")} if success is not None else None,
+        "lastFailure": occurrence(backup_status.get("lastFailureAt"), now),
         "nextRun": {"at": upcoming[0], "schedule": upcoming[1]} if upcoming is not None else None,
         "walArchive": _wal_archive(archive) if archive is not None else None,
         "conditions": [
@@ -208,13 +212,14 @@ def _migration(obj: Object) -> models.Migration:
         "run": {
             "steps": _steps(status),
             "findings": [
-                {"migration": each["migration"], "kind": each["kind"], "message": each["message"]}
-                for each in status.get("findings") or ()
+                {"migration": finding["migration"], "kind": finding["kind"], "message": finding["message"]}
+                for finding in status.get("findings") or ()
             ],
             "warnings": history.get("warnings") or [],
-            "rehearsal": [_rehearsed(each) for each in status.get("rehearsal") or ()],
+            "rehearsal": [_rehearsed(timing) for timing in status.get("rehearsal") or ()],
             "deployed": [
-                {"name": each["name"], "milliseconds": each["milliseconds"]} for each in status.get("deployed") or ()
+                {"name": timing["name"], "milliseconds": timing["milliseconds"]}
+                for timing in status.get("deployed") or ()
             ],
         },
     }

@@ -82,14 +82,13 @@ class Backups:
     async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
         """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
         limit = STORE_TIMEOUT if len(self.stores) > 1 else None
-        contents = await asyncio.gather(*(store.contents_within(limit) for store in self.stores))
-        if contents and not any(each.readable for each in contents):
-            raise Unavailable(str(contents[0].problem), reason="StoreUnavailable")
-        lists = [
-            [(store, backup) for backup in backups]
-            for store, each in zip(self.stores, contents, strict=True)
-            for backups in (each.backups, each.others)
-        ]
+        by_store = await asyncio.gather(*(store.contents_within(limit) for store in self.stores))
+        if by_store and not any(contents.readable for contents in by_store):
+            raise Unavailable(str(by_store[0].problem), reason="StoreUnavailable")
+        lists: list[list[tuple[StoreReader, StoredBackup]]] = []
+        for store, contents in zip(self.stores, by_store, strict=True):
+            lists.append([(store, backup) for backup in contents.backups])
+            lists.append([(store, backup) for backup in contents.others])
         # A merge keeps each store's own order, which does not depend on a clock.
         return list(heapq.merge(*lists, key=lambda pair: pair[1].manifest.body.finished, reverse=True))
 
@@ -144,7 +143,8 @@ class Backups:
         # A backup waits minutes for an unavailable store, which would delay the others.
         if len(self.stores) > 1 and not (contents := await store.contents.get()).readable:
             raise Unavailable(str(contents.problem))
-        operation.tracker, operation.stop = ProgressTracker(), StopFlag()  # A failed backup may have set the flag.
+        operation.tracker = ProgressTracker()
+        operation.stop = StopFlag()  # A failed backup may have set the previous flag.
         open_folder = cache(partial(open_store, stop=operation.stop))
         folder = await folder_for_backup(store.spec, open_folder, self._settings.url)
         transfer = self._transfer(operation, open_folder(folder))
@@ -161,7 +161,8 @@ class Backups:
     ) -> Operation:
         """Raises Refused if the options do not apply, the backup is unknown, or a requested operation is running."""
         refuse_options(options, ("backupId", "target"))
-        target = operation.target = options.get("target")
+        target = options.get("target")
+        operation.target = target
         if target is not None:
             self._database.check_copy(target)
         else:
@@ -186,13 +187,13 @@ class Backups:
                 operation.tracker.warnings += await check_latest(store.spec, open_folder, url)
             folder = await in_thread(lambda: generations.locate(store.spec, open_folder, task.backup))
             transfer = self._transfer(operation, open_folder(store.spec.below(folder or "")))
-            done = await self._database.restore(task, target, transfer)
+            result = await self._database.restore(task, target, transfer)
             if target is None and self._settings.is_project:
                 operation.tracker.warnings += await hand_over(Project.find(), self._settings.stores, url, manifest)
-            restored = f"Restored {done.backup_name} to {', '.join(done.databases)}."
-            kept = [f"The replaced database is kept as {name}." for name in done.kept]
-            kept += [f"The replaced rows are kept in the schema {name}." for name in done.kept_schemas]
-            return " ".join([restored, *kept, *operation.tracker.warnings])
+            restored = f"Restored {result.backup_name} to {', '.join(result.databases)}."
+            notes = [f"The replaced database is kept as {name}." for name in result.kept]
+            notes += [f"The replaced rows are kept in the schema {name}." for name in result.kept_schemas]
+            return " ".join([restored, *notes, *operation.tracker.warnings])
 
         if target is None and (running := self.operations.running) is not None and running.is_scheduled:
             await self.operations.cancel()  # A recovery script cannot know the schedule, which retries later.
@@ -211,13 +212,13 @@ class Backups:
             checked = await in_thread(
                 lambda: checked_retention(transfer.store, rules, keys, transfer.tracker, transfer.stop)
             )
-            done = await in_thread(lambda: expire.retain(transfer.store, keys, checked, None))
+            result = await in_thread(lambda: expire.retain(transfer.store, keys, checked, None))
         except MatriarchError as error:
             self.operations.record(subject, "RetentionFailed", str(error), warning=True)
             return
-        if done.frozen is not None:
-            self.operations.record(subject, "RetentionOnHold", done.frozen, warning=True)
-        elif done.deleted:
+        if result.frozen is not None:
+            self.operations.record(subject, "RetentionOnHold", result.frozen, warning=True)
+        elif result.deleted:
             self.operations.record(
-                subject, "BackupsExpired", f"Deleted {counted(len(done.deleted), 'expired backup')}."
+                subject, "BackupsExpired", f"Deleted {counted(len(result.deleted), 'expired backup')}."
             )

@@ -82,8 +82,10 @@ class StoreReader:
             with contextlib.suppress(MatriarchError, TimeoutError):  # The backups of a lost database must be listed.
                 async with asyncio.timeout(DATABASE_TIMEOUT):
                     self._own_folder = await folder_for_backup(self.spec, self.open_folder, self._url)
-        own = folders.pop(self._own_folder if self._own_folder in folders else next(iter(folders)))
-        return replace(own, others=tuple(backup for other in folders.values() for backup in other.backups))
+        current_folder = self._own_folder if self._own_folder in folders else next(iter(folders))
+        current = folders.pop(current_folder)
+        other_backups = tuple(backup for contents in folders.values() for backup in contents.backups)
+        return replace(current, others=other_backups)
 
     def _read_generations(self) -> dict[StoreSpec, StoreContents]:
         root = self.open_folder(self.spec)
@@ -104,34 +106,39 @@ class _FolderReader:
 
     def read(self) -> StoreContents:
         """List the folder. A manifest never changes, so only new ones are downloaded."""
-        known = self._manifests
+        cached = self._manifests
         listed = set[str]()
 
         def is_new(backup_id: str) -> bool:
             listed.add(backup_id)
-            return backup_id not in known
+            return backup_id not in cached
 
         try:
             new = catalog.read_catalog(self._store, is_new)
-            found = [*new.manifests, *(known[backup_id] for backup_id in listed & known.keys())]
-            manifests = tuple(sorted(found, key=lambda each: (each.body.sequence, each.body.finished), reverse=True))
-            self._manifests = {each.body.id: each for each in manifests}
+            unsorted = [*new.manifests, *(cached[backup_id] for backup_id in listed & cached.keys())]
+            manifests = tuple(
+                sorted(unsorted, key=lambda manifest: (manifest.body.sequence, manifest.body.finished), reverse=True)
+            )
+            self._manifests = {manifest.body.id: manifest for manifest in manifests}
             backups = self._inspect(catalog.Catalog(manifests, new.broken))
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
-        problems = [*(b.problem for b in backups[:1]), *(str(b.error) for b in new.broken), self._wal_gap]
+        newest_problem = backups[0].problem if backups else None
+        manifest_errors = [str(broken.error) for broken in new.broken]
+        problems = [newest_problem, *manifest_errors, self._wal_gap]
         has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
         return StoreContents(backups, next(filter(None, problems), None), has_key=has_key)
 
-    def _inspect(self, known: catalog.Catalog) -> tuple[StoredBackup, ...]:
+    def _inspect(self, listing: catalog.Catalog) -> tuple[StoredBackup, ...]:
         """Inspect the backups down to the newest good one. Older findings are reused until a check is recorded."""
         keys = self._policy.keys
-        key = (time.monotonic() // INSPECTION_MAX_AGE, list(self._store.list(catalog.CHECKS)))
-        earlier = self._inspected if key == self._inspection_key else {}
+        cache_key = (time.monotonic() // INSPECTION_MAX_AGE, list(self._store.list(catalog.CHECKS)))
+        earlier = self._inspected if cache_key == self._inspection_key else {}
         inspected = dict(earlier)
-        ids = [manifest.body.id for manifest in known.manifests]
-        inspector = Inspector(self._store, known, keys)
-        for backup in map(inspector.inspect, known.manifests) if earlier else inspector.inspect_all(known, {}):
+        ids = [manifest.body.id for manifest in listing.manifests]
+        inspector = Inspector(self._store, listing, keys)
+        results = map(inspector.inspect, listing.manifests) if earlier else inspector.inspect_all(listing, {})
+        for backup in results:
             inspected[backup.id] = backup
             if backup.is_good and inspected.keys() >= set(ids):
                 break
@@ -140,5 +147,5 @@ class _FolderReader:
             archive = restorable_now(self._store, keys, backups)
             self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
         self._inspected = inspected
-        self._inspection_key = key
+        self._inspection_key = cache_key
         return backups

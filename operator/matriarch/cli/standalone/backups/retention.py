@@ -48,12 +48,12 @@ def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: boo
             note(f"{body.file}, {size(body.stored_size)}, finished {ago(body.finished)}")
     terminal.confirm(f"Permanently delete the selected backups from {store.address}?", yes=yes)
     damaged = () if last_good else _read_survivors(access, partial(find_damaged_survivors, store, tuple(chosen)))
-    done = access.call(
+    deleted_ids = access.call(
         lambda: engine.delete(store, tuple(chosen), keys, allow_last_good=last_good, damaged=damaged),
         "deleting",
         interrupted="any backup whose deletion had started is lost; `matriarch backups` lists the remaining ones",
     )
-    files = [chosen[backup_id].file for backup_id in done]
+    files = [chosen[backup_id].file for backup_id in deleted_ids]
     show_result({"deleted": files}, "\n".join(f"{name} was deleted." for name in files), as_json=options.as_json)
 
 
@@ -68,7 +68,8 @@ def expire(options: ExpireOptions) -> None:
 def _expire(access: StoreAccess, options: ExpireOptions) -> None:
     """Delete the expired backups, and then the WAL that no remaining backup needs."""
     if len(access.call(access.open_generations, "inspecting the store")) > 1:
-        database = Project.find().beside_flags().database(None) if options.store else Project.find().database(None)
+        project = Project.find().beside_flags() if options.store else Project.find()
+        database = project.database(None)
         folder = current_folder(access.spec, access.open_folder, database.url if database else None)
         access.spec = access.run(folder, "inspecting the store")
         note(f"Only the backups in {access.open().address} expire. `matriarch delete-backup` deletes the others.")
@@ -83,32 +84,42 @@ def _expire(access: StoreAccess, options: ExpireOptions) -> None:
             show_json(document)
         note(_ADD_A_RULE)
         return
-    keys = access.keys = access.keys if access.encrypts else ()  # With a key, unencrypted backups do not count.
+
+    if not access.encrypts:
+        access.keys = ()  # With a key, unencrypted backups do not count.
+    keys = access.keys
     rules = Retention(days=options.keep_days, count=options.keep_count, window_days=options.window_days)
-    kinds = {} if is_sqlite else access.call(lambda: _good_backups_by_kind(store, keys), "reading manifests")
-    if len(kinds) > 1:
-        rules = replace(rules, pinned=tuple(each for ids in kinds.values() for each in ids[: options.keep_count or 1]))
+    ids_by_kind = {} if is_sqlite else access.call(lambda: _good_backups_by_kind(store, keys), "reading manifests")
+    if len(ids_by_kind) > 1:
+        newest_of_each_kind: list[str] = []
+        for ids in ids_by_kind.values():
+            newest_of_each_kind += ids[: options.keep_count or 1]
+        rules = replace(rules, pinned=tuple(newest_of_each_kind))
     if has_rule and not dry_run:
         rules = _read_survivors(access, partial(checked_retention, store, rules))
-    done = access.call(
+    result = access.call(
         lambda: _retain(store, keys, rules, dry_run=dry_run or not has_rule),
         "applying retention",
         interrupted="`matriarch backups` lists the remaining backups",
     )
+
     if not options.as_json:
-        for name in done.deleted:
+        for name in result.deleted:
             show(name)
-        show(f"{'Would delete' if dry_run else 'Deleted'} {counted(len(done.deleted), 'backup')}, keeping {done.kept}.")
-    wal = archive.expire(access, options) if None in kinds and done.frozen is None else None
+        verb = "Would delete" if dry_run else "Deleted"
+        show(f"{verb} {counted(len(result.deleted), 'backup')}, keeping {result.kept}.")
+    has_physical_backups = None in ids_by_kind
+    wal = archive.expire(access, options) if has_physical_backups and result.frozen is None else None
     if options.as_json:
-        document = {"dryRun": dry_run, "deleted": list(done.deleted), "kept": done.kept, "frozen": done.frozen}
+        document = {"dryRun": dry_run, "deleted": list(result.deleted), "kept": result.kept, "frozen": result.frozen}
         show_json(document | ({"wal": wal} if wal else {}))
+
     if not has_rule:
         note(_ADD_A_RULE)
-    elif done.frozen is not None and done.kept:
-        note(f"warning: {done.frozen}")
+    elif result.frozen is not None and result.kept:
+        note(f"warning: {result.frozen}")
         raise SystemExit(Exit.DEGRADED)
-    elif not dry_run and len(done.deleted) == engine.MAX_DELETIONS:
+    elif not dry_run and len(result.deleted) == engine.MAX_DELETIONS:
         note(f"One run deletes at most {engine.MAX_DELETIONS} backups. Run the command again to continue.")
 
 
@@ -141,12 +152,12 @@ def _read_survivors(access: StoreAccess, check: Callable[[tuple[Kek, ...], Progr
 
 def _retain(store: Store, keys: tuple[Kek, ...], rules: Retention, *, dry_run: bool) -> engine.Expired:
     """Apply the rules. The result has file names in place of IDs."""
-    known = catalog.read_catalog(store)
-    files = {manifest.body.id: manifest.body.file for manifest in known.manifests}
+    contents = catalog.read_catalog(store)
+    files = {manifest.body.id: manifest.body.file for manifest in contents.manifests}
     if dry_run:
-        plan = engine.plan(store, known, keys, rules, store.now())
-        done = engine.Expired(plan.delete, len(plan.keep), plan.frozen)
+        plan = engine.plan(store, contents, keys, rules, store.now())
+        result = engine.Expired(plan.delete, len(plan.keep), plan.frozen)
     else:
         catalog.sweep(store)
-        done = engine.retain(store, keys, rules, None)
-    return engine.Expired(tuple(files.get(backup, backup) for backup in done.deleted), done.kept, done.frozen)
+        result = engine.retain(store, keys, rules, None)
+    return engine.Expired(tuple(files.get(backup, backup) for backup in result.deleted), result.kept, result.frozen)
