@@ -28,12 +28,13 @@ _STAGE = r"(?P<stage>_(?:DEV|DEVELOPMENT|LOCAL|TEST|TESTING|STAGING|PROD|PRODUCT
 _PIECE_NAME = re.compile(
     r"(?P<stem>\w*?)_+(?:" + "|".join(f"(?P<{piece}>{words})" for piece, words in _PIECES.items()) + ")" + _STAGE
 )
+_JOINED_PREFIX = re.compile(r"(^|_)(PG|DB)(?=HOST|PORT|USER|PASS|NAME|DATABASE|SSLMODE)")  # as in PGHOST
 _POSTGRESQL_WORDS = frozenset({"POSTGRES", "POSTGRESQL", "PG", "PGSQL", "PSQL"})
 _DATABASE_WORDS = _POSTGRESQL_WORDS | {"DB", "DATABASE", "DATASOURCE", "SQL", "SQLITE", "RDS", "TYPEORM"}
 _OTHER_ENGINE = re.compile(
     "mysql|maria|trilogy|mssql|sqlsrv|sqlserver|oracle|mongo|redis|clickhouse|influx", re.IGNORECASE
 )
-_OTHER_PORTS = ("3306", "1433", "1521", "6379", "27017")
+_OTHER_PORTS = ("3306", "1433", "1521", "6379", "27017")  # MySQL, SQL Server, Oracle, Redis, MongoDB
 _POSTGRESQL_URL = re.compile(r"(?:jdbc:)?(?:postgres|postgresql|postgis|pgsql|psql|ecto)(?:\+\w+)?://", re.IGNORECASE)
 _SQLITE_URL = re.compile(r"(?:jdbc:)?sqlite3?(?:\+\w+)?:", re.IGNORECASE)
 _SQLITE_FILE = re.compile(r"(?:file:)?[^:?]+\.(?:db|db3|sqlite|sqlite3)(?:\?.*)?", re.IGNORECASE)
@@ -67,23 +68,44 @@ def find_settings(variables: Mapping[str, str]) -> list[DatabaseSetting]:
         elif names_database and _SQLITE_FILE.fullmatch(value):
             settings.append(DatabaseSetting({"path": name}, f"sqlite:{value}"))
 
+    return settings + _settings_of_groups(groups, values)
+
+
+def _settings_of_groups(
+    groups: Mapping[tuple[str, ...], Mapping[Piece, str]], values: Mapping[str, str]
+) -> list[DatabaseSetting]:
     engines = {stem: _group_engine(stem, names, values) for stem, names in groups.items()}
+    postgresql_stems = [stem for stem in groups if engines[stem] == "postgresql"]
+    settings: list[DatabaseSetting] = []
     for stem, names in groups.items():
         if engines[stem] == "postgresql":
-            # Projects mix spellings, as in DB_HOST beside the POSTGRES_DB that PostgreSQL's image requires.
-            related = [other for other in groups if engines[other] == "postgresql" and _scope(other) == _scope(stem)]
-            if "name" not in names and any("name" in groups[other] for other in related):
-                continue
-            merged = {piece: name for other in (*related, stem) for piece, name in groups[other].items()}
-            merged.pop("path", None)
-            pieces = {piece: values[name] for piece, name in merged.items()}
-            if merged:
-                settings.append(DatabaseSetting(merged, postgresql_url(pieces) if "name" in pieces else None))
+            related = [groups[other] for other in postgresql_stems if _scope(other) == _scope(stem)]
+            if setting := _postgresql_setting(names, related, values):
+                settings.append(setting)
         elif engines[stem] == "sqlite":
             path = names.get("path") or names.get("name")
             if path and ":memory:" not in values[path]:
                 settings.append(DatabaseSetting({"path": path}, f"sqlite:{values[path]}"))
     return settings
+
+
+def _postgresql_setting(
+    names: Mapping[Piece, str], related: list[Mapping[Piece, str]], values: Mapping[str, str]
+) -> DatabaseSetting | None:
+    """Complete a group with the pieces of related ones.
+
+    Projects mix spellings, as in DB_HOST beside the POSTGRES_DB that PostgreSQL's image requires.
+    """
+    if "name" not in names and any("name" in group for group in related):
+        return None  # The group that names the database includes these pieces.
+    merged: dict[Piece, str] = {}
+    for group in (*related, names):
+        merged.update(group)
+    merged.pop("path", None)
+    if not merged:
+        return None
+    pieces = {piece: values[name] for piece, name in merged.items()}
+    return DatabaseSetting(merged, postgresql_url(pieces) if "name" in pieces else None)
 
 
 def standard_url(text: str) -> str | None:
@@ -148,7 +170,7 @@ def _split_name(name: str, value: str) -> tuple[tuple[str, ...], Piece] | None:
     name = name.upper()
     if name in ("DB", "DATABASE") and not _SQLITE_FILE.fullmatch(value):
         return (name,), "engine" if engine_named(value) else "name"
-    name = re.sub(r"(^|_)(PG|DB)(?=HOST|PORT|USER|PASS|NAME|DATABASE|SSLMODE)", r"\1\2_", name)
+    name = _JOINED_PREFIX.sub(r"\1\2_", name)
     # In SHOP_DB_NAME the stem is SHOP_DB, and in POSTGRES_DB_NAME it is POSTGRES_DB, like that of POSTGRES_DB_HOST.
     match = _PIECE_NAME.fullmatch(re.sub("_(DB|DATABASE)_NAME", r"_\1__NAME", name))
     if match is None:

@@ -111,15 +111,15 @@ async def copy(request: CopyRequest, database: Database, destination: Server) ->
     )
     outcome = CopyOutcome()
     steps = partial(_CopySteps, request, source, outcome)
-    done = await restore_schemas(restore, server, facts, request.backup, database, destination.database, steps)
-    return replace(outcome, tables=done.tables, rows=done.rows)
+    result = await restore_schemas(restore, server, facts, request.backup, database, destination.database, steps)
+    return replace(outcome, tables=result.tables, rows=result.rows)
 
 
 class _CopySteps(SchemaRestore):
     def __init__(
-        self, request: CopyRequest, source: Provenance, outcome: CopyOutcome, *arguments: Any, **more: Any
+        self, request: CopyRequest, source: Provenance, outcome: CopyOutcome, *arguments: Any, **keywords: Any
     ) -> None:
-        super().__init__(*arguments, **more)
+        super().__init__(*arguments, **keywords)
         self._request = request
         self._source = source
         self._outcome = outcome
@@ -145,7 +145,7 @@ class _CopySteps(SchemaRestore):
         saved = {name for name in self._contents.schemas - omitted if not is_kept_schema(name)}
         self._warn("These schemas were not copied, because other roles own them here", list(saved - scope.schemas))
         self._warn("These schemas were not copied, because they were unreadable", list(self._database.omitted_schemas))
-        self._stale_schemas = {each.schema for each in destination.objects} - saved
+        self._stale_schemas = {existing.schema for existing in destination.objects} - saved
         return replace(scope, schemas=scope.schemas & saved), destination.objects
 
     async def _clear(self, objects: list[SchemaObject]) -> tuple[str, ...]:
@@ -163,8 +163,8 @@ class _CopySteps(SchemaRestore):
         loaded = await self._compare(scope, untouched | loader.without_rows)
         scrub = await self._scrub(self._request.scrub, loader) if self._request.scrub else None
         mark = (await read_destination(self._session)).mark_sql(self._source, scrubbed=scrub is not None)
-        last = [*await self._database_statements(), *await self._names(_STOP_PARTMAN), mark]
-        self.warnings += await loader.finish(last)
+        final_statements = [*await self._database_statements(), *await self._names(_STOP_PARTMAN), mark]
+        self.warnings += await loader.finish(final_statements)
         if scrub is not None:
             self._outcome.scrub_check, warnings = await scrub.finish()
             self.warnings += warnings
@@ -175,8 +175,8 @@ class _CopySteps(SchemaRestore):
     async def _scrub(self, script: ScrubScript, loader: CopyLoader) -> Scrub:
         settings = loader.settings.for_rows()
         # The script creates its own objects in the first schema of the path.
-        first = f"{quote(self._server.schema)}, " if self._server.schema else ""
-        settings["search_path"] = first + settings["search_path"].removeprefix("pg_catalog, ")
+        schema_prefix = f"{quote(self._server.schema)}, " if self._server.schema else ""
+        settings["search_path"] = schema_prefix + settings["search_path"].removeprefix("pg_catalog, ")
         scrub = Scrub(self._session, script, self._request.scrub_policy, settings, self._tracker)
         self.warnings += await scrub.run(loader.unlogged_in_source, loader.stand_in_keys)
         if self._database.large_objects.count:
@@ -186,11 +186,12 @@ class _CopySteps(SchemaRestore):
     async def _database_statements(self) -> list[str]:
         """Give the copy the settings of the source database and its owner, unless it has values of its own."""
         properties = self._database.properties
-        present = {each.name for each in await read_stored_settings(self._session, [self._name])}
-        return [
-            StoredSetting(self._owner if each.role else "", self._name, each.name, each.value).set_sql()
-            for each in properties.settings
-            if each.role in (None, properties.owner)
-            and each.name not in present
-            and not _SOURCE_ONLY_SETTING.fullmatch(each.name)
-        ]
+        present = {setting.name for setting in await read_stored_settings(self._session, [self._name])}
+        statements: list[str] = []
+        for setting in properties.settings:
+            if setting.name in present or _SOURCE_ONLY_SETTING.fullmatch(setting.name):
+                continue
+            if setting.role in (None, properties.owner):
+                role = self._owner if setting.role else ""
+                statements.append(StoredSetting(role, self._name, setting.name, setting.value).set_sql())
+        return statements

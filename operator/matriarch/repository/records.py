@@ -39,27 +39,25 @@ def physical_backup(backup: Record, cluster_status: Record) -> PhysicalBackup:
     )
 
 
-def find_backup(wanted: str, backups: Iterable[Record]) -> Record:
-    """Return the Backup that `wanted` names.
+def find_backup(selector: str, backups: Iterable[Record]) -> Record:
+    """Return the Backup that `selector` names.
 
     A resource name matches in any phase. The other forms of `names.find` match only complete Backups. Raises Refused
     (BackupNotFound, or BackupAmbiguous with the candidates).
     """
     by_name = {backup["metadata"]["name"]: backup for backup in backups}
-    if wanted in by_name:
-        return by_name[wanted]
-    files = {
-        name: file
-        for name, backup in by_name.items()
-        if status(backup).get("phase") == Phase.COMPLETE
-        and (file := names.parse(status(backup).get("backupName") or "")) is not None
-    }
+    if selector in by_name:
+        return by_name[selector]
+    files: dict[str, names.BackupName] = {}
+    for name, backup in by_name.items():
+        if _is_complete(backup) and (file := names.parse(status(backup).get("backupName") or "")):
+            files[name] = file
     if not files:
         raise Refused(
-            f"There is no Backup {wanted}, and no complete Backup that the name could refer to.",
+            f"There is no Backup {selector}, and no complete Backup that the name could refer to.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
-    chosen = names.find(wanted, [names.BackupCandidate(file, name) for name, file in files.items()])
+    chosen = names.find(selector, [names.BackupCandidate(file, name) for name, file in files.items()])
     return next(by_name[name] for name, file in files.items() if file == chosen)
 
 
@@ -67,10 +65,22 @@ def verified_backup_ids(
     backups: Iterable[Record], restores: Iterable[Record], schedules: Iterable[Record]
 ) -> frozenset[str]:
     """Return the IDs of backups that a completed Restore or a passed drill has verified."""
-    whole = (r for r in restores if r.get("spec", {}).keys().isdisjoint(("tables", "undo", "database")))
-    restored = {status(r).get("backupName") for r in whole if status(r).get("phase") == Phase.COMPLETE}
-    drills = [drill for schedule in schedules for drill in status(schedule).get("drills") or ()]
-    return frozenset(
-        {s["id"] for s in map(status, backups) if s.get("id") and s.get("backupName") in restored}
-        | {d["backupId"] for d in drills if d.get("result") == "Passed" and d.get("backupId")}
-    )
+    restored_names = {status(restore).get("backupName") for restore in restores if _restored_everything(restore)}
+    verified: set[str] = set()
+    for backup_status in map(status, backups):
+        if backup_status.get("id") and backup_status.get("backupName") in restored_names:
+            verified.add(backup_status["id"])
+    for schedule in schedules:
+        for drill in status(schedule).get("drills") or ():
+            if drill.get("result") == "Passed" and drill.get("backupId"):
+                verified.add(drill["backupId"])
+    return frozenset(verified)
+
+
+def _restored_everything(restore: Record) -> bool:
+    is_partial = any(key in restore.get("spec", {}) for key in ("tables", "undo", "database"))
+    return not is_partial and _is_complete(restore)
+
+
+def _is_complete(record: Record) -> bool:
+    return bool(status(record).get("phase") == Phase.COMPLETE)

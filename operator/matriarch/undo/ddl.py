@@ -30,7 +30,9 @@ class OpenDdl:
         self._records.setdefault(record.xid, []).append(record)
 
     def pop(self, end: TransactionEnd) -> TransactionDdl | None:
-        records = [each for xid in chain((end.xid,), end.subtransactions) for each in self._records.pop(xid, ())]
+        records: list[RelationEvent | RowChange] = []
+        for xid in chain((end.xid,), end.subtransactions):
+            records.extend(self._records.pop(xid, ()))
         if not records:
             return None
         ddl = TransactionDdl()
@@ -41,12 +43,16 @@ class OpenDdl:
             if isinstance(record, RelationEvent):
                 by_kind[record.kind].update(record.numbers)
                 ddl.database = record.database or ddl.database
-            elif record.kind in ("insert", "delete"):
-                (new_types if record.kind == "insert" else deleted_types).add(record.fields.group("block", "item"))
+            elif record.kind == "insert":
+                new_types.add(record.fields.group("block", "item"))
+            elif record.kind == "delete":
+                deleted_types.add(record.fields.group("block", "item"))
         ddl.dropped = set(end.dropped_relations) - ddl.created
         ddl.drops_table = end.drops_files and bool(deleted_types - new_types)
         # Without TRUNCATE records: an old relation got a new file, and no rewrite's transient table was dropped.
-        if not self._logs_truncate and ddl.created - ddl.locked and ddl.created.isdisjoint(end.dropped_relations):
+        has_replacement_file = bool(ddl.created - ddl.locked)
+        is_rewrite = not ddl.created.isdisjoint(end.dropped_relations)
+        if not self._logs_truncate and has_replacement_file and not is_rewrite:
             ddl.truncated = ddl.locked - ddl.created
         ddl.truncated -= ddl.dropped | ddl.created
         return ddl

@@ -51,7 +51,9 @@ class TableDifference:
     span: SpanColumns | None = None
 
 
+_MAX_LISTED = 8  # names in a message
 _AS_SPAN = " To refill tables or columns, use --all with --table, and that time as --since and --until."
+# OIDs below 16384 are built in. Shared catalogs have the database 0, and are in the tablespace 1664 (pg_global).
 _WRITTEN = """
     SELECT oid, relkind::text, relname, oid::regclass::text AS name, oid < 16384 AS is_catalog,
            pg_get_userbyid(relowner) AS owner
@@ -137,8 +139,8 @@ async def write_difference(
     for oid in dict.fromkeys(leaf.relation.root for leaf in leaves):
         root = await catalog.read_relation(after, oid)
         columns = await catalog.read_columns(after, oid)
-        own = [leaf for leaf in leaves if leaf.relation.root == oid]
-        table = TableDifference(root, columns, own, folder / f"rows-{oid}")
+        root_leaves = [leaf for leaf in leaves if leaf.relation.root == oid]
+        table = TableDifference(root, columns, root_leaves, folder / f"rows-{oid}")
         if count := await _write_rows(snapshots, table, footprint.commit.xid, rows):
             tables.append(table)
             rows += count
@@ -163,7 +165,8 @@ async def _classify(
         elif row["relkind"] == "t" or row["name"] in _IGNORED_CATALOGS:
             continue  # A TOAST value changes only together with its row.
         elif row["is_catalog"]:
-            old, new = [await _digests(session, row["name"], blocks) for session in (snapshots.before, after)]
+            old = await _digests(snapshots.before, row["name"], blocks)
+            new = await _digests(after, row["name"], blocks)
             altered |= {name for name, _ in old ^ new}
         elif row["relkind"] == "m":
             warnings.append(f"The materialized view {row['name']} is not reverted. Refresh it afterwards.")
@@ -173,8 +176,7 @@ async def _classify(
             relation = await catalog.read_relation(after, row["oid"])
             root = await catalog.read_relation(after, relation.root)
             keys = [index for index in await catalog.read_unique_indexes(after, relation.oid) if index.identifies_rows]
-            spellings = {root.name, root.name.removeprefix("public.")}
-            if skipped := {*spellings, *(name.replace('"', "") for name in spellings)}.intersection(skip_tables):
+            if skipped := _spellings(root.name).intersection(skip_tables):
                 unmatched -= skipped
                 warnings.append(f"The changes to {root.name} remain, as requested.")
             elif hypertable := await hypertable_of(after, relation):
@@ -186,9 +188,11 @@ async def _classify(
     if altered:
         problems.insert(0, f"it changed the schema or truncated a table ({_abbreviate(sorted(altered))})")
     if problems:
+        causes = _abbreviate(list(dict.fromkeys(problems)), "; ")
+        advice = _AS_SPAN if altered else ""
         raise cannot_undo(
             f"Transaction {footprint.xid}, committed at {footprint.commit.time.isoformat()}, cannot be undone: "
-            f"{_abbreviate(list(dict.fromkeys(problems)), '; ')}.{_AS_SPAN if altered else ''}"
+            f"{causes}.{advice}"
         )
     if unmatched:
         raise Refused(f"--skip-table: the transaction changed no table {min(unmatched)}.", reason=Reason.BAD_SPEC)
@@ -207,7 +211,14 @@ async def hypertable_of(session: Session, relation: Relation) -> str | None:
 
 
 def _abbreviate(names: list[str], separator: str = ", ") -> str:
-    return separator.join(names[:8]) + (f" and {len(names) - 8} more" if len(names) > 8 else "")
+    more = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
+    return separator.join(names[:_MAX_LISTED]) + more
+
+
+def _spellings(table: str) -> set[str]:
+    """Return a table's name with and without `public.`, and each of those without quotes."""
+    quoted = {table, table.removeprefix("public.")}
+    return quoted | {name.replace('"', "") for name in quoted}
 
 
 def in_blocks(select: str, table: str, blocks: BlockSet) -> str:
@@ -229,7 +240,8 @@ async def _write_rows(snapshots: Snapshots, table: TableDifference, xid: int, fi
         """Select every visible row version, but the values of only those that the transaction may have written."""
 
         def as_text(names: list[str]) -> str:
-            return f"CASE WHEN {is_candidate} THEN ROW({', '.join(f't.{name}' for name in names)})::text END"
+            values = ", ".join(f"t.{name}" for name in names)
+            return f"CASE WHEN {is_candidate} THEN ROW({values})::text END"
 
         body = as_text([column.name for column in table.columns])
         query = " UNION ALL ".join(

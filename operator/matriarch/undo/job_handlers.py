@@ -16,7 +16,14 @@ from matriarch.jobs.live_spec import REPORT_PORT, UndoReport, UndoTask
 from matriarch.jobs.report_server import report_server
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
-from matriarch.reports.undo import CONFLICT_KINDS, TableChanges, TransactionList, UndoResult, summarize
+from matriarch.reports.undo import (
+    CONFLICT_KINDS,
+    ListedTransaction,
+    TableChanges,
+    TransactionList,
+    UndoResult,
+    summarize,
+)
 from matriarch.undo.run import run_task
 
 _MAX_LISTED = 5  # entries of each list in a message
@@ -52,30 +59,34 @@ async def _run(job: Job, task: UndoTask, *, samples: int) -> UndoReport:
 
 
 def _list_result(listing: TransactionList) -> Result:
-    entries = [
-        (f"{entry.commits} commits from {entry.committed} to" if entry.commits > 1 else f"{entry.id} at")
-        + f" {entry.until} (LSN {entry.lsn}; {_first(entry.changes)})"
-        for entry in listing.entries
-    ]
-    message = f"Removals and largest transactions: {_first(entries)}."
+    entries = [_describe_entry(entry) for entry in listing.entries]
+    message = f"Removals and largest transactions: {_abbreviate(entries)}."
     return Result(ok=True, task="undo", reason=Reason.COMPLETED, message=message, warnings=listing.warnings)
+
+
+def _describe_entry(entry: ListedTransaction) -> str:
+    details = f"(LSN {entry.lsn}; {_abbreviate(entry.changes)})"
+    if entry.commits > 1:
+        return f"{entry.commits} commits from {entry.committed} to {entry.until} {details}"
+    return f"{entry.id} at {entry.until} {details}"
 
 
 def _undo_result(result: UndoResult) -> Result:
     message = summarize(result)
     if result.tables:
         message += f" Its changes: {_changes(result.tables)}."
-    if conflicts := [f"{each.table}: {each.rows} ({CONFLICT_KINDS[each.kind]})" for each in result.conflicts]:
-        message += f" Conflicts: {_first(conflicts)}."
+    if result.conflicts:
+        conflicts = [f"{group.table}: {group.rows} ({CONFLICT_KINDS[group.kind]})" for group in result.conflicts]
+        message += f" Conflicts: {_abbreviate(conflicts)}."
     ok = result.outcome != "Conflicts"
     reason = Reason.COMPLETED if ok else "UndoConflicts"
     return Result(ok=ok, task="undo", reason=reason, message=message, warnings=result.warnings)
 
 
 def _changes(tables: Sequence[TableChanges]) -> str:
-    return _first([f"{table.table}: {rows} {verb}" for table in tables for verb, rows in table.counts.items()])
+    return _abbreviate([f"{table.table}: {rows} {verb}" for table in tables for verb, rows in table.counts.items()])
 
 
-def _first(entries: Sequence[str]) -> str:
+def _abbreviate(entries: Sequence[str]) -> str:
     more = f" and {len(entries) - _MAX_LISTED} more" if len(entries) > _MAX_LISTED else ""
     return ", ".join(entries[:_MAX_LISTED]) + more or "none"

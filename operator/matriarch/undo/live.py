@@ -34,7 +34,16 @@ _SETTINGS = {
     "work_mem": "16MB",
     "max_parallel_workers_per_gather": "0",
 }
-_CLASSES_WITHOUT_VALUES = ("08", "25", "40", "53", "55", "57", "58", "42501")
+_CLASSES_WITHOUT_VALUES = (
+    "08",  # connection exception
+    "25",  # invalid transaction state
+    "40",  # transaction rollback
+    "53",  # insufficient resources
+    "55",  # object not in prerequisite state
+    "57",  # operator intervention
+    "58",  # system error
+    "42501",  # insufficient privilege
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,8 +82,10 @@ async def read_live_facts(session: Session) -> LiveFacts:
     if facts.role != "primary":
         raise Refused("The server is a standby. Undo needs the primary.", reason=Reason.TARGET_IS_REPLICA)
     # The control file has the old timeline until the first checkpoint after a promotion.
-    timeline = int((await session.fetchval("SELECT pg_walfile_name(pg_current_wal_lsn())"))[:8], 16)
+    segment = await session.fetchval("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    timeline = int(segment[:8], 16)
     history = await session.fetchval("SELECT pg_read_binary_file($1, true)", f"pg_wal/{history_file(timeline)}")
+    # A limit of -2 marks a database whose DROP was interrupted.
     databases = await session.fetch("SELECT oid, datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
     return LiveFacts(
         system=int(facts.system_identifier),
@@ -137,5 +148,9 @@ def error_without_values(error: Exception) -> str:
     state = fields.get("sqlstate", "")
     if state.startswith(_CLASSES_WITHOUT_VALUES) and fields.get("server_source_function") != "exec_stmt_raise":
         return safe_error_text(error)
-    names = [f"{kind} {fields[key]}" for kind in ("table", "column", "constraint") if fields.get(key := f"{kind}_name")]
-    return f"{type(error).__name__} ({', '.join((f'SQLSTATE {state}', *names))})"
+    details = [f"SQLSTATE {state}"]
+    for kind in ("table", "column", "constraint"):
+        name = fields.get(f"{kind}_name")
+        if name:
+            details.append(f"{kind} {name}")
+    return f"{type(error).__name__} ({', '.join(details)})"

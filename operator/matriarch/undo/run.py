@@ -173,7 +173,8 @@ async def _read_span(
     server: Server, source: RecoverySource, wal: ArchivedWal, request: Span, newest: int, folder: Path
 ) -> _Mistake:
     database = request.database or server.database or "postgres"
-    if (oid := next((oid for oid, name in wal.live.databases.items() if name == database), None)) is None:
+    oid = next((oid for oid, name in wal.live.databases.items() if name == database), None)
+    if oid is None:
         raise Refused(f"The server has no database {database}.", reason=Reason.BAD_SPEC)
     span = await in_thread(lambda: find_span(wal, oid, request.since, request.until, newest, folder))
     async with live.superuser_session(server, database) as session:
@@ -263,16 +264,18 @@ async def _revert_with_retries(
         try:
             async with live.superuser_session(server, result.database) as session:
                 await _require_same_history(session, facts, mistake)
-                attempts = attempts + 1
+                attempts += 1
                 deadline = None
                 load_later = partial(load_later_writes, session, source, blocks, mistake.last_commit, folder)
-                done, samples = await revert(session, mistake.name, tables, request, result, source.tracker, load_later)
-                if done.outcome == "AlreadyUndone" and unconfirmed:
+                attempt, samples = await revert(
+                    session, mistake.name, tables, request, result, source.tracker, load_later
+                )
+                if attempt.outcome == "AlreadyUndone" and unconfirmed:
                     return unconfirmed
-                if done.outcome == "Applied":
-                    unconfirmed = done, samples
-                await session.execute("COMMIT" if done.outcome == "Applied" else "ROLLBACK", timeout=RECONNECT_WAIT)
-                return done, samples
+                if attempt.outcome == "Applied":
+                    unconfirmed = attempt, samples
+                await session.execute("COMMIT" if attempt.outcome == "Applied" else "ROLLBACK", timeout=RECONNECT_WAIT)
+                return attempt, samples
         except (Unavailable, *_CONTENTION, *live.CONNECTION_ERRORS) as error:
             cause = live.error_without_values(error)
             deadline = deadline or time.monotonic() + RECONNECT_WAIT

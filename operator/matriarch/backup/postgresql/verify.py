@@ -50,7 +50,7 @@ class BackupVerification:
 
 def read_all(
     store: Store,
-    known: Catalog,
+    backups: Catalog,
     keys: tuple[Kek, ...],
     allow_unencrypted: bool,
     tracker: ProgressTracker,
@@ -61,20 +61,20 @@ def read_all(
     Raises Unavailable if the store is unreachable, because that is no evidence of damage to a backup.
     """
     faults: dict[str, str | None] = {}
-    for manifest in reversed(known.manifests):
-        read = verify_backup(store, known, manifest, keys, allow_unencrypted, tracker, stop)
-        if read.fault is not None and store.get(manifest.key) is None:
+    for manifest in reversed(backups.manifests):
+        result = verify_backup(store, backups, manifest, keys, allow_unencrypted, tracker, stop)
+        if result.fault is not None and store.get(manifest.key) is None:
             continue
         parent = manifest.body.parent
-        if read.fault is None and parent is not None and faults.get(parent) is not None:
-            read = BackupVerification(manifest, f"it builds on {parent}, which is damaged")
-        faults[manifest.body.id] = read.fault
-        yield read
+        if result.fault is None and parent is not None and faults.get(parent) is not None:
+            result = BackupVerification(manifest, f"it builds on {parent}, which is damaged")
+        faults[manifest.body.id] = result.fault
+        yield result
 
 
 def verify_backup(
     store: Store,
-    known: Catalog,
+    backups: Catalog,
     manifest: Manifest,
     keys: tuple[Kek, ...],
     allow_unencrypted: bool,
@@ -94,7 +94,7 @@ def verify_backup(
 
             loader.check_object(store, opened, tracker, stop)
         else:
-            unpacking.verify(store, opened, tracker, stop, keys=keys, chain=False, known=known)
+            unpacking.verify(store, opened, tracker, stop, keys=keys, chain=False, known=backups)
     except (Corrupt, Refused) as error:
         return BackupVerification(manifest, str(error))
     except Unavailable as error:
@@ -125,25 +125,25 @@ def _compare_sealed(store: Store, manifest: Manifest, tracker: ProgressTracker, 
             raise Corrupt("One of its objects is missing or has the wrong size.", reason=Reason.OBJECT_MISSING)
 
 
-def system_of(store: Store, known: Catalog) -> tuple[int | None, str | None]:
+def system_of(store: Store, backups: Catalog) -> tuple[int | None, str | None]:
     """Return the system identifier of a store prefix, and the fault of its owner marker, if any.
 
     The manifests record the identifier too. They take precedence if the marker is unreadable or matches none of them.
     """
-    named = Counter(m.body.origin.system_identifier for m in known.manifests)
+    in_manifests = Counter(m.body.origin.system_identifier for m in backups.manifests)
     raw = store.get(ownership.OWNER)
     try:
-        marked = json.loads(raw or b"")
-        own = str(int(marked["system_identifier"]))
-        whole = canonical(marked) == raw and marked.get("sha256") in (None, ownership.digest(marked))
-        fault = None if whole else "it was altered"
+        marker = json.loads(raw or b"")
+        identifier = str(int(marker["system_identifier"]))
+        is_intact = canonical(marker) == raw and marker.get("sha256") in (None, ownership.digest(marker))
+        fault = None if is_intact else "it was altered"
     except (ValueError, KeyError, TypeError, RecursionError):
-        own = None
+        identifier = None
         fault = "it is missing" if raw is None else "it cannot be read"
-    if named and own not in named:
-        fault = fault or f"it names database system {own}, but the backups belong to a different one"
-        own = named.most_common(1)[0][0]
-    return (int(own) if own is not None and own.isdecimal() else None), fault
+    if in_manifests and identifier not in in_manifests:
+        fault = fault or f"it names database system {identifier}, but the backups belong to a different one"
+        identifier = in_manifests.most_common(1)[0][0]
+    return (int(identifier) if identifier is not None and identifier.isdecimal() else None), fault
 
 
 def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict[str, str]:
@@ -151,23 +151,23 @@ def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict
 
     A slot is authenticated only if its encryption key was given. For other slots, only the format is checked.
     """
-    given = [key for key in keys if key.opens]
+    decrypting_keys = [key for key in keys if key.opens]
     faults = dict[str, str]()
 
-    def slot(key: str, raw: bytes) -> None:
+    def check_slot(key: str, raw: bytes) -> None:
         _, dek, name = key.split("/")
         value = json.loads(raw)
         if canonical(value) != raw or f"{value['kek']}.json" != name:
             raise Corrupt("it was altered")
-        if (kek := key_for_slot(given, value)) is not None:
+        if (kek := key_for_slot(decrypting_keys, value)) is not None:
             kek.unwrap(dek, value)
 
-    def tombstone(key: str, raw: bytes) -> None:
+    def check_tombstone(key: str, raw: bytes) -> None:
         manifest = FullManifest.parse(raw, where=f"manifests/{key.rpartition('/')[2]}")
         # No digest in the manifest covers its HMAC, so check that too.
         manifest_reader.open_manifest(store, manifest, keys)
 
-    def one(_: int, item: tuple[str, Callable[[str, bytes], None]]) -> None:
+    def check_object(_: int, item: tuple[str, Callable[[str, bytes], None]]) -> None:
         key, check = item
         try:
             if (raw := store.get(key)) is not None:
@@ -177,6 +177,7 @@ def verify_metadata(store: Store, keys: tuple[Kek, ...], stop: StopFlag) -> dict
         except (Corrupt, ValueError, KeyError, TypeError, RecursionError) as error:
             faults[key] = str(error) if isinstance(error, Corrupt) else "it cannot be read"
 
-    items = [(e.key, slot) for e in store.list("keys")] + [(e.key, tombstone) for e in store.list("tombstones")]
-    work(items, _PARALLEL_READS, lambda: one, stop)
+    slots = [(entry.key, check_slot) for entry in store.list("keys")]
+    tombstones = [(entry.key, check_tombstone) for entry in store.list("tombstones")]
+    work(slots + tombstones, _PARALLEL_READS, lambda: check_object, stop)
     return faults

@@ -67,8 +67,11 @@ class Search:
         values = set(self._index.find(text))
         for value in values:
             self._found[value].add(name)
-        if values and (own := values & self._missing.get(name, set())):  # The second sample may have skipped this row.
-            self._missing[name] -= own.intersection(distinctive_values(text))
+        if not values:
+            return
+        presumed_missing = values & self._missing.get(name, set())
+        if presumed_missing:  # The second sample may have skipped this row.
+            self._missing[name] -= presumed_missing.intersection(distinctive_values(text))
 
     def removed(self) -> Iterator[tuple[ColumnName, Value, set[ColumnName]]]:
         """After all tables were scanned, yield each removed value with its column, and the columns that have it now."""

@@ -40,20 +40,20 @@ class Value:
 
 def distinctive_values(text: str) -> list[Value]:
     """Return the email addresses in a field, followed by the field itself or by its elements."""
-    whole = _normalize(text).strip()
-    parts = [whole]
-    if whole.startswith(("{", "[", '"')) or (whole.startswith("(") and whole.endswith(")")):
-        elements = [each for each in _ELEMENT.finditer(text) if not each["is_key"]]
-        parts = [_normalize(each["quoted"] or each["bare"] or "") for each in elements]
-    addresses = dict.fromkeys(_ADDRESS.findall(whole))
+    field_text = _normalize(text).strip()
+    parts = [field_text]
+    if field_text.startswith(("{", "[", '"')) or (field_text.startswith("(") and field_text.endswith(")")):
+        elements = [element for element in _ELEMENT.finditer(text) if not element["is_key"]]
+        parts = [_normalize(element["quoted"] or element["bare"] or "") for element in elements]
+    addresses = dict.fromkeys(_ADDRESS.findall(field_text))
     values = []
     for part in (*addresses, *parts):
         words = tuple(_words(part)[:_MAX_WORDS])
         size = len("".join(words).encode())
         if words and part in addresses:
-            values.append(Value(words, part, part == whole))
+            values.append(Value(words, part, part == field_text))
         elif _MIN_BYTES <= size <= _MAX_BYTES and not _DATE_OR_AMOUNT.fullmatch(part):
-            values.append(Value(words, None, part == whole))
+            values.append(Value(words, None, part == field_text))
     return list(dict.fromkeys(values))
 
 

@@ -123,20 +123,20 @@ def time_zones() -> Mapping[str, str]:
 
 @cache
 def _read(text: str) -> Mapping[str, Parameter]:
-    rows = (line.split("|") for line in text.splitlines())
-    return MappingProxyType(
-        {
-            name: Parameter(
-                name=name,
-                type=kind,  # type: ignore[arg-type] # a test checks every row against the literals
-                unit=unit,
-                context=context,  # type: ignore[arg-type] # as above
-                least=Decimal(least) if least else None,
-                greatest=Decimal(greatest) if greatest else None,
-                words=tuple(words.split(",")) if words else (),
-            )
-            for name, kind, unit, context, least, greatest, words in rows
-        }
+    parameters = map(_parse_row, text.splitlines())
+    return MappingProxyType({parameter.name: parameter for parameter in parameters})
+
+
+def _parse_row(line: str) -> Parameter:
+    name, kind, unit, context, least, greatest, words = line.split("|")
+    return Parameter(
+        name=name,
+        type=kind,  # type: ignore[arg-type] # a test checks every row against the literals
+        unit=unit,
+        context=context,  # type: ignore[arg-type] # as above
+        least=Decimal(least) if least else None,
+        greatest=Decimal(greatest) if greatest else None,
+        words=tuple(words.split(",")) if words else (),
     )
 
 

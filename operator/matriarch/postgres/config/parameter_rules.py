@@ -14,6 +14,10 @@ from matriarch.postgres.config.preload import LIBRARIES, SESSION_LIBRARIES, libr
 
 Check = Callable[[Parameter, str], str | None]
 
+_MAX_NAME_BYTES = 63
+_MAX_STACK_DEPTH_KB = 7 * 1024
+_MAX_ARCHIVE_TIMEOUT = 20 * 60  # seconds
+
 LANGUAGES = [
     "en_US", "en_AU", "en_CA", "en_GB", "en_IE", "en_IN", "en_NZ", "en_ZA", "ar_SA", "bg_BG", "ca_ES", "cs_CZ",
     "da_DK", "de_AT", "de_CH", "de_DE", "el_GR", "es_AR", "es_ES", "es_MX", "et_EE", "fa_IR", "fi_FI", "fr_BE",
@@ -31,7 +35,9 @@ def special_problem(parameter: Parameter, value: str, *, own_image: bool = False
 
     `own_image` means that the user provides the image, so its libraries and locales are unknown.
     """
-    check = (_OWN_IMAGE if own_image else {}).get(parameter.name) or _CHECKS.get(parameter.name)
+    if own_image and parameter.name in _OWN_IMAGE:
+        return _OWN_IMAGE[parameter.name](parameter, value)
+    check = _CHECKS.get(parameter.name)
     return check(parameter, value) if check else None
 
 
@@ -39,24 +45,24 @@ def _list_of(what: str, allowed: Iterable[str]) -> Check:
     words = tuple(allowed)
 
     def check(_: Parameter, value: str) -> str | None:
-        stray = [word for word in libraries(value) if word not in words]
-        return f"{stray[0]} is not a {what} in the image: use any of {', '.join(words)}" if stray else None
+        invalid = [word for word in libraries(value) if word not in words]
+        return f"{invalid[0]} is not a {what} in the image: use any of {', '.join(words)}" if invalid else None
 
     return check
 
 
-def _at_start(parameter: Parameter, value: str) -> str | None:
+def _shared_libraries(parameter: Parameter, value: str) -> str | None:
     problem = _list_of("library", LIBRARIES)(parameter, value)
     return problem and f"{problem}. For another, add its extension to a Database, or set a spec.image that has it"
 
 
-def _in_a_session(_: Parameter, value: str) -> str | None:
+def _session_libraries(_: Parameter, value: str) -> str | None:
     """Reject libraries that cannot be loaded in a session, because they would make every login fail."""
-    stray = [word for word in libraries(value) if word not in SESSION_LIBRARIES]
-    return f"{stray[0]} can be loaded only at server start: add it to shared_preload_libraries" if stray else None
+    invalid = [word for word in libraries(value) if word not in SESSION_LIBRARIES]
+    return f"{invalid[0]} can be loaded only at server start: add it to shared_preload_libraries" if invalid else None
 
 
-def _none(_: Parameter, value: str) -> str | None:
+def _no_libraries(_: Parameter, value: str) -> str | None:
     return "the image has no such libraries, and every login would fail: leave it empty" if libraries(value) else None
 
 
@@ -65,32 +71,34 @@ _WORD = r'(?:[^\s,"][^\s,]*|"(?:[^"]|"")*")'
 
 def _identifiers(_: Parameter, value: str) -> str | None:
     """Check a list as SplitIdentifierString does. A reload ignores an invalid list, but a start fails on it."""
-    good = not value.strip() or re.fullmatch(rf"\s*{_WORD}\s*(,\s*{_WORD}\s*)*", value)
-    return None if good else f"{value!r} is not a list of names: separate the names with commas"
+    is_valid = not value.strip() or re.fullmatch(rf"\s*{_WORD}\s*(,\s*{_WORD}\s*)*", value)
+    return None if is_valid else f"{value!r} is not a list of names: separate the names with commas"
 
 
 def _any_of(*words: str) -> Check:
     def check(_: Parameter, value: str) -> str | None:
-        stray = [part.strip() for part in value.lower().split(",") if part.strip() not in words]
+        invalid = [part.strip() for part in value.lower().split(",") if part.strip() not in words]
         empty = not value.strip()
-        return None if empty or not stray else f"{stray[0]!r} is not valid: use any of {', '.join(words)}"
+        return None if empty or not invalid else f"{invalid[0]!r} is not valid: use any of {', '.join(words)}"
 
     return check
 
 
 def _functions(_: Parameter, value: str) -> str | None:
-    return (
-        None if re.fullmatch(r"[\w, \t]*", value, re.ASCII) else f"{value!r} is not a list of PostgreSQL function names"
-    )
+    if re.fullmatch(r"[\w, \t]*", value, re.ASCII):
+        return None
+    return f"{value!r} is not a list of PostgreSQL function names"
 
 
 def _access_method(_: Parameter, value: str) -> str | None:
-    return None if value and len(value.encode()) < 64 else "it must name a table access method, such as heap"
+    return (
+        None if value and len(value.encode()) <= _MAX_NAME_BYTES else "it must name a table access method, such as heap"
+    )
 
 
-def _names(_: Parameter, value: str) -> str | None:
-    stray = [word for word in libraries(value) if not re.fullmatch(r"[\w$./@-]+", word)]
-    return f"{stray[0]!r} is not a file name: separate the names with commas" if stray else None
+def _file_names(_: Parameter, value: str) -> str | None:
+    invalid = [word for word in libraries(value) if not re.fullmatch(r"[\w$./@-]+", word)]
+    return f"{invalid[0]!r} is not a file name: separate the names with commas" if invalid else None
 
 
 _OFFSET = re.compile(r"[-+]?1?\d|(UTC|GMT)[-+]1?\d")
@@ -118,11 +126,11 @@ _ORDERS = ("dmy", "mdy", "ymd")
 
 def _date_style(_: Parameter, value: str) -> str | None:
     words = [word.lower() for word in libraries(value)]
-    stray = [word for word in words if word not in _STYLES + _ORDERS]
-    if stray:
-        return f"{stray[0]!r} is not valid: use a style and an order, as in iso, dmy"
-    twice = [kind for kind in (_STYLES, _ORDERS) if len(set(words) & set(kind)) > 1]
-    return f"{value!r} contradicts itself: use one style and one order, as in iso, dmy" if twice else None
+    invalid = [word for word in words if word not in _STYLES + _ORDERS]
+    if invalid:
+        return f"{invalid[0]!r} is not valid: use a style and an order, as in iso, dmy"
+    repeated = [kind for kind in (_STYLES, _ORDERS) if len(set(words) & set(kind)) > 1]
+    return f"{value!r} contradicts itself: use one style and one order, as in iso, dmy" if repeated else None
 
 
 _ENCODING = re.compile(
@@ -150,15 +158,13 @@ def _ring_buffer_size(parameter: Parameter, value: str) -> str | None:
 
 
 def _stack_depth(parameter: Parameter, value: str) -> str | None:
-    return (
-        None
-        if _integer_value(parameter, value) <= 7168
-        else f"{value} exceeds the container's stack size: use 7MB or less"
-    )
+    if _integer_value(parameter, value) <= _MAX_STACK_DEPTH_KB:
+        return None
+    return f"{value} exceeds the container's stack size: use 7MB or less"
 
 
 def _archive_timeout(parameter: Parameter, value: str) -> str | None:
-    if 1 <= _integer_value(parameter, value) <= 1200:
+    if 1 <= _integer_value(parameter, value) <= _MAX_ARCHIVE_TIMEOUT:
         return None
     return f"{value} is not between 1s and 20min: remove it, and a WAL archive gets every commit within about a minute"
 
@@ -183,9 +189,9 @@ def _log_connections(parameter: Parameter, value: str) -> str | None:
 
 
 def _io_concurrency(parameter: Parameter, value: str) -> str | None:
-    return (
-        None if _integer_value(parameter, value) else "0 is not allowed: use -1 to let PostgreSQL choose, or 1 or more"
-    )
+    if _integer_value(parameter, value) != 0:
+        return None
+    return "0 is not allowed: use -1 to let PostgreSQL choose, or 1 or more"
 
 
 def _per_transaction(_: Parameter, __: str) -> str | None:
@@ -206,7 +212,7 @@ _CHECKS: Mapping[str, Check] = {
     "lc_monetary": _locale,
     "lc_numeric": _locale,
     "lc_time": _locale,
-    "local_preload_libraries": _none,
+    "local_preload_libraries": _no_libraries,
     "log_connections": _log_connections,
     "log_min_messages": _log_level,
     "log_timezone": _zone,
@@ -217,8 +223,8 @@ _CHECKS: Mapping[str, Check] = {
     "serializable_buffers": _slru_buffers,
     "restrict_nonsystem_relation_kind": _any_of("view", "foreign-table"),
     "search_path": _identifiers,
-    "session_preload_libraries": _in_a_session,
-    "shared_preload_libraries": _at_start,
+    "session_preload_libraries": _session_libraries,
+    "shared_preload_libraries": _shared_libraries,
     "subtransaction_buffers": _slru_buffers,
     "temp_tablespaces": _identifiers,
     "timezone": _zone,
@@ -234,6 +240,6 @@ _CHECKS: Mapping[str, Check] = {
 }
 
 _OWN_IMAGE: Mapping[str, Check] = {
-    **dict.fromkeys((n for n in _CHECKS if n.endswith("_preload_libraries")), _names),
-    **dict.fromkeys((n for n, check in _CHECKS.items() if check is _locale), _names),
+    **dict.fromkeys((n for n in _CHECKS if n.endswith("_preload_libraries")), _file_names),
+    **dict.fromkeys((n for n, check in _CHECKS.items() if check is _locale), _file_names),
 }

@@ -380,9 +380,8 @@ class ResumableUpload:
                         return
                     if is_precondition_failed(error):
                         raise ObjectExists(self._key) from None
-                    if (
-                        session_ended and not is_status_query
-                    ):  # the 404 may come from a proxy, so query the upload's status
+                    if session_ended and not is_status_query:
+                        # The 404 may come from a proxy, so query the upload's status.
                         raise ConnectionError("the store did not find the upload") from error
                     if session_ended:
                         raise UploadSessionExpired("the upload session no longer exists") from error

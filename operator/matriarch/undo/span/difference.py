@@ -25,6 +25,7 @@ from matriarch.undo.span.search import SpanFootprint
 from matriarch.undo.span.tables import NamedTable, TableState, read_state
 from matriarch.undo.wal import ArchivedWal
 
+_DROPPED_LEAF = 0  # stands for the OID of a table or partition that no longer exists
 _WRITES = "CREATE TEMP TABLE writes (n bigint, kind text, file oid, old tid, new tid, new_file oid)"
 _TABLES = """
     CREATE TEMP TABLE after_values ({new});
@@ -91,7 +92,8 @@ async def write_span_difference(
                     continue
                 after = replace(before.state, leaves={})
                 if oid := await table.find_oid(session):
-                    await require_restored(standby, session, after := await read_state(session, oid))
+                    after = await read_state(session, oid)
+                    await require_restored(standby, session, after)
                 await writer.add(_Comparison(table, before, after, span.truncated))
     if writer.missing_columns and not writer.tables:
         message = (
@@ -162,18 +164,18 @@ class _Comparison:
             raise cannot_undo(f"{live.root.name}.{min(unknown)} is generated, or did not exist before the span.")
         files = {leaf.file_number for leaf in live.leaves.values()}
         is_rewritten = bool(self.rewritten) or any(leaf.file_number not in files for leaf in self.after.leaves.values())
-        for now, old in self.old.items():
-            is_same = (live.root.oid, now.number) == (self.before.state.root.oid, old.number)
-            if is_same and now.name not in named and now.is_converted_from(old, is_rewritten=is_rewritten):
+        for current, old in self.old.items():
+            is_same = (live.root.oid, current.number) == (self.before.state.root.oid, old.number)
+            if is_same and current.name not in named and current.is_converted_from(old, is_rewritten=is_rewritten):
                 raise cannot_undo(
-                    f"The type of {live.root.name}.{now.name} has changed. Name it with --column to put its old values "
-                    "back without a conversion."
+                    f"The type of {live.root.name}.{current.name} has changed. Name it with --column to put its old "
+                    "values back without a conversion."
                 )
 
     def live_oid(self, leaf: Table) -> int:
-        """Return the OID of the live table or partition, or 0 if it no longer exists."""
+        """Return the OID of the live table or partition, or `_DROPPED_LEAF`."""
         live_leaf = self.table.live.find_leaf(leaf)
-        return live_leaf.oid if live_leaf else 0
+        return live_leaf.oid if live_leaf else _DROPPED_LEAF
 
     def changes_sql(self) -> str:
         def row(columns: Iterable[Column]) -> str:
@@ -206,71 +208,82 @@ class _Writer:
     missing_columns: list[str] = field(default_factory=list)
     rows: int = 0
 
-    async def add(self, how: _Comparison) -> None:
-        how.check(delete_inserted=self.delete_inserted)
+    async def add(self, comparison: _Comparison) -> None:
+        comparison.check(delete_inserted=self.delete_inserted)
         session = self.session
-        live = how.table.live
-        named = how.table.named_columns
-        old, new = (", ".join(_names(columns, " text")) for columns in (how.old, how.new))
+        live = comparison.table.live
+        named = comparison.table.named_columns
+        old = ", ".join(_names(comparison.old, " text"))
+        new = ", ".join(_names(comparison.new, " text"))
         await session.execute(_TABLES.format(old=old, new=new))
-        await self._load_before(how)
-        leaves = await self._load_after(how)
-        await session.execute(how.changes_sql())
+        await self._load_before(comparison)
+        leaves = await self._load_after(comparison)
+        await session.execute(comparison.changes_sql())
         numbers = [column.number for column in live.columns if column.name in named]
         selected = _SELECTED.format(
-            deletes=self.delete_inserted, refills=bool(how.refilled), named=f"ARRAY{numbers}::int[]"
+            deletes=self.delete_inserted, refills=bool(comparison.refilled), named=f"ARRAY{numbers}::int[]"
         )
-        used = {oid for pair in await session.fetch(f"SELECT DISTINCT old_rel, new_rel {selected}") for oid in pair}
-        if 0 in used:
-            former = (how.before.state.leaves | how.after.leaves).values()
-            gone = ", ".join(leaf.printed_name for leaf in former if not how.live_oid(leaf))
-            raise cannot_undo(f"{live.root.name} lacks the partitions {gone}. Create them again first.")
-        if used:
+        leaf_pairs = await session.fetch(f"SELECT DISTINCT old_rel, new_rel {selected}")
+        changed_leaves = {oid for pair in leaf_pairs for oid in pair}
+        if _DROPPED_LEAF in changed_leaves:
+            former = (comparison.before.state.leaves | comparison.after.leaves).values()
+            missing_partitions = ", ".join(
+                leaf.printed_name for leaf in former if comparison.live_oid(leaf) == _DROPPED_LEAF
+            )
+            raise cannot_undo(f"{live.root.name} lacks the partitions {missing_partitions}. Create them again first.")
+        if changed_leaves:
             file = self.folder / f"rows-{live.root.oid}"
             query = f"SELECT {self.rows} + row_number() OVER (), old_rel, new_rel, at, old, new {selected}"
-            self.rows += int((await session.copy_from_query(query, output=file)).split()[-1])
+            status = await session.copy_from_query(query, output=file)
+            self.rows += int(status.split()[-1])
             columns = SpanColumns(
-                [c.name for c in how.old], [c.name for c in how.new], named | how.refilled, bool(how.emptied)
+                old=[column.name for column in comparison.old],
+                new=[column.name for column in comparison.new],
+                reverted=named | comparison.refilled,
+                was_emptied=bool(comparison.emptied),
             )
-            leaves = [leaf for leaf in leaves if leaf.relation.oid in used]
+            leaves = [leaf for leaf in leaves if leaf.relation.oid in changed_leaves]
             self.tables.append(TableDifference(live.root, live.columns, leaves, file, columns))
-        await self._report_what_stays(how)
+        await self._report_what_stays(comparison)
         await session.execute("DROP TABLE before, after, after_values, changes")
 
-    async def _load_before(self, how: _Comparison) -> None:
-        for oid, export in how.before.leaves.items():
-            leaf = how.before.state.leaves[oid]
+    async def _load_before(self, comparison: _Comparison) -> None:
+        for oid, export in comparison.before.leaves.items():
+            leaf = comparison.before.state.leaves[oid]
             await self.session.execute(f"""
-                ALTER TABLE before ALTER rel SET DEFAULT {how.live_oid(leaf)},
+                ALTER TABLE before ALTER rel SET DEFAULT {comparison.live_oid(leaf)},
                                    ALTER file SET DEFAULT {leaf.file_number},
-                                   ALTER is_emptied SET DEFAULT {oid in how.emptied}""")
-            columns = ["at", *_names(how.old)] if export.has_tids else _names(how.old)
+                                   ALTER is_emptied SET DEFAULT {oid in comparison.emptied}""")
+            columns = ["at", *_names(comparison.old)] if export.has_tids else _names(comparison.old)
             await self.session.copy_to_table("before", source=export.file, columns=columns)
 
-    async def _load_after(self, how: _Comparison) -> list[WrittenLeaf]:
+    async def _load_after(self, comparison: _Comparison) -> list[WrittenLeaf]:
         """Return the live leaves, each with its file after the span and the blocks that were read."""
-        files = {oid: (leaf.file_number, BlockSet()) for oid, leaf in how.table.live.leaves.items()}
-        values = ", ".join(f"t.{column.name}" for column in how.new.values())
-        for oid, leaf in how.after.leaves.items():
+        files = {oid: (leaf.file_number, BlockSet()) for oid, leaf in comparison.table.live.leaves.items()}
+        values = ", ".join(f"t.{column.name}" for column in comparison.new.values())
+        for oid, leaf in comparison.after.leaves.items():
             blocks = self.span.blocks.get(leaf.file_number, BlockSet())
-            if oid not in how.before.leaves or how.before.leaves[oid].is_whole:
+            if oid not in comparison.before.leaves or comparison.before.leaves[oid].is_whole:
                 blocks = await all_blocks(self.session, leaf)
-            files[how.live_oid(leaf)] = leaf.file_number, blocks
-            select = f"{leaf.file_number}::oid, {how.live_oid(leaf)}::oid AS rel, t.ctid, '', ROW({values})::text"
+            live_oid = comparison.live_oid(leaf)
+            files[live_oid] = leaf.file_number, blocks
+            select = f"{leaf.file_number}::oid, {live_oid}::oid AS rel, t.ctid, '', ROW({values})::text"
             await self.session.execute(
                 """INSERT INTO after SELECT rel, file, at, (body).* FROM (
                        SELECT rel, file, at, body::after_values FROM matriarch_undo_reader.versions($1) OFFSET 0) v""",
                 in_blocks(select, leaf.identifier, blocks),
             )
-        return [WrittenLeaf(relation, how.key, *files[relation.oid]) for relation in how.table.partitions]
+        return [WrittenLeaf(relation, comparison.key, *files[relation.oid]) for relation in comparison.table.partitions]
 
-    async def _report_what_stays(self, how: _Comparison) -> None:
-        name = how.table.live.root.name
-        named = how.table.named_columns
-        self.missing_columns += [f"{name}.{column}" for column in how.missing]
-        others = {column.number: column.name for column in how.shared if column.name not in named}
-        if kept := [f"{others[n]} ({rows})" for n, rows in await self.session.fetch(_CHANGED_COLUMNS) if n in others]:
-            self.warnings.append(f"Changed values in {name} stay unless --column names them: {', '.join(kept)}.")
+    async def _report_what_stays(self, comparison: _Comparison) -> None:
+        name = comparison.table.live.root.name
+        named = comparison.table.named_columns
+        self.missing_columns += [f"{name}.{column}" for column in comparison.missing]
+        unnamed = {column.number: column.name for column in comparison.shared if column.name not in named}
+        counts = await self.session.fetch(_CHANGED_COLUMNS)
+        unreverted = [f"{unnamed[number]} ({rows})" for number, rows in counts if number in unnamed]
+        if unreverted:
+            self.warnings.append(f"Changed values in {name} stay unless --column names them: {', '.join(unreverted)}.")
         inserted = await self.session.fetchval("SELECT count(*) FROM changes WHERE old IS NULL")
         if inserted and not self.delete_inserted:
             self.warnings.append(f"Rows inserted into {name} stay without --delete-inserted: {inserted}.")

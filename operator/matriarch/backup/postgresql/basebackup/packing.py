@@ -40,11 +40,15 @@ class PackWorkers:
     """The worker pool that writes a backup's packs. Rounds may overlap, and share one sequence of pack numbers."""
 
     def __init__(
-        self, request: PhysicalBackupRequest, sealing: Sealing, begun: BackupStart, gone: Callable[[], bool]
+        self,
+        request: PhysicalBackupRequest,
+        sealing: Sealing,
+        begun: BackupStart,
+        is_session_closed: Callable[[], bool],
     ) -> None:
         self._request = request
         self._sealing = sealing
-        self._gone = gone
+        self._is_session_closed = is_session_closed
         self._rule = PageRule(begun.start_lsn, begun.segment_blocks) if begun.checksums else None
         self._numbers = itertools.count()
         self._failure: Exception | None = None
@@ -65,30 +69,32 @@ class PackWorkers:
     ) -> PackedFiles:
         readers: list[PackReader] = []
 
-        def make() -> _Worker:
+        def create_worker() -> _Worker:
             reader = PackReader(self._request.pgdata, self._rule, progress)
             readers.append(reader)
             return _Worker(self, reader, self._compressor())
 
         numbered = ((next(self._numbers), ranges) for ranges in objects)
-        done = work(numbered, threads, make, self._request.stop)
+        results = work(numbered, threads, create_worker, self._request.stop)
         return PackedFiles(
-            {number: pack for number, pack, _ in done},
-            tuple(part for _, _, parts in done for part in parts),
+            {number: pack for number, pack, _ in results},
+            tuple(part for _, _, parts in results for part in parts),
             tuple(reader.findings for reader in readers),
         )
 
     def write(self, files: dict[str, bytes]) -> PackedFiles:
         """Store files whose content is already in memory as one pack."""
         number = next(self._numbers)
-        at = 0
+        position = 0
         parts = []
         with self.writer(number, self._compressor()) as writer:
             for path, data in files.items():
                 writer.write(data)
-                piece = Piece(pack=number, at=at, offset=0, size=len(data), sha256=hashlib.sha256(data).hexdigest())
+                piece = Piece(
+                    pack=number, at=position, offset=0, size=len(data), sha256=hashlib.sha256(data).hexdigest()
+                )
                 parts.append(Part(DataFile(path, len(data), int(datetime.now(UTC).timestamp()), 0o600), piece))
-                at += len(data)
+                position += len(data)
             pack = finished(writer)
         return PackedFiles({number: pack}, tuple(parts), ())
 
@@ -99,8 +105,8 @@ class PackWorkers:
         with ObjectWriter(
             self._request.store, path, context, self._sealing, self._compressor(), estimate=len(text)
         ) as writer:
-            for at in range(0, len(text), FRAME_BYTES):
-                writer.write(text[at : at + FRAME_BYTES])
+            for position in range(0, len(text), FRAME_BYTES):
+                writer.write(text[position : position + FRAME_BYTES])
             pack = finished(writer)
         return DataObject(
             path=path,
@@ -127,7 +133,9 @@ class PackWorkers:
 
     def _check(self) -> None:
         self._request.stop.check()
-        if self._gone():  # Backup mode ends with the session, and the volume may be needed on another node.
+        if (
+            self._is_session_closed()
+        ):  # Backup mode ends with the session, and the volume may be needed on another node.
             raise Unavailable(
                 "The server closed the backup session while its files were being read.", reason=Reason.SOURCE_CHANGED
             )
@@ -142,9 +150,9 @@ class _Worker:
     compressor: zstandard.ZstdCompressor
 
     def __call__(self, _index: int, numbered: tuple[int, tuple[FileRange, ...]]) -> tuple[int, Pack, list[Part]]:
-        number, stretches = numbered
+        number, file_ranges = numbered
         with self.workers.writer(number, self.compressor) as writer:
-            parts = self.reader.read(number, stretches, writer)
+            parts = self.reader.read(number, file_ranges, writer)
             return number, finished(writer), parts
 
 

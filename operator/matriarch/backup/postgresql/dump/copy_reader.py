@@ -43,6 +43,13 @@ _HEADER_BYTES = 5  # Bytes of a message header: type and length.
 _LARGE_ROW_BYTES = 256 << 10  # Bytes. A larger row is passed on in pieces as it arrives.
 _CLOSED = "the server closed the connection during COPY"
 
+# Message types
+_QUERY = b"Q"
+_COPY_DATA = b"d"
+_COMMAND_COMPLETE = b"C"
+_ERROR_RESPONSE = b"E"
+_READY_FOR_QUERY = b"Z"
+
 
 @dataclass(frozen=True, slots=True)
 class Sink:
@@ -134,12 +141,12 @@ async def copy_batch(
     transport = session.transport
     if transport.is_closing():
         raise ConnectionError(_CLOSED)
-    own = transport.get_protocol()
+    driver_protocol = transport.get_protocol()
     reader = _Reader(list(checksums.values()), take)
 
-    def alive() -> None:
+    def check_progress() -> None:
         check_abort()
-        if time.monotonic() - reader.heard > STALL_TIMEOUT:
+        if time.monotonic() - reader.last_received > STALL_TIMEOUT:
             raise Unavailable(
                 f"The server sent no rows for {STALL_TIMEOUT:.0f} s; check the server and its locks.",
                 reason=Reason.SOURCE_CHANGED,
@@ -147,9 +154,9 @@ async def copy_batch(
 
     transport.set_protocol(reader)
     query = "; ".join(checksums).encode() + b"\0"
-    transport.write(b"Q" + (len(query) + 4).to_bytes(4, "big") + query)
-    tags = await await_with_check(reader.tags, alive)
-    transport.set_protocol(own)
+    transport.write(_QUERY + (len(query) + 4).to_bytes(4, "big") + query)
+    tags = await await_with_check(reader.tags, check_progress)
+    transport.set_protocol(driver_protocol)
     for rows, tag in zip(checksums.values(), chain(tags, repeat("")), strict=False):
         if tag != f"COPY {rows.rows}":
             raise Unavailable(
@@ -173,30 +180,30 @@ class _Reader(asyncio.BufferedProtocol):
         self._address = ctypes.addressof(ctypes.c_char.from_buffer(self._buffer))
         self._longs = (ctypes.c_uint64 * (2 * _BUFFER_BYTES // LONG))()
         self._ready = 0  # Bytes of row data at the start of the buffer, with the message headers removed.
-        self._held = 0  # Total bytes in the buffer.
-        self._left = 0  # Bytes of a large row that have yet to arrive.
+        self._buffered = 0  # Total bytes in the buffer.
+        self._row_remaining = 0  # Bytes of a large row that have yet to arrive.
         self.size = 0  # Bytes of all rows so far.
         self._completed: list[str] = []
         self._error: asyncpg.PostgresError | None = None
-        self.heard = time.monotonic()
+        self.last_received = time.monotonic()
         self.tags: asyncio.Future[list[str]] = asyncio.get_running_loop().create_future()
         """Resolves to the command tags once the server is ready for the next query."""
 
     # Callbacks for asyncio.
 
     def get_buffer(self, _hint: int) -> memoryview:
-        return self._view[self._held :]
+        return self._view[self._buffered :]
 
     def buffer_updated(self, count: int) -> None:
         if self.tags.done():
             return
-        self._held += count
+        self._buffered += count
         try:
             self._messages()
         except Exception as error:  # noqa: BLE001 - raised in the task that awaits the tag
             self.tags.set_exception(error)
             return
-        self.heard = time.monotonic()
+        self.last_received = time.monotonic()
         if count < _MIN_READ_BYTES and not self.tags.done():
             time.sleep(_READ_DELAY)  # Let data accumulate, so that the next read is larger.
 
@@ -209,57 +216,62 @@ class _Reader(asyncio.BufferedProtocol):
 
     def _messages(self) -> None:
         """Process all complete messages in the buffer, and the part of a large row that has arrived."""
-        while self._held > self._ready:
-            if self._left:
+        while self._buffered > self._ready:
+            if self._row_remaining:
                 self._continue_large_row()
                 continue
-            self._open()
-            at = self._ready
-            if self._held - at < _HEADER_BYTES:
+            self._extract_rows()
+            offset = self._ready
+            if self._buffered - offset < _HEADER_BYTES:
                 break
-            kind = bytes(self._view[at : at + 1])
-            size = int.from_bytes(self._view[at + 1 : at + 5], "big") + 1
-            if size < _HEADER_BYTES or (kind != b"d" and size > _BUFFER_BYTES - _FLUSH_BYTES):
+            kind = bytes(self._view[offset : offset + 1])
+            size = int.from_bytes(self._view[offset + 1 : offset + _HEADER_BYTES], "big") + 1
+            if size < _HEADER_BYTES or (kind != _COPY_DATA and size > _BUFFER_BYTES - _FLUSH_BYTES):
                 raise ConnectionError(f"unexpected message of type {kind!r} and {size} bytes during COPY")
-            if kind == b"d" and size > _LARGE_ROW_BYTES:
-                self._left = size - _HEADER_BYTES
-                self.size += self._left
+            if kind == _COPY_DATA and size > _LARGE_ROW_BYTES:
+                self._row_remaining = size - _HEADER_BYTES
+                self.size += self._row_remaining
                 self._flush_rows()
                 self._drop(_HEADER_BYTES)
-            elif self._held - at < size:
+            elif self._buffered - offset < size:
                 break
-            elif kind == b"d":
+            elif kind == _COPY_DATA:
                 raise ConnectionError("received a row without a final newline during COPY")
             else:
-                content = bytes(self._view[at + _HEADER_BYTES : at + size])
+                content = bytes(self._view[offset + _HEADER_BYTES : offset + size])
                 self._flush_rows()
                 self._drop(size)
                 self._handle_control_message(kind, content)
         if self._ready >= _FLUSH_BYTES:
             self._flush_rows()
 
-    def _open(self) -> None:
+    def _extract_rows(self) -> None:
         """Strip the headers of complete CopyData messages, checksum the rows and append them to the ready data."""
-        kept = ctypes.c_size_t()
+        row_bytes = ctypes.c_size_t()
         count = ctypes.c_size_t()
         sums = (ctypes.c_uint64 * 4)()
         start = self._ready
         used: int = self._native.matriarch_copydata(
-            self._address + start, self._held - start, ctypes.byref(kept), sums, self._longs, ctypes.byref(count)
+            self._address + start,
+            self._buffered - start,
+            ctypes.byref(row_bytes),
+            sums,
+            self._longs,
+            ctypes.byref(count),
         )
         self._rows.add(sums, self._view[start:], self._longs, count.value)
-        self._ready += kept.value
-        self.size += kept.value
-        self._drop(used - kept.value)
+        self._ready += row_bytes.value
+        self.size += row_bytes.value
+        self._drop(used - row_bytes.value)
 
     def _continue_large_row(self) -> None:
         """Pass on the next piece of a large row. No other rows are ready at this point."""
-        piece = self._view[: min(self._left, self._held)]
+        piece = self._view[: min(self._row_remaining, self._buffered)]
         self._rows.update(piece)
         self._take(piece)
-        self._left -= len(piece)
+        self._row_remaining -= len(piece)
         self._drop(len(piece))
-        if not self._left and not self._rows.at_line_start:
+        if not self._row_remaining and not self._rows.at_line_start:
             raise ConnectionError("received a row without a final newline during COPY")
 
     def _flush_rows(self) -> None:
@@ -270,18 +282,18 @@ class _Reader(asyncio.BufferedProtocol):
 
     def _drop(self, size: int) -> None:
         """Remove the `size` bytes that follow the ready data from the buffer."""
-        rest = bytes(self._view[self._ready + size : self._held])
+        rest = bytes(self._view[self._ready + size : self._buffered])
         self._view[self._ready : self._ready + len(rest)] = rest
-        self._held -= size
+        self._buffered -= size
 
     def _handle_control_message(self, kind: bytes, content: bytes) -> None:
-        if kind == b"C":
+        if kind == _COMMAND_COMPLETE:
             self._completed.append(content.rstrip(b"\0").decode())
             self._rows = next(self._checksums, self._rows)
-        elif kind == b"E":
+        elif kind == _ERROR_RESPONSE:
             fields = [f.decode(errors="replace") for f in content.split(b"\0") if f]
             self._error = asyncpg.PostgresError.new({f[0]: f[1:] for f in fields})
-        elif kind == b"Z":
+        elif kind == _READY_FOR_QUERY:
             if self._error is not None:
                 raise self._error
             self.tags.set_result(self._completed)

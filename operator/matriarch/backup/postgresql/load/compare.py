@@ -29,47 +29,47 @@ _SMALL_TABLE_BYTES = 1 << 20  # bytes of a table that shares a round trip with o
 async def measure(
     session: Session,
     server: Server,
-    place: str,
+    database: str,
     tables: tuple[Table, ...],
     jobs: int,
     stop: StopFlag,
     tracker: ProgressTracker,
 ) -> dict[tuple[str, str], Table]:
-    """Return the actual row counts and hashes of those `tables` that have a stream hash and exist in database `place`.
+    """Return the actual row counts and hashes of those `tables` that have a stream hash and exist in `database`.
 
     The database must not be written to meanwhile. Raises the same errors as `copy_reader.copy`.
     """
     if NATIVE is None:
         return {}
     existing = {(t.schema, t.name): t for t in await find_tables(session)}
-    wanted = {
-        (t.schema, t.name): t
-        for t in tables
-        if t.columns
-        and (restored := existing.get((t.schema, t.name)))
-        and set(t.columns) <= set(restored.copied_columns)
-    }
-    ranges = await plan_page_ranges(session, [LargeTable(existing[key], t.columns or ()) for key, t in wanted.items()])
+    measurable: dict[tuple[str, str], Table] = {}
+    for table in tables:
+        restored = existing.get((table.schema, table.name))
+        if table.columns and restored and set(table.columns).issubset(restored.copied_columns):
+            measurable[table.schema, table.name] = table
+    ranges = await plan_page_ranges(
+        session, [LargeTable(existing[key], t.columns or ()) for key, t in measurable.items()]
+    )
     small = [pages for pages in ranges if pages.size <= _SMALL_TABLE_BYTES]
-    waiting = deque([pages] for pages in ranges if pages.size > _SMALL_TABLE_BYTES)
-    waiting.extend(small[start : start + MAX_STATEMENTS] for start in range(0, len(small), MAX_STATEMENTS))
+    batches = deque([pages] for pages in ranges if pages.size > _SMALL_TABLE_BYTES)
+    batches.extend(small[start : start + MAX_STATEMENTS] for start in range(0, len(small), MAX_STATEMENTS))
     sums: defaultdict[tuple[str, str], list[RowChecksum]] = defaultdict(list)
-    before = tracker.tables_done
+    tables_done = tracker.tables_done
 
-    async def read(own: Session, batch: list[PageRange]) -> None:
+    async def read(worker_session: Session, batch: list[PageRange]) -> None:
         checksums = {pages.statement: RowChecksum() for pages in batch}
-        await copy_batch(own, checksums, lambda _: None, stop.check)
+        await copy_batch(worker_session, checksums, lambda _: None, stop.check)
         for pages in batch:
             sums[pages.of.key].append(checksums[pages.statement])
-        tracker.tables_done = before + len(sums)
+        tracker.tables_done = tables_done + len(sums)
 
-    connect = partial(server.session, place, name="matriarch restore")
-    await in_thread(lambda: run_in_workers(waiting, jobs, connect, read, StopFlag()))
-    return {key: _as_measured(table, sums[key]) for key, table in wanted.items()}
+    connect = partial(server.session, database, name="matriarch restore")
+    await in_thread(lambda: run_in_workers(batches, jobs, connect, read, StopFlag()))
+    return {key: _as_measured(table, sums[key]) for key, table in measurable.items()}
 
 
 def _as_measured(table: Table, sums: list[RowChecksum]) -> Table:
     rows = RowChecksum()
-    for one in sums:
-        rows.include(one)
+    for checksum in sums:
+        rows.include(checksum)
     return replace(table, rows=rows.rows, hash=rows.digest())

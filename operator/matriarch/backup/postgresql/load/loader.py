@@ -205,10 +205,8 @@ async def load(
                 partial(load.database, name, destinations[name].temporary, settings[name].for_rows())
             )
             await feed(saved_database, iter([memoryview(remaining_sql)]))
-    for (
-        name,
-        destination,
-    ) in destinations.items():  # Apply settings last, because they could change how the SQL is interpreted.
+    # Apply settings last, because they could change how the SQL is interpreted.
+    for name, destination in destinations.items():
         await session.execute(f"ALTER DATABASE {quote(destination.temporary)} RESET ALL")
         await session.execute(f"ALTER ROLE SESSION_USER IN DATABASE {quote(destination.temporary)} RESET ALL")
         if request.adopt_server_settings:

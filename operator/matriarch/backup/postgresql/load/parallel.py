@@ -36,6 +36,7 @@ _BY_PSQL_WITH_KEYS = re.compile(_BY_PSQL.pattern + rb"|\d+; \d+ \d+ (FK CONSTRAI
 """With TimescaleDB, foreign keys must be rewritten too (see extension_steps.py)."""
 _FAILURE = re.compile(r"from TOC entry \d+;|could not execute query: .*|errors ignored on restore: \d+")
 _WORTH_RETRY = re.compile("does not exist|deadlock detected")
+_CONNECTION_LOST = re.compile("server closed|terminating connection|connection to server|shutting down|recovery mode")
 
 
 def check_tool(opened: OpenedManifest) -> tuple[int, int]:
@@ -60,29 +61,30 @@ class ParallelLoad:
     opened: OpenedManifest
     server: Server
     older: bool = False  # The server is older than PostgreSQL 17.
-    _ended: StopFlag = field(default_factory=StopFlag)
+    _aborted: StopFlag = field(default_factory=StopFlag)
 
     @property
     def _jobs(self) -> int:
         return jobs(self.opened, self.request.task.jobs)
 
-    def database(self, name: str, place: str, settings: Mapping[str, str]) -> bytes:
-        """Load the objects of database `name` into the database that is currently called `place`.
+    def database(self, name: str, destination: str, settings: Mapping[str, str]) -> bytes:
+        """Load the objects of database `name` into the database that is currently called `destination`.
 
         Returns the SQL that is left for psql, which refreshes materialized views and creates event triggers. A failure
         there must not fail the restore, and pg_restore can only stop on all errors or on none.
         """
-        excluded = left_out.schemas if (left_out := self.request.task.left_out) else ()
+        left_out = self.request.task.left_out
+        excluded = left_out.schemas if left_out else ()
         parts = [part for part in self.opened.details.parts if part.database == name and part.schema not in excluded]
         self.request.tracker.note = f"rows of {name}"
-        self._rows([part for part in parts if part.kind == "rows"], place, settings)
+        self._load_rows([part for part in parts if part.kind == "rows"], destination, settings)
         self.request.tracker.note = f"indexes of {name}"
-        return b"".join([self._restore_post_data(part, place) for part in parts if part.kind == "after"])
+        return b"".join([self._restore_post_data(part, destination) for part in parts if part.kind == "after"])
 
-    def _rows(self, parts: Sequence[Part], place: str, settings: Mapping[str, str]) -> None:
+    def _load_rows(self, parts: Sequence[Part], destination: str, settings: Mapping[str, str]) -> None:
         waiting = deque(parts)  # The largest table comes first, with its page ranges in order.
         copy = partial(self._copy, adopt_sql(settings))
-        run_in_workers(waiting, self._jobs, partial(self.server.session, place, name=_NAME), copy, self._ended)
+        run_in_workers(waiting, self._jobs, partial(self.server.session, destination, name=_NAME), copy, self._aborted)
 
     async def _copy(self, setup: str, session: Session, part: Part) -> None:
         assert part.table is not None
@@ -102,15 +104,15 @@ class ParallelLoad:
 
     def _check_stop(self) -> None:
         self.request.stop.check()
-        self._ended.check()
+        self._aborted.check()
 
-    def _restore_post_data(self, part: Part, place: str) -> bytes:
+    def _restore_post_data(self, part: Part, destination: str) -> bytes:
         """Restore a post-data archive and return the SQL that is left for psql.
 
         A parallel pg_restore needs a file, which on Linux is in memory. The archive contains only definitions, such
         as those of indexes and triggers.
         """
-        conninfo, _ = self.server.libpq(place, name=_NAME)
+        conninfo, _ = self.server.libpq(destination, name=_NAME)
         # The server rejects the transaction_timeout that pg_restore 17 sets. search_path.py removes that statement.
         if self.older or self.request.task.left_out:  # Only psql's input is filtered.
             return self.post_data_sql(part)
@@ -118,12 +120,12 @@ class ParallelLoad:
             (database,) = (d for d in self.opened.details.databases if d.name == part.database)
             by_psql = _BY_PSQL_WITH_KEYS if "timescaledb" in database.extensions else _BY_PSQL
             listed = self._pg_restore(part, archive, "--list").splitlines(keepends=True)
-            with private_file(line for line in listed if not by_psql.match(line)) as wanted:
-                failed = self._build(part, archive, wanted, conninfo)
-            with private_file(line for line in listed if by_psql.match(line) or line.startswith(failed)) as wanted:
-                return self._pg_restore(part, archive, "--no-tablespaces", "--file=-", wanted=wanted)
+            with private_file(line for line in listed if not by_psql.match(line)) as entry_list:
+                failed = self._build(part, archive, entry_list, conninfo)
+            with private_file(line for line in listed if by_psql.match(line) or line.startswith(failed)) as entry_list:
+                return self._pg_restore(part, archive, "--no-tablespaces", "--file=-", entry_list=entry_list)
 
-    def _build(self, part: Part, archive: PrivateFile, wanted: PrivateFile, conninfo: str) -> tuple[bytes, ...]:
+    def _build(self, part: Part, archive: PrivateFile, entry_list: PrivateFile, conninfo: str) -> tuple[bytes, ...]:
         """Restore the entries in parallel. Return the list prefixes of those that psql should try again.
 
         An index may call a function that needs the application's search path. Only psql's input has that retry.
@@ -133,7 +135,11 @@ class ParallelLoad:
         options = ("--verbose", f"--jobs={self._jobs}", "--no-password", "--no-tablespaces", "--dbname", conninfo)
         try:
             self._pg_restore(
-                part, archive, *options, wanted=wanted, on_line=lambda line: reports.extend(_FAILURE.findall(line))
+                part,
+                archive,
+                *options,
+                entry_list=entry_list,
+                on_line=lambda line: reports.extend(_FAILURE.findall(line)),
             )
         except (Corrupt, Refused):
             if not (errors := [report for report in reports if report.startswith("could")]):
@@ -158,14 +164,14 @@ class ParallelLoad:
         part: Part,
         archive: PrivateFile,
         *options: str,
-        wanted: PrivateFile | None = None,
+        entry_list: PrivateFile | None = None,
         on_line: Callable[[str], None] = lambda _: None,
     ) -> bytes:
-        """Run pg_restore and return its output. `wanted` is a file that lists the archive entries to restore."""
+        """Run pg_restore and return its output. `entry_list` is a file that lists the archive entries to restore."""
         _, environment = self.server.libpq(part.database, name=_NAME)
-        files = [file.descriptor for file in (archive, wanted) if file is not None]
-        chosen = [] if wanted is None else [f"--use-list={wanted.path}"]
-        arguments = ["pg_restore", *options, *chosen, archive.path]
+        files = [file.descriptor for file in (archive, entry_list) if file is not None]
+        list_options = [] if entry_list is None else [f"--use-list={entry_list.path}"]
+        arguments = ["pg_restore", *options, *list_options, archive.path]
         major = _archive_major(self.opened)
         child = Subprocess(arguments, environment, stdout=True, files=files, group=True, major=major, on_line=on_line)
         code, text = child.output(self.request.stop)
@@ -177,6 +183,6 @@ class ParallelLoad:
 
 
 def _translate_error(text: str, database: str) -> Corrupt | Refused | Unavailable:
-    if re.search(r"server closed|terminating connection|connection to server|shutting down|recovery mode", text):
+    if _CONNECTION_LOST.search(text):
         return Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
     return load_error(f"pg_restore failed on {database}", text)

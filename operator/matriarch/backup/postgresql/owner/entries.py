@@ -13,9 +13,18 @@ from matriarch.common.reasons import Reason
 _HEADER = re.compile(r"^-- (?:Data for )?Name: (.*); Type: ([A-Z ]+); Schema: (.*); Owner: (.*)$", re.MULTILINE)
 _IDENTIFIER = re.compile(r'"(?:[^"]|"")+"|[^\s".,();]+')
 _DISPENSABLE = (
-    "FK CONSTRAINT", "INDEX", "VIEW", "MATERIALIZED VIEW", "RULE", "TRIGGER", "EVENT TRIGGER", "FUNCTION", "PROCEDURE",
-    "PUBLICATION TABLE", "SECURITY LABEL",
-)  # fmt: skip
+    "FK CONSTRAINT",
+    "INDEX",
+    "VIEW",
+    "MATERIALIZED VIEW",
+    "RULE",
+    "TRIGGER",
+    "EVENT TRIGGER",
+    "FUNCTION",
+    "PROCEDURE",
+    "PUBLICATION TABLE",
+    "SECURITY LABEL",
+)
 _NEW_LARGE_OBJECT = re.compile(r"SELECT pg_catalog\.lo_create\('(\d+)'\);")
 
 

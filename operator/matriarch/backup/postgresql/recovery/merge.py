@@ -76,57 +76,59 @@ class _IncompleteFile:
         self.file = file
         self.limit = file.size
         self._bits: bytes | None = None  # Bitmap of the pages that have a source, or None if no page has one.
-        self._count = -(-file.size // PAGE)
+        self._page_count = -(-file.size // PAGE)
 
     def take(self, piece: Piece) -> Destination | None:
         """Assign to this piece those of its pages that have no source yet. Return None if there are none."""
         if piece.offset >= self.limit:
             return None
         pages = piece.pages()
-        wanted: Flags = pages * PAGE < self.limit
-        done = _flags(self._bits, self._count) if self._bits is not None else np.zeros(self._count, np.bool_)
-        wanted[wanted] = ~done[pages[wanted]]
-        if not wanted.any():
+        needed: Flags = pages * PAGE < self.limit
+        assigned = (
+            _flags(self._bits, self._page_count) if self._bits is not None else np.zeros(self._page_count, np.bool_)
+        )
+        needed[needed] = ~assigned[pages[needed]]
+        if not needed.any():
             return None
-        done[pages[wanted]] = True
-        self._bits = _packed(done)
-        return Destination(self.file, self.limit, None if wanted.all() else _packed(wanted))
+        assigned[pages[needed]] = True
+        self._bits = _packed(assigned)
+        return Destination(self.file, self.limit, None if needed.all() else _packed(needed))
 
     def inherit(self, limit: int) -> bool:
         """Limit what the parent may supply to the first `limit` bytes. Return whether any page still needs a source."""
         self.limit = min(self.limit, limit)
         count = -(-self.limit // PAGE)
-        return count > 0 and (self._bits is None or not _flags(self._bits, self._count)[:count].all())
+        return count > 0 and (self._bits is None or not _flags(self._bits, self._page_count)[:count].all())
 
 
 class Merge:
     """A merge in progress. Create it with the newest backup's map, then `add` that map, its parent's, and so on."""
 
     def __init__(self, newest: FileMap) -> None:
-        self._open = {f.path: _IncompleteFile(f) for f in newest.files}
+        self._incomplete_files = {f.path: _IncompleteFile(f) for f in newest.files}
 
     @property
     def is_complete(self) -> bool:
         """Return whether every page has a source, so that no further parent is needed."""
-        return not self._open
+        return not self._incomplete_files
 
     def add(self, sealing: Sealing, contents: FileMap) -> list[SourcePack]:
         """Return the needed packs of this backup. Raises ValueError if it lacks a file that a later backup inherits."""
         files = {f.path: f for f in contents.files}
-        places: dict[int, dict[int, Destination]] = {}
-        still = {}
-        for path, state in self._open.items():
+        destinations: dict[int, dict[int, Destination]] = {}
+        incomplete = {}
+        for path, state in self._incomplete_files.items():
             file = files.get(path)
             if file is None:
                 raise ValueError(f"it lacks {path}, which a later incremental backup depends on")
             for piece in file.pieces:
-                if (place := state.take(piece)) is not None:
-                    places.setdefault(piece.pack, {})[piece.at] = place
+                if (destination := state.take(piece)) is not None:
+                    destinations.setdefault(piece.pack, {})[piece.at] = destination
             if state.inherit(file.inherits):
-                still[path] = state
-        self._open = still
+                incomplete[path] = state
+        self._incomplete_files = incomplete
         by_pack = contents.by_pack()
-        return [SourcePack(sealing, contents.packs[n], by_pack[n], places[n]) for n in sorted(places)]
+        return [SourcePack(sealing, contents.packs[n], by_pack[n], destinations[n]) for n in sorted(destinations)]
 
 
 def all_packs(sealing: Sealing, contents: FileMap) -> list[SourcePack]:

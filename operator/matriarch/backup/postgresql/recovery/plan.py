@@ -83,7 +83,7 @@ def target_of(moment: RecoveryTarget) -> Target:
 
 def plan_recovery(
     store: Store,
-    wanted: str,
+    selector: str,
     keys: tuple[Kek, ...],
     moment: RecoveryTarget,
     *,
@@ -96,51 +96,56 @@ def plan_recovery(
 ) -> RecoveryPlan:
     """Choose the backup and plan its recovery to the target `moment`.
 
-    `wanted` is any form of a backup id, or `latest` for the newest good backup that ended before the target. `pause` is
-    used to wait for an upload in progress to fill a gap in the archive. With `check_only`, recovery will run in another
-    Job, whose image is chosen by the backup's version. A caller that retries by itself turns off `waits`.
+    `selector` is any form of a backup id, or `latest` for the newest good backup that ended before the target.
+    `pause` is used to wait for an upload in progress to fill a gap in the archive. With `check_only`, recovery will run
+    in another Job, whose image is chosen by the backup's version. A caller that retries by itself turns off `waits`.
 
     Raises Refused, Corrupt or Unavailable, each with advice on what to do.
     """
     target = target_of(moment)
     store.check()
     reader = ArchiveReader(store, keys)
-    name = wanted
+    name = selector
     choice = ""
-    if wanted == "latest":
-        found, choice = choose_backup(store, keys, target, _no_archive if moment.kind == "backup" else reader.since)
-        name = found.body.file
+    if selector == "latest":
+        manifest, choice = choose_backup(store, keys, target, _no_archive if moment.kind == "backup" else reader.since)
+        name = manifest.body.file
     opened = physical_restore.find(store, name, keys, allow_unencrypted)
     require_sound(opened, manifest_sha256)
     _same_version(opened, check_only=check_only)
     unpacking.merge_chain(store, opened, keys)  # This checks the parents of an incremental backup too.
     if moment.kind == "backup":
         return RecoveryPlan(opened, target, None, None)
-    known = _covering_position(written) if written is not None else None
-    end = time.monotonic() + (GAP_WAIT if waits else 0)
+    source_end = _covering_position(written) if written is not None else None
+    deadline = time.monotonic() + (GAP_WAIT if waits else 0)
     since = end_of(opened.body)
     system = int(opened.body.origin.system_identifier)
-    archive = reader.since(since) if wanted == "latest" else read_archive(store, keys, system, since)
-    while _may_be_uploading(store, archive, opened, target, known) and time.monotonic() < end:
+    archive = reader.since(since) if selector == "latest" else read_archive(store, keys, system, since)
+    while _may_be_uploading(store, archive, opened, target, source_end) and time.monotonic() < deadline:
         pause(_POLL_INTERVAL)
         archive = read_archive(store, keys, system, since)
-    led = route(base_of(opened.body), archive, target, known, torn=True)
-    holds = known is not None and isinstance(led, Route) and led.holds(known, archive)
+    trial_route = route(base_of(opened.body), archive, target, source_end, torn=True)
+    reaches_source_end = (
+        source_end is not None and isinstance(trial_route, Route) and trial_route.holds(source_end, archive)
+    )
     # A live source still has the missing WAL, so do not accept losing it.
-    way = require_route(archive, opened.body, target, known, torn=known is None or holds)
-    if moment.kind == "latest" and known is not None and _is_behind(way, known, archive):
+    replay_route = require_route(
+        archive, opened.body, target, source_end, torn=source_end is None or reaches_source_end
+    )
+    if moment.kind == "latest" and source_end is not None and _is_behind(replay_route, source_end, archive):
         raise Refused(
-            f"The source has written WAL up to {format_lsn(known.lsn)}, but its archive ends at "
-            f"{format_lsn(way.end)}. Create a new Restore once archiving has caught up, or specify a target "
+            f"The source has written WAL up to {format_lsn(source_end.lsn)}, but its archive ends at "
+            f"{format_lsn(replay_route.end)}. Create a new Restore once archiving has caught up, or specify a target "
             "time.",
             reason=Reason.WAL_MISSING,
         )
-    if may_end_early := moment.kind == "latest" and not holds:
-        choice = f"{choice} {early_end_message(way, base_of(opened.body))}".strip()
-    whole = known.lsn if known is not None and holds and moment.kind == "time" else None
-    if whole is None and way.is_complete_at(target):
-        whole = way.end
-    return RecoveryPlan(opened, target, archive, way, choice, whole, may_end_early)
+    may_end_early = moment.kind == "latest" and not reaches_source_end
+    if may_end_early:
+        choice = f"{choice} {early_end_message(replay_route, base_of(opened.body))}".strip()
+    complete_until = source_end.lsn if source_end is not None and reaches_source_end and moment.kind == "time" else None
+    if complete_until is None and replay_route.is_complete_at(target):
+        complete_until = replay_route.end
+    return RecoveryPlan(opened, target, archive, replay_route, choice, complete_until, may_end_early)
 
 
 def _no_archive(_: WalPosition) -> Archive:
@@ -163,11 +168,11 @@ def require_sound(opened: OpenedManifest, manifest_sha256: str | None) -> None:
         )
 
 
-def _is_behind(way: Route, source: CoveringPosition, archive: Archive) -> bool:
+def _is_behind(replay_route: Route, source: CoveringPosition, archive: Archive) -> bool:
     """Return whether the source has WAL that is not yet archived. After a failover, that may be its whole timeline."""
-    if way.timeline == source.timeline:
-        return way.end < source.lsn
-    return max({way.timeline, *archive.stored.timelines}) < source.timeline
+    if replay_route.timeline == source.timeline:
+        return replay_route.end < source.lsn
+    return max({replay_route.timeline, *archive.stored.timelines}) < source.timeline
 
 
 def _may_be_uploading(
@@ -207,12 +212,12 @@ def await_archived(
     store: Store, keys: tuple[Kek, ...], written: WalPoint, pause: Callable[[float], None], within: float = ARCHIVE_WAIT
 ) -> bool:
     """Wait until the segment that ends at `written` is archived. Return False on timeout."""
-    wanted = _covering_position(written)
-    since = WalPosition(wanted.timeline, wanted.lsn)
-    end = time.monotonic() + within
+    position = _covering_position(written)
+    since = WalPosition(position.timeline, position.lsn)
+    deadline = time.monotonic() + within
     store.check()
-    while (wanted.timeline, (wanted.lsn - 1) // SEGMENT_SIZE) not in read_listing(store, since).segments:
-        if time.monotonic() > end:
+    while (position.timeline, (position.lsn - 1) // SEGMENT_SIZE) not in read_listing(store, since).segments:
+        if time.monotonic() > deadline:
             return False
         pause(_POLL_INTERVAL)
     return True

@@ -56,26 +56,26 @@ async def recover(job: Job, task: RecoverTask) -> RecoverResult:
     """Recover onto the volume, or return the result of an earlier run of the same Restore. Raises MatriarchError."""
     source = RecoverySource.of_job(job, task.volume, allow_unencrypted=task.allow_unencrypted)
     pgdata = source.folder / "pgdata"
-    new = source.folder / "pgdata.new"
-    async with locked(source.folder), temporary_server(data=new) as place:
-        if (done := _earlier_result(task)) is not None:
-            return done
+    staging = source.folder / "pgdata.new"
+    async with locked(source.folder), temporary_server(data=staging) as temporary:
+        if (earlier_result := _earlier_result(task)) is not None:
+            return earlier_result
         job.tracker.step("Checking")
-        way = await asyncio.to_thread(plan_task, job, job.store, task)
+        plan = await asyncio.to_thread(plan_task, job, job.store, task)
         evidence = None
-        if way.may_end_early:
-            evidence = await asyncio.to_thread(later_writes.find_evidence, job.store, way.opened.body)
-        await in_thread(lambda: _remove_leftovers(new))
-        await restore_files(source, way, place, reuse=pgdata if task.replaces and pgdata.is_dir() else None)
-        job.tracker.step("Replaying", bytes_total=way.wal)
-        async with PlanFetcher(source, way, place, ahead=_PREFETCH_SEGMENTS).serving():
-            run = partial(replay, place, job.tracker, own=_is_own(task, way))
-            replayed = await _replay_to_target_or_end(way, new, run)
-        result = replace(await _finish(task, way, place, replayed), reused=job.tracker.reused)
-        if evidence is not None and way.archive is not None and way.route is not None:
-            missing = later_writes.after_replay(evidence, way.opened.body, way.archive, way.route, replayed.lsn)
+        if plan.may_end_early:
+            evidence = await asyncio.to_thread(later_writes.find_evidence, job.store, plan.opened.body)
+        await in_thread(lambda: _remove_leftovers(staging))
+        await restore_files(source, plan, temporary, reuse=pgdata if task.replaces and pgdata.is_dir() else None)
+        job.tracker.step("Replaying", bytes_total=plan.wal)
+        async with PlanFetcher(source, plan, temporary, ahead=_PREFETCH_SEGMENTS).serving():
+            run = partial(replay, temporary, job.tracker, own=_is_own(task, plan))
+            replayed = await _replay_to_target_or_end(plan, staging, run)
+        result = replace(await _finish(task, plan, temporary, replayed), reused=job.tracker.reused)
+        if evidence is not None and plan.archive is not None and plan.route is not None:
+            missing = later_writes.after_replay(evidence, plan.opened.body, plan.archive, plan.route, replayed.lsn)
             result = replace(result, not_restored=missing)
-        await in_thread(lambda: _publish(task, new, result))
+        await in_thread(lambda: _publish(task, staging, result))
         return result
 
 
@@ -86,9 +86,9 @@ async def locked(volume: Path) -> AsyncIterator[None]:
         lock = VolumeLock(str(volume / "lock"))
     except OSError as error:
         raise Unavailable(f"Cannot write to the volume ({error.strerror}).", reason=Reason.TARGET_UNAVAILABLE) from None
-    end = time.monotonic() + _LOCK_WAIT
+    deadline = time.monotonic() + _LOCK_WAIT
     while not lock.take():
-        if time.monotonic() > end:
+        if time.monotonic() > deadline:
             raise Unavailable("Another Pod is using this volume.", reason=Reason.TARGET_UNAVAILABLE)
         await asyncio.sleep(1.0)
     try:
@@ -110,8 +110,8 @@ def _earlier_result(task: RecoverTask) -> RecoverResult | None:
         return decode(RecoverResult, json.loads(text)["result"])
     if task.replaces:
         return None
-    other = (Path(task.volume, name) for name in ("pgdata", "pgdata.ready", "pgdata.old"))
-    existing = [path for path in other if path.exists()]
+    data_directories = (Path(task.volume, name) for name in ("pgdata", "pgdata.ready", "pgdata.old"))
+    existing = [path for path in data_directories if path.exists()]
     if existing:
         raise Refused(
             f"The volume already contains data ({existing[0].name}) that does not belong to this restore; it was "
@@ -136,66 +136,66 @@ def plan_task(job: Job, store: Store, task: RecoverTask | VerifyTask) -> Recover
     )
 
 
-def _remove_leftovers(new: Path) -> None:
+def _remove_leftovers(staging: Path) -> None:
     """Remove what an earlier run left: a partly restored backup, or a copy that was not renamed."""
     try:
-        if new.exists():
-            shutil.rmtree(new)
-            fsync(new.parent)
+        if staging.exists():
+            shutil.rmtree(staging)
+            fsync(staging.parent)
     except OSError as error:
         raise Unavailable(
             f"Cannot remove the files of an earlier attempt: {error.strerror}.", reason=Reason.TARGET_UNAVAILABLE
         ) from None
 
 
-def _is_own(task: RecoverTask, way: RecoveryPlan) -> bool:
+def _is_own(task: RecoverTask, plan: RecoveryPlan) -> bool:
     """Return whether the cluster is being restored to its own earlier data.
 
     Either identity may match, because an in-place Restore changes the system identifier, and deleting and adopting the
     cluster changes its UID.
     """
     replaced = task.replaced
-    origin = way.opened.body.origin
+    origin = plan.opened.body.origin
     if replaced is None:
         return False
     return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
 
 
 async def _replay_to_target_or_end(
-    way: RecoveryPlan, new: Path, run: Callable[[], Awaitable[ReplayResult]]
+    plan: RecoveryPlan, staging: Path, run: Callable[[], Awaitable[ReplayResult]]
 ) -> ReplayResult:
     """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent."""
     try:
         return await run()
     except NotReached as error:
-        if not retarget_to_end(new, way):
-            if way.route is not None and way.route.lacks:
-                raise Refused(f"{error}{way.gap_note}", reason=error.reason) from error
+        if not retarget_to_end(staging, plan):
+            if plan.route is not None and plan.route.lacks:
+                raise Refused(f"{error}{plan.gap_note}", reason=error.reason) from error
             raise
     replayed = await run()
     # The last record before a gap continues into the missing segment, so replay ends slightly before an LSN there.
-    short = way.target.kind == "lsn" and way.route is not None and way.route.has_wal_after(replayed.lsn)
-    if short or (way.whole is not None and replayed.lsn < way.whole):
-        reaches = format_lsn(way.whole) if way.whole is not None else way.target.value
+    ended_early = plan.target.kind == "lsn" and plan.route is not None and plan.route.has_wal_after(replayed.lsn)
+    if ended_early or (plan.whole is not None and replayed.lsn < plan.whole):
+        required_lsn = format_lsn(plan.whole) if plan.whole is not None else plan.target.value
         raise Unavailable(
-            f"Replay ended at {format_lsn(replayed.lsn)}, but the commits up to {way.target.value} extend to "
-            f"{reaches}: a WAL file in between could not be fetched or is damaged.",
+            f"Replay ended at {format_lsn(replayed.lsn)}, but the commits up to {plan.target.value} extend to "
+            f"{required_lsn}: a WAL file in between could not be fetched or is damaged.",
             reason=Reason.TARGET_UNAVAILABLE,
         )
     return replayed
 
 
 async def _finish(
-    task: RecoverTask, way: RecoveryPlan, temporary: TemporaryServer, replayed: ReplayResult
+    task: RecoverTask, plan: RecoveryPlan, temporary: TemporaryServer, replayed: ReplayResult
 ) -> RecoverResult:
     """Check the stopped server's data, and give it a system identifier of its own."""
     control = await temporary.read_control()
-    physical = way.opened.body.physical
+    physical = plan.opened.body.physical
     assert physical is not None
-    if task.moment.kind == "latest" and way.route is not None and way.route.has_wal_after(replayed.lsn):
+    if task.moment.kind == "latest" and plan.route is not None and plan.route.has_wal_after(replayed.lsn):
         raise Unavailable(
             f"Replay ended at {format_lsn(replayed.lsn)} although the archive reaches "
-            f"{format_lsn(way.route.end)} on timeline {way.route.timeline}: a WAL file in between could not "
+            f"{format_lsn(plan.route.end)} on timeline {plan.route.timeline}: a WAL file in between could not "
             "be fetched or is damaged. To restore the data before it, target the LSN where replay ended.",
             reason=Reason.TARGET_UNAVAILABLE,
         )
@@ -206,22 +206,22 @@ async def _finish(
         )
     system = await in_thread(lambda: system_identifier.renew(temporary.data, system_identifier.new_identifier()))
     (temporary.data / "recovery.signal").unlink(missing_ok=True)
-    until = timestamp(way.route.until) if way.route is not None else way.opened.body.finished
+    until = timestamp(plan.route.until) if plan.route is not None else plan.opened.body.finished
     result = RecoverResult(
-        backup_name=way.opened.body.file,
+        backup_name=plan.opened.body.file,
         system_identifier=system,
         timeline=replayed.timeline,
         lsn=format_lsn(replayed.lsn),
         last_commit=timestamp(replayed.last_commit) if replayed.last_commit is not None else None,
         archived_until=until,
-        idle_until=timestamp(way.route.idle.until) if way.route and way.route.idle else None,
-        size=way.opened.body.restored_size,
+        idle_until=timestamp(plan.route.idle.until) if plan.route and plan.route.idle else None,
+        size=plan.opened.body.restored_size,
         wal=max(0, replayed.lsn - parse_lsn(physical.start_lsn)),
         subscriptions=replayed.subscriptions,
         closed_by_import=replayed.closed_by_import,
-        own=_is_own(task, way),
+        own=_is_own(task, plan),
         architecture=node_architecture(),
-        backup_architecture=way.opened.manifest.architecture,
+        backup_architecture=plan.opened.manifest.architecture,
     )
     if control.timeline != replayed.timeline or (await temporary.read_control()).timeline != replayed.timeline:
         raise Corrupt(
@@ -231,13 +231,13 @@ async def _finish(
     return result
 
 
-def _publish(task: RecoverTask, new: Path, result: RecoverResult) -> None:
-    mark = new / MARK
+def _publish(task: RecoverTask, staging: Path, result: RecoverResult) -> None:
+    mark = staging / MARK
     mark.write_text(json.dumps({"restore": task.restore_id, "result": encode(result)}, sort_keys=True))
     mark.chmod(0o600)
-    fsync(mark, new, new / "global", new / "pg_wal")
-    new.rename(_destination(task))
-    fsync(new.parent)
+    fsync(mark, staging, staging / "global", staging / "pg_wal")
+    staging.rename(_destination(task))
+    fsync(staging.parent)
 
 
 def describe_recovery(result: RecoverResult, moment: RecoveryTarget) -> str:

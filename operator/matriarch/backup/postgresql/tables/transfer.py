@@ -45,7 +45,8 @@ class _Copy:
 
     @property
     def source_query(self) -> str:
-        return self.select_from(f"{'ONLY ' if self.source.children else ''}{self.source.name.sql}")
+        only = "ONLY " if self.source.children else ""
+        return self.select_from(f"{only}{self.source.name.sql}")
 
 
 async def find_own_copies(live: Session, task: TablesTask, names: Sequence[str]) -> set[str]:
@@ -76,8 +77,8 @@ class TableTransfer:
         await live.execute("SELECT pg_advisory_xact_lock(hashtextextended('matriarch tables ' || $1, 0))", schema)
         await access.check_schema(live, schema)
         copies = {table.name: await self._plan(table, name) for table, name in zip(tables, names, strict=True)}
-        done = await find_own_copies(live, self.task, names)
-        missing = [copy for copy in copies.values() if copy.name.name not in done]
+        already_copied = await find_own_copies(live, self.task, names)
+        missing = [copy for copy in copies.values() if copy.name.name not in already_copied]
         self._check_free_space(sum(copy.source.size for copy in missing))
         await access.prepare_schema(live, schema, {copy.access.owner for copy in copies.values()})
         self.tracker.step("Copying", tables_total=len(copies))
