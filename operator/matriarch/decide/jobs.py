@@ -105,16 +105,19 @@ def check_dependencies(needs: Iterable[JobDependency]) -> Verdict | None:
 
 def _check_dependency(need: JobDependency) -> Verdict | None:
     if need.found is None:
+        kind = "Claim" if need.kind == "PersistentVolumeClaim" else need.kind
         return Verdict.working(
-            f"Missing{'Claim' if need.kind == 'PersistentVolumeClaim' else need.kind}",
+            f"Missing{kind}",
             f"{need.kind} {need.name} does not exist; it must hold {need.holds}. Create it in this namespace.",
         )
     missing = [key for key in need.keys if key not in need.found]
     if missing:
+        keys = " and no ".join(missing)
+        pronoun = "it" if len(missing) == 1 else "them"
         return Verdict.working(
             "MissingSecretKey",
-            f"Secret {need.name} has no {' and no '.join(missing)}, but must hold {need.holds}. Add "
-            f"{'it' if len(missing) == 1 else 'them'}, or name other keys in the cluster's spec.backup.",
+            f"Secret {need.name} has no {keys}, but must hold {need.holds}. Add "
+            f"{pronoun}, or name other keys in the cluster's spec.backup.",
         )
     if need.problem:
         return Verdict.working(need.reason or f"Invalid{need.kind}", need.problem)
@@ -193,9 +196,16 @@ def _is_bound(waiting: str) -> bool:
 
     The message gives a reason for each node. A node that is only full may have capacity soon.
     """
-    reasons = waiting.partition("nodes are available: ")[2].partition(". ")[0].split(", ")
-    bound = [any(words in reason for words in _BOUND) for reason in reasons]
-    return any(bound) and all(b or _ELSEWHERE in reason for b, reason in zip(bound, reasons, strict=True))
+    # 0/3 nodes are available: 1 Too many pods, 2 node(s) had volume node affinity conflict. preemption: ...
+    _, _, details = waiting.partition("nodes are available: ")
+    first_sentence, _, _ = details.partition(". ")
+    has_volume_conflict = False
+    for reason in first_sentence.split(", "):
+        if any(words in reason for words in _BOUND):
+            has_volume_conflict = True
+        elif _ELSEWHERE not in reason:
+            return False
+    return has_volume_conflict
 
 
 def _format_start_limit(job: JobFacts, *, physical: bool) -> str:
@@ -204,16 +214,16 @@ def _format_start_limit(job: JobFacts, *, physical: bool) -> str:
 
 def retry_message(job: JobFacts, *, physical: bool) -> str:
     """Return the message that explains why this Job is replaced."""
-    follows = (
+    ending = (
         " on the source instance's node; choosing the instance again." if physical else "; retrying with a new Job."
     )
     waited = _format_start_limit(job, physical=physical)
-    return f"The Job's Pod did not start within {waited}{follows} {job.waiting}".strip()
+    return f"The Job's Pod did not start within {waited}{ending} {job.waiting}".strip()
 
 
 def give_up_message(job: JobFacts, *, physical: bool) -> str:
     """Return the message that explains why no further Job is created, and what to do."""
-    where = " on the source instance's node" if physical else ""
+    location = " on the source instance's node" if physical else ""
     if not physical:
         advice = "Fix that, then create a new Backup."
     elif any(words in job.waiting for words in _BOUND) and not any(words in job.waiting for words in _FULL):
@@ -224,5 +234,5 @@ def give_up_message(job: JobFacts, *, physical: bool) -> str:
     else:
         advice = "Free up resources on that node, or take a logical backup."
     waited = _format_start_limit(job, physical=physical)
-    message = f"The Job's Pod did not start within {waited}{where} in {MAX_JOBS} attempts. {job.waiting} {advice}"
+    message = f"The Job's Pod did not start within {waited}{location} in {MAX_JOBS} attempts. {job.waiting} {advice}"
     return " ".join(message.split())

@@ -97,13 +97,14 @@ class PostgresExpiringTable:
         ((partitions, pages),) = await self._fetch(BATCH_TIMEOUT, _SIZE, [target.oid])
         # A range covers these pages of every partition. A table that was just dropped has none.
         step = max(1, ROWS_PER_SCAN // ROWS_PER_PAGE // (partitions or 1))
+        counted_rows = target.has_value if self.cleanup.lacks_age else target.not_live
         query = f"""
             SELECT CASE WHEN {target.expired} THEN {RowState.EXPIRED}
                         WHEN {target.placeholder} THEN {RowState.PLACEHOLDER}
                         WHEN {target.duration} THEN {RowState.DURATION}
                         WHEN {target.not_live} THEN {target.ambiguity} ELSE {RowState.LIVE} END,
                    CASE WHEN {target.expired} THEN (ctid::text::point)[0]::bigint / {step} * {step} END, count(*)
-            FROM {target.table} WHERE {target.has_value if self.cleanup.lacks_age else target.not_live}
+            FROM {target.table} WHERE {counted_rows}
         """
         groups: list[asyncpg.Record] = []
         if self._lifts_policies:
@@ -114,7 +115,10 @@ class PostgresExpiringTable:
             groups = await self._fetch(self.pace.seconds_left, f"{query} GROUP BY 1, 2")
         first_pages = sorted(page for _, page, _ in groups if page is not None)
         self._expired_ranges = [_page_range(page, step) for page in first_pages]
-        return sum((Counter({RowState(state): rows}) for state, _, rows in groups), Counter[RowState]())
+        counts = Counter[RowState]()
+        for state, _, rows in groups:
+            counts[RowState(state)] += rows
+        return counts
 
     async def delete_expired(self, deletion: Deletion) -> None:
         blocked = 0
@@ -127,7 +131,7 @@ class PostgresExpiringTable:
                         await self._delete_batch(rows[start : start + self.batch_size], deletion)
                         blocked = 0
                     except LOCKED:
-                        blocked = blocked + 1
+                        blocked += 1
                         deletion.skipped_locked = True
                 if blocked >= MAX_BLOCKED_BATCHES:
                     return
@@ -147,7 +151,8 @@ class PostgresExpiringTable:
         async with self._transaction(BATCH_TIMEOUT):
             keys = await read_foreign_keys(self.session, _COUNTED_ONCE)
         references = [_reference(key) for key in sorted(keys, key=lambda key: key.child.label) if key.is_enforced]
-        return [(each, await self._count(each)) for each in find_cascades(table, self.target.expired, references)]
+        cascades = find_cascades(table, self.target.expired, references)
+        return [(cascade, await self._count(cascade)) for cascade in cascades]
 
     async def _count(self, cascade: Cascade) -> int | None:
         """A cascade ignores privileges and policies, so it can reach rows that this session cannot count."""
@@ -237,7 +242,8 @@ def _reference(key: ForeignKey) -> Reference:
 
 def _set_timeouts(seconds: float) -> str:
     """The settings are local, because a pooler may share the session."""
-    return f"SET LOCAL lock_timeout = {LOCK_TIMEOUT_MS}; SET LOCAL statement_timeout = {max(1, round(seconds * 1000))}"
+    timeout_ms = max(1, round(seconds * 1000))
+    return f"SET LOCAL lock_timeout = {LOCK_TIMEOUT_MS}; SET LOCAL statement_timeout = {timeout_ms}"
 
 
 def _trigger_state(error: asyncpg.PostgresError) -> str | None:

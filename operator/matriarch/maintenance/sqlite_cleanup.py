@@ -57,7 +57,9 @@ class SqliteTarget:
         return f"{_STATE.format(self.column)} = {RowState.EXPIRED}"
 
     def key_is(self, operator: str) -> str:
-        return f"({', '.join(self.key)}) {operator} ({', '.join('?' * len(self.key))})"
+        columns = ", ".join(self.key)
+        placeholders = ", ".join("?" * len(self.key))
+        return f"({columns}) {operator} ({placeholders})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,9 +112,11 @@ class SqliteExpiringTable:
     def _scan(self, connection: apsw.Connection, after: Key) -> list[tuple[RowState, Key]]:
         target = self.target
         key = ", ".join(self.target.key)
+        condition = target.key_is(">") if after else "1"
+        limit = max(ROWS_PER_SCAN, self.batch_size)
         query = f"""
             SELECT {_STATE.format(target.column)}, {key} FROM {target.table}
-            WHERE {target.key_is(">") if after else "1"} ORDER BY {key} LIMIT {max(ROWS_PER_SCAN, self.batch_size)}
+            WHERE {condition} ORDER BY {key} LIMIT {limit}
         """
         return [(RowState(row[0]), row[1:]) for row in connection.execute(query, after)]
 
@@ -161,6 +165,7 @@ def find_target(connection: apsw.Connection, cleanup: Cleanup) -> SqliteTarget:
 def _read_references(connection: apsw.Connection) -> Iterator[Reference]:
     for child in table_names(connection):
         for (_, parent, on_delete), group in groupby(connection.execute(_REFERENCES, (child,)), lambda row: row[:3]):
-            rows = list(group)
-            child_columns, parent_columns = (", ".join(quote(row[index]) for row in rows) for index in (3, 4))
+            column_pairs = [row[3:] for row in group]
+            child_columns = ", ".join(quote(column) for column, _ in column_pairs)
+            parent_columns = ", ".join(quote(column) for _, column in column_pairs)
             yield Reference(quote(child), child_columns, quote(parent), parent_columns, on_delete)

@@ -72,13 +72,13 @@ async def check_jobs(
 ) -> list[Condition]:
     """Return a condition if the policies of `tables` hide rows from any of the jobs."""
     names = ([table.schema for table in tables], [table.name for table in tables])
-    roles = [job[1] for job in jobs]
+    roles = [role for _, role, _ in jobs]
     filtered = await connection.fetch(_FILTERED, *names, roles)
     settings = {row[0]: row[1] for row in await connection.fetch(_ROLE_SETTINGS, roles)}
-    cron_jobs = [
-        CronJob(name, command + settings.get(role, ""), [TableName(*row[1:]) for row in filtered if row[0] == role])
-        for name, role, command in jobs
-    ]
+    cron_jobs = []
+    for name, role, command in jobs:
+        filtered_tables = [TableName(row["nspname"], row["relname"]) for row in filtered if row["rolname"] == role]
+        cron_jobs.append(CronJob(name, command + settings.get(role, ""), filtered_tables))
     policies = [row[0] or "" for row in await connection.fetch(_POLICY_CODE, *names)]
     policies += (await _read_definitions(connection, policies)).values()
     definitions = await _read_definitions(connection, [job.code for job in cron_jobs])
@@ -89,9 +89,10 @@ async def _read_definitions(connection: Connection, code: Sequence[str]) -> dict
     """Return the code of the functions and views that `code` names, directly or through others."""
     definitions: dict[str, str] = {}
     for _ in range(_MAX_DEPTH):
-        names = {name for each in code for name in names_in(each)} - definitions.keys()
-        rows = await connection.fetch(_DEFINITIONS, list(names))
+        names = {name for text in code for name in names_in(text)}
+        rows = await connection.fetch(_DEFINITIONS, list(names - definitions.keys()))
         definitions |= {row[0]: row[1] for row in rows}
-        if not (code := [row[1] for row in rows]):
+        code = [definition for _, definition in rows]
+        if not code:
             break
     return definitions

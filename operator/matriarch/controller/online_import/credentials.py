@@ -42,11 +42,14 @@ class ImportCredentials:
         source = self._clusters.get("source")
         rollback = spec.rollback or ImportRollback()
         exclude = spec.exclude or ImportExclusions()
-        poolers = [pooler for c in self._clusters.values() if (pooler := fill(c.name, c.spec).pooler)]
+        poolers = [fill(cluster.name, cluster.spec).pooler for cluster in self._clusters.values()]
+        pause_timeouts = [pooler.pause_timeout_milliseconds for pooler in poolers if pooler]
+        if source:
+            source_endpoint = await self._superuser(source, stored.source if stored else None)
+        else:
+            source_endpoint = await self._external_source()
         return Config(
-            source=await (
-                self._superuser(source, stored.source if stored else None) if source else self._external_source()
-            ),
+            source=source_endpoint,
             target=await self._superuser(target, stored.target if stored else None),
             owner="" if self._further_database else fill(target.name, target.spec).owner,
             max_retained_bytes=int(quantity(spec.max_retained_wal or DEFAULT_WAL_CAP)),
@@ -62,28 +65,29 @@ class ImportCredentials:
             exclude_tables=tuple(exclude.tables or ()),
             exclude_extensions=tuple(exclude.extensions or ()),
             passwords={} if source else await self._given_passwords(),  # a cluster's verifiers are copied
-            longest_drain=max((pooler.pause_timeout_milliseconds for pooler in poolers), default=0) / 1000,
+            longest_drain=max(pause_timeouts, default=0) / 1000,
         )
 
     async def route(self, side: str) -> Route:
         """Return the route from this side's pooler to the other side."""
-        own = self._clusters[side]
-        other = self._clusters.get("source" if side == "target" else "target")
-        database = fill(own.name, own.spec).database
+        cluster = self._clusters[side]
+        peer = self._clusters.get("source" if side == "target" else "target")
+        database = fill(cluster.name, cluster.spec).database
         passwords = await self._given_passwords()
-        owner = pki.text(await self._app_secret(own), "username")
-        if other is None:
-            outside = await self._external_source()
+        owner = pki.text(await self._app_secret(cluster), "username")
+        if peer is None:
+            external = await self._external_source()
             if self._further_database:
                 # The application's owner must not get the source's login to a database that may belong to another role.
-                login = parse_remote(outside.url, has_ca=bool(outside.ca)).user
-                return Route(self._further_database, outside.url, outside.ca, login, passwords)
-            return Route(database, outside.url, outside.ca, owner, passwords)
+                login = parse_remote(external.url, has_ca=bool(external.ca)).user
+                return Route(self._further_database, external.url, external.ca, login, passwords)
+            return Route(database, external.url, external.ca, owner, passwords)
         # A role keeps its password from the source, unless the target has a Secret for it.
-        passwords |= await self._role_passwords(own) if side == "source" else {}
-        passwords |= await self._role_passwords(other)
-        login = pki.text(await self._app_secret(other), "username")
-        return Route(database, cluster_url(other, login, passwords[login]), await self._ca(other), owner, passwords)
+        if side == "source":
+            passwords |= await self._role_passwords(cluster)
+        passwords |= await self._role_passwords(peer)
+        login = pki.text(await self._app_secret(peer), "username")
+        return Route(database, cluster_url(peer, login, passwords[login]), await self._ca(peer), owner, passwords)
 
     async def _external_source(self) -> Endpoint:
         source = self._resource.spec.source
@@ -100,14 +104,14 @@ class ImportCredentials:
         return Endpoint(url=url, ca=ca)
 
     async def _given_passwords(self) -> dict[str, str]:
-        if (given := self._resource.spec.passwords) is None:
+        if (reference := self._resource.spec.passwords) is None:
             return {}
-        secret = await self._secret(given.secret_name)
+        secret = await self._secret(reference.secret_name)
         roles = list((secret or {}).get("data") or ())
-        await self._guard.check("passwords.secretName", given.secret_name, secret, roles)
+        await self._guard.check("passwords.secretName", reference.secret_name, secret, roles)
         passwords = {role: pki.text(secret, role).strip() for role in roles}
         if not passwords or not all(password and password.isprintable() for password in passwords.values()):
-            message = f"Waiting for Secret {given.secret_name} with one line of text in each key."
+            message = f"Waiting for Secret {reference.secret_name} with one line of text in each key."
             raise Unavailable(message, reason="SecretMissing")
         return passwords
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 from pydantic import ValidationError
@@ -30,8 +31,20 @@ RESTORED_BY = "matriarch.dev/restored-by"
 RESTORED_FROM = "matriarch.dev/restored-from"
 
 _PRELOAD = "shared_preload_libraries"
+_MIB = 1024**2
 _GIB = 1024**3
-_OWN = ("primary", "replica", "hibernate", "services", "passwords")
+_STORAGE_FACTOR = 3  # times the backup's size, if the source cluster is unknown
+_REPLACED_BY_OVERRIDES = (
+    "instances",
+    "resources",
+    "scheduling",
+    "backup",
+    "image",
+    "imagePullSecrets",
+    "serviceAccountAnnotations",
+)
+_MERGED_WITH_OVERRIDES = ("storage", "parameters", "bootstrap")
+_SOURCE_ONLY_FIELDS = ("primary", "replica", "hibernate", "services", "passwords")
 """Spec fields that describe the source cluster's current roles, addresses and credentials. They are not copied."""
 
 
@@ -59,33 +72,34 @@ def new_cluster_manifest(
         _set_version(spec, major(checked.postgres_version) or spec["version"])
     if restore.spec.target.overrides is not None:
         apply_overrides(spec, restore.spec.target.overrides)
-    if born := _acceptable(spec.pop("bootstrap", {})):
-        spec["bootstrap"] = born
+    if bootstrap := _acceptable(spec.pop("bootstrap", {})):
+        spec["bootstrap"] = bootstrap
     if not sqlite:
         _adapt_replication(spec, restore.spec.target.cluster)
         if restore.spec.target.hold_scheduled_jobs:
             spec["parameters"] = {**spec.get("parameters", {}), **HOLD_PARAMETERS}
-    notes = {
+
+    annotations = {
         RESTORED_BY: restore.metadata.uid,
         RESTORED_FROM: restore.status.backup_name or restore.status.location or "",
     }
     preloaded_for = source.metadata.annotations.get(PRELOADED_FOR) if source else PRELOADED_FOR_UNKNOWN
     preloaded_for = checked.preloaded_for or preloaded_for
     if preloaded_for and not sqlite:
-        notes[PRELOADED_FOR] = preloaded_for
+        annotations[PRELOADED_FOR] = preloaded_for
     if source is not None and ROW_SECURITY in source.metadata.annotations:
-        notes[ROW_SECURITY] = "true"
+        annotations[ROW_SECURITY] = "true"
     if physical:
         _check_volume_size(spec, checked)
-        notes[names.FILLED_BY] = f"{restore.metadata.name}/{restore.metadata.uid}"
+        annotations[names.FILLED_BY] = f"{restore.metadata.name}/{restore.metadata.uid}"
         if source is not None and source.status.architecture:
-            notes[names.ARCHITECTURE] = source.status.architecture
+            annotations[names.ARCHITECTURE] = source.status.architecture
     return {
         "kind": "DatabaseCluster",
         "metadata": {
             "name": restore.spec.target.cluster,
             "namespace": restore.metadata.namespace,
-            "annotations": notes,
+            "annotations": annotations,
         },
         "spec": spec,
     }
@@ -108,10 +122,11 @@ def _set_version(spec: dict[str, Any], version: str) -> None:
 
 def _check_volume_size(spec: dict[str, Any], checked: CheckedBackup) -> None:
     size = str(spec["storage"]["size"])
-    files = checked.size_bytes or 0
-    if quantity(size) < files:
+    needed_bytes = checked.size_bytes or 0
+    if quantity(size) < needed_bytes:
+        needed_mib = math.ceil(needed_bytes / _MIB)
         raise Refused(
-            f"The backup's files take {-(-files // 1024**2)} MiB and do not fit on volumes of "
+            f"The backup's files take {needed_mib} MiB and do not fit on volumes of "
             f"{spec['storage']['size']}: set target.overrides.storage.size to at least that, plus space for "
             "WAL.",
             reason="TargetTooSmall",
@@ -127,8 +142,9 @@ def _base(source: DatabaseCluster | None, checked: CheckedBackup, *, sqlite: boo
             _detach(spec)
         if NEEDS_CITUS_IMAGE in source.metadata.annotations and source.status.effective is not None:
             spec.setdefault("image", source.status.effective.image)  # Only members get the operator's Citus image.
-        return {key: value for key, value in spec.items() if key not in _OWN}
-    storage = {"size": f"{1 + -(-3 * (checked.size_bytes or 0) // _GIB)}Gi"}
+        return {key: value for key, value in spec.items() if key not in _SOURCE_ONLY_FIELDS}
+    size_gib = 1 + math.ceil(_STORAGE_FACTOR * (checked.size_bytes or 0) / _GIB)
+    storage = {"size": f"{size_gib}Gi"}
     if sqlite:
         return {"engine": "sqlite", "storage": storage}
     version = major(checked.postgres_version)
@@ -153,12 +169,12 @@ def _detach(member: dict[str, Any]) -> None:
         parameters[_PRELOAD] = ",".join(preload)
 
 
-def _acceptable(born: dict[str, Any]) -> dict[str, str]:
+def _acceptable(bootstrap: dict[str, Any]) -> dict[str, str]:
     """Return the bootstrap names that a DatabaseCluster accepts.
 
     PostgreSQL allows more names than the CRD does, and such a name must not fail the restore.
     """
-    return {field: name for field, name in born.items() if name and _is_acceptable(field, name)}
+    return {field: name for field, name in bootstrap.items() if name and _is_acceptable(field, name)}
 
 
 def _is_acceptable(field: str, name: str) -> bool:
@@ -174,32 +190,32 @@ def bootstrap_warning(restore: Restore, checked: CheckedBackup) -> str:
     Return an empty string if the backup or `overrides` provide both names.
     """
     overrides = restore.spec.target.overrides
-    given = overrides.bootstrap if overrides is not None else None
-    known = {"database": checked.database, "owner": checked.owner}
-    named = _acceptable(known) | (given.model_dump(exclude_none=True) if given is not None else {})
-    missing = [field for field in known if field not in named]
+    bootstrap = overrides.bootstrap if overrides is not None else None
+    in_backup = {"database": checked.database, "owner": checked.owner}
+    usable = _acceptable(in_backup) | (bootstrap.model_dump(exclude_none=True) if bootstrap is not None else {})
+    missing = [field for field in in_backup if field not in usable]
     if not missing:
         return ""
-    reason = [f"spec.bootstrap does not allow the {field} {known[field]!r}" for field in missing if known[field]]
-    if unknown := [field for field in missing if not known[field]]:
-        reason.append(f"the backup does not name the application's {' and '.join(unknown)}")
+    causes = [
+        f"spec.bootstrap does not allow the {field} {in_backup[field]!r}" for field in missing if in_backup[field]
+    ]
+    if unknown := [field for field in missing if not in_backup[field]]:
+        causes.append(f"the backup does not name the application's {' and '.join(unknown)}")
     return (
-        f"The source DatabaseCluster no longer exists, and {' and '.join(reason)}: the Secret "
+        f"The source DatabaseCluster no longer exists, and {' and '.join(causes)}: the Secret "
         f"{restore.spec.target.cluster}-app uses the {' and the '.join(missing)} app. If the application's "
         "data is not there, create a new Restore with target.overrides.bootstrap."
     )
 
 
 def apply_overrides(spec: dict[str, Any], overrides: Overrides) -> None:
-    given = overrides.model_dump(by_alias=True, exclude_none=True)
-    for field in (
-        "instances", "resources", "scheduling", "backup", "image", "imagePullSecrets", "serviceAccountAnnotations"
-    ):  # fmt: skip
-        if field in given:
-            spec[field] = given[field]
-    for field in ("storage", "parameters", "bootstrap"):
-        if field in given:
-            spec[field] = {**spec.get(field, {}), **given[field]}
+    values = overrides.model_dump(by_alias=True, exclude_none=True)
+    for field in _REPLACED_BY_OVERRIDES:
+        if field in values:
+            spec[field] = values[field]
+    for field in _MERGED_WITH_OVERRIDES:
+        if field in values:
+            spec[field] = {**spec.get(field, {}), **values[field]}
 
 
 def _adapt_replication(spec: dict[str, Any], name: str) -> None:
@@ -208,10 +224,16 @@ def _adapt_replication(spec: dict[str, Any], name: str) -> None:
     sync = dict(replication.pop("sync", {}))
     if sync.get("number", 0) >= spec["instances"]:
         sync.pop("number")
-    numbered = [(int(p["instance"].rpartition("-")[2]), p) for p in replication.pop("priorities", ())]
-    kept = [{**p, "instance": f"{name}-{n}"} for n, p in numbered if n <= spec["instances"]]
-    for named in ("delayed", "cascading"):  # a restored copy starts with ordinary replicas
-        replication.pop(named, None)
-    replication |= {key: value for key, value in (("sync", sync), ("priorities", kept)) if value}
+    priorities = []
+    for priority in replication.pop("priorities", ()):
+        ordinal = int(priority["instance"].rpartition("-")[2])
+        if ordinal <= spec["instances"]:
+            priorities.append({**priority, "instance": f"{name}-{ordinal}"})
+    for field in ("delayed", "cascading"):  # a restored copy starts with ordinary replicas
+        replication.pop(field, None)
+    if sync:
+        replication["sync"] = sync
+    if priorities:
+        replication["priorities"] = priorities
     if replication:
         spec["replication"] = replication

@@ -50,15 +50,18 @@ def restore_status(
         status["step"] = str(plan.step)
     if plan.note_target is not None:
         status["targetUid"] = plan.note_target
-    _job(status, plan, job)
+    _record_job(status, plan, job)
     if safety is not None and plan.steps.get(RestoreStep.SAFETY) is not None:
         status["safetyBackup"] = safety
+
     if report is not None and report.ok:
         status |= _reported_fields(restore, report)
         if (missing := (report.recover or report).not_restored) and not mode.is_live:
             status["notRestored"] = missing
         is_new = mode in (Mode.NEW, Mode.RECOVER)
-        _record_warnings(status["steps"], report, _unnamed(restore, status) if gone and is_new else "")
+        name_warning = _bootstrap_warning(restore, status) if gone and is_new else ""
+        _record_warnings(status["steps"], report, name_warning)
+
     verdict = _with_warning(plan, status["steps"])
     status.pop("scheduledJobs", None)
     if scheduled_jobs:
@@ -71,9 +74,10 @@ def restore_status(
         verdict = replace(verdict, message=f"{verdict.message} {reached}".strip())
         warnings = [later_writes.condition(reached)] if "notRestored" in status else []
         status["rtoSeconds"] = round((now - creation_time(restore)).total_seconds())
-        taken = parse_time((status.get("checked") or {}).get("takenAt"))
-        if taken is not None and "rpoSeconds" not in status:  # without a recovery target, the RPO is the backup's age
-            status["rpoSeconds"] = max(0, round((creation_time(restore) - taken).total_seconds()))
+        taken_at = parse_time((status.get("checked") or {}).get("takenAt"))
+        # Without a recovery target, the RPO is the backup's age.
+        if taken_at is not None and "rpoSeconds" not in status:
+            status["rpoSeconds"] = max(0, round((creation_time(restore) - taken_at).total_seconds()))
     return status | one_shot_status(restore, plan.phase, verdict, now, *warnings)
 
 
@@ -86,7 +90,7 @@ def describe_end(status: Mapping[str, Any]) -> str:
     return f"The data is from {time}." if time else ""
 
 
-def _job(status: dict[str, Any], plan: RestorePlan, job: str | None) -> None:
+def _record_job(status: dict[str, Any], plan: RestorePlan, job: str | None) -> None:
     """Set `job` and `attempt`, which describe the current step. They are cleared when the next step begins."""
     if plan.jobs_created:
         status["attempt"] = plan.jobs_created
@@ -121,12 +125,15 @@ def _steps(previous: Any, plan: RestorePlan, mode: Mode, now: str) -> list[dict[
     return entries
 
 
-def _record_warnings(steps: list[dict[str, Any]], report: result.Result, also: str) -> None:
+def _record_warnings(steps: list[dict[str, Any]], report: result.Result, verify_warning: str) -> None:
     """Store the warnings of a successful Job in the message of its step."""
-    asked = RestoreStep.VERIFY if report.task == "verify" else RestoreStep.RESTORE
-    warnings = " ".join(filter(None, (*report.warnings, also if asked is RestoreStep.VERIFY else "")))
+    step_name = RestoreStep.VERIFY if report.task == "verify" else RestoreStep.RESTORE
+    messages = list(report.warnings)
+    if step_name is RestoreStep.VERIFY:
+        messages.append(verify_warning)
+    warnings = " ".join(filter(None, messages))
     for step in steps:
-        if step["name"] == asked and warnings:
+        if step["name"] == step_name and warnings:
             step["message"] = warnings[:MAX_STATUS_TEXT]
 
 
@@ -138,7 +145,7 @@ def _with_warning(plan: RestorePlan, steps: list[dict[str, Any]]) -> Verdict:
     return replace(plan.verdict, message=f"{plan.verdict.message} {message}")
 
 
-def _unnamed(restore: Object, status: Mapping[str, Any]) -> str:
+def _bootstrap_warning(restore: Object, status: Mapping[str, Any]) -> str:
     if not status.get("backupName") or is_sqlite_backup(status["backupName"]):  # shipped changes have no name
         return ""
     return bootstrap_warning(Restore.model_validate(restore), CheckedBackup.model_validate(status.get("checked") or {}))
@@ -149,30 +156,35 @@ def _data_time(backup: result.BackupResult) -> str:
     return rfc3339(backup.started if backup.physical is None else backup.finished)
 
 
-def _applications(databases: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
+def _application_database(databases: Iterable[result.DatabaseResult]) -> result.DatabaseResult | None:
     """Guess the application's database: the default `app` if the backup has it, otherwise the largest."""
-    databases = tuple(d for d in databases if d.name != "postgres")
-    usual = next((d for d in databases if d.name == d.owner == "app"), None)
-    return usual or max(databases, key=lambda d: d.size, default=None)
+    databases = tuple(database for database in databases if database.name != "postgres")
+    default = next((database for database in databases if database.name == database.owner == "app"), None)
+    return default or max(databases, key=lambda database: database.size, default=None)
 
 
 def _preloaded_for(restore: Object, backup: result.BackupResult) -> str | None:
     renamed = {"postgres": restore["spec"]["target"].get("postgresTablesInto") or "postgres_restored"}
-    return encode_uses(
-        [ExtensionUse(name, renamed.get(d.name, d.name), d.owner) for d in backup.databases for name in d.preloads]
-    )
+    uses: list[ExtensionUse] = []
+    for database in backup.databases:
+        restored_name = renamed.get(database.name, database.name)
+        uses += [ExtensionUse(extension, restored_name, database.owner) for extension in database.preloads]
+    return encode_uses(uses)
 
 
-def _shipped_fields(restore: Object, task: str, done: ShippedResult) -> Mapping[str, Any]:
-    reached = datetime.fromisoformat(done.time)
+def _shipped_fields(restore: Object, task: str, shipped: ShippedResult) -> Mapping[str, Any]:
+    reached = datetime.fromisoformat(shipped.time)
     if task == "verify":
-        folder = {"folder": done.folder} if done.folder else {}
-        return {"location": done.location, "checked": {"takenAt": rfc3339(reached), "sizeBytes": done.size, **folder}}
+        folder = {"folder": shipped.folder} if shipped.folder else {}
+        return {
+            "location": shipped.location,
+            "checked": {"takenAt": rfc3339(reached), "sizeBytes": shipped.size, **folder},
+        }
     time = restore["spec"]["recoveryTarget"].get("time")
     target = datetime.fromisoformat(time) if time else creation_time(restore)
     return {
-        "recovered": {"time": rfc3339(reached), "sizeBytes": done.size},
-        "verification": {"tables": done.tables, "rows": done.rows},
+        "recovered": {"time": rfc3339(reached), "sizeBytes": shipped.size},
+        "verification": {"tables": shipped.tables, "rows": shipped.rows},
         "rpoSeconds": max(0, round((target - reached).total_seconds())),
     }
 
@@ -186,14 +198,14 @@ def _reported_fields(restore: Object, report: result.Result) -> Mapping[str, Any
         backup = report.backup
         if selected := restore["spec"].get("database"):
             backup = replace(backup, databases=tuple(d for d in backup.databases if d.name == selected))
-        likely = _applications(backup.databases)
+        application = _application_database(backup.databases)
         checked = {
             "manifestSha256": backup.manifest_sha256,
             "takenAt": _data_time(backup),
             "postgresVersion": backup.server_version,
             "sizeBytes": backup.size,
-            "database": likely.name if likely else None,
-            "owner": likely.owner if likely else None,
+            "database": application.name if application else None,
+            "owner": application.owner if application else None,
             "folder": backup.folder,
             "preloadedFor": _preloaded_for(restore, backup),
         }
@@ -205,13 +217,13 @@ def _reported_fields(restore: Object, report: result.Result) -> Mapping[str, Any
             "checked": without_none(checked),
         }
     if report.task == "restore" and report.restore is not None:
-        done = report.restore
+        restored = report.restore
         return {
             "verification": {
-                "tables": done.tables,
-                "rows": done.rows,
+                "tables": restored.tables,
+                "rows": restored.rows,
                 "differing": [],
-                "amcheck": "ok" if done.amcheck else "not run",
+                "amcheck": "ok" if restored.amcheck else "not run",
             }
         }
     return {}

@@ -153,21 +153,27 @@ def plan_audit(audit: Audit, owner: str, facts: DatabaseFacts) -> Plan:
     present = [table for table in audit.tables if table in facts.tables]
     plan += [missing_table(_subject(table), f"table {table}") for table in audit.tables if table not in present]
     if not present:  # An empty database stays empty, so that a backup can still be restored into it.
-        return [*plan, missing_table(_SUBJECT, f"table {audit.tables[0]}")] if audit.tables else plan
+        if audit.tables:
+            plan.append(missing_table(_SUBJECT, f"table {audit.tables[0]}"))
+        return plan
     if (schema_owner := facts.schemas.get(audit.schema, AUDIT_OWNER)) != AUDIT_OWNER:
         message = (
             f"The schema {audit.schema} belongs to {schema_owner}, who could alter the audit log. Set audit.schema to "
             "an unused name."
         )
         return [*plan, stalled(_SUBJECT, "SchemaTaken", message)]
+
     columns = {column for table in present for column in facts.tables[table].columns}
     unknown = [name for name in audit.redact if name not in columns]
     # An unknown name may be what a migration is about to call a column that left the list.
     redactions = {table: _redaction(audit, table, facts, may_release=not unknown) for table in present}
     expected = {str(table): _recorded(table, facts) for table in audit.tables}
     expected |= {str(table): sorted(redaction.expected) for table, redaction in redactions.items()}
-    record = f"COMMENT ON TABLE {quote(audit.schema, LOG)} IS {literal(EXPECTED_PREFIX + json.dumps(expected))}"
-    plan += (log_changes := _plan_log(audit, owner, facts, record))
+    comment = literal(EXPECTED_PREFIX + json.dumps(expected))
+    record = f"COMMENT ON TABLE {quote(audit.schema, LOG)} IS {comment}"
+
+    log_changes = _plan_log(audit, owner, facts, record)
+    plan += log_changes
     for table, redaction in redactions.items():
         outdated = not log_changes and expected[str(table)] != _recorded(table, facts)
         plan += _plan_table(audit, table, facts, redaction, record if outdated else None)
@@ -208,6 +214,7 @@ def _plan_log(audit: Audit, owner: str, facts: DatabaseFacts, record: str) -> Pl
             f"ALTER SEQUENCE {sequence} CYCLE",  # otherwise every audited write would fail after 2^31 entries
         ]
     options = "SECURITY DEFINER " + " ".join(f"SET {setting}" for setting in FUNCTION_SETTINGS)
+    other_writers = existing.other_writers if existing else ()
     statements += [
         f"ALTER TABLE {log} OWNER TO {AUDIT_OWNER}",
         f"CREATE OR REPLACE FUNCTION {function} RETURNS trigger LANGUAGE plpgsql {options} AS {literal(source)}",
@@ -216,10 +223,7 @@ def _plan_log(audit: Audit, owner: str, facts: DatabaseFacts, record: str) -> Pl
         f"ALTER FUNCTION {redact} OWNER TO CURRENT_USER",
         f"REVOKE ALL ON FUNCTION {function}, {redact} FROM PUBLIC",
         f"GRANT EXECUTE ON FUNCTION {redact} TO {AUDIT_WRITER}",
-        *(
-            f"REVOKE INSERT, UPDATE, DELETE, TRUNCATE, TRIGGER ON {log} FROM {role} CASCADE"
-            for role in (existing.other_writers if existing else ())
-        ),
+        *(f"REVOKE INSERT, UPDATE, DELETE, TRUNCATE, TRIGGER ON {log} FROM {role} CASCADE" for role in other_writers),
         f"GRANT USAGE ON SCHEMA {schema} TO {AUDIT_WRITER}, {quote(owner)}",
         f"GRANT INSERT ({_WRITTEN}) ON {log} TO {AUDIT_WRITER}",
         f"GRANT USAGE ON {sequence} TO {AUDIT_WRITER}",
@@ -235,7 +239,10 @@ def _recorded(name: TableName, facts: DatabaseFacts) -> list[str]:
 
 def _redaction(audit: Audit, name: TableName, facts: DatabaseFacts, *, may_release: bool) -> Redaction:
     table = facts.tables[name]
-    before = {column for each in facts.audit_triggers if each.table == name for column in _expected(each, table)}
+    before: set[str] = set()
+    for trigger in facts.audit_triggers:
+        if trigger.table == name:
+            before.update(_expected(trigger, table))
     before = before or set(_recorded(name, facts))
     return plan_redaction(table, set(audit.redact), before, may_release=may_release)
 
@@ -275,9 +282,9 @@ def _trigger_statements(audit: Audit, table: TableName, arguments: tuple[str, ..
         actual = (trigger.function_schema, trigger.events, trigger.arguments)
         return trigger.unconditional and actual == (audit.schema, TRIGGERS[trigger.name][0], arguments)
 
-    own = [trigger for trigger in facts.audit_triggers if trigger.table == table]
+    table_triggers = [trigger for trigger in facts.audit_triggers if trigger.table == table]
     copies = [trigger for trigger in facts.audit_triggers if trigger.inherited and trigger.arguments == arguments]
-    if len(own) == len(TRIGGERS) and all(map(is_correct, own + copies)):
+    if len(table_triggers) == len(TRIGGERS) and all(map(is_correct, table_triggers + copies)):
         return []
     call = f"{quote(audit.schema, FUNCTION)}({', '.join(map(literal, arguments))})"
     return [

@@ -63,9 +63,11 @@ def _plan_owner_login(owner: str, facts: ServerFacts) -> Plan:
     role = facts.roles.get(name)
     if role is not None and role.login and not role.superuser and role.member_of == (owner,):
         return []
+    verb = "ALTER" if role else "CREATE"
+    groups = role.member_of if role else ()
     statements = (
-        f"{'ALTER' if role else 'CREATE'} ROLE {name} LOGIN NOSUPERUSER PASSWORD NULL",
-        *(f"REVOKE {quote(group)} FROM {name}" for group in (role.member_of if role else ())),
+        f"{verb} ROLE {name} LOGIN NOSUPERUSER PASSWORD NULL",
+        *(f"REVOKE {quote(group)} FROM {name}" for group in groups),
         f"GRANT {quote(owner)} TO {name} WITH INHERIT TRUE, SET TRUE",
         f"ALTER ROLE {name} SET role = {literal(owner)}",  # so that the owner owns what pg_partman's worker creates
     )

@@ -30,15 +30,15 @@ class BaseChoice:
         """Return a message that explains a guessed choice, or an empty string. `name` is the backup's name."""
         if not self.guessed:
             return ""
-        what = f"restore point {target.value}" if target.kind == "name" else f"transaction {target.value}"
-        first = (
-            " If several restore points have that name, the first one after the backup is used."
-            if target.kind == "name"
-            else ""
-        )
+        if target.kind == "name":
+            subject = f"restore point {target.value}"
+            note = " If several restore points have that name, the first one after the backup is used."
+        else:
+            subject = f"transaction {target.value}"
+            note = ""
         return (
-            f"No backup is known to have ended before {what}, so the restore uses {name}, the oldest one that "
-            f"may reach it.{first} For a faster restore, name the newest backup that ended before the target "
+            f"No backup is known to have ended before {subject}, so the restore uses {name}, the oldest one that "
+            f"may reach it.{note} For a faster restore, name the newest backup that ended before the target "
             "(a Backup, or its ID in the store)."
         )
 
@@ -56,19 +56,18 @@ def choose(bases: Iterable[BaseBackup], target: Target, archive: Archive) -> Bas
     earliest = min(bases, key=lambda b: b.timeline)
     if archive.history_error(earliest) is not None:  # it may be the right one, and routing it reports the problem
         return BaseChoice(earliest)
-    way = route(newest, archive, target)
-    if not isinstance(way, Route):
+    newest_route = route(newest, archive, target)
+    if not isinstance(newest_route, Route):
         return BaseChoice(newest)  # routing it reports the problem
     if target.kind == "xid":
-        began = full_xid(int(target.value), bases)
-        known = (b for b in reversed(bases) if b.next_xid is not None and b.next_xid <= began)
-        if (
-            base := next((b for b in known if _reaches_timeline(b, way.timeline, 0, archive, target)), None)
-        ) is not None:
-            return BaseChoice(base)
+        xid = full_xid(int(target.value), bases)
+        for base in reversed(bases):
+            ended_before = base.next_xid is not None and base.next_xid <= xid
+            if ended_before and _reaches_timeline(base, newest_route.timeline, 0, archive, target):
+                return BaseChoice(base)
     # The segment in which the newest backup ended may not be archived yet.
     until = newest.stop // SEGMENT_SIZE * SEGMENT_SIZE
-    first = next((b for b in bases if _reaches_timeline(b, way.timeline, until, archive, target)), newest)
+    first = next((b for b in bases if _reaches_timeline(b, newest_route.timeline, until, archive, target)), newest)
     return BaseChoice(first, guessed=first != newest)
 
 
@@ -77,11 +76,11 @@ def choose_accepting(
 ) -> BaseChoice | None:
     """Choose like `choose`, but also accept backups with bad pages if no good one is known to reach `target`."""
     good = list(good)
-    every = [*good, *suspect]
+    all_bases = [*good, *suspect]
     choice = choose(good, target, archive)
-    if choice is not None and _is_known_to_precede(choice.made, every, target):
+    if choice is not None and _is_known_to_precede(choice.made, all_bases, target):
         return choice
-    return choose(every, target, archive)
+    return choose(all_bases, target, archive)
 
 
 def can_replace(earlier: BaseBackup, later: BaseBackup, target: Target, archive: Archive) -> bool:
@@ -113,8 +112,9 @@ def full_xid(xid: int, bases: Sequence[BaseBackup]) -> int:
     A 32-bit ID, as in `xmin` or the server log, is extended to the value nearest to the newest backup. PostgreSQL
     compares transaction IDs in the same way.
     """
-    near = next((b.next_xid for b in reversed(bases) if b.next_xid is not None), None)
-    if near is None or xid >= _XID_WRAP:
+    reference = next((b.next_xid for b in reversed(bases) if b.next_xid is not None), None)
+    if reference is None or xid >= _XID_WRAP:
         return xid
-    nearest = near + (xid - near + _XID_WRAP // 2) % _XID_WRAP - _XID_WRAP // 2
+    signed_distance = (xid - reference + _XID_WRAP // 2) % _XID_WRAP - _XID_WRAP // 2
+    nearest = reference + signed_distance
     return nearest if nearest >= 0 else xid

@@ -29,9 +29,9 @@ def definition_changes(desired: DesiredRole, roles: Roles) -> list[Change]:
         *_password(desired.name, desired.credentials, actual),
     ]
     # PostgreSQL reads these attributes and all settings from the role that logs in, and ignores those of its groups.
-    attributes = dict.fromkeys(("SUPERUSER", "CREATEDB", "CREATEROLE", "BYPASSRLS"), False) | {
-        keyword: desired.attributes.get(keyword, keyword in actual.attributes) for keyword in ("LOGIN", "REPLICATION")
-    }
+    attributes = dict.fromkeys(("SUPERUSER", "CREATEDB", "CREATEROLE", "BYPASSRLS"), False)
+    for keyword in ("LOGIN", "REPLICATION"):
+        attributes[keyword] = desired.attributes.get(keyword, keyword in actual.attributes)
     if desired.credentials is not None:  # A rotated role needs no LOGIN of its own, but its Secret must keep working.
         attributes["LOGIN"] = desired.attributes.get("LOGIN", True)
     for login in login_roles(desired.name):
@@ -70,7 +70,11 @@ def reachable_roles(groups: frozenset[str], roles: Roles) -> set[str]:
 
 def _attributes(name: str, attributes: Mapping[str, bool], limit: int, roles: Roles) -> Iterator[Change]:
     actual = roles.get(name, ActualRole())
-    options = [word if on else f"NO{word}" for word, on in attributes.items() if on != (word in actual.attributes)]
+    options = []
+    for keyword, is_desired in attributes.items():
+        is_set = keyword in actual.attributes
+        if is_desired != is_set:
+            options.append(keyword if is_desired else f"NO{keyword}")
     if limit != actual.connection_limit:
         options.append(f"CONNECTION LIMIT {limit}")
     if actual.expires:
@@ -86,7 +90,8 @@ def _settings(name: str, settings: Mapping[tuple[str, str], str], actual: Actual
         database, parameter = key
         alter = f"ALTER ROLE {quote(name)}" + (f" IN DATABASE {quote(database)}" if database else "")
         if key in settings:  # The value stays out of the summary, because applications keep keys in settings.
-            yield Change(f"{alter} SET {assignment(f'{parameter}={settings[key]}')}", f"{alter} SET {parameter}")
+            setting = assignment(f"{parameter}={settings[key]}")
+            yield Change(f"{alter} SET {setting}", f"{alter} SET {parameter}")
         else:
             yield _change(f"{alter} RESET {parameter_name(parameter)}")
 
@@ -114,7 +119,8 @@ def _memberships(
         elif exclusive and not is_creator:
             yield _change(f"REVOKE {quote(held.role)} FROM {quote(name)} GRANTED BY {quote(held.grantor)} CASCADE")
     for group in sorted(groups.keys() - present):
-        yield _change(f"GRANT {quote(group)} TO {quote(name)} WITH INHERIT {str(groups[group]).upper()}, SET TRUE")
+        inherit = "TRUE" if groups[group] else "FALSE"
+        yield _change(f"GRANT {quote(group)} TO {quote(name)} WITH INHERIT {inherit}, SET TRUE")
 
 
 def _change(sql: str) -> Change:

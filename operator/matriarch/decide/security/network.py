@@ -11,19 +11,18 @@ _PORT = 5432
 
 
 def network_findings(cluster: str, pods: Sequence[Object], policies: Sequence[Object]) -> Iterator[Finding]:
-    ingress = [each for each in policies if "Ingress" in (each["spec"].get("policyTypes") or ["Ingress"])]
+    ingress = [policy for policy in policies if "Ingress" in (policy["spec"].get("policyTypes") or ["Ingress"])]
     unprotected: list[str] = []
     too_wide: set[str] = set()
     for pod in pods:
         labels = pod["metadata"].get("labels") or {}
-        selecting = [each for each in ingress if _selects(each["spec"].get("podSelector") or {}, labels)]
+        selecting = [policy for policy in ingress if _selects(policy["spec"].get("podSelector") or {}, labels)]
         if not selecting:
             unprotected.append(pod["metadata"]["name"])
-        too_wide |= {
-            each["metadata"]["name"]
-            for each in selecting
-            if any(_admits_any_source(rule) and _covers_port(rule, pod) for rule in each["spec"].get("ingress") or ())
-        }
+        for policy in selecting:
+            rules = policy["spec"].get("ingress") or ()
+            if any(_admits_any_source(rule) and _covers_port(rule, pod) for rule in rules):
+                too_wide.add(policy["metadata"]["name"])
     if unprotected:
         yield Finding(
             "missing-network-policy",
@@ -63,9 +62,8 @@ def _admits_any_source(rule: Object) -> bool:
 
 def _covers_port(rule: Object, pod: Object) -> bool:
     containers = (pod.get("spec") or {}).get("containers") or ()
-    names = {
-        port.get("name") for each in containers for port in each.get("ports") or () if port["containerPort"] == _PORT
-    }
+    pod_ports = [port for container in containers for port in container.get("ports") or ()]
+    names = {port.get("name") for port in pod_ports if port["containerPort"] == _PORT}
     for entry in rule.get("ports") or [{}]:
         port = entry.get("port", _PORT)
         matches = port in names if isinstance(port, str) else port <= _PORT <= entry.get("endPort", port)

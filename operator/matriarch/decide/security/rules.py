@@ -16,6 +16,7 @@ from matriarch.reports.insights import Finding
 
 MAX_PASSWORD_AGE = timedelta(days=365)
 MANY_FAILED_LOGINS = 100
+_MAX_LISTED_BACKUPS = 5
 
 _ALWAYS_ENCRYPTED = {
     "pd.csi.storage.gke.io",
@@ -54,11 +55,11 @@ def _unencrypted_storage(facts: SecurityFacts, notes: list[str]) -> Iterator[Fin
         name = storage_class["metadata"]["name"]
         provisioner = storage_class["provisioner"]
         parameters = {key.lower(): value.lower() for key, value in (storage_class.get("parameters") or {}).items()}
-        known = next((key for suffix, key in _ENCRYPTION_PARAMETERS.items() if provisioner.endswith(suffix)), None)
-        key = known or "encrypted"
+        known_key = next((key for suffix, key in _ENCRYPTION_PARAMETERS.items() if provisioner.endswith(suffix)), None)
+        key = known_key or "encrypted"
         if provisioner in _ALWAYS_ENCRYPTED or parameters.get(key) == "true":
             continue
-        if known is None and key not in parameters:
+        if known_key is None and key not in parameters:
             notes.append(f"Not checked: encryption of the volumes. StorageClass {name} does not show it.")
             continue
         yield Finding(
@@ -100,7 +101,7 @@ def _unencrypted_backups(facts: SecurityFacts) -> Iterator[Finding]:
             cluster,
             f"{cluster} has unencrypted backups",
             "Make an encrypted backup, then remove these with `matriarch delete-backup`.",
-            {"count": len(plain), "backups": ", ".join(sorted(plain)[:5])},
+            {"count": len(plain), "backups": ", ".join(sorted(plain)[:_MAX_LISTED_BACKUPS])},
         )
 
 
@@ -131,7 +132,9 @@ def _last_written(metadata: Object) -> datetime:
 def _superuser_jobs(facts: SecurityFacts) -> Iterator[Finding]:
     name = facts.cluster["metadata"]["name"]
     spec = facts.cluster["spec"]
-    extensions = {each["name"] for database in facts.databases for each in database["spec"].get("extensions") or ()}
+    extensions: set[str] = set()
+    for database in facts.databases:
+        extensions.update(extension["name"] for extension in database["spec"].get("extensions") or ())
     installed = decode_uses(annotations_of(facts.cluster).get(PRELOADED_FOR))
     extensions |= {use.extension for use in installed}
     default = runs_superuser_jobs(installed, superuser_access=bool(spec.get("superuserAccess")))
@@ -169,17 +172,17 @@ def _outdated_image(facts: SecurityFacts) -> Iterator[Finding]:
         )
     effective = status_of(facts.cluster).get("effective") or {}
     desired = pinned or facts.operator_image or effective.get("image")
-    behind = [
+    outdated_pods = [
         pod["metadata"]["name"]
         for pod in facts.pods
         if annotations_of(pod).get("matriarch.dev/image", desired) != desired
     ]
-    if desired and behind:
+    if desired and outdated_pods:
         yield Finding(
             "outdated-image",
             "warning",
             name,
             f"Instances of {name} still run an earlier image",
             f"`matriarch status {name}` shows what the update waits for.",
-            {"pods": ", ".join(sorted(behind)), "image": desired},
+            {"pods": ", ".join(sorted(outdated_pods)), "image": desired},
         )

@@ -26,7 +26,12 @@ DAY = 12  # steps
 WEEK = 7 * DAY
 _WEEKLY_HARMONICS = (1, 2, 3, 4, 5, 6, 8, 9, 10)  # Those around 7 let the daily cycle differ on weekends.
 _JUMP_FACTOR = 4.5  # times the upper quartile of the unexplained changes, which is about 5 standard deviations
-_SMOOTHING = np.array(list(itertools.product((0.02, 0.1, 0.3, 0.6, 1.0), (0.0, 0.01, 0.05, 0.2)))).T
+_LEVEL_FACTORS = (0.02, 0.1, 0.3, 0.6, 1.0)  # Holt's alpha
+_TREND_FACTORS = (0.0, 0.01, 0.05, 0.2)  # Holt's beta
+_SMOOTHING = np.array(list(itertools.product(_LEVEL_FACTORS, _TREND_FACTORS))).T
+_SPIKE_WINDOW = 5  # steps; a moving median of this width removes spikes of up to two steps
+_REWEIGHTINGS = 8
+_OVERDUE_FACTOR = 1.5  # times the longest interval between past jumps
 _SIMULATIONS = 101
 
 
@@ -45,7 +50,8 @@ def predict(series: Values, steps: int, *, accumulates: bool) -> Values:
     past = np.arange(len(series))
     remainder = np.interp(past, known, series[known] - cycles[known] - jumped)
     if not accumulates:
-        remainder[4:] = np.median(np.lib.stride_tricks.sliding_window_view(remainder, 5), axis=1)
+        windows = np.lib.stride_tricks.sliding_window_view(remainder, _SPIKE_WINDOW)
+        remainder[_SPIKE_WINDOW - 1 :] = np.median(windows, axis=1)
     smooth = np.concatenate((remainder, _extrapolate(remainder, steps))) + cycles
     prediction: Values = smooth[len(series) :] + jumped[-1]
     jumps = _group_jumps(known[1:], unexplained)
@@ -65,7 +71,7 @@ def _fit_cycles(series: Values, known: Indexes, length: int, *, has_jumps: bool)
     spread = np.sqrt(np.diff(known))  # A change across a gap is less certain.
     design = np.diff(basis[known], axis=0) / spread[:, None]
     changes = np.diff(series[known]) / spread
-    tiny = 1e-3 * np.abs(changes).mean() + 1e-9
+    epsilon = 1e-3 * np.abs(changes).mean() + 1e-9
 
     def solve(weights: Values) -> Values:
         weighted = design.T * (weights / weights.mean())
@@ -75,14 +81,16 @@ def _fit_cycles(series: Values, known: Indexes, length: int, *, has_jumps: bool)
     weights = np.ones(len(changes))
     if not has_jumps:
         return basis[:, 1:] @ solve(weights)[1:], np.zeros(len(changes))
-    for _ in range(8):  # Reweighting approaches Huber's regression, which jumps hardly affect.
+    for _ in range(_REWEIGHTINGS):  # Reweighting approaches Huber's regression, which jumps hardly affect.
         misfit = np.abs(changes - design @ solve(weights))
-        weights = 1 / np.maximum(misfit, np.median(misfit) + tiny)
-    is_jump = misfit > _JUMP_FACTOR * np.quantile(misfit, 0.75) + tiny
+        weights = 1 / np.maximum(misfit, np.median(misfit) + epsilon)
+    is_jump = misfit > _JUMP_FACTOR * np.quantile(misfit, 0.75) + epsilon
     # A value is the mean of its step, so a jump within a step is spread over two changes.
     is_near_jump = np.convolve(is_jump, np.ones(3), "same") > 0
     coefficients = solve(np.where(is_near_jump, 1e-6, 1.0))
-    return basis[:, 1:] @ coefficients[1:], (changes - design @ coefficients) * spread * is_near_jump
+    cycles = basis[:, 1:] @ coefficients[1:]  # The first column is the trend.
+    residuals = (changes - design @ coefficients) * spread
+    return cycles, residuals * is_near_jump
 
 
 def _extrapolate(values: Values, steps: int) -> Values:
@@ -92,13 +100,14 @@ def _extrapolate(values: Values, steps: int) -> Values:
     level = np.full(len(alpha), intercept - slope)
     trend = np.full(len(alpha), slope)
     lead = DAY // 2
-    ahead = np.empty((len(values), len(alpha)))
+    predictions = np.empty((len(values), len(alpha)))
     for step, value in enumerate(values):
         correction = alpha * (value - level - trend)
         level = level + trend + correction
         trend = trend + beta * correction
-        ahead[step] = level + lead * trend
-    best = np.abs(ahead[:-lead] - values[lead:, None])[-WEEK:].mean(axis=0).argmin()
+        predictions[step] = level + lead * trend
+    errors = np.abs(predictions[:-lead] - values[lead:, None])
+    best = errors[-WEEK:].mean(axis=0).argmin()
     return np.asarray(level[best] + trend[best] * np.arange(1, steps + 1))
 
 
@@ -106,11 +115,14 @@ def _group_jumps(steps: Indexes, sizes: Values) -> list[Jump]:
     """Merge adjacent changes into one jump. A spike that reverts at once is none."""
     nonzero = np.flatnonzero(sizes)
     groups = np.split(nonzero, np.flatnonzero(np.diff(nonzero) > 1) + 1) if len(nonzero) else []
-    return [
-        Jump(int(steps[group][np.abs(sizes[group]).argmax()]), float(sizes[group].sum()))
-        for group in groups
-        if abs(sizes[group].sum()) > np.abs(sizes[group]).max() / 2
-    ]
+    jumps = []
+    for group in groups:
+        magnitudes = np.abs(sizes[group])
+        net_size = sizes[group].sum()
+        if abs(net_size) > magnitudes.max() / 2:
+            step = steps[group][magnitudes.argmax()]
+            jumps.append(Jump(int(step), float(net_size)))
+    return jumps
 
 
 def _continue_jumps(jumps: list[Jump], smooth: Values, now: int) -> Values:
@@ -131,17 +143,25 @@ def _continue_jumps(jumps: list[Jump], smooth: Values, now: int) -> Values:
         clock = growth
     intervals = np.diff(clock[steps])
     elapsed = clock[now - 1 :] - clock[steps[-1]]
-    if elapsed[0] > 1.5 * intervals.max():
+    if elapsed[0] > _OVERDUE_FACTOR * intervals.max():
         return zeros  # They have stopped, as when an old transaction blocks vacuum.
+    return np.asarray(_simulate_jump_counts(intervals, elapsed, len(zeros)) * sizes.mean())
+
+
+def _simulate_jump_counts(intervals: Values, elapsed: Values, steps: int) -> Values:
+    """Return the median number of jumps until each future step, drawing intervals from a fitted gamma distribution.
+
+    `elapsed` counts from the last jump. Its first value is the present, before which the next jump cannot come.
+    """
     random = np.random.default_rng(0)
     variance = (intervals.std() / intervals.mean()) ** 2 * (1 + 2 / len(intervals)) + 1e-6
-    count = min(len(zeros), int(2 * elapsed[-1] / intervals.mean()) + 2)
+    count = min(steps, int(2 * elapsed[-1] / intervals.mean()) + 2)
     draws = random.gamma(1 / variance, intervals.mean() * variance, (_SIMULATIONS, count))
     pending = draws[draws > elapsed[0]]
     draws[:, 0] = random.choice(pending, _SIMULATIONS) if len(pending) else elapsed[1]
     draws[:, 0] -= np.diff(elapsed).mean() / 2  # rounds each time to the nearest step
     counts = [np.searchsorted(times, elapsed[1:], side="right") for times in draws.cumsum(axis=1)]
-    return np.asarray(np.median(counts, axis=0) * sizes.mean())
+    return np.asarray(np.median(counts, axis=0))
 
 
 def _irregularity(times: Values) -> float:

@@ -26,6 +26,7 @@ def project(series: Series, now: float, growth: Growth | None = None) -> Forecas
     prediction = predict_with_interval(observed, steps, accumulates=series.resource != "connections")
     if prediction is None:
         return None
+
     current = float(observed[-1])
     ceiling = series.ceiling or math.inf
     lead = STEP_SECONDS * np.arange(1.0, steps + 1)
@@ -70,12 +71,12 @@ def project(series: Series, now: float, growth: Growth | None = None) -> Forecas
 
 def _without_ended_growth(series: Series, values: Values, current: float) -> Values:
     predicted = float(values[:DAY].max()) - current
-    left = current if series.limit is None else max(series.limit - current, 0)
-    if series.samples is None or predicted <= _NEGLIGIBLE * left:
+    headroom = current if series.limit is None else max(series.limit - current, 0)
+    if series.samples is None or predicted <= _NEGLIGIBLE * headroom:
         return values
     justified = justified_daily_growth(series.samples, predicted)
     return values if justified >= predicted else current + justified * np.arange(1.0, len(values) + 1) / DAY
 
 
 def _earlier(*seconds: float | None) -> float | None:
-    return min((each for each in seconds if each is not None), default=None)
+    return min((value for value in seconds if value is not None), default=None)

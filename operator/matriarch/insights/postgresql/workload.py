@@ -64,7 +64,7 @@ async def read_workload(
     connection: Connection, server: Server, store: HistoryStore, now: float, seconds: int = WINDOW_SECONDS
 ) -> Workload:
     start = now - seconds
-    start -= start % min(step for step, kept in STATEMENT_STEPS.items() if seconds <= kept)
+    start -= start % min(step for step, retention in STATEMENT_STEPS.items() if seconds <= retention)
     # The history comes first. Against a newer baseline, the live counters would look as if they had been reset.
     stored = await asyncio.to_thread(_read_history, store, server.instance, start, now)
     notes = [f"The history is not available: {store.error}."] if store.error else []
@@ -80,7 +80,8 @@ async def read_workload(
     first_time = stored.first_time or now
     is_too_short = now - first_time < MIN_HISTORY_SECONDS and snapshot.reset_time < max(start, now - HOUR)
     if baseline is None or now - baseline.time > MIN_HISTORY_SECONDS or is_too_short:
-        add_counters(recent := stored.recent_on_peers, snapshot.statements)
+        recent = stored.recent_on_peers
+        add_counters(recent, snapshot.statements)
         day = recent
         previous = {}
         window = now - snapshot.reset_time
@@ -94,12 +95,7 @@ async def read_workload(
         add_counters(recent, latest)
         add_counters(day, latest)
 
-    rankings = (
-        sorted(recent, key=lambda key: -recent[key].total_ms),
-        sorted(recent, key=lambda key: -recent[key].calls),
-        sorted(day, key=lambda key: -day[key].total_ms),
-    )
-    keys = dict.fromkeys(key for ranking in rankings for key in ranking[:STATEMENTS_PER_RANKING])
+    keys = _top_statements(recent, day)
     texts = stored.texts | await read_texts(connection, server, keys)
     if unknown := sum(key in snapshot.statements and key not in texts for key in keys):
         skipped += await _skip_unknown_texts(connection, unknown)
@@ -114,7 +110,18 @@ async def read_workload(
             statements.append(statement)
         else:
             total_ms -= statement.recent.total_ms
-    return Workload(max(window, 0), total_ms, sorted(statements, key=lambda one: -one.recent.total_ms), notes, skipped)
+    statements.sort(key=lambda statement: -statement.recent.total_ms)
+    return Workload(max(window, 0), total_ms, statements, notes, skipped)
+
+
+def _top_statements(recent: dict[Key, Counters], day: dict[Key, Counters]) -> dict[Key, None]:
+    """Return the leaders of three rankings as an ordered set."""
+    rankings = (
+        sorted(recent, key=lambda key: -recent[key].total_ms),
+        sorted(recent, key=lambda key: -recent[key].calls),
+        sorted(day, key=lambda key: -day[key].total_ms),
+    )
+    return dict.fromkeys(key for ranking in rankings for key in ranking[:STATEMENTS_PER_RANKING])
 
 
 def _skip(what: str, cause: str, fix: str | None = None) -> list[SkippedCheck]:
@@ -129,7 +136,8 @@ async def _skip_unknown_texts(connection: Connection, count: int) -> list[Skippe
     cause = f"pg_stat_statements returned no text for {count} statements"
     fix = "Ask again."
     if suspects := await connection.fetch(_OTHER_ENCODINGS):
-        cause += f", probably because of the encoding of a statement in {', '.join(name for _, name in suspects)}"
+        databases = ", ".join(name for _, name in suspects)
+        cause += f", probably because of the encoding of a statement in {databases}"
         resets = ", ".join(f"pg_stat_statements_reset(0, {oid}, 0)" for oid, _ in suspects)
         fix = f"As a superuser, set pg_stat_statements.track = none for that database, and run SELECT {resets}."
     return _skip("query texts", cause, fix)
@@ -138,13 +146,13 @@ async def _skip_unknown_texts(connection: Connection, count: int) -> list[Skippe
 def _read_history(store: HistoryStore, instance: str, start: float, now: float) -> _Stored:
     for _ in range(3):  # The monitor may store a snapshot between these reads.
         stored = _Stored(
-            store.last_snapshot(instance),
-            store.first_statement_time(instance) if now - start < 2 * HOUR else store.statements_begin(now),
-            store.statements(start),
-            store.statements(start, without_instance=instance),
-            store.statements(now - DAY),
-            store.statements(start - BASELINE_SECONDS, start),
-            store.texts(),
+            baseline=store.last_snapshot(instance),
+            first_time=store.first_statement_time(instance) if now - start < 2 * HOUR else store.statements_begin(now),
+            recent=store.statements(start),
+            recent_on_peers=store.statements(start, without_instance=instance),
+            day=store.statements(now - DAY),
+            previous=store.statements(start - BASELINE_SECONDS, start),
+            texts=store.texts(),
         )
         if store.last_snapshot(instance) == stored.baseline:
             break

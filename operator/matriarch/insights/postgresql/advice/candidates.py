@@ -17,6 +17,7 @@ FAILING_EXPRESSION = (
     "the build or a later write fails. Create it only if all values are valid, or as a partial index."
 )
 
+# The constants, operators, casts and functions that accept every value, in an expression without its columns.
 _NEVER_FAILS = re.compile(
     rf"(?:{CONSTANT}|[(), ]|\|\||[-#]>>?|::(?:text(?:\[\])?|bpchar|date|regconfig)\b|BOTH FROM"
     r"|(?:lower|upper|md5|length|reverse|[blr]trim|TRIM|COALESCE|GREATEST|LEAST|date|date_trunc|to_tsvector)\()*"
@@ -41,16 +42,7 @@ class Candidate(NamedTuple):
     @property
     def can_fail(self) -> bool:
         """Whether a key has an operation that is not known to accept every value."""
-        for key in self.keys:
-            texts = ["", *(token.text for token in tokenize(key.expression)), ""]
-            operations = (
-                text
-                for before, text, after in zip(texts, texts[1:], texts[2:], strict=False)
-                if text not in key.columns or before == "::" or after == "("
-            )
-            if not _NEVER_FAILS.fullmatch("".join(operations)):
-                return True
-        return False
+        return not all(_NEVER_FAILS.fullmatch(_without_columns(key)) for key in self.keys)
 
     def definition(self, storage: str = "") -> str:
         """Return the part of CREATE INDEX that follows the table."""
@@ -76,15 +68,27 @@ class Candidate(NamedTuple):
         )
 
 
+def _without_columns(key: IndexKey) -> str:
+    """Return the key's expression without its columns. A type or a function may have the name of a column."""
+    texts = ["", *(token.text for token in tokenize(key.expression)), ""]
+    operations = []
+    for before, text, after in zip(texts, texts[1:], texts[2:], strict=False):
+        is_column = text in key.columns and before != "::" and after != "("
+        if not is_column:
+            operations.append(text)
+    return "".join(operations)
+
+
 def is_btree_condition(condition: Comparison) -> bool:
     return condition.key.is_complete and condition.operator in ("=", "IS", *RANGES)
 
 
 def filter_keys(conditions: Sequence[Comparison]) -> tuple[list[IndexKey], list[IndexKey]]:
     """Return the keys that a scan compares for equality, and those that it restricts to a range."""
-    filters = [c for c in conditions if c.kind == "filter" and is_btree_condition(c)]
-    equal = list(dict.fromkeys(c.key for c in filters if c.operator == "=" or c.operand == "NULL"))
-    return equal, list(dict.fromkeys(c.key for c in filters if c.key not in equal))
+    filters = [condition for condition in conditions if condition.kind == "filter" and is_btree_condition(condition)]
+    equal = [condition.key for condition in filters if condition.operator == "=" or condition.operand == "NULL"]
+    ranges = [condition.key for condition in filters if condition.key not in equal]
+    return list(dict.fromkeys(equal)), list(dict.fromkeys(ranges))
 
 
 def candidates(plan: Plan) -> list[Candidate]:

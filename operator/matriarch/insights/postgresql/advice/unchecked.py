@@ -52,8 +52,8 @@ def filter_advice(probe: Probe, catalog: Catalog) -> Iterator[Advice]:
     """Advise a B-tree for each scan that reads much and keeps few rows."""
     conditions = comparisons(probe.plan)
     for alias, scan in probe.plan.scans.items():
-        own = [c for c in conditions if c.alias == alias and (c.key.is_column or _is_case_folded(c.key, scan))]
-        equal, ranges = filter_keys(own)
+        indexable = [c for c in conditions if c.alias == alias and (c.key.is_column or _is_case_folded(c.key, scan))]
+        equal, ranges = filter_keys(indexable)
         indexed = [*equal, *ranges[:1]]
         if any(c.alias != alias or c.key not in indexed for c in conditions):
             # The index must not supply the order, or the query would walk it and filter the rows.
@@ -73,7 +73,8 @@ def search_advice(probe: Probe, catalog: Catalog, columns: Mapping[Table, Mappin
         types = [columns[scan.table].get(name, Column("")) for name in condition.key.columns]
         if condition.kind == "join" or not _reads_much(probe, scan):
             continue
-        search = (_nearest if condition.kind == "ordering" else _search)(condition, types, catalog)
+        choose_search = _nearest if condition.kind == "ordering" else _search
+        search = choose_search(condition, types, catalog)
         if not search or any(index.table == scan.table and _serves(index, search) for index in catalog.indexes):
             continue
         objection = ""
@@ -95,10 +96,10 @@ def search_advice(probe: Probe, catalog: Catalog, columns: Mapping[Table, Mappin
 def merge(advice: Sequence[Advice]) -> list[Advice]:
     """Combine the advice for equal indexes, and leave out an index that a wider one starts with."""
     merged: dict[Candidate, Advice] = {}
-    for one in advice:
-        earlier = merged[one.index].gains if one.index in merged else ()
-        merged[one.index] = replace(one, gains=[*earlier, *one.gains])
-    return [one for one in merged.values() if not any(map(one.index.is_prefix_of, merged))]
+    for proposal in advice:
+        earlier = merged[proposal.index].gains if proposal.index in merged else ()
+        merged[proposal.index] = replace(proposal, gains=[*earlier, *proposal.gains])
+    return [proposal for proposal in merged.values() if not any(map(proposal.index.is_prefix_of, merged))]
 
 
 def _is_case_folded(key: IndexKey, scan: Scan) -> bool:
@@ -179,10 +180,11 @@ def _serves(index: Index, search: _Search) -> bool:
     key = search.key
     if (index.method == "btree") != (search.method == "btree"):
         return False
-    return any(
-        re.search(search.operator_classes, name)
-        and (
-            column == key.expression if key.is_column else not column and {*key.columns} <= {*index.referenced_columns}
-        )
-        for column, name in zip(index.columns, index.operator_classes, strict=False)
-    )
+    for column, operator_class in zip(index.columns, index.operator_classes, strict=False):
+        if key.is_column:
+            has_key = column == key.expression
+        else:  # An expression has no column name.
+            has_key = not column and set(key.columns) <= set(index.referenced_columns)
+        if has_key and re.search(search.operator_classes, operator_class):
+            return True
+    return False

@@ -24,14 +24,14 @@ _ASSIGNMENTS = re.compile(r"\bset\b(.*?)(?:\bwhere\b|\breturning\b|$)", re.IGNOR
 class WriteLoad:
     def __init__(self, statements: Sequence[Statement], indexes: Sequence[Index]) -> None:
         self._indexes = indexes
-        self._writers = [
-            (one, table) for one in statements if one.day.calls >= MIN_WRITE_CALLS for table in _written_tables(one)
-        ]
+        frequent = [statement for statement in statements if statement.day.calls >= MIN_WRITE_CALLS]
+        self._writers = [(statement, table) for statement in frequent for table in _written_tables(statement)]
 
     def weigh(self, advice: Advice) -> Advice:
         """Return the advice with its writes, and with an objection if they cost more than it saves."""
         entries = self._entries(advice.index)
-        saved = sum({gain.statement.id: gain.statement.day.blocks * gain.share for gain in advice.gains}.values())
+        saved_by_statement = {gain.statement.id: gain.statement.day.blocks * gain.share for gain in advice.gains}
+        saved = sum(saved_by_statement.values())
         if entries * _ENTRY_COST.get(advice.index.method, 1) <= saved:
             return replace(advice, index_writes=entries)
         objection = (
@@ -43,7 +43,8 @@ class WriteLoad:
     def _entries(self, candidate: Candidate) -> int:
         existing = [index for index in self._indexes if index.table == candidate.table]
         indexed = {unquote(column) for index in existing for column in (*index.columns, *index.referenced_columns)}
-        columns = set(map(unquote, candidate.columns)) | identifiers(candidate.predicate) - {"is", "not", "null", "and"}
+        predicate_columns = identifiers(candidate.predicate) - {"is", "not", "null", "and"}
+        columns = set(map(unquote, candidate.columns)) | predicate_columns
         entries = 0
         for statement, table in self._writers:
             if table not in (candidate.table, Table("", candidate.table.name)):
