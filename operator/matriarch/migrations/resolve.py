@@ -41,8 +41,9 @@ def migration_name(source: MigrationSource, text: str) -> str:
     names = [file.name for file in source.files]
     if name in names:
         return name
-    matches = [each for each in names if name in (each.rpartition(".")[0], diesel_version(each))]
-    if not matches and not name.strip("Vv0123456789.-") and file_number(name):
+    matches = [candidate for candidate in names if name in (candidate.rpartition(".")[0], diesel_version(candidate))]
+    is_version = not name.strip("Vv0123456789.-")
+    if not matches and is_version and file_number(name):
         matches = [f.name for f in source.files if f.kind == "versioned" and file_number(f.name) == file_number(name)]
     return matches[0] if len(matches) == 1 else name
 
@@ -50,7 +51,8 @@ def migration_name(source: MigrationSource, text: str) -> str:
 def allowance_entry(source: MigrationSource, text: str) -> str:
     """Return `NAME` or `NAME:OBJECT` with the migration's own name."""
     names = {file.name for file in source.files}
-    for end in (*(index for index, sign in enumerate(text) if sign == ":"), len(text)):
+    colons = [index for index, character in enumerate(text) if character == ":"]
+    for end in (*colons, len(text)):
         if (name := migration_name(source, text[:end])) in names:
             return name + text[end:]
     return text
@@ -73,7 +75,9 @@ async def resolve(
     files = {file.name: file for file in source.files}
     async with database.deploy_lock(Timeouts(), on_wait):
         rows = await database.read_history(table) or ()
-        changes = [row for name, how in resolutions.items() for row in _resolve_one(name, files.get(name), how, rows)]
+        changes: list[HistoryRow] = []
+        for name, resolution in resolutions.items():
+            changes += _resolve_one(name, files.get(name), resolution, rows)
         await database.create_history(table)
         await database.save_history(table, changes)
 
@@ -84,7 +88,8 @@ def _resolve_one(
     rows = [row for row in history if row.migration_name == name]
     current = [row for row in rows if row.rolled_back_at is None]
     changes = [replace(row, rolled_back_at=now()) for row in current if row.finished_at is None]
-    is_applied = len(changes) < len(current) and (file is None or file.runs_once or resolution == "pending")
+    has_finished_row = any(row.finished_at is not None for row in current)
+    is_applied = has_finished_row and (file is None or file.runs_once or resolution == "pending")
     if is_applied and (resolution != "rolled-back" or not changes):
         raise _not_resolvable(f"Migration {name} is already applied. To undo it, write a new migration.")
     if resolution == "rolled-back":
@@ -195,25 +200,21 @@ def _summarize(
     source: MigrationSource, history: ForeignHistory, rows: Sequence[HistoryRow], changes: Sequence[HistoryRow]
 ) -> Adoption:
     selected = select_files(source, [*rows, *changes])
-    states = compare(selected, [*rows, *changes])
+    statuses = compare(selected, [*rows, *changes])
     applied = tuple(row.migration_name for row in changes if row.finished_at)
+
+    warnings = [*selected.warnings, *selected.refusals]
+    warnings += [f"{name} has changed since {history.tool} applied it." for name in history.changed if name in applied]
+    out_of_order = [status.name for status in statuses if status.out_of_order]
+    warnings += [f"{name} is pending, although a later migration is applied." for name in out_of_order]
+    warnings += [f"{status.name}: {status.error}" for status in statuses if status.error]
     return Adoption(
         tool=history.tool or None,
         table=history.table or None,
         applied=applied,
-        failed=tuple(each.name for each in states if each.state == "Failed"),
-        pending=tuple(each.name for each in states if each.state == "Pending"),
-        warnings=(
-            *selected.warnings,
-            *selected.refusals,
-            *(f"{name} has changed since {history.tool} applied it." for name in history.changed if name in applied),
-            *(
-                f"{each.name} is pending, although a later migration is applied."
-                for each in states
-                if each.out_of_order
-            ),
-            *(f"{each.name}: {each.error}" for each in states if each.error),
-        ),
+        failed=tuple(status.name for status in statuses if status.state == "Failed"),
+        pending=tuple(status.name for status in statuses if status.state == "Pending"),
+        warnings=tuple(warnings),
     )
 
 

@@ -89,7 +89,7 @@ async def read_tables(session: Session, schema: str) -> list[TargetTable]:
     uses = await read_sequence_uses(session, oids)
     triggers = {row["oid"]: row for row in await session.fetch(_TRIGGERS, oids)}
     declared = {(column.type_oid, column.modifier) for table in tables for column in table.columns}
-    types = {each: await _read_type(session, *each) for each in declared}
+    types = {(type_oid, modifier): await _read_type(session, type_oid, modifier) for type_oid, modifier in declared}
     foreign_keys = defaultdict(list)
     for key in await read_foreign_keys(session, FROM_OR_TO, oids):
         if key.is_enforced and not key.is_temporal:
@@ -117,7 +117,9 @@ async def read_tables(session: Session, schema: str) -> list[TargetTable]:
 async def _read_type(session: Session, oid: int, modifier: int) -> tuple[ColumnType, bool]:
     """Return the type, and whether it is a domain that forbids NULL."""
     (row,) = await session.fetch(_TYPE, oid, modifier)
-    element = (await _read_type(session, row["typelem"], row["modifier"]))[0] if row["name"] == "array" else None
+    element = None
+    if row["name"] == "array":
+        element, _ = await _read_type(session, row["typelem"], row["modifier"])
     kind = ColumnType(row["name"], row["modifier"], row["sql"], frozenset(row["labels"]), row["domain"], element)
     return kind, row["not_null"]
 

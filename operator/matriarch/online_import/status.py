@@ -47,21 +47,18 @@ _SETTLED = (Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER, Phase.ROLLED_BACK)
 
 async def read_status(run: ImportRun) -> ImportStatus:
     state = run.state
-    problems = []
     writable = None if await guard.is_closed(run.live) else state.live
     slot = await slot_usage(run.live, link_name(state, state.live))
     tables = () if state.phase in ENDED else await _table_progress(run.target)
-    if state.phase == Phase.COPYING and (state.failure or not await run.target.session.fetchval(_IS_RUNNING)):
-        message = f"`start` failed. {state.failure}" if state.failure else "`start` was interrupted."
-        problems.append(
-            Finding("obstacle", FAILED, message, "Run it again, or run `cancel` to release the source's WAL.")
-        )
+
+    problems = await _failed_start(run)
     if writable and state.phase in _SETTLED and not await guard.is_closed(run.follower):
         message = f"The {run.follower.name} accepts writes too, and they do not reach the {state.live}."
         problems.append(Finding("obstacle", "BothSidesOpen", message, "Stop its clients."))
     if state.should_replicate and slot:
         problems += await _changed_tables(run)
-    can_return = state.live == "source" or not problems
+    can_roll_back = state.live == "source" or not problems
+
     if state.should_replicate:
         problems = await _missing_identities(run) + problems
     if state.should_replicate and slot is None:
@@ -75,24 +72,44 @@ async def read_status(run: ImportRun) -> ImportStatus:
     if writable is None:
         fix = "If no cut-over or rollback is running, run the interrupted command again."
         problems.append(Finding("warning", "BothSidesClosed", "Neither side accepts writes.", fix))
-    done = sum(table.size_bytes * table.percent / 100 for table in tables)
-    left = sum(table.size_bytes for table in tables) - done
+
     return ImportStatus(
         phase=state.phase,
         writable=writable,
         tables=tables,
-        seconds_left=int(max(time.time() - state.copy_started, 0) * left / done) if done and left else None,
+        seconds_left=_estimate_seconds_left(tables, state.copy_started),
         replicating=bool(slot and slot.active_pid),
         lag_bytes=max(slot.lag_bytes, 0) if slot else None,
         retained_bytes=slot.retained_bytes if slot else None,
         retained_limit_bytes=await read_wal_cap(run.live, run.options) if slot else None,
-        rollback_available=state.rollback and slot is not None and can_return,
+        rollback_available=state.rollback and slot is not None and can_roll_back,
         verified_at=state.verified_at,
         pause_seconds=state.pause_seconds,
         roles_without_password=tuple(state.roles_without_password),
         problems=tuple(problems),
         warnings=await _warnings(run),
     )
+
+
+async def _failed_start(run: ImportRun) -> list[Finding]:
+    if run.state.phase != Phase.COPYING:
+        return []
+    if run.state.failure:
+        message = f"`start` failed. {run.state.failure}"
+    elif not await run.target.session.fetchval(_IS_RUNNING):
+        message = "`start` was interrupted."
+    else:
+        return []
+    return [Finding("obstacle", FAILED, message, "Run it again, or run `cancel` to release the source's WAL.")]
+
+
+def _estimate_seconds_left(tables: tuple[TableProgress, ...], copy_started: float) -> int | None:
+    copied_bytes = sum(table.size_bytes * table.percent / 100 for table in tables)
+    remaining_bytes = sum(table.size_bytes for table in tables) - copied_bytes
+    if not copied_bytes or not remaining_bytes:
+        return None
+    elapsed = max(time.time() - copy_started, 0)
+    return int(elapsed * remaining_bytes / copied_bytes)
 
 
 async def abandoned_changes(run: ImportRun) -> tuple[str, ...]:
@@ -126,20 +143,28 @@ async def _changed_tables(run: ImportRun) -> list[Finding]:
         return [Finding("obstacle", DIFFERS, f"These tables are not replicated: {format_names(added)}.", fix)]
     source = await _columns(run.source)
     target = await _columns(run.target)
-    return [
-        Finding("obstacle", DIFFERS, f"Only the {name} has {format_names(found)}.", "Make the change on both sides.")
-        for name, found in (("source", _only_in(source, target)), ("target", _only_in(target, source)))
-        if found
-    ]
+    findings: list[Finding] = []
+    for side, extra in (("source", _only_in(source, target)), ("target", _only_in(target, source))):
+        if extra:
+            message = f"Only the {side} has {format_names(extra)}."
+            findings.append(Finding("obstacle", DIFFERS, message, "Make the change on both sides."))
+    return findings
 
 
 async def _columns(side: Side) -> dict[str, set[str]]:
-    return {str(table): {c.name for c in table.columns} for table in await read_tables(side.session, STORES_ROWS)}
+    tables = await read_tables(side.session, STORES_ROWS)
+    return {str(table): {column.name for column in table.columns} for table in tables}
 
 
-def _only_in(one: dict[str, set[str]], other: dict[str, set[str]]) -> list[str]:
-    columns = [f"{table}.{column}" for table in one.keys() & other.keys() for column in one[table] - other[table]]
-    return sorted([*one.keys() - other.keys(), *columns])
+def _only_in(first: dict[str, set[str]], second: dict[str, set[str]]) -> list[str]:
+    """Name the tables and columns of `first` that `second` lacks."""
+    extra: list[str] = []
+    for table, columns in first.items():
+        if table in second:
+            extra += [f"{table}.{column}" for column in columns - second[table]]
+        else:
+            extra.append(table)
+    return sorted(extra)
 
 
 async def _table_progress(target: Side) -> tuple[TableProgress, ...]:
@@ -150,5 +175,6 @@ async def _table_progress(target: Side) -> tuple[TableProgress, ...]:
         elif rows_done is None:
             tables.append(TableProgress(name, "Waiting", size, 0))
         else:
-            tables.append(TableProgress(name, "Copying", size, min(100 * rows_done // rows, 99) if rows else 0))
+            percent = min(100 * rows_done // rows, 99) if rows else 0  # 100 is reserved for a finished table.
+            tables.append(TableProgress(name, "Copying", size, percent))
     return tuple(tables)

@@ -93,7 +93,10 @@ class Comparison(NamedTuple):
 
 
 def compare_all(comparisons: Sequence[Comparison], left: Sequence[str], right: Sequence[str]) -> str:
-    return " AND ".join(how.sql(a, b) for how, a, b in zip(comparisons, left, right, strict=True))
+    return " AND ".join(
+        comparison.sql(left_value, right_value)
+        for comparison, left_value, right_value in zip(comparisons, left, right, strict=True)
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -178,11 +181,14 @@ async def read_foreign_keys(session: Connection, condition: str = DECLARED, *arg
     """Return the foreign keys that meet a condition on pg_constraint `k`, in the order of their creation."""
     rows = await session.fetch(_FOREIGN_KEYS.format(comparison=_COMPARISON, condition=condition), *arguments)
     tables = await read_tables_by_oid(session, {row[end] for row in rows for end in ("child", "parent")})
-    return [
-        ForeignKey(**dict(row, child=child, parent=parent, comparisons=_comparisons(row["comparisons"])))
-        for row in rows
-        if (child := tables.get(row["child"])) and (parent := tables.get(row["parent"]))  # unless dropped meanwhile
-    ]
+    foreign_keys: list[ForeignKey] = []
+    for row in rows:
+        child = tables.get(row["child"])
+        parent = tables.get(row["parent"])
+        if child and parent:  # Either may have been dropped since the first query.
+            fields = dict(row, child=child, parent=parent, comparisons=_comparisons(row["comparisons"]))
+            foreign_keys.append(ForeignKey(**fields))
+    return foreign_keys
 
 
 def _comparisons(text: str) -> list[Comparison]:

@@ -42,13 +42,32 @@ _KEEPALIVE = {"keepalives_idle": "30", "keepalives_interval": "10", "keepalives_
 
 # The libpq settings that asyncpg accepts in a connection string. It would send any others to the server as parameters.
 ASYNCPG_SETTINGS = {
-    "host", "port", "user", "dbname", "sslmode", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslpassword",
-    "ssl_min_protocol_version", "ssl_max_protocol_version", "target_session_attrs",
-}  # fmt: skip
+    "host",
+    "port",
+    "user",
+    "dbname",
+    "sslmode",
+    "sslcert",
+    "sslkey",
+    "sslrootcert",
+    "sslcrl",
+    "sslpassword",
+    "ssl_min_protocol_version",
+    "ssl_max_protocol_version",
+    "target_session_attrs",
+}
 
-_VARIABLES = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "user": "PGUSER", "sslmode": "PGSSLMODE",
-              "sslcert": "PGSSLCERT", "sslkey": "PGSSLKEY", "sslrootcert": "PGSSLROOTCERT",
-              "target_session_attrs": "PGTARGETSESSIONATTRS"}  # fmt: skip
+_VARIABLES = {
+    "host": "PGHOST",
+    "hostaddr": "PGHOSTADDR",
+    "port": "PGPORT",
+    "user": "PGUSER",
+    "sslmode": "PGSSLMODE",
+    "sslcert": "PGSSLCERT",
+    "sslkey": "PGSSLKEY",
+    "sslrootcert": "PGSSLROOTCERT",
+    "target_session_attrs": "PGTARGETSESSIONATTRS",
+}
 
 DUMP_SETTINGS = {
     **TEXT_OUTPUT,
@@ -153,8 +172,8 @@ class Server:
         """
         options = {"options": self.session_options} if self.session_options else {}
         settings = {**options, **_SESSION, **self.parameters, "application_name": name}
-        later = {name: value for name, value in _AFTER_LOGIN.items() if name not in settings}
-        return await self._connect(database or self.database, settings, after_login=later)
+        after_login = {parameter: value for parameter, value in _AFTER_LOGIN.items() if parameter not in settings}
+        return await self._connect(database or self.database, settings, after_login=after_login)
 
     async def connect_as_application(
         self, database: str, *, name: str, schema: str | None, allow_shared: bool = False
@@ -168,18 +187,20 @@ class Server:
         return await self._connect(database, settings, allow_rejected=True, allow_shared=allow_shared)
 
     async def _connect(self, database: str | None, settings: dict[str, str], **more: Any) -> Session:
-        shared = {k: v for k, v in self.settings.items() if k in ASYNCPG_SETTINGS and k != "dbname"}
-        if ":" in shared.get("host", ""):
-            shared["host"] = ",".join(f"[{host}]" if ":" in host else host for host in shared["host"].split(","))
+        dsn_settings = {k: v for k, v in self.settings.items() if k in ASYNCPG_SETTINGS and k != "dbname"}
+        if ":" in dsn_settings.get("host", ""):
+            dsn_settings["host"] = ",".join(
+                f"[{host}]" if ":" in host else host for host in dsn_settings["host"].split(",")
+            )
         timeout = self.settings.get("connect_timeout", "")
         try:
             if (address := self.settings.get("hostaddr")) is not None:  # asyncpg does not support hostaddr.
                 host = f"[{address}]" if ":" in address else address
-                shared = {k: v for k, v in shared.items() if not k.startswith("ssl")} | {"host": host}
+                dsn_settings = {k: v for k, v in dsn_settings.items() if not k.startswith("ssl")} | {"host": host}
                 more["ssl"] = _verify_full_context(self.settings)
             return await connect(
                 settings,
-                dsn=f"postgresql:///?{urlencode(shared)}",
+                dsn=f"postgresql:///?{urlencode(dsn_settings)}",
                 database=database or "postgres",
                 password=self.password,
                 timeout=max(CONNECT_TIMEOUT, int(timeout) if timeout.isdecimal() else 0),
@@ -214,12 +235,12 @@ class Server:
     def environment(self, *, name: str = "matriarch") -> dict[str, str]:
         """Return the connection settings as environment variables, for a tool that accepts no conninfo."""
         settings = {_VARIABLES[k]: v for k, v in self.settings.items() if k in _VARIABLES}
-        own = {
+        overrides = {
             "PGAPPNAME": name,
             "PGCONNECT_TIMEOUT": str(int(CONNECT_TIMEOUT)),
             "PGOPTIONS": as_options(self.parameters),
         }
-        return self._environment() | settings | own
+        return self._environment() | settings | overrides
 
     def _environment(self) -> dict[str, str]:
         environment = {k: v for k, v in os.environ.items() if k not in _IGNORED_VARIABLES}
@@ -229,7 +250,7 @@ class Server:
         return environment
 
 
-class _Named(ssl.SSLContext):
+class _FixedHostContext(ssl.SSLContext):
     """An SSL context that verifies the certificate against `name`, whatever address the connection uses."""
 
     name = ""
@@ -247,7 +268,7 @@ class _Named(ssl.SSLContext):
 
 def _verify_full_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     """Build an SSL context that behaves like libpq with `host`, `hostaddr` and verify-full. Raises OSError."""
-    context = _Named(ssl.PROTOCOL_TLS_CLIENT)
+    context = _FixedHostContext(ssl.PROTOCOL_TLS_CLIENT)
     context.name = settings["host"]
     context.load_verify_locations(settings["sslrootcert"])
     context.load_cert_chain(settings["sslcert"], settings["sslkey"])
@@ -258,27 +279,27 @@ class NoDatabase(Refused):
     """The database does not exist, or has been dropped."""
 
 
-def explain_connect(error: Exception, where: str, database: str | None) -> MatriarchError:
+def explain_connect(error: Exception, address: str, database: str | None) -> MatriarchError:
     text = safe_error_text(error)
     if "unsupported startup parameter" in text or isinstance(error, SharedBackendError):
         return Refused(
-            f"{where} is a connection pooler ({text}). This command needs its own session: use the server's direct "
+            f"{address} is a connection pooler ({text}). This command needs its own session: use the server's direct "
             "URL, which projects often keep in DIRECT_URL.",
             reason=Reason.BAD_SPEC,
         )
     if isinstance(error, asyncpg.InvalidPasswordError):
         text += ". In a URL, a % in the password must be written as %25."
     if isinstance(error, asyncpg.InvalidAuthorizationSpecificationError):
-        return Refused(f"PostgreSQL at {where} refused the login: {text}", reason=Reason.CREDENTIALS_REFUSED)
+        return Refused(f"PostgreSQL at {address} refused the login: {text}", reason=Reason.CREDENTIALS_REFUSED)
     if isinstance(error, asyncpg.InvalidCatalogNameError):
-        return NoDatabase(f"There is no database {database} at {where}.", reason=Reason.BAD_SPEC)
+        return NoDatabase(f"There is no database {database} at {address}.", reason=Reason.BAD_SPEC)
     if isinstance(error, ssl.SSLCertVerificationError):
         return Refused(
-            f"The certificate of PostgreSQL at {where} is not trusted: {text}", reason=Reason.CREDENTIALS_REFUSED
+            f"The certificate of PostgreSQL at {address} is not trusted: {text}", reason=Reason.CREDENTIALS_REFUSED
         )
     if isinstance(error, ValueError | asyncpg.ClientConfigurationError):
         return Refused(f"The connection settings are invalid: {text}", reason=Reason.BAD_SPEC)
-    return Unavailable(f"Cannot connect to PostgreSQL at {where}: {text}", reason=Reason.SOURCE_UNAVAILABLE)
+    return Unavailable(f"Cannot connect to PostgreSQL at {address}: {text}", reason=Reason.SOURCE_UNAVAILABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -343,6 +364,7 @@ async def read_server_facts(session: Session) -> ServerFacts:
 
 
 MAX_REPLAY_DELAY = 60.0  # Seconds. A backup from a standby with more lag would be stale.
+_ATTEMPTS_PER_SERVICE = 3
 
 
 def not_the_primary(address: str) -> Unavailable:
@@ -362,11 +384,12 @@ async def choose_server(servers: list[Server], prefer: Prefer) -> Server:
     none responds, and Unavailable (SourceChanged) if `prefer` is "primary-only" and no primary was found.
     """
     role = "primary" if prefer == "primary-only" else prefer
-    current: Server | None = None
+    up_to_date: Server | None = None
     fallback: Server | None = None
     failure: MatriarchError | None = None
     for server in servers:
-        for _ in range(3 if prefer != "any" and server.pin else 1):
+        attempts = _ATTEMPTS_PER_SERVICE if prefer != "any" and server.pin else 1
+        for _ in range(attempts):
             try:
                 session = await server.connect()
             except MatriarchError as error:
@@ -377,14 +400,15 @@ async def choose_server(servers: list[Server], prefer: Prefer) -> Server:
             finally:
                 await session.close(timeout=5)
             pinned = server.at(facts.address)
-            late = facts.replay_delay > MAX_REPLAY_DELAY
-            if prefer == "any" or (facts.role == role and not late):
+            is_lagging = facts.replay_delay > MAX_REPLAY_DELAY
+            if prefer == "any" or (facts.role == role and not is_lagging):
                 return pinned
             fallback = fallback or pinned
-            current = current or (None if late else pinned)
+            if up_to_date is None and not is_lagging:
+                up_to_date = pinned
     if fallback is not None and prefer == "primary-only":
         raise not_the_primary(fallback.address)
     if fallback is not None:
-        return current or fallback
+        return up_to_date or fallback
     assert failure is not None
     raise failure

@@ -51,13 +51,13 @@ def is_auxiliary(name: str) -> bool:
 
 def distinct(candidates: Sequence[Candidate]) -> list[Candidate]:
     """Return one candidate for each database, the most likely first."""
-    ranked = [
-        replace(each, rank=Rank.AUXILIARY) if any(_is_superseded_by(each, other) for other in candidates) else each
-        for each in candidates
-    ]
+    ranked: list[Candidate] = []
+    for candidate in candidates:
+        is_superseded = any(_is_superseded_by(candidate, other) for other in candidates)
+        ranked.append(replace(candidate, rank=Rank.AUXILIARY) if is_superseded else candidate)
     by_identity: dict[DatabaseIdentity, Candidate] = {}
-    for each in sorted(ranked, key=lambda each: each.rank):
-        by_identity.setdefault(each.identity, each)
+    for candidate in sorted(ranked, key=lambda candidate: candidate.rank):
+        by_identity.setdefault(candidate.identity, candidate)
     return list(by_identity.values())
 
 

@@ -29,18 +29,23 @@ async def list_activity(kube: Kube, monitors: MonitorReader, cluster: Object, *,
 
     async def read_member(name: str) -> _Results:
         try:
-            member = (
-                cluster if name == own_name else await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
-            )
+            member = cluster
+            if name != own_name:
+                member = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
             access = await query_text_access(kube, member) if with_text else None
         except MatriarchError as error:
             return {name: error}
-        instances = [each["name"] for each in status_of(member).get("instanceStatuses") or ()]
-        activities = await asyncio.gather(*(_read_instance(monitors, member, each, access) for each in instances))
-        return dict(zip(instances, activities, strict=True)) or {name: Unavailable(f"{name} has no running instance.")}
+        instances = [instance["name"] for instance in status_of(member).get("instanceStatuses") or ()]
+        if not instances:
+            return {name: Unavailable(f"{name} has no running instance.")}
+        reads = [_read_instance(monitors, member, instance, access) for instance in instances]
+        return dict(zip(instances, await asyncio.gather(*reads), strict=True))
 
-    parts = await asyncio.gather(*map(read_member, [each["cluster"] for each in members(cluster)] or [own_name]))
-    return _combine({name: result for part in parts for name, result in part.items()})
+    member_names = [member["cluster"] for member in members(cluster)] or [own_name]
+    results: _Results = {}
+    for member_results in await asyncio.gather(*map(read_member, member_names)):
+        results |= member_results
+    return _combine(results)
 
 
 async def cancel(kube: Kube, monitors: MonitorReader, cluster: Object, statement_id: str) -> Cancellation:
@@ -50,7 +55,8 @@ async def cancel(kube: Kube, monitors: MonitorReader, cluster: Object, statement
     if not await lookup.is_allowed(kube, "patch", "DatabaseCluster", namespace, name):
         message = f"Cancelling needs the permission to `patch` the DatabaseCluster {name} in the namespace {namespace}."
         raise Refused(message, reason="Forbidden")
-    instance = (await list_activity(kube, monitors, cluster, with_text=False)).cancellable(statement_id).instance
+    activity = await list_activity(kube, monitors, cluster, with_text=False)
+    instance = activity.cancellable(statement_id).instance
     return await request_cancel(kube, await lookup.get_owner(kube, cluster, instance), instance, statement_id)
 
 
@@ -73,10 +79,9 @@ def _combine(results: _Results) -> Activity:
     errors = {name: result for name, result in results.items() if isinstance(result, MatriarchError)}
     if not activities:
         raise next(iter(errors.values()))
-    unread = (SkippedCheck("queries", f"the sessions on {name}", str(error)) for name, error in errors.items())
-    return Activity(
-        time.time(),
-        oldest_first(statement for each in activities for statement in each.statements),
-        (*unread, *(gap for each in activities for gap in each.skipped)),
-        all(each.has_query_text for each in activities),
-    )
+    skipped = [SkippedCheck("queries", f"the sessions on {name}", str(error)) for name, error in errors.items()]
+    for activity in activities:
+        skipped += activity.skipped
+    statements = oldest_first(statement for activity in activities for statement in activity.statements)
+    has_query_text = all(activity.has_query_text for activity in activities)
+    return Activity(time.time(), statements, tuple(skipped), has_query_text)

@@ -29,11 +29,11 @@ def read_content(path: Path) -> bytes:
 def read_layers(*paths: Path) -> dict[str, Variable]:
     """Return the variables of these files, of which the last one wins."""
     contents = [(os.path.relpath(path), read_content(path)) for path in dict.fromkeys(paths)]
-    return {each.name: each for each in read_variables(contents, os.environ, environment_wins=True)}
+    return {variable.name: variable for variable in read_variables(contents, os.environ, environment_wins=True)}
 
 
 def read_values(*paths: Path) -> dict[str, str]:
-    return {name: each.text for name, each in read_layers(*paths).items()}
+    return {name: variable.text for name, variable in read_layers(*paths).items()}
 
 
 def read_dotenv(path: Path, *, with_exported: bool) -> list[DatabaseSetting]:
@@ -42,13 +42,17 @@ def read_dotenv(path: Path, *, with_exported: bool) -> list[DatabaseSetting]:
     `.env.production.local` builds on `.env.production`, and both build on `.env`.
     """
     variables = read_layers(path.with_name(".env"), path.with_name(path.name.removesuffix(".local")), path)
-    own = {name for name, each in variables.items() if each.file == os.path.relpath(path)}
+    defined_here = {name for name, variable in variables.items() if variable.file == os.path.relpath(path)}
     if with_exported:
         variables |= {name: Variable(name, os.environ[name]) for name in variables if os.environ.get(name)}
     # An unreadable piece must stay in its group. Without it, libpq's default could lead to another database.
-    settings = find_settings({name: "unreadable" if each.problem else each.text for name, each in variables.items()})
-    return [
-        each
-        for each in settings
-        if not own.isdisjoint(each.names.values()) and not any(variables[name].problem for name in each.names.values())
-    ]
+    values = {name: "unreadable" if variable.problem else variable.text for name, variable in variables.items()}
+
+    settings: list[DatabaseSetting] = []
+    for setting in find_settings(values):
+        names = setting.names.values()
+        if defined_here.isdisjoint(names):
+            continue
+        if not any(variables[name].problem for name in names):
+            settings.append(setting)
+    return settings

@@ -51,7 +51,7 @@ async def identify(url: str) -> BackupWriter:
 
 
 def record_restored_file(project: Project, path: Path) -> None:
-    """Keep the file from passing for the original, moved: that may be in use on another machine. Raises OSError."""
+    """Keep the file from being taken for the moved original, which may be in use on another machine. Raises OSError."""
     make_private_folder(project.root / PRIVATE_FOLDER)
     (project.root / _RESTORED_FILE).write_bytes(os.fsencode(path.resolve()))
 
@@ -66,12 +66,12 @@ def _is_restored_file(path: Path) -> bool:
 def find_own_folder(spec: StoreSpec, open_folder: OpenStore, writer: BackupWriter) -> StoreSpec | None:
     """Return the generation that the database's next backup goes to, or None if all belong to others."""
     folders = generations.list_generations(spec, open_folder(spec))
-    possible = []
+    candidates = []
     for folder in folders:
         store = open_folder(folder)
         if (owner := ownership.read_owner(store)) is None:
             if folder == folders[0]:
-                possible.append(folder)
+                candidates.append(folder)
         elif owner.system_identifier == writer.system_identifier:
             if writer.file is None:
                 return folder
@@ -79,8 +79,8 @@ def find_own_folder(spec: StoreSpec, open_folder: OpenStore, writer: BackupWrite
             if newest is not None and sqlite_identity.has_same_path(newest, writer.file):
                 return folder
             if newest is None or not writer.is_restored_file:  # The backup checks whether the file was moved.
-                possible.append(folder)
-    return next(iter(possible), None)
+                candidates.append(folder)
+    return next(iter(candidates), None)
 
 
 async def folder_for_backup(
@@ -130,8 +130,11 @@ def _clusters_below(spec: StoreSpec, open_folder: OpenStore) -> dict[str, owners
     clusters = {}
     with contextlib.suppress(Refused, Corrupt):  # The prefix may hold other programs' files.
         entries = islice(open_folder(spec).list(""), _SEARCHED_OBJECTS)
-        for folder in {match[1] for entry in entries if (match := _IN_CLUSTER_FOLDER.match(entry.key))}:
-            if (owner := ownership.read_owner(open_folder(spec.below(folder)))) and owner.cluster:
+        matches = (_IN_CLUSTER_FOLDER.match(entry.key) for entry in entries)
+        folders = {match[1] for match in matches if match}
+        for folder in folders:
+            owner = ownership.read_owner(open_folder(spec.below(folder)))
+            if owner and owner.cluster:
                 clusters[folder] = owner
     return clusters
 
@@ -171,10 +174,10 @@ async def check_latest(spec: StoreSpec, open_folder: OpenStore, url: str) -> lis
 
 
 def _compare_generations(spec: StoreSpec, open_folder: OpenStore, newest: Store, writer: BackupWriter) -> list[str]:
-    own = None
+    own_folder = None
     with contextlib.suppress(Corrupt):  # A restore does not need the owner files.
-        own = find_own_folder(spec, open_folder, writer)
-    if own is not None and _has_backups_of(store := open_folder(own), writer):
+        own_folder = find_own_folder(spec, open_folder, writer)
+    if own_folder is not None and _has_backups_of(store := open_folder(own_folder), writer):
         if store.address == newest.address:
             return []
         raise Refused(
@@ -182,13 +185,18 @@ def _compare_generations(spec: StoreSpec, open_folder: OpenStore, newest: Store,
             f"this one is {catalog.find(store, 'latest').body.name}. Choose one with --backup.",
             reason=Reason.BACKUP_AMBIGUOUS,
         )
-    began = min(entry.modified for entry in newest.list("manifests"))
-    return [
-        f"The newest backup is in {newest.address}, but another database has backed up to {other.address} in the same "
-        "period. `matriarch backups` lists both."
-        for other in map(open_folder, generations.list_generations(spec, open_folder(spec)))
-        if other.address != newest.address and any(entry.modified > began for entry in other.list("manifests"))
-    ]
+    first_backup_time = min(entry.modified for entry in newest.list("manifests"))
+    warnings: list[str] = []
+    for folder in generations.list_generations(spec, open_folder(spec)):
+        generation = open_folder(folder)
+        if generation.address == newest.address:
+            continue
+        if any(entry.modified > first_backup_time for entry in generation.list("manifests")):
+            warnings.append(
+                f"The newest backup is in {newest.address}, but another database has backed up to "
+                f"{generation.address} in the same period. `matriarch backups` lists both."
+            )
+    return warnings
 
 
 def _has_backups_of(store: Store, writer: BackupWriter) -> bool:
