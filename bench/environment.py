@@ -30,10 +30,13 @@ def command(project: Path, module: str, arguments: list[str]) -> list[str]:
 def variables(project: Path, present: dict[str, str]) -> dict[str, str]:
     """Return the environment variables, with the project's sources first on PYTHONPATH."""
     before = [p for p in present.get("PYTHONPATH", "").split(os.pathsep) if p]
-    ours = [str(project / "operator"), str(project)]
+    project_paths = [str(project / "operator"), str(project)]
     # Allow bytecode caching, as in the images. Otherwise every measured process would first compile its imports.
-    kept = {name: value for name, value in present.items() if name != "PYTHONDONTWRITEBYTECODE"}
-    return {**kept, "PYTHONPATH": os.pathsep.join([*ours, *(p for p in before if p not in ours)])}
+    inherited = {name: value for name, value in present.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    return {
+        **inherited,
+        "PYTHONPATH": os.pathsep.join([*project_paths, *(p for p in before if p not in project_paths)]),
+    }
 
 
 def enter(module: str, also: tuple[str, ...] = ()) -> None:
@@ -43,10 +46,10 @@ def enter(module: str, also: tuple[str, ...] = ()) -> None:
     The set-up's output goes to stderr, because stdout is reserved for results.
     """
     setup = [str(PROJECT / "dev" / "setup.sh"), *steps(os.environ.get("CLUSTER", "")), *also]
-    done = subprocess.run(setup, stdout=sys.stderr, stdin=subprocess.DEVNULL, check=False)
-    if done.returncode:
+    result = subprocess.run(setup, stdout=sys.stderr, stdin=subprocess.DEVNULL, check=False)
+    if result.returncode:
         print("the project's environment cannot be made; the lines above say why", file=sys.stderr)
-        sys.exit(done.returncode)
+        sys.exit(result.returncode)
     argv = command(PROJECT, module, sys.argv[1:])
     called_from = {CALLED_FROM: str(Path.cwd())}
     os.chdir(PROJECT)

@@ -75,19 +75,19 @@ def run(
     """Return the standard output of a command. If it fails, raise DevError with the start and end of its output."""
     words = [str(a) for a in argv]
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             words, input=stdin, text=True, capture_output=True, env=env, cwd=cwd, timeout=timeout, check=False
         )
     except FileNotFoundError as e:
         raise DevError(f"{words[0]} is not installed{_apt_line([words[0]])}") from e
     except subprocess.TimeoutExpired as e:
         raise DevError(f"`{' '.join(words)}` has not ended after {timeout:.0f} s") from e
-    if done.returncode:
-        output = done.stderr.strip() or done.stdout.strip()
+    if result.returncode:
+        output = result.stderr.strip() or result.stdout.strip()
         if len(output) > 2 * _EXCERPT_LENGTH:  # Go prints the cause before its stack trace, and Python after it.
             output = f"{output[:_EXCERPT_LENGTH]}\n[...]\n{output[-_EXCERPT_LENGTH:]}"
-        raise DevError(f"`{' '.join(words)}` ended with {done.returncode}: {output}")
-    return done.stdout
+        raise DevError(f"`{' '.join(words)}` ended with {result.returncode}: {output}")
+    return result.stdout
 
 
 def succeeds(*argv: object, timeout: float | None = None) -> bool:

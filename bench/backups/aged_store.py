@@ -130,9 +130,9 @@ class Steps:
         command = [sys.executable, "-c", _LAUNCHER, sys.executable, *arguments]
         self.server.requests.clear()
         began = time.monotonic()
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
-        kibibytes, cpu = done.stderr.split()[-2:]
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        assert result.returncode == 0, result.stdout[-2000:] + result.stderr[-2000:]
+        kibibytes, cpu = result.stderr.split()[-2:]
         self.cost = Cost(
             seconds=round(time.monotonic() - began, 1),
             cpu_seconds=round(float(cpu), 1),
@@ -140,7 +140,7 @@ class Steps:
             requests=len(self.server.requests),
             load=round(os.getloadavg()[0], 1),
         )
-        return json.loads(done.stdout)
+        return json.loads(result.stdout)
 
 
 def main() -> None:

@@ -51,9 +51,9 @@ def physical(bed: BackupEnvironment) -> tuple[Run, Run]:
     ]
     backup = timed("barman-cloud gzip, physical", ["barman-cloud-backup", *store, *flags, *place], _environment(bed))
     backup = replace(backup, stored=bytes_in(folder))
-    (made,) = (folder / _PREFIX / _SERVER / "base").iterdir()  # named by a timestamp that only the store has
+    (backup_folder,) = (folder / _PREFIX / _SERVER / "base").iterdir()  # named by a timestamp that only the store has
     restored = bed.place / "restored"
-    words = ["barman-cloud-restore", *store, *place, made.name, str(restored)]
+    words = ["barman-cloud-restore", *store, *place, backup_folder.name, str(restored)]
     restore = timed("barman-cloud gzip, restore", words, _environment(bed))
     check(restored)
     shutil.rmtree(restored)

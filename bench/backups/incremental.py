@@ -174,16 +174,16 @@ def measure(args: argparse.Namespace, folder: Path, results: Measured) -> None:
     tools(folder / "bin")
     with s3.temporary(folder / "s3", tls=True) as store, populated_server(folder / "p", args.size) as (server, rows):
         results.size = files_in(server.folder / "data")
-        ours = Ours(store, server, args.jobs)
-        results.runs.append(full := ours.backup("Matriarch, full"))
+        matriarch = Ours(store, server, args.jobs)
+        results.runs.append(full := matriarch.backup("Matriarch, full"))
         results.runs.append(their_full := theirs(server, "pg_basebackup, full", folder / "f", None))
         before = summarizer(server)
         change(server, rows, args.touched)
-        results.runs.append(increment := ours.backup("Matriarch, incremental"))
+        results.runs.append(increment := matriarch.backup("Matriarch, incremental"))
         results.runs.append(their_increment := theirs(server, "pg_basebackup, incremental", folder / "i", folder / "f"))
         results.figures.update(backup_figures(full, increment, their_full, their_increment))
         results.figures.update(summary_figures(before, summarizer(server)))
-        results.runs.append(restore := ours.restore("Matriarch, restore of the chain", folder / "r"))
+        results.runs.append(restore := matriarch.restore("Matriarch, restore of the chain", folder / "r"))
         combine = ["pg_combinebackup", str(folder / "f"), str(folder / "i"), "-o", str(folder / "c")]
         results.runs.append(combined := timed("pg_combinebackup", combine))
         check_same_files(folder / "r", folder / "c")
@@ -212,10 +212,10 @@ def summary_figures(before: tuple[float, int, int], after: tuple[float, int, int
     }
 
 
-def check_same_files(ours: Path, theirs: Path) -> None:
+def check_same_files(restored: Path, reference: Path) -> None:
     """Exit unless our restore has every non-empty relation file of the reference."""
-    names = {str(p.relative_to(theirs)) for p in theirs.glob("base/*/[0-9]*") if p.stat().st_size}
-    if lost := [n for n in sorted(names) if not (ours / n).exists()]:
+    names = {str(p.relative_to(reference)) for p in reference.glob("base/*/[0-9]*") if p.stat().st_size}
+    if lost := [n for n in sorted(names) if not (restored / n).exists()]:
         sys.exit(f"the restored chain lacks {lost[0]}")
 
 

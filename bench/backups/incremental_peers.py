@@ -91,10 +91,10 @@ def measure(
     with incremental.populated_server(folder / "p", min(size, MAX_SIZE_GB)) as (server, rows):
         data_bytes = files_in(server.folder / "data")
         bed = BackupEnvironment(server.folder, server.folder / "data", store, jobs, level)
-        ours = incremental.Ours(store, server, jobs, level)
+        matriarch = incremental.Ours(store, server, jobs, level)
 
         def back_up_with_all(kind: str, option: str) -> dict[str, Run]:
-            runs = {"ours": ours.backup(f"Matriarch, {kind}")}
+            runs = {"ours": matriarch.backup(f"Matriarch, {kind}")}
             for bucket, (name, options) in peers.items():
                 runs[bucket] = bed.pgbackrest_backup(
                     f"{name}, {kind}", bucket, f"--type={option}", *options, f"--process-max={jobs}"
@@ -110,7 +110,7 @@ def measure(
         increments = back_up_with_all("incremental", "incr")
         yield data_bytes, [*full.values(), *increments.values()], figures(full, increments)
         if not blocks_only:
-            restore = ours.restore("Matriarch, restore of the chain", restored := folder / "restored")
+            restore = matriarch.restore("Matriarch, restore of the chain", restored := folder / "restored")
             check(restored)
             shutil.rmtree(restored)
             peer_restore = bed.pgbackrest_restore(f"{peers['their-zst'][0]}, restore of the chain", "their-zst")

@@ -36,13 +36,15 @@ SEGMENT = 16 << 20
 
 def fill(server: Postgres, segments: int) -> set[str]:
     """Run pgbench until `segments` new segments await archiving. Return those that were ready before."""
-    where = ["-h", str(server.folder), "-U", "postgres", "postgres"]
-    subprocess.run(["pgbench", "-i", "-q", "-s", "20", *where], check=True, capture_output=True)
+    connection_options = ["-h", str(server.folder), "-U", "postgres", "postgres"]
+    subprocess.run(["pgbench", "-i", "-q", "-s", "20", *connection_options], check=True, capture_output=True)
     # The WAL of the initial load is archived first and not counted.
     server.sql("SELECT pg_switch_wal()", "CHECKPOINT")
     before = pending_wal_files(server)
     while len(new_segments := {n for n in pending_wal_files(server) - before if len(n) == 24}) < segments:
-        subprocess.run(["pgbench", "-n", "-c", "8", "-j", "2", "-T", "10", *where], check=True, capture_output=True)
+        subprocess.run(
+            ["pgbench", "-n", "-c", "8", "-j", "2", "-T", "10", *connection_options], check=True, capture_output=True
+        )
         print(f"{len(new_segments)} of {segments} segments", file=sys.stderr)
     return before
 

@@ -29,11 +29,11 @@ _BARMAN_SEGMENTS = 20  # fewer segments for barman-cloud, which takes about a se
 
 def backlog(bed: BackupEnvironment, segments: int) -> list[Path]:
     """Fill `segments` WAL segments with pgbench without archiving them, and return them in order."""
-    where = ["-h", str(bed.place), "-U", "postgres"]
+    connection_options = ["-h", str(bed.place), "-U", "postgres"]
 
     def sql(*statements: str) -> None:
         for statement in statements:
-            words = [str(BIN / "psql"), *where, "-qAt", "-c", statement, "bench"]
+            words = [str(BIN / "psql"), *connection_options, "-qAt", "-c", statement, "bench"]
             subprocess.run(words, check=True, stdout=subprocess.DEVNULL)
 
     status = bed.data / "pg_wal" / "archive_status"
@@ -42,7 +42,7 @@ def backlog(bed: BackupEnvironment, segments: int) -> list[Path]:
     sql("ALTER SYSTEM SET archive_command = 'false'", "SELECT pg_reload_conf()", "SELECT pg_sleep(1)")
     before = {f.stem for f in status.glob("*.ready")}
     while len(pending := sorted({f.stem for f in status.glob("*.ready")} - before)) < segments:
-        words = [str(BIN / "pgbench"), *where, "-n", "-c", "8", "-j", "2", "-T", "10", "bench"]
+        words = [str(BIN / "pgbench"), *connection_options, "-n", "-c", "8", "-j", "2", "-T", "10", "bench"]
         subprocess.run(words, check=True, capture_output=True)
         print(f"{len(pending)} of {segments} segments for the peers", file=sys.stderr, flush=True)
     return [bed.data / "pg_wal" / name for name in pending[:segments]]

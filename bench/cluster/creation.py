@@ -56,8 +56,8 @@ def measure(kubectl: Kubectl, instances: int, timeout: float = 300) -> Creation:
 
 def report(seen: Sequence[Creation], instances: int) -> str:
     """A Markdown table with one line."""
-    ready = [one.ready for one in seen]
-    written = [one.written for one in seen]
+    ready = [run.ready for run in seen]
+    written = [run.written for run in seen]
     cells = (f"{len(seen)}", f"{min(ready):.1f}", f"{statistics.median(ready):.1f}", f"{max(ready):.1f}")
     return "\n".join(
         (

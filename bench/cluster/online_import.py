@@ -86,7 +86,7 @@ def measure_switch(imported: Import, stage: str, log: Path) -> dict[str, Any]:
         load.flowing()
         load.stop()
         figures = load.figures(requested)
-        longest = max(each.ended - each.started for each in load.attempts() if each.ended > requested)
+        longest = max(attempt.ended - attempt.started for attempt in load.attempts() if attempt.ended > requested)
     return {
         "seconds": round(seconds, 1),
         "longest_pause_seconds": round(longest / 1e9, 2),

@@ -55,7 +55,7 @@ exec postgres -D {data}
 
 def settings_file(settings: Mapping[str, str]) -> str:
     """Render postgresql.conf from the compared cluster's settings."""
-    own = {
+    overrides = {
         "listen_addresses": "*",
         "unix_socket_directories": "/run/matriarch",
         "ssl_cert_file": "/etc/matriarch/tls/tls.crt",
@@ -63,8 +63,8 @@ def settings_file(settings: Mapping[str, str]) -> str:
         "ssl_ca_file": "/etc/matriarch/tls/ca.crt",
         "synchronous_standby_names": f'ANY 1 ("{NAME}-1", "{NAME}-2")',
     }
-    kept = {name: value for name, value in settings.items() if name not in OF_THE_CLUSTER}
-    quoted = ((name, value.replace("'", "''")) for name, value in {**kept, **own}.items())
+    inherited = {name: value for name, value in settings.items() if name not in OF_THE_CLUSTER}
+    quoted = ((name, value.replace("'", "''")) for name, value in {**inherited, **overrides}.items())
     return "".join(f"{name} = '{value}'\n" for name, value in quoted)
 
 

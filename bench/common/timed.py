@@ -50,11 +50,11 @@ def timed(
 ) -> Run:
     """Run and measure a program, passing its stderr through. Raises SystemExit for other `exit_codes`."""
     os.sync()  # do not charge this run for the previous run's dirty pages
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-I", "-S", "-c", _STARTER, *words],
         env={**os.environ, **(env or {})}, stdout=subprocess.PIPE, check=True,
     )  # fmt: skip
-    code, seconds, cpu, peak = json.loads(done.stdout)
+    code, seconds, cpu, peak = json.loads(result.stdout)
     if code not in exit_codes:
         sys.exit(f"{name} failed with {code}; see its output above")
     run = Run(name, seconds, cpu, peak << 10)

@@ -89,13 +89,13 @@ class Archive:
             "AWS_ACCESS_KEY_ID": server.access_key,
             "AWS_SECRET_ACCESS_KEY": server.secret_key,
         }
-        where = ("--store", f"s3://{BUCKET}/{status['folder']}", "--endpoint", server.endpoint)
-        command = (sys.executable, "-m", "matriarch.cli.main", "verify", "--recovery", *where, "-o", "json")
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
+        store_options = ("--store", f"s3://{BUCKET}/{status['folder']}", "--endpoint", server.endpoint)
+        command = (sys.executable, "-m", "matriarch.cli.main", "verify", "--recovery", *store_options, "-o", "json")
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=120, check=False)
         try:
-            ranges: list[Object] = json.loads(done.stdout)["reaches"]
+            ranges: list[Object] = json.loads(result.stdout)["reaches"]
         except (ValueError, KeyError) as e:
-            raise DevError(f"matriarch verify --recovery printed no `reaches`: {done.stderr[-500:]}") from e
+            raise DevError(f"matriarch verify --recovery printed no `reaches`: {result.stderr[-500:]}") from e
         return ranges
 
 
@@ -104,10 +104,10 @@ def _describe_missing_wal(reaches: list[Object], backup: str, written: str) -> s
 
     `reaches` comes from `matriarch verify --recovery`. Timeline IDs only increase, so the highest has the write.
     """
-    own = [r for r in reaches if r["backup"] == backup]
-    if not own:
+    backup_reaches = [r for r in reaches if r["backup"] == backup]
+    if not backup_reaches:
         return f"the store has no backup {backup}"
-    newest = max(own, key=lambda r: int(r["timeline"]))
+    newest = max(backup_reaches, key=lambda r: int(r["timeline"]))
     if _position(newest["lastLsn"]) > _position(written):
         return ""
     gap = f": {newest['gap']}" if newest["gap"] else ""

@@ -244,8 +244,8 @@ def _restore_etcd_after_failover(snapshot: ClusterSnapshot, place: InstanceLocat
 
 def _annotate(snapshot: ClusterSnapshot, key: str, value: str) -> None:
     cluster = snapshot.cluster
-    where = ("databasecluster", cluster.name, "-n", cluster.namespace)
-    cluster.kubectl.run("annotate", *where, f"matriarch.dev/{key}={value}", "--overwrite")
+    resource = ("databasecluster", cluster.name, "-n", cluster.namespace)
+    cluster.kubectl.run("annotate", *resource, f"matriarch.dev/{key}={value}", "--overwrite")
 
 
 def _switchover(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> None:

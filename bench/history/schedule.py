@@ -64,8 +64,10 @@ def _round(rng: random.Random, faults: Sequence[Fault], *, pair: bool) -> Round:
     second = rng.choice(others)
     role = rng.choice(first.roles)
     roles = [r for r in second.roles if second.name != first.name or r != role]
-    one = _injection(first, rng, role, 0.0)
-    return Round((one, _injection(second, rng, rng.choice(roles), round(rng.random() * rng.choice(GAPS), 2))))
+    first_injection = _injection(first, rng, role, 0.0)
+    return Round(
+        (first_injection, _injection(second, rng, rng.choice(roles), round(rng.random() * rng.choice(GAPS), 2)))
+    )
 
 
 def _injection(fault: Fault, rng: random.Random, role: str, at: float) -> Injection:

@@ -139,10 +139,10 @@ def main() -> None:
     print("| In the interval: day | In the interval: week |")
     print("|---|---|---|---|---|---|")
     for name in SERIES:
-        each = score(name, TUNING_SEEDS if arguments.tuning else HELD_OUT_SEEDS, arguments.days)
+        result = score(name, TUNING_SEEDS if arguments.tuning else HELD_OUT_SEEDS, arguments.days)
         print(
-            f"| {name} | {each.day_ratio:.2f} | {each.week_ratio:.2f} | {each.recent_line_ratio:.2f} "
-            f"| {each.day_coverage:.0%} | {each.week_coverage:.0%} |",
+            f"| {name} | {result.day_ratio:.2f} | {result.week_ratio:.2f} | {result.recent_line_ratio:.2f} "
+            f"| {result.day_coverage:.0%} | {result.week_coverage:.0%} |",
             flush=True,
         )
 

@@ -44,8 +44,8 @@ class Controller:
         async with aiohttp.request("GET", f"http://127.0.0.1:{PORT}/metrics", timeout=timeout) as response:
             lines = (await response.text()).splitlines()
         prefix = "matriarch_controller_"
-        own = "\n".join(line.removeprefix(prefix) for line in lines if line.startswith(prefix))
-        samples = (sample for family in text_string_to_metric_families(own) for sample in family.samples)
+        unprefixed = "\n".join(line.removeprefix(prefix) for line in lines if line.startswith(prefix))
+        samples = (sample for family in text_string_to_metric_families(unprefixed) for sample in family.samples)
         return {" ".join((sample.name, *sample.labels.values())): sample.value for sample in samples}
 
 

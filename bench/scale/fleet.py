@@ -253,12 +253,12 @@ class Fleet:
                 continue
             cluster.record_positions()
             with suppress(ApiError, Unavailable):  # the result shows the rate that was reached
-                known = lease or await self._wait_for("Lease", cluster.namespace, cluster.name)
+                current = lease or await self._wait_for("Lease", cluster.namespace, cluster.name)
                 lease = None
-                known["metadata"].pop("managedFields", None)
-                known["metadata"]["annotations"][ANNOTATION] = cluster.lease
-                known["spec"]["renewTime"] = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
-                lease = await self.kube.replace(known)
+                current["metadata"].pop("managedFields", None)
+                current["metadata"]["annotations"][ANNOTATION] = cluster.lease
+                current["spec"]["renewTime"] = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
+                lease = await self.kube.replace(current)
                 self.renewals += 1
 
     async def _follow_configs(self) -> None:

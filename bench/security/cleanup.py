@@ -84,7 +84,7 @@ def _load(server: Postgres) -> Iterator[None]:
 
 def _clean_up(server: Postgres) -> int:
     command = [sys.executable, "-m", "matriarch.cli.main", "maintain", "--url", server.url(), "-o", "json"]
-    done = subprocess.run(
+    result = subprocess.run(
         [*command, "--task", "cleanup", "--cleanup", "Session.expires"],
         env={**os.environ, "PYTHONPATH": str(PROJECT / "operator")},
         capture_output=True,
@@ -92,9 +92,9 @@ def _clean_up(server: Postgres) -> int:
         timeout=TIMEOUT,
         check=False,
     )
-    if done.returncode:
-        raise DevError(f"the clean-up failed: {done.stdout}{done.stderr}")
-    return int(json.loads(done.stdout)["gains"]["rowsDeleted"])
+    if result.returncode:
+        raise DevError(f"the clean-up failed: {result.stdout}{result.stderr}")
+    return int(json.loads(result.stdout)["gains"]["rowsDeleted"])
 
 
 def _latencies(server: Postgres) -> Iterator[tuple[float, float]]:
@@ -120,7 +120,7 @@ def measure(rows: int = 1_000_000, seconds: int = 20) -> dict[str, Any]:
             deleted = _clean_up(server)
             end = time.time()
             time.sleep(seconds)
-        latencies = [each for each in _latencies(server) if each[0] > warm]
+        latencies = [sample for sample in _latencies(server) if sample[0] > warm]
     during = statistics.quantiles([ms for at, ms in latencies if start <= at <= end], n=100)[-1]
     without = statistics.quantiles([ms for at, ms in latencies if not start <= at <= end], n=100)[-1]
     return {

@@ -107,13 +107,13 @@ def deploy(kube_cluster: KubeCluster) -> Workload:
         namespace=NAMESPACE,
     )
     cluster.wait_ready(timeout=START_TIMEOUT)
-    for what, is_ready in {
+    for description, is_ready in {
         "the pooler": lambda: has_condition(cluster.get(), "PoolerAvailable"),
         "WAL archiving": lambda: has_condition(cluster.get(), "ArchivingWal"),
         "the role": lambda: has_condition(kubectl.get("databaserole", ROLE, NAMESPACE), "Ready"),
         "the first backup": lambda: "lastSuccess" in workload.status("backupschedule", SCHEDULE),
     }.items():
-        wait(what, is_ready, timeout=START_TIMEOUT, poll=1, show=cluster.describe)
+        wait(description, is_ready, timeout=START_TIMEOUT, poll=1, show=cluster.describe)
     return workload
 
 

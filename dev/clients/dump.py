@@ -19,19 +19,27 @@ KINDS = (
 def dump(kubectl: Kubectl, namespaces: list[str], folder: Path) -> None:
     """Dump these namespaces below `folder`. If something cannot be read, its file holds the error."""
     for namespace in namespaces:
-        where = folder / namespace
-        where.mkdir(parents=True, exist_ok=True)
+        namespace_folder = folder / namespace
+        namespace_folder.mkdir(parents=True, exist_ok=True)
         for kind in KINDS:
-            _write(where / f"{kind}.yaml", kubectl, "get", kind, "-n", namespace, "-o", "yaml")
-        _write(where / "secrets.txt", kubectl, "get", "secret", "-n", namespace, "-o", "name")
+            _write(namespace_folder / f"{kind}.yaml", kubectl, "get", kind, "-n", namespace, "-o", "yaml")
+        _write(namespace_folder / "secrets.txt", kubectl, "get", "secret", "-n", namespace, "-o", "name")
         _write(
-            where / "events.txt", kubectl, "get", "events", "-n", namespace, "--sort-by=.lastTimestamp", "-o", "wide"
+            namespace_folder / "events.txt",
+            kubectl,
+            "get",
+            "events",
+            "-n",
+            namespace,
+            "--sort-by=.lastTimestamp",
+            "-o",
+            "wide",
         )
         for pod in _pods(kubectl, namespace):
-            _write(where / f"{pod}.describe.txt", kubectl, "describe", "pod", pod, "-n", namespace)
+            _write(namespace_folder / f"{pod}.describe.txt", kubectl, "describe", "pod", pod, "-n", namespace)
             logs = ("logs", pod, "-n", namespace, "--all-containers", "--timestamps")
-            _write(where / f"{pod}.log", kubectl, *logs)
-            _write(where / f"{pod}.previous.log", kubectl, *logs, "--previous")
+            _write(namespace_folder / f"{pod}.log", kubectl, *logs)
+            _write(namespace_folder / f"{pod}.previous.log", kubectl, *logs, "--previous")
     _write(folder / "nodes.txt", kubectl, "describe", "nodes")
 
 

@@ -58,13 +58,13 @@ class Kubectl:
         command = [*kubectl_command(), "--kubeconfig", str(self.kubeconfig), *words]
         shown = f"kubectl {' '.join(words)}"
         try:
-            done = subprocess.run(command, input=stdin, text=True, capture_output=True, timeout=timeout, check=False)
+            result = subprocess.run(command, input=stdin, text=True, capture_output=True, timeout=timeout, check=False)
         except subprocess.TimeoutExpired as e:
             raise KubectlError(f"`{shown}` has not ended after {timeout:.0f} s", "") from e
-        if done.returncode:
-            stderr = done.stderr.strip()
+        if result.returncode:
+            stderr = result.stderr.strip()
             raise KubectlError(f"`{shown}` failed: {stderr[-2000:]}", stderr)
-        return done.stdout
+        return result.stdout
 
     def get(self, kind: str, name: str, namespace: str | None = None) -> Object | None:
         """Return the object, or None if it does not exist."""
@@ -85,9 +85,9 @@ class Kubectl:
         """All objects of a kind, in one namespace or in all."""
         with contextlib.suppress(reads.NeedsKubectl):
             return reads.of(self.kubeconfig).list(kind, namespace, labels)
-        where = _scope(namespace) or ["--all-namespaces"]
+        scope = _scope(namespace) or ["--all-namespaces"]
         chosen = ["-l", labels] if labels else []
-        items: list[Object] = json.loads(self.run("get", kind, *where, *chosen, "-o", "json"))["items"]
+        items: list[Object] = json.loads(self.run("get", kind, *scope, *chosen, "-o", "json"))["items"]
         return items
 
     def apply(self, *objects: Object | Path, namespace: str | None = None, dry_run: bool = False) -> str:

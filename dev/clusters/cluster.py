@@ -150,9 +150,9 @@ class KubeCluster:
 
 def _address_for_pods(cluster_type: Kind) -> str:
     """This machine's address as pods see it."""
-    given = os.environ.get("HOST_ADDRESS")
-    if given:
-        return given
+    override = os.environ.get("HOST_ADDRESS")
+    if override:
+        return override
     if cluster_type == "kind":
         networks = json.loads(run("docker", "network", "inspect", "kind"))[0]["IPAM"]["Config"]
         for network in networks:

@@ -60,10 +60,10 @@ async def deploy(connection: Connection) -> list[str]:
     async with connection.transaction():
         await connection.execute(HISTORY)
         rows = await connection.fetch('SELECT migration_name, checksum FROM "_prisma_migrations"')
-        known = {row["migration_name"]: row["checksum"] for row in rows}
+        applied_checksums = {row["migration_name"]: row["checksum"] for row in rows}
         for migration in migrations():
-            if migration.name in known:
-                if known[migration.name] != migration.checksum:
+            if migration.name in applied_checksums:
+                if applied_checksums[migration.name] != migration.checksum:
                     message = f"migration {migration.name} was changed after it had been applied; restore its file"
                     raise ValueError(message)
                 continue

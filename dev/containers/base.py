@@ -67,11 +67,11 @@ def can_bootstrap() -> bool:
 def ensure() -> str:
     """Return the base image's name in buildah's store. Creating it takes under a minute, once."""
     need_tools("buildah")
-    wanted = f"{NAME}-{key()}"
+    image_name = f"{NAME}-{key()}"
     with lock(CACHE / "base.lock"):
-        if not succeeds("buildah", "inspect", "--type", "image", wanted):
-            _commit(_bootstrap(), wanted)
-    return wanted
+        if not succeeds("buildah", "inspect", "--type", "image", image_name):
+            _commit(_bootstrap(), image_name)
+    return image_name
 
 
 def _bootstrap() -> Path:

@@ -203,10 +203,10 @@ def _foreign_platform() -> str:
     if not name:
         return ""
     if engine() == "docker":
-        own = run("docker", "version", "--format", "{{.Server.Os}}/{{.Server.Arch}}", timeout=30).strip()
+        native = run("docker", "version", "--format", "{{.Server.Os}}/{{.Server.Arch}}", timeout=30).strip()
     else:
-        own = {"x86_64": "linux/amd64", "aarch64": "linux/arm64"}.get(platform.machine(), "")
-    return "" if name == own else name
+        native = {"x86_64": "linux/amd64", "aarch64": "linux/arm64"}.get(platform.machine(), "")
+    return "" if name == native else name
 
 
 def _platform_flags() -> list[str]:
@@ -385,7 +385,7 @@ def _build(containerfile: Path, context: Path, target: str, name: str, log_name:
     with tempfile.TemporaryDirectory(prefix="matriarch-secrets-") as folder, log.open("w") as f:
         for key, path in write_secrets(Path(folder)).items():
             argv += ["--secret", f"id={key},src={path}"]
-        done = subprocess.run(
+        result = subprocess.run(
             [*argv, "--file", str(containerfile), str(context)],
             stdout=f,
             stderr=f,
@@ -395,7 +395,7 @@ def _build(containerfile: Path, context: Path, target: str, name: str, log_name:
             umask=0o022,  # buildah passes it on to the build steps
             env={**os.environ, "DOCKER_BUILDKIT": "1"},
         )
-    if done.returncode:
+    if result.returncode:
         raise DevError(f"building {name} failed (the full log is {log}):\n{_cause(log.read_text(errors='replace'))}")
     for warning in dict.fromkeys(_WARNING.findall(log.read_text(errors="replace"))):
         say(warning)

@@ -27,10 +27,12 @@ def delete_and_undo(cluster: Cluster) -> str:
         arguments = ("undo", cluster.name, "--transaction", str(transaction), "--apply")
         say(f"matriarch {' '.join(arguments)}")
         command = (sys.executable, "-m", "matriarch.cli.main", *arguments, "-n", cluster.namespace, "--timeout=240")
-        done = json.loads(run(*command, "-o", "json", env=os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)}))
+        result = json.loads(
+            run(*command, "-o", "json", env=os.environ | {"KUBECONFIG": str(cluster.kubectl.kubeconfig)})
+        )
         if database.rows(CHECKSUM) != before or not database.rows("""SELECT FROM "User" WHERE name = 'Later'"""):
             raise DevError(f"the rows are not as expected after the undo of transaction {transaction}")
     return (
         f"matriarch {' '.join(arguments)}\n"
-        f"{done['reverted']:,} rows are back in {len(done['tables'])} tables, and a later write is kept"
+        f"{result['reverted']:,} rows are back in {len(result['tables'])} tables, and a later write is kept"
     )

@@ -42,7 +42,7 @@ def page(kinds: Iterable[type[Resource]]) -> str:
             earlier = links | earlier  # Only the first table lists the fields.
         if rules := list(_rules(schema, "")):
             parts.append(f"\n### Rules of {names['kind']}\n\nThe API server rejects violations of these rules.\n\n")
-            parts.extend(f"- {where}{text}\n" for where, text in rules)
+            parts.extend(f"- {location}{text}\n" for location, text in rules)
     return "".join(parts)
 
 
@@ -69,11 +69,11 @@ def _linked(rows: list[_Row], earlier: dict[tuple[_Row, ...], str]) -> Iterator[
 
 def _fields(schema: dict[str, Any], path: str) -> Iterator[_Row]:
     for name, part in schema.get("properties", {}).items():
-        here = f"{path}.{name}" if path else name
+        field_path = f"{path}.{name}" if path else name
         mark = "*" if name in schema.get("required", []) else ""
-        yield here, mark, _type(part), part.get("description", "").replace("|", "\\|")
+        yield field_path, mark, _type(part), part.get("description", "").replace("|", "\\|")
         inner = part.get("items", part)
-        yield from _fields(inner, f"{here}[]" if "items" in part else here)
+        yield from _fields(inner, f"{field_path}[]" if "items" in part else field_path)
 
 
 def _type(part: dict[str, Any]) -> str:
@@ -98,8 +98,8 @@ def _rules(schema: dict[str, Any], path: str) -> Iterator[tuple[str, str]]:
     if schema.get("type") == "string":  # Its rule only checks the value's form.
         return
     for rule in schema.get("x-kubernetes-validations", []):
-        where = f"{path}{rule.get('fieldPath', '')}".lstrip(".")
-        yield (f"`{where}`: " if where else ""), rule["message"]
+        location = f"{path}{rule.get('fieldPath', '')}".lstrip(".")
+        yield (f"`{location}`: " if location else ""), rule["message"]
     for name, part in schema.get("properties", {}).items():
         yield from _rules(part, f"{path}.{name}")
     if "items" in schema:

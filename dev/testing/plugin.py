@@ -44,8 +44,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         suite = suite_of(item.nodeid.partition("::")[0], beside="beside" in marks)
         if area == CORE and not suite.in_core:
             raise pytest.UsageError(f"{item.nodeid} would never run: `make test` skips the suite {suite.name}")
-        wanted = area == config.option.area and config.option.suite in (None, suite.name)
-        (selected if wanted else deselected).append(item)
+        is_selected = area == config.option.area and config.option.suite in (None, suite.name)
+        (selected if is_selected else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
     items[:] = selected
 

@@ -89,7 +89,7 @@ def _create(packages: Iterable[str], root: Path, prefix: Path) -> None:
     command += ["--channel", "conda-forge", "--override-channels", "--no-deps", *packages]
     environment = {**os.environ, "CONDA_PKGS_DIRS": str(root / "pkgs")}
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -100,8 +100,8 @@ def _create(packages: Iterable[str], root: Path, prefix: Path) -> None:
         )
     except subprocess.TimeoutExpired:
         raise DevError(f"conda-forge did not answer within {LIMIT:.0f} s") from None
-    if done.returncode:
-        raise DevError(f"micromamba: {(done.stderr or done.stdout).strip()[-300:]}")
+    if result.returncode:
+        raise DevError(f"micromamba: {(result.stderr or result.stdout).strip()[-300:]}")
 
 
 def _check_digest(path: Path, expected: str) -> None:

@@ -40,9 +40,9 @@ def fetch(package: str, path: str, folder: Path, *, suite: str = "") -> None:
     work.mkdir()
     try:
         for archive in download([package], work, suite=suite):
-            done = _run("dpkg-deb", "--extract", str(archive), "all", cwd=work)
-            if done.returncode:
-                raise DevError(f"dpkg-deb: {done.stderr.strip()[-300:]}")
+            result = _run("dpkg-deb", "--extract", str(archive), "all", cwd=work)
+            if result.returncode:
+                raise DevError(f"dpkg-deb: {result.stderr.strip()[-300:]}")
         (work / "all" / path).rename(folder / Path(path).name)
     except subprocess.TimeoutExpired:
         raise DevError(f"Debian's package {package} did not come within {LIMIT:.0f} s") from None
@@ -57,9 +57,9 @@ def download(packages: Sequence[str], folder: Path, *, suite: str = "") -> list[
     apt = ["apt-get", *(["-c", str(_configure(folder, suite))] if suite else [])]
     if _run(*apt, "download", "-q", *packages, cwd=folder).returncode:
         _run(*apt, "update", "-q", cwd=folder)  # the list of packages may be old, or was never fetched
-        done = _run(*apt, "download", "-q", *packages, cwd=folder)
-        if done.returncode:
-            raise DevError(f"apt-get download {' '.join(packages)}: {done.stderr.strip()[-300:]}")
+        result = _run(*apt, "download", "-q", *packages, cwd=folder)
+        if result.returncode:
+            raise DevError(f"apt-get download {' '.join(packages)}: {result.stderr.strip()[-300:]}")
     return sorted(folder.glob("*.deb"))
 
 

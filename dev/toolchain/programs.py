@@ -303,10 +303,10 @@ def _compile(program: Program, staging: Path) -> None:
     flags = ["-ldflags", program.ldflags, "-gcflags", "all=-dwarf=false", "-tags", program.tags]
     command[2:2] = [*flags, *(f"-gcflags={pattern}=-dwarf=false -N -l" for pattern in program.unoptimized)]
     with log.open("w") as f:
-        done = subprocess.run(
+        result = subprocess.run(
             command, cwd=cwd, env=env, stdout=f, stderr=f, stdin=subprocess.DEVNULL, timeout=3600, check=False
         )
-    if done.returncode:
+    if result.returncode:
         last = "\n".join(log.read_text(errors="replace").splitlines()[-15:])
         raise DevError(f"building {program.name} failed (the full log is {log}):\n{last}")
 

@@ -192,7 +192,9 @@ async def test_a_partition_that_bypasses_its_tables_policies_is_reported(box):
     async def reported(script):
         await execute_script(server, script)
         found = (await run_audit(server)).findings
-        return [(each.subject, each.evidence["roles"]) for each in found if each.id == "unprotected-partition"]
+        return [
+            (finding.subject, finding.evidence["roles"]) for finding in found if finding.id == "unprotected-partition"
+        ]
 
     tables = """
         CREATE ROLE clerk LOGIN; CREATE ROLE office LOGIN BYPASSRLS; SET ROLE app;

@@ -14,9 +14,9 @@ MESSAGES = {"because", "warnings", "findings"}  # keys of the JSON output whose 
 def decrypt(*arguments: object) -> str:
     """Run the standalone decryptor, isolated from the project's package."""
     command = [sys.executable, "-I", str(DECRYPTOR), *map(str, arguments)]
-    done = Checkout().run(command, {"MATRIARCH_PASSPHRASE": V0_3_FIRST.read("stores")["passphrase"]})
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    result = Checkout().run(command, {"MATRIARCH_PASSPHRASE": V0_3_FIRST.read("stores")["passphrase"]})
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
 def assert_contains(actual: object, expected: object, path: str = "$") -> None:

@@ -42,9 +42,9 @@ class Project:
         """Run `matriarch migrate`, check its exit code, and return its JSON output."""
         url = f"file:{self.folder}/app.db" if self.engine == "sqlite" else self.server.url(self.case, "app")
         source = ("--migrations", self.folder / "migrations", "--tool", CASES[self.case]["tool"])
-        done = checkout.run(checkout.command("migrate", *arguments, "--url", url, *source, "-o", "json"))
-        assert done.returncode == exit_code, f"exit code {done.returncode}:\n{done.stdout}{done.stderr}"
-        return json.loads(done.stdout or "null")
+        result = checkout.run(checkout.command("migrate", *arguments, "--url", url, *source, "-o", "json"))
+        assert result.returncode == exit_code, f"exit code {result.returncode}:\n{result.stdout}{result.stderr}"
+        return json.loads(result.stdout or "null")
 
     def deploy_next(self, checkout: Checkout) -> Any:
         """Resolve the failed migration if there is one, add the case's next files, and deploy them."""

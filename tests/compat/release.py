@@ -43,7 +43,7 @@ class Release:
         """Return the items of earlier releases, which this release's surface.json need not repeat."""
         if kind == "crd_required_fields":  # the only set that may shrink
             return set()
-        return {item for each in RELEASES[: RELEASES.index(self)] for item in each.read("surface").get(kind, ())}
+        return {item for release in RELEASES[: RELEASES.index(self)] for item in release.read("surface").get(kind, ())}
 
     def surface(self) -> dict[str, set[str]]:
         return {kind: {*items, *self.inherited_surface(kind)} for kind, items in self.read("surface").items()}
@@ -137,9 +137,11 @@ class Checkout:
 
     def output(self, *arguments: object, env: Mapping[str, str] | None = None) -> str:
         """Run `matriarch`, which must succeed, and return its standard output."""
-        done = self.run(self.command(*arguments), env)
-        assert done.returncode == 0, f"matriarch {arguments} ended with {done.returncode}:\n{done.stdout}{done.stderr}"
-        return done.stdout
+        result = self.run(self.command(*arguments), env)
+        assert result.returncode == 0, (
+            f"matriarch {arguments} ended with {result.returncode}:\n{result.stdout}{result.stderr}"
+        )
+        return result.stdout
 
     def json(self, *arguments: object, env: Mapping[str, str] | None = None) -> Any:
         """Run `matriarch ... -o json`, which must succeed, and return the parsed output."""

@@ -75,7 +75,7 @@ def test_documents_of_an_import_keep_their_values(kind: type) -> None:
 def test_a_restore_point_is_found_by_its_time(state: Path, name: str) -> None:
     recorded = RECORDED["restore_points"][name]
     located = encode(MemberFolders(state / "restore-points").run(LocateTask(time=recorded["time"])).located)
-    assert_contains(*({**each, "spec": unpack(each["spec"])} for each in (located, recorded)))
+    assert_contains(*({**point, "spec": unpack(point["spec"])} for point in (located, recorded)))
 
 
 def test_a_failed_drill_still_counts_and_a_cleared_failure_does_not(state: Path) -> None:

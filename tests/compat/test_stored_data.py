@@ -83,9 +83,9 @@ def test_verify_finds_a_changed_byte(stores: Path, scratch: Path, pattern: str) 
     content = bytearray(file.read_bytes())
     content[-20] ^= 1
     file.write_bytes(content)
-    done = product.run(product.command("verify", "--store", store, "--key-file", stores / "throw-away.key", "-ojson"))
-    assert done.returncode == 1
-    assert len(json.loads(done.stdout)["backups"]) == 4  # a report, not a crash
+    result = product.run(product.command("verify", "--store", store, "--key-file", stores / "throw-away.key", "-ojson"))
+    assert result.returncode == 1
+    assert len(json.loads(result.stdout)["backups"]) == 4  # a report, not a crash
 
 
 @pytest.mark.parametrize("name", ["plain", "directory", "public-key", "unencrypted"])

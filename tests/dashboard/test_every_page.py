@@ -22,8 +22,8 @@ async def test_every_page_opens_beside_all_samples_and_their_events(api: Api) ->
     world = api.world
     await bind_role(world, {"name": "reader", "namespace": world.namespace}, "ClusterRole", "cluster-admin")
     files = sorted((PROJECT / "manifests/samples").glob("*.yaml"))
-    samples = [each for file in files for each in yaml.safe_load_all(file.read_text()) if each]
-    specs = [(each["kind"], each["spec"]) for each in samples if each["apiVersion"].startswith(GROUP)]
+    samples = [document for file in files for document in yaml.safe_load_all(file.read_text()) if document]
+    specs = [(document["kind"], document["spec"]) for document in samples if document["apiVersion"].startswith(GROUP)]
     specs.append(("Backup", {"cluster": "orders", "target": "primary"}))  # as a Migration creates it
     for number, (kind, spec) in enumerate(specs):
         metadata = {"name": f"sample-{number}", "namespace": world.namespace}
@@ -52,12 +52,12 @@ async def test_an_application_is_led_to_the_home_writer(api: Api) -> None:
 async def test_without_a_primary_every_page_is_read_from_a_replica(api: Api) -> None:
     # orders-3 is asked first, but has lost its Pod. Only orders-1 has a certificate for query text.
     survivor = {**instance_statuses()[0], "role": "replica", "ready": False}
-    gone = [{"name": "orders-3", "state": "running", "lsn": "0/1"}, {"name": "orders-2", "state": "unreachable"}]
+    instances = [{"name": "orders-3", "state": "running", "lsn": "0/1"}, {"name": "orders-2", "state": "unreachable"}]
     since = "2026-03-01T02:00:09Z"
     until = "2026-03-03T05:00:09Z"
     await api.set_status(
         primary=None,
-        instanceStatuses=[survivor, *gone],
+        instanceStatuses=[survivor, *instances],
         conditions=[{"type": "Available", "status": "False", "reason": "QuorumLost", "lastTransitionTime": until}],
         recoveryWindow={"store": "offsite", "place": "s3://backups", "since": since, "until": until},
         endpoints={"write": "orders-rw.shop.svc", "read": "orders-ro.shop.svc", "secret": "orders-app"},
@@ -72,7 +72,7 @@ async def test_without_a_primary_every_page_is_read_from_a_replica(api: Api) -> 
     assert "--replica" in pages["connect"]
     assert (await api.call("viewer", INSIGHTS))[1]["hasQueryText"] is False
 
-    await api.set_status(instanceStatuses=gone)
+    await api.set_status(instanceStatuses=instances)
     assert await api.refusal("viewer", INSIGHTS) == (502, "NoPrimary")
     with pytest.raises(AssertionError, match="overview"):
         await visit(api, "no-instance")

@@ -306,14 +306,14 @@ async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
     assert len(await world.kube.list("Backup", world.namespace)) == 1
 
     for succeeds in (False, True):
-        before = {each["metadata"]["name"] for each in await world.kube.list("Backup", world.namespace)}
+        before = {item["metadata"]["name"] for item in await world.kube.list("Backup", world.namespace)}
         await keyboard.press("Enter")
         await tab.tab_to(tab.button("Start backup"))
         await keyboard.press("Enter")
         await expect(tab.dialog.get_by_role("status")).to_contain_text("Pending")
-        (name,) = {each["metadata"]["name"] for each in await world.kube.list("Backup", world.namespace)} - before
+        (name,) = {item["metadata"]["name"] for item in await world.kube.list("Backup", world.namespace)} - before
         file = (await world.reconcile("Backup", name))["status"]["backupName"]
-        (job,) = [each for each in await world.jobs("backup") if each["metadata"]["ownerReferences"][0]["name"] == name]
+        (job,) = [item for item in await world.jobs("backup") if item["metadata"]["ownerReferences"][0]["name"] == name]
         if succeeds:
             await world.complete_job(job, backup_result(file))
         else:

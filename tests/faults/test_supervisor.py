@@ -134,8 +134,8 @@ def test_not_even_a_process_that_keeps_forking_escapes(pod: Pod) -> None:
     pod.call("start_postgres", ["/bin/sh", "-c", script], {"PATH": os.environ["PATH"]})
     time.sleep(0.3)
     assert pod.call("kill_others", 10) is True
-    left = [command_line(c) for c in child_pids(pod.pid1)]
-    assert len(left) == 2, left
+    survivors = [command_line(c) for c in child_pids(pod.pid1)]
+    assert len(survivors) == 2, survivors
     assert pod.call("state")["postgres"] is None
 
 
@@ -259,10 +259,10 @@ def test_all_processes_are_killed_after_grace_period(tmp_path: Path) -> None:
     pod = Pod(tmp_path / "pod", grace=1)
     try:
         _, backend = start_postmaster(pod)
-        asked = time.monotonic()
+        requested_at = time.monotonic()
         os.kill(pod.pid1, signal.SIGTERM)
         assert pod.exit_status() == 0
-        assert 0.8 < time.monotonic() - asked < 2
+        assert 0.8 < time.monotonic() - requested_at < 2
         assert not is_alive(backend)
     finally:
         pod.close()

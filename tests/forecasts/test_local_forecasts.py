@@ -34,8 +34,8 @@ def url(tmp_path):
 def test_the_command(url, tmp_path):
     options = {"expect": 1, "XDG_STATE_HOME": str(tmp_path)}
     result = json_output("forecast", "--url", url, **options)
-    assert [each["resource"] for each in result["forecasts"] if each["backtest"]["runs"]][-1] == "sequence"
-    assert "sequence-forecast" in [each["id"] for each in result["findings"]]
+    assert [finding["resource"] for finding in result["forecasts"] if finding["backtest"]["runs"]][-1] == "sequence"
+    assert "sequence-forecast" in [finding["id"] for finding in result["findings"]]
     text = matriarch("forecast", "--url", url, **options)
     print(text)
     assert "app.public.orders_id_seq" in text

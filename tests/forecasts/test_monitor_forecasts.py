@@ -54,7 +54,7 @@ async def test_forecasts_reach_the_document_the_metrics_and_the_report(primary, 
     assert scrape.value(LIMIT, resource="sequence") == sequence.limit_seconds
     assert scrape.value(LIMIT, resource="transaction-ids") == math.inf
     _, report = await monitor.get("/v1/report")
-    assert ("sequence-forecast", "critical") in [(each["id"], each["severity"]) for each in report["findings"]]
+    assert ("sequence-forecast", "critical") in [(finding["id"], finding["severity"]) for finding in report["findings"]]
     assert "numpy" not in await asyncio.to_thread(Path(f"/proc/{monitor.process.pid}/maps").read_text)
 
 
@@ -67,5 +67,5 @@ async def test_a_new_cluster_reports_a_volume_that_is_filling(primary, start_mon
             store.record_metrics(MetricPoint(now - ago, primary.instance, volume_used_bytes=earlier, volume_bytes=size))
     monitor = start_monitor(primary)
     _, document = await monitor.get(FORECAST_PATH)
-    assert [(each["id"], each["severity"]) for each in document["findings"]] == [("disk-forecast", "critical")]
+    assert [(finding["id"], finding["severity"]) for finding in document["findings"]] == [("disk-forecast", "critical")]
     assert (await monitor.scrape()).value("matriarch_forecast_volume_full_seconds") == pytest.approx(8 * HOUR, rel=0.2)

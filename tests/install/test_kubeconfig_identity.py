@@ -100,8 +100,8 @@ async def test_a_plugin_logs_in_with_a_certificate(server: apiserver.ApiServer, 
 
 def test_a_failing_plugin_does_not_fall_back_to_the_certificate(server: apiserver.ApiServer, tmp_path: Path) -> None:
     user = {"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "false"}}
-    done = list_clusters(kubeconfig(server, tmp_path, user))
-    assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (4, "", 1)
+    result = list_clusters(kubeconfig(server, tmp_path, user))
+    assert (result.returncode, result.stdout, len(result.stderr.splitlines())) == (4, "", 1)
 
 
 @pytest.mark.parametrize(("name", "exit_code"), [("localhost", 0), ("other.invalid", 4)])
@@ -119,8 +119,8 @@ def test_the_controller_refuses_impersonation(server: apiserver.ApiServer, tmp_p
         "MATRIARCH_POSTGRES_IMAGES": '{"17": "image"}',
     }
     command = [sys.executable, "-m", "matriarch.controller.main"]
-    done = subprocess.run(
+    result = subprocess.run(
         command, env=os.environ | environment, capture_output=True, text=True, timeout=60, check=False
     )
-    assert done.returncode == 1
-    assert "impersonation" in done.stdout + done.stderr
+    assert result.returncode == 1
+    assert "impersonation" in result.stdout + result.stderr

@@ -76,9 +76,9 @@ class TestDefinitions:
             assert kubectl.run("apply", "-n", new_namespace(http), "--validate=strict", "-f", sample)
 
     def test_good_specs_are_accepted(self, http: Http) -> None:
-        for what, kind, change in GOOD:
+        for description, kind, change in GOOD:
             answer = http.create(manifest(kind, change), "default", dry_run=True)
-            assert answer.code == 201, (what, answer.body)
+            assert answer.code == 201, (description, answer.body)
 
     def test_bad_specs_are_refused_by_their_rule(self, http: Http) -> None:
         for case in (case for case in BAD if case.old is None):

@@ -54,27 +54,27 @@ def test_help_and_version(scripts: Path, tmp_path: Path, name: str) -> None:
 
 
 def test_the_demo_needs_only_the_package(scripts: Path, tmp_path: Path) -> None:
-    done = execute(scripts / "matriarch", "demo", "--no-serve", home=tmp_path)
-    assert (done.returncode, list(tmp_path.iterdir())) == (0, []), done.stdout + done.stderr
+    result = execute(scripts / "matriarch", "demo", "--no-serve", home=tmp_path)
+    assert (result.returncode, list(tmp_path.iterdir())) == (0, []), result.stdout + result.stderr
 
 
 def test_a_key_is_generated(scripts: Path, tmp_path: Path) -> None:
-    done = execute(scripts / "matriarch", "keys", "make", "--private", "key", "--public", "key.pub", home=tmp_path)
-    assert done.returncode == 0, done.stderr
+    result = execute(scripts / "matriarch", "keys", "make", "--private", "key", "--public", "key.pub", home=tmp_path)
+    assert result.returncode == 0, result.stderr
     assert b"" != (tmp_path / "key").read_bytes() != (tmp_path / "key.pub").read_bytes()
 
 
 def test_a_local_store_is_listed(scripts: Path, tmp_path: Path) -> None:
     (tmp_path / "store").mkdir()
-    done = execute(scripts / "matriarch", "backups", "--store", tmp_path / "store", "-o", "json", home=tmp_path)
-    assert done.returncode == 0, done.stderr
-    assert json.loads(done.stdout) == {"backups": [], "damaged": []}
+    result = execute(scripts / "matriarch", "backups", "--store", tmp_path / "store", "-o", "json", home=tmp_path)
+    assert result.returncode == 0, result.stderr
+    assert json.loads(result.stdout) == {"backups": [], "damaged": []}
 
 
 def test_a_missing_kubeconfig_is_one_line_of_error(scripts: Path, tmp_path: Path) -> None:
-    done = execute(scripts / "matriarch", "list", home=tmp_path)
-    assert done.returncode == 1
-    (line,) = done.stderr.splitlines()
+    result = execute(scripts / "matriarch", "list", home=tmp_path)
+    assert result.returncode == 1
+    (line,) = result.stderr.splitlines()
     assert "KUBECONFIG" in line
 
 
@@ -86,8 +86,8 @@ def test_every_lazy_import_of_the_command_is_installed(scripts: Path, tmp_path: 
     modules = graph.find_upstream_modules("matriarch.cli", as_package=True) | graph.find_descendants("matriarch.cli")
     assert {"boto3", "kubernetes", "typer"} <= modules
     code = "import importlib, sys\nfor name in sys.argv[1:]: importlib.import_module(name)"
-    done = execute(scripts / "python", "-c", code, *sorted(modules), home=tmp_path)
-    assert done.returncode == 0, done.stderr
+    result = execute(scripts / "python", "-c", code, *sorted(modules), home=tmp_path)
+    assert result.returncode == 0, result.stderr
 
 
 def test_the_wheel_has_every_file_of_the_package(wheel: Path) -> None:

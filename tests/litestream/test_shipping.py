@@ -98,11 +98,11 @@ def test_litestream_cannot_encrypt(to_directory: Shipping) -> None:
     file = to_directory.folder / "age.yml"
     file.write_text(json.dumps(settings))
 
-    done = subprocess.run(
+    result = subprocess.run(
         [to_directory.program, "replicate", "-once", "-config", file], capture_output=True, timeout=60, check=False
     )
-    assert done.returncode != 0
-    assert b"encryption is not currently supported" in done.stderr + done.stdout
+    assert result.returncode != 0
+    assert b"encryption is not currently supported" in result.stderr + result.stdout
 
     with to_directory.running():
         to_directory.add("Zq7-plainly-readable")

@@ -20,7 +20,9 @@ def url(request, tmp_path):
 
 def clean_up(url, rule, expect=0):
     (task,) = json_output("maintain", "--url", url, "--task", "cleanup", "--cleanup", rule, expect=expect)["tasks"]
-    return task["gains"]["rowsDeleted"], {each["id"]: each["evidence"].get("rows") for each in task["findings"]}
+    return task["gains"]["rowsDeleted"], {
+        finding["id"]: finding["evidence"].get("rows") for finding in task["findings"]
+    }
 
 
 @pytest.mark.parametrize("url", ["sqlite", "postgresql"], indirect=True)

@@ -247,8 +247,8 @@ def test_an_owners_function_leaves_no_prepared_statement_in_the_session(server):
         finally:
             await session.close()
 
-    report, left = asyncio.run(check())
-    assert (report.checked, report.recounted, left) == (1, 1, [])
+    report, leftovers = asyncio.run(check())
+    assert (report.checked, report.recounted, leftovers) == (1, 1, [])
 
 
 def test_a_superuser_queries_no_table_on_a_standby(server):

@@ -14,9 +14,9 @@ from tests.migrations.project import KEY, Project
 def matriarch(project: Project, *arguments: object, expect: int = 0):
     runner = CliRunner(env={"BACKUP_ENCRYPTION_KEY": KEY, "DATABASE_URL": None})
     with contextlib.chdir(project.root):
-        done = runner.invoke(app, list(map(str, arguments)), catch_exceptions=False)
-    assert done.exit_code == expect, done.output
-    return done
+        result = runner.invoke(app, list(map(str, arguments)), catch_exceptions=False)
+    assert result.exit_code == expect, result.output
+    return result
 
 
 def check(project: Project, *arguments: object, reason: str | None = None):
@@ -29,7 +29,9 @@ def deploy(project: Project, *arguments: object, reason: str | None = None):
 
 def _migrate(project: Project, verb: str, *arguments: object, reason: str | None):
     """Return the JSON report, which must have an error with this reason, or none."""
-    done = matriarch(project, "migrate", verb, "-o", "json", *arguments, expect={None: 0, "BadSpec": 2}.get(reason, 1))
-    report = json.loads(done.stdout)
-    assert (report["error"] or {}).get("reason") == reason, done.output
+    result = matriarch(
+        project, "migrate", verb, "-o", "json", *arguments, expect={None: 0, "BadSpec": 2}.get(reason, 1)
+    )
+    report = json.loads(result.stdout)
+    assert (report["error"] or {}).get("reason") == reason, result.output
     return report

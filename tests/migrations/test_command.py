@@ -182,5 +182,5 @@ def test_each_command_uses_the_placeholders(sqlite: Project) -> None:
 def test_generate_looks_at_the_project_of_the_given_migrations(sqlite: Project) -> None:
     (sqlite.root / "api").mkdir()
     (sqlite.root / "api/package.json").write_text('{"devDependencies": {"prisma": "8.0.1"}}')
-    done = sqlite.run("generate", "--migrations", "api/prisma/migrations", expect=1, PATH="")
-    assert "[PrismaUnsupported]" in done.stderr
+    result = sqlite.run("generate", "--migrations", "api/prisma/migrations", expect=1, PATH="")
+    assert "[PrismaUnsupported]" in result.stderr

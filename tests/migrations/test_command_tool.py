@@ -124,8 +124,8 @@ class Pod:
         store = local_store(self.folder / "store")
         source = Server.from_url(f"{self.server.url()}&port={self.server.port}")
         task = BackupTask(databases=("app",))
-        made, _ = await backup(BackupRequest(store=store, servers=[source], prefer="any", key=KEY, task=task))
-        return restored_copy(store, (KEY,), made.body.name, CopyOptions(role="app", loopback=True, in_pod=True))
+        manifest, _ = await backup(BackupRequest(store=store, servers=[source], prefer="any", key=KEY, task=task))
+        return restored_copy(store, (KEY,), manifest.body.name, CopyOptions(role="app", loopback=True, in_pod=True))
 
 
 @pytest.fixture

@@ -208,7 +208,7 @@ async def test_another_program_renames_a_constant_column_only_within_its_type(
     with open_comparison() as comparison:
         async with open_database(sqlite.url) as copy:
             await comparison.start(copy)
-        sqlite.sql("ALTER TABLE t DROP active;" + "".join(f"ALTER TABLE t ADD {each} DEFAULT 1;" for each in added))
+        sqlite.sql("ALTER TABLE t DROP active;" + "".join(f"ALTER TABLE t ADD {column} DEFAULT 1;" for column in added))
         async with open_database(sqlite.url) as copy:
             found = await comparison.compare(copy)
     assert [loss.object_name for loss in found.losses] == lost

@@ -37,7 +37,7 @@ def write_schema(project: Project, models: str = "") -> None:
 
 def run_prisma(prisma: Prisma, project: Project, *arguments: str, expect: int = 0) -> str:
     write_schema(project)
-    done = subprocess.run(
+    result = subprocess.run(
         [*prisma.command, "migrate", *arguments],
         cwd=project.root,
         env=prisma.environment(project.url.replace("@/", "@localhost/")),  # Prisma needs a host, but `?host=` wins.
@@ -46,32 +46,32 @@ def run_prisma(prisma: Prisma, project: Project, *arguments: str, expect: int = 
         timeout=300,
         check=False,
     )
-    assert done.returncode == expect, done.stdout + done.stderr
-    return done.stdout + done.stderr
+    assert result.returncode == expect, result.stdout + result.stderr
+    return result.stdout + result.stderr
 
 
 def test_both_tools_write_the_same_history(prisma: Prisma, project: Project, request: pytest.FixtureRequest) -> None:
     if project.engine == "sqlite":
-        theirs = replace(project, url=f"file:{project.root / 'theirs.db'}")
+        prisma_project = replace(project, url=f"file:{project.root / 'theirs.db'}")
     else:
         server: Postgres = request.getfixturevalue("server")
         server.sql("CREATE DATABASE theirs OWNER app")
-        theirs = replace(project, url=server.url("theirs", "app"))
+        prisma_project = replace(project, url=server.url("theirs", "app"))
     project.add("10_start", START)
     project.add("11 empty", "")
     project.add("9_unique", UNIQUE_MAIL)
 
     with pytest.raises(DeployFailed):
         project.deploy()
-    run_prisma(prisma, theirs, "deploy", expect=1)
-    assert project.sql(HISTORY) == theirs.sql(HISTORY)
-    assert project.sql(DEFINITION[project.engine]) == theirs.sql(DEFINITION[project.engine])
-    assert theirs.states() == {"10_start": "Applied", "11 empty": "Applied", "9_unique": "Failed"}
+    run_prisma(prisma, prisma_project, "deploy", expect=1)
+    assert project.sql(HISTORY) == prisma_project.sql(HISTORY)
+    assert project.sql(DEFINITION[project.engine]) == prisma_project.sql(DEFINITION[project.engine])
+    assert prisma_project.states() == {"10_start": "Applied", "11 empty": "Applied", "9_unique": "Failed"}
 
     project.resolve("9_unique", "applied")
-    run_prisma(prisma, theirs, "resolve", "--applied", "9_unique")
-    assert project.sql(HISTORY) == theirs.sql(HISTORY)
-    assert theirs.plan().up_to_date
+    run_prisma(prisma, prisma_project, "resolve", "--applied", "9_unique")
+    assert project.sql(HISTORY) == prisma_project.sql(HISTORY)
+    assert prisma_project.plan().up_to_date
 
 
 def test_the_tools_can_take_turns(prisma: Prisma, project: Project) -> None:

@@ -95,9 +95,9 @@ def deploy_all(checkout: Checkout, cases: dict[str, Case], projects: dict[str, P
         source = ["--migrations", str(project.migrations), "--tool", "prisma" if "/" in case.name else "sql"]
         backup = rehearse if case.rehearsed and number == 2 else ["--no-backup"]
         commands.append(["migrate", "deploy", "--url", project.url + case.parameters, *source, *backup])
-    done = checkout.run([sys.executable, "-P", "-c", RUN_ALL, checkout.scripts()["matriarch"], json.dumps(commands)])
-    assert done.returncode == 0, done.stderr
-    codes = zip(cases, json.loads(done.stdout.splitlines()[-1]), strict=True)
+    result = checkout.run([sys.executable, "-P", "-c", RUN_ALL, checkout.scripts()["matriarch"], json.dumps(commands)])
+    assert result.returncode == 0, result.stderr
+    codes = zip(cases, json.loads(result.stdout.splitlines()[-1]), strict=True)
     return {name: (code, projects[name].sql("SELECT * FROM t ORDER BY id")) for name, code in codes}
 
 

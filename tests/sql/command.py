@@ -17,8 +17,8 @@ class CommandError(AssertionError):
 def matriarch(*arguments: object):
     """Return the command's JSON result."""
     runner = CliRunner(env={"BACKUP_ENCRYPTION_KEY": KEY.secret.hex()})
-    done = runner.invoke(app, [*map(str, arguments), "-o", "json"], catch_exceptions=False)
-    print(done.output)
-    if done.exit_code != 0:
-        raise CommandError(f"{arguments[0]}: {done.stderr}")
-    return json.loads(done.stdout)
+    result = runner.invoke(app, [*map(str, arguments), "-o", "json"], catch_exceptions=False)
+    print(result.output)
+    if result.exit_code != 0:
+        raise CommandError(f"{arguments[0]}: {result.stderr}")
+    return json.loads(result.stdout)

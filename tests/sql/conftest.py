@@ -31,8 +31,8 @@ def sql_servers():
         tempfile.TemporaryDirectory(prefix="bin", dir="/tmp") as extras,  # /dev/shm may forbid programs
     ):
         folder = Path(name)
-        for each in (folder, Path(extras)):
-            each.chmod(0o755)
+        for directory in (folder, Path(extras)):
+            directory.chmod(0o755)
         programs = find_programs(Path(extras))
         source = SqlServer(programs, folder / "source")
         target = SqlServer(programs, folder / "target")

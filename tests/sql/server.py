@@ -124,6 +124,8 @@ class SqlServer:
 
     def _run(self, program: str, *arguments: object, **options) -> str:
         options |= {"env": self._environment, "cwd": "/", "encoding": "utf-8", "timeout": 120}
-        done = subprocess.run([self.programs.folder / program, *arguments], capture_output=True, check=False, **options)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = subprocess.run(
+            [self.programs.folder / program, *arguments], capture_output=True, check=False, **options
+        )
+        assert result.returncode == 0, result.stderr
+        return result.stdout

@@ -184,7 +184,7 @@ def test_roles_audit_log_and_links_to_other_servers_stay_behind(source, target, 
     )
     target.sql("CREATE DATABASE staging", "dev", "postgres")
     for _ in range(2):
-        assert not [each for each in matriarch(*command(user=user))["warnings"] if each.startswith("Skipped")]
+        assert not [warning for warning in matriarch(*command(user=user))["warnings"] if warning.startswith("Skipped")]
     assert sql_on_staging(target, "SELECT rolname FROM pg_roles WHERE oid >= 16384; SHOW timezone") == [
         "dev",
         "Asia/Tokyo",

@@ -43,7 +43,9 @@ def test_null_defaults_are_no_difference(source, target, sides):
 
 def test_consent_accepts_only_the_differences_that_it_showed(source, target, sides):
     source.sql(CHANGED)
-    (question,) = [each for each in matriarch("import", "check", *sides)["findings"] if each["severity"] == "consent"]
+    (question,) = [
+        finding for finding in matriarch("import", "check", *sides)["findings"] if finding["severity"] == "consent"
+    ]
     assert "child.total" in question["message"]
     assert "ticket_id_seq" in question["message"]
     with pytest.raises(CommandError, match="--yes"):

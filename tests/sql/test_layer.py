@@ -115,7 +115,7 @@ async def test_sequences_advance_in_their_direction_and_never_back(connect):
         await sequences.advance(session, use.sequence, used)
     assert tuple(await session.fetchrow("INSERT INTO t DEFAULT VALUES RETURNING *")) == (2, -8, 50)
     positions = await sequences.read_positions(session, await sequences.read_sequences(session, USER_RELATION))
-    assert {each.name: at for each, at in positions.items()}["unused"] == (1, False)
+    assert {sequence.name: at for sequence, at in positions.items()}["unused"] == (1, False)
 
 
 async def test_revoked_grants_can_be_put_back(connect, source):
@@ -134,7 +134,9 @@ async def test_revoked_grants_can_be_put_back(connect, source):
     await session.execute(";".join(default.reset_sql() for default in defaults))
     assert not [line for line in source.contents()["definitions"] if "GRANT" in line or "REVOKE" in line]
 
-    await session.execute(";".join([each.grant_sql() for each in granted] + [d.restore_sql() for d in defaults[::-1]]))
+    await session.execute(
+        ";".join([grant.grant_sql() for grant in granted] + [d.restore_sql() for d in defaults[::-1]])
+    )
     assert source.contents() == before
 
 

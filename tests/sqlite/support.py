@@ -90,7 +90,7 @@ class Project:
 
     def run(self, *arguments: str, key: bool = True) -> subprocess.CompletedProcess[str]:
         options = [*self.store_options, *(["--key-file", str(self.key_file)] if key else [])]
-        done = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-m", "matriarch.cli.main", *arguments, *options],
             cwd=self.folder,
             env=self.environment,
@@ -100,13 +100,13 @@ class Project:
             timeout=120,
             check=False,
         )
-        assert "Traceback" not in done.stderr, done.stderr
-        return done
+        assert "Traceback" not in result.stderr, result.stderr
+        return result
 
     def json(self, *arguments: str) -> Any:
-        done = self.run(*arguments, "-o", "json")
-        assert done.returncode == 0, done.stderr
-        return json.loads(done.stdout)
+        result = self.run(*arguments, "-o", "json")
+        assert result.returncode == 0, result.stderr
+        return json.loads(result.stdout)
 
 
 def exercise_every_command(project: Project) -> None:

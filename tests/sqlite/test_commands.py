@@ -51,9 +51,9 @@ def test_unencrypted_uncompressed_backup_is_the_database(project: Project) -> No
 def test_missing_file_is_not_created_and_prismas_file_is_named(project: Project) -> None:
     (project.folder / "prisma").mkdir()
     execute(project.folder / "prisma" / "dev.db", NOTES)
-    done = project.run("backup", "--url", URL)
-    assert "[DatabaseNotFound]" in done.stderr
-    assert "file:./prisma/dev.db" in done.stderr
+    result = project.run("backup", "--url", URL)
+    assert "[DatabaseNotFound]" in result.stderr
+    assert "file:./prisma/dev.db" in result.stderr
     assert project.files() == []
 
 
@@ -71,9 +71,9 @@ def test_missing_file_is_not_created_and_prismas_file_is_named(project: Project)
     ids=" ".join,
 )
 def test_postgresql_flags_are_refused_by_name(notes: Project, arguments: tuple[str, ...]) -> None:
-    done = notes.run(*arguments)
-    assert done.returncode == Exit.USAGE
-    assert [word for word in arguments if word.startswith("--")][-1] in done.stderr
+    result = notes.run(*arguments)
+    assert result.returncode == Exit.USAGE
+    assert [word for word in arguments if word.startswith("--")][-1] in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -86,9 +86,9 @@ def test_postgresql_flags_are_refused_by_name(notes: Project, arguments: tuple[s
     ids=" ".join,
 )
 def test_sqlite_backup_is_not_for_postgresql(notes: Project, arguments: tuple[str, ...]) -> None:
-    done = notes.run(*arguments)
-    assert "[WrongEngine]" in done.stderr
-    assert "matriarch move" in done.stderr
+    result = notes.run(*arguments)
+    assert "[WrongEngine]" in result.stderr
+    assert "matriarch move" in result.stderr
 
 
 def test_postgresql_backup_is_not_for_sqlite(project: Project) -> None:
@@ -119,8 +119,8 @@ def test_restore_over_another_database_needs_in_place(notes: Project) -> None:
 )
 def test_verify_against_finds_a_change(notes: Project, change: str) -> None:
     execute(notes.database, change)
-    done = notes.run("verify", "--against", URL, "-o", "json")
-    assert (done.returncode, len(json.loads(done.stdout)["differences"]["dev.db"])) == (Exit.DEGRADED, 1)
+    result = notes.run("verify", "--against", URL, "-o", "json")
+    assert (result.returncode, len(json.loads(result.stdout)["differences"]["dev.db"])) == (Exit.DEGRADED, 1)
 
 
 def test_expire_keeps_what_it_cannot_judge_and_the_last_backup_with_data(notes: Project) -> None:

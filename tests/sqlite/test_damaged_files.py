@@ -108,8 +108,8 @@ def test_the_commands_and_serve_agree(project, damage):
         "maintain": ["--task", "integrity"],
     }
     for command, options in commands.items():
-        done = CliRunner().invoke(app, [command, *options, "--url", url], catch_exceptions=False)
-        assert done.exit_code == (1 if damage else 0), (command, done.output)
+        result = CliRunner().invoke(app, [command, *options, "--url", url], catch_exceptions=False)
+        assert result.exit_code == (1 if damage else 0), (command, result.output)
     settings = Settings(url, (), BackupPolicy(cron=None))
     backend = LocalBackend(settings, SqliteDatabase(path), SqliteSource(path))
     assert asyncio.run(backend.inspect(Selection(), "integrity")).healthy == (damage is None)
@@ -132,9 +132,9 @@ def test_a_damaged_backup_that_was_stored_unchecked_restores_with_a_warning(proj
     damage_file(project.database, lose_rows)
     monkeypatch.setattr(backup, "require_intact", lambda *_, **__: Integrity(pages_checked=False))
     project.backup()
-    done = project.run("restore", "--to", "file:copy.db")
-    assert done.returncode == 0
-    assert "is damaged" in done.stderr
+    result = project.run("restore", "--to", "file:copy.db")
+    assert result.returncode == 0
+    assert "is damaged" in result.stderr
 
 
 def test_a_file_truncated_to_nothing_does_not_displace_the_last_good_backup(project):

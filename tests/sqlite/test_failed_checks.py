@@ -66,7 +66,7 @@ def test_a_store_that_cannot_be_written_gives_a_warning(project: Project) -> Non
     bad = project.backup()
     flip(project.folder / "store" / bad.body.object.path)
     (project.folder / "store" / catalog.CHECKS).symlink_to("missing/folder")  # permissions would not stop root
-    done = project.run("verify", "-o", "json")
-    assert (done.returncode, done.stderr.count("warning:"), "error:" in done.stderr) == (1, 1, False)
-    assert json.loads(done.stdout)["backups"][0]["fault"]
+    result = project.run("verify", "-o", "json")
+    assert (result.returncode, result.stderr.count("warning:"), "error:" in result.stderr) == (1, 1, False)
+    assert json.loads(result.stdout)["backups"][0]["fault"]
     assert failed_checks.read_failure(project.store, bad.manifest) is None

@@ -33,7 +33,7 @@ def test_three_stores_at_once_and_a_restore_after_losing_the_disk(database, tmp_
             STORAGE_EMULATOR_HOST={google.endpoint}""")
         run("init")
         run("backup")
-        assert [len(each["deleted"]) for each in json_output("expire", "--keep-count", "1")["stores"]] == [1, 1, 1]
+        assert [len(store["deleted"]) for store in json_output("expire", "--keep-count", "1")["stores"]] == [1, 1, 1]
         shutil.rmtree(".matriarch")
         for options in ((), ("--store", "s3://offsite")):
             database.unlink()

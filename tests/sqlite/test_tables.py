@@ -89,9 +89,9 @@ def test_others_write_between_batches_and_see_no_partial_copy(project: Project, 
     monkeypatch.setattr(tables, "BATCH_BYTES", 1)
     execute(project.database, f"PRAGMA journal_mode = {journal_mode}; {NOTES} CREATE TABLE other AS SELECT 1")
     project.backup()
-    done = restore(project, "note", "other", tracker=Writer())
+    result = restore(project, "note", "other", tracker=Writer())
     assert query(project.database, "SELECT body FROM note") == ["first", "second", "0", "0", "0"]
-    assert restore(project, "note", "other") == done  # a retried Job
+    assert restore(project, "note", "other") == result  # a retried Job
 
 
 @pytest.mark.parametrize(

@@ -82,5 +82,5 @@ def union(*graphs: Graph[N]) -> dict[N, set[N]]:
 
 def within(graph: Graph[N], nodes: Iterable[N]) -> dict[N, set[N]]:
     """The part of a graph that lies among `nodes`."""
-    kept = set(nodes)
-    return {n: set(graph.get(n, frozenset())) & kept for n in kept}
+    members = set(nodes)
+    return {n: set(graph.get(n, frozenset())) & members for n in members}

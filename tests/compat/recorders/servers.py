@@ -129,9 +129,9 @@ def write_idle_record(checkout: Checkout, server: Server, store: Path, key: Path
 
 
 def run_python(checkout: Checkout, code: str, *arguments: object) -> str:
-    done = checkout.run([sys.executable, "-P", "-c", code, *map(str, arguments)])
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    result = checkout.run([sys.executable, "-P", "-c", code, *map(str, arguments)])
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
 def make_copies(checkout: Checkout, source: Server, target: Server, script: Path) -> None:

@@ -16,7 +16,7 @@ ENVIRONMENT = {"PYTHONPATH": str(PROJECT / "operator"), "KUBECONFIG": "/nonexist
 
 def matriarch(*arguments: object, expect: int = 0, cwd: Path | None = None, **variables: str) -> str:
     """Return the standard output, followed by the standard error unless JSON was requested."""
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "matriarch.cli.main", *map(str, arguments)],
         env={"PATH": os.environ["PATH"], **ENVIRONMENT, **variables},
         cwd=cwd,
@@ -25,9 +25,9 @@ def matriarch(*arguments: object, expect: int = 0, cwd: Path | None = None, **va
         timeout=120,
         check=False,
     )
-    assert done.returncode == expect, done.stdout + done.stderr
-    assert "Traceback" not in done.stderr, done.stderr
-    return done.stdout if "json" in arguments else done.stdout + done.stderr
+    assert result.returncode == expect, result.stdout + result.stderr
+    assert "Traceback" not in result.stderr, result.stderr
+    return result.stdout if "json" in arguments else result.stdout + result.stderr
 
 
 def json_output(*arguments: object, **options: Any) -> Any:

@@ -54,10 +54,14 @@ async def refusal(database, statement_id):
 async def test_the_command_lists_a_blocking_chain_without_values(database):
     async with database.blocking_chain() as (idle, migration, query):
         listed = json.loads(matriarch("activity", "--url", database.url, "-o", "json"))
-        found = {each["pid"]: each for each in listed["statements"]}
+        found = {statement["pid"]: statement for statement in listed["statements"]}
         text = matriarch("activity", "--url", database.url)
         assert await refusal(database, found[idle]["id"]) == "NotCancellable"
-    assert {pid: each["blockedBy"] for pid, each in found.items()} == {idle: [], migration: [idle], query: [migration]}
+    assert {pid: statement["blockedBy"] for pid, statement in found.items()} == {
+        idle: [],
+        migration: [idle],
+        query: [migration],
+    }
     assert found[query]["waitEvent"] == "Lock:relation"
     assert found[migration]["ageSeconds"] > found[query]["ageSeconds"] > 1
     assert found[query]["id"] in text
@@ -128,9 +132,11 @@ async def test_the_doctor_sees_a_long_statement_or_reports_that_it_is_hidden(dat
         report = await open_source(url).report()
         blind = await open_source(database.url).report()
         assert "pg_monitor" in matriarch("activity", "--url", database.url)
-    assert [(each.id, each.evidence["statementId"]) for each in report.findings] == [("long-running-query", shown.id)]
+    assert [(finding.id, finding.evidence["statementId"]) for finding in report.findings] == [
+        ("long-running-query", shown.id)
+    ]
     assert "warn" in {check.result for check in check_performance(PerformanceFacts(report))}
-    assert {each.area for each in blind.skipped} >= {"queries", "locks"}
+    assert {note.area for note in blind.skipped} >= {"queries", "locks"}
 
 
 async def test_a_check_that_cannot_run_takes_no_other_with_it(database):
@@ -139,8 +145,8 @@ async def test_a_check_that_cannot_run_takes_no_other_with_it(database):
     async with running(database.url, f"ALTER SEQUENCE locked RESTART; {SLEEP}") as (connection, _):
         await listed(database, connection.get_server_pid())
         findings, skipped = await health_findings(database.server)
-    assert [each.subject for each in findings] == ["public.spent"]
-    assert [(each.area, each.database) for each in skipped] == [
+    assert [finding.subject for finding in findings] == ["public.spent"]
+    assert [(note.area, note.database) for note in skipped] == [
         ("indexes", database.name),
         ("resources", database.name),
     ]

@@ -233,7 +233,7 @@ async def test_5000_tables(database):
 
 async def test_a_closed_database_is_noted_and_a_closed_server_raises(database):
     findings, notes = await health_findings(replace(database.server, databases=("missing", database.name)))
-    assert (findings, [(each.database, each.area) for each in notes]) == (
+    assert (findings, [(note.database, note.area) for note in notes]) == (
         [],
         [("missing", "indexes"), ("missing", "resources")],
     )

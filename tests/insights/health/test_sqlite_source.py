@@ -47,7 +47,11 @@ def execute(path: Path, sql: str) -> list:
 
 
 async def subjects(path: Path, kind: str, *queries: str) -> list[str]:
-    return [each.subject for each in (await SqliteSource(path, queries=queries).report()).findings if each.id == kind]
+    return [
+        finding.subject
+        for finding in (await SqliteSource(path, queries=queries).report()).findings
+        if finding.id == kind
+    ]
 
 
 @pytest.mark.parametrize("journal", ["delete", "wal"])
@@ -76,12 +80,12 @@ async def test_the_advice_replaces_dropped_indexes(codepal, analyze):
         execute(codepal, f"DROP INDEX {name}")
     execute(codepal, analyze)
     report = await SqliteSource(codepal, queries=WORKLOAD).report()
-    advice = [each for each in report.findings if each.severity == "warning"]
+    advice = [finding for finding in report.findings if finding.severity == "warning"]
 
-    assert [each.subject.partition("(")[0] for each in advice] == ["Project", "ProjectFile", "ProjectMember"]
+    assert [finding.subject.partition("(")[0] for finding in advice] == ["Project", "ProjectFile", "ProjectMember"]
     assert "secret-id" not in repr(report)
-    execute(codepal, "".join(each.sql for each in advice) + analyze)
-    assert {each.id for each in (await SqliteSource(codepal, queries=WORKLOAD).report()).findings} == {
+    execute(codepal, "".join(finding.sql for finding in advice) + analyze)
+    assert {finding.id for finding in (await SqliteSource(codepal, queries=WORKLOAD).report()).findings} == {
         "unindexed-foreign-key"
     }
 

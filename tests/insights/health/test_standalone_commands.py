@@ -37,7 +37,7 @@ async def test_healthy_codepal_on_postgresql_passes(database):
     await schema.deploy(connection)
     await data.load(connection, 1, data.Scale(0.01))
     await connection.close()
-    assert {each["severity"] for each in json_output("insights", "--url", database.url)["findings"]} <= {"info"}
+    assert {finding["severity"] for finding in json_output("insights", "--url", database.url)["findings"]} <= {"info"}
     results = doctor_results("--url", database.url, "--migrations", schema.MIGRATIONS)
     assert set(results.values()) == {"pass", "skip"}
     assert results["migrations/files"] == results["replication/nodes"] == "pass"

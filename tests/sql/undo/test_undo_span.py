@@ -84,7 +84,7 @@ def test_a_recreated_column_keeps_later_values_and_cuts_no_old_one(source):
         undo(*REVERT)
     source.sql("""ALTER TABLE item DROP name, ADD name text NOT NULL DEFAULT random();
                   UPDATE item SET name = 'later' WHERE id = 2""")
-    assert [each["kind"] for each in undo(*REVERT, "--skip-conflicts")["conflicts"]] == ["Edited"]
+    assert [conflict["kind"] for conflict in undo(*REVERT, "--skip-conflicts")["conflicts"]] == ["Edited"]
     assert source.sql(ROWS) == ["1|aa|1", "2|later|2", "3|cc|3"]
 
 
@@ -136,7 +136,9 @@ def test_the_list_has_every_removal_and_no_other_ddl(source):
     )
     source.sql("TRUNCATE item")
     listing = undo("--limit", 1)
-    removals = [(r["kind"], r["table"], r["column"]) for each in listing["transactions"] for r in each["removals"]]
+    removals = [
+        (r["kind"], r["table"], r["column"]) for transaction in listing["transactions"] for r in transaction["removals"]
+    ]
     assert (listing["warnings"], removals) == (
         [],
         [
@@ -147,7 +149,11 @@ def test_the_list_has_every_removal_and_no_other_ddl(source):
             ("truncated", "public.part", ""),
         ],
     )
-    assert [each["rows"] for each in undo("--table", "part", "--database", "shop")["transactions"]] == [1, 0, 0]
+    assert [transaction["rows"] for transaction in undo("--table", "part", "--database", "shop")["transactions"]] == [
+        1,
+        0,
+        0,
+    ]
     with pytest.raises(CommandError, match="TableNotFound"):
         undo(*REVERT, "--table", "part")
     with pytest.raises(CommandError, match="BadSpec"):

@@ -51,7 +51,7 @@ def test_operator_and_instances_use_the_given_image_without_a_cpu_limit():
 
 
 def test_footprint_counts_the_cpu_time_of_children_that_have_exited():
-    own = [Process(os.getpid(), 1, 0, "python")]
-    before = total_usage(own)
+    processes = [Process(os.getpid(), 1, 0, "python")]
+    before = total_usage(processes)
     subprocess.run([sys.executable, "-c", "import time\nwhile time.process_time() < 0.3: pass"], check=True, timeout=60)
-    assert total_usage(own).cpu - before.cpu > 0.25
+    assert total_usage(processes).cpu - before.cpu > 0.25

@@ -90,9 +90,9 @@ Path(sys.argv[1]).write_text(f"healed, {ended.why['error']}")
 
 
 def test_cleanup_runs_after_the_terminal_closes(tmp_path: Path) -> None:
-    done = tmp_path / "done"
-    subprocess.run([sys.executable, "-c", LOSES_ITS_TERMINAL, done], check=True, timeout=60)
-    assert done.read_text() == "healed, ended by SIGHUP"
+    marker = tmp_path / "done"
+    subprocess.run([sys.executable, "-c", LOSES_ITS_TERMINAL, marker], check=True, timeout=60)
+    assert marker.read_text() == "healed, ended by SIGHUP"
 
 
 def test_a_count_is_at_least_one() -> None:

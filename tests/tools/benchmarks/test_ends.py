@@ -102,9 +102,9 @@ def test_terminated_false_failover_run_reports_partial_results(
         kubectl=SimpleNamespace(),
     )
     cluster.kubectl.apply = cluster.kubectl.delete = lambda *_, **__: None
-    ours = SimpleNamespace(prepare=lambda: None, cluster=cluster, images={"postgres": "i"})
+    matriarch = SimpleNamespace(prepare=lambda: None, cluster=cluster, images={"postgres": "i"})
     monkeypatch.setattr(false_failovers, "kubernetes", lambda _: None)
-    monkeypatch.setattr(false_failovers, "ClusterWithStore", lambda *_: ours)
+    monkeypatch.setattr(false_failovers, "ClusterWithStore", lambda *_: matriarch)
     monkeypatch.setattr(false_failovers, "wait", lambda *_, **__: None)
     monkeypatch.setattr(false_failovers, "Pgbench", lambda *_: SimpleNamespace(prepare=lambda _: None))
     monkeypatch.setattr(false_failovers, "Load", Writer)

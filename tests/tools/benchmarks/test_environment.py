@@ -60,8 +60,8 @@ def test_script_runs_setup_and_execs_the_module(tmp_path: Path) -> None:
     environment = {k: v for k, v in os.environ.items() if k not in {"PYTHONPATH", "CLUSTER"}}
     # -I -S: an interpreter without the project's sources and without a single installed package
     argv = [sys.executable, "-I", "-S", str(clone / "bench" / "failover.py"), "--fault", "switchover"]
-    done = subprocess.run(argv, env=environment, cwd=tmp_path, capture_output=True, text=True, check=True)
-    assert done.stdout.split() == [
+    result = subprocess.run(argv, env=environment, cwd=tmp_path, capture_output=True, text=True, check=True)
+    assert result.stdout.split() == [
         f"{clone}/operator:{clone}",
         str(clone),
         str(tmp_path),
@@ -70,7 +70,7 @@ def test_script_runs_setup_and_execs_the_module(tmp_path: Path) -> None:
         "--fault",
         "switchover",
     ]
-    assert done.stderr == "setup packages venv programs\n"
+    assert result.stderr == "setup packages venv programs\n"
 
 
 def test_failed_setup_exits_with_its_status(tmp_path: Path) -> None:
@@ -82,10 +82,10 @@ def test_failed_setup_exits_with_its_status(tmp_path: Path) -> None:
     (clone / "dev" / "setup.sh").write_text("#!/bin/sh\nexit 3\n")
     (clone / "dev" / "setup.sh").chmod(0o755)
     argv = [sys.executable, "-I", "-S", str(clone / "bench" / "failover.py")]
-    done = subprocess.run(argv, capture_output=True, text=True, check=False)
-    assert done.returncode == 3
-    assert done.stdout == ""
-    assert "cannot be made" in done.stderr
+    result = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert result.returncode == 3
+    assert result.stdout == ""
+    assert "cannot be made" in result.stderr
 
 
 def test_bootstrap_code_parses_on_python_3_8() -> None:

@@ -43,9 +43,9 @@ def test_cpu_burners_run_only_inside_the_block() -> None:
 
     before = set(burners())
     with burning(2):
-        ours = set(burners()) - before
+        started = set(burners()) - before
         until = time.monotonic() + 10
-        while time.monotonic() < until and len(ours) < 2:  # their command line changes only at exec
-            ours = set(burners()) - before
-        assert len(ours) == 2
-    assert not set(burners()) & ours
+        while time.monotonic() < until and len(started) < 2:  # their command line changes only at exec
+            started = set(burners()) - before
+        assert len(started) == 2
+    assert not set(burners()) & started

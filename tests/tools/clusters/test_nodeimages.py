@@ -57,10 +57,10 @@ def test_blobs_match_their_digests_and_are_reachable_from_the_index(tmp_path: Pa
 
 def test_existing_layers_are_omitted_but_still_referenced(tmp_path: Path) -> None:
     (image,) = nodeimages.unpack(_archive(tmp_path / "a.tar", [b"base", b"code"]))
-    whole = _written(image, set())
+    complete = _written(image, set())
     thin = _written(image, {_sha(b"base")})
-    assert set(whole) - set(thin) == {f"blobs/sha256/{hashlib.sha256(b'base').hexdigest()}"}
-    assert whole["index.json"] == thin["index.json"]
+    assert set(complete) - set(thin) == {f"blobs/sha256/{hashlib.sha256(b'base').hexdigest()}"}
+    assert complete["index.json"] == thin["index.json"]
 
 
 def test_a_layer_that_occurs_twice_is_sent_once(tmp_path: Path) -> None:

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 
 def test_bootstrap_cleans_up_mounts_of_a_killed_debootstrap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    left = tmp_path / "base" / f"{base.key()}.half" / "proc"
-    left.mkdir(parents=True)
-    if not succeeds("mount", "-t", "tmpfs", "tmpfs", left):
+    leftover = tmp_path / "base" / f"{base.key()}.half" / "proc"
+    leftover.mkdir(parents=True)
+    if not succeeds("mount", "-t", "tmpfs", "tmpfs", leftover):
         pytest.skip("mounting needs root")
     monkeypatch.setattr(base, "CACHE", tmp_path)
     monkeypatch.setattr(base, "debian_archives", lambda: Archives("http://archive.example.org/debian"))
@@ -28,7 +28,7 @@ def test_bootstrap_cleans_up_mounts_of_a_killed_debootstrap(tmp_path: Path, monk
         assert (root / "etc/apt/sources.list").exists()
         assert not (root / "proc").exists()
     finally:
-        subprocess.run(["umount", "--quiet", left], check=False)
+        subprocess.run(["umount", "--quiet", leftover], check=False)
 
 
 @pytest.mark.parametrize("mmdebstrap_works", [True, False])

@@ -26,7 +26,7 @@ def test_pins(package: str, version: str, packages: str, is_accepted: bool, tmp_
     (tmp_path / "dpkg-deb").chmod(0o755)
     command = ["/bin/sh", "-euc", ". images/postgres/packages.sh; require_pinned file.deb advice"]
     environment = {"PATH": str(tmp_path), "PACKAGES": packages}
-    done = subprocess.run(
+    result = subprocess.run(
         command, cwd=PROJECT, env=environment, capture_output=True, text=True, timeout=60, check=False
     )
-    assert (done.returncode == 0, f"PACKAGES={package}=" in done.stderr) == (is_accepted, not is_accepted)
+    assert (result.returncode == 0, f"PACKAGES={package}=" in result.stderr) == (is_accepted, not is_accepted)

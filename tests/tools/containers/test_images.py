@@ -37,8 +37,8 @@ def copy(tmp_path: Path) -> images.Recipe:
 
 
 def test_copied_sources_give_the_same_tag(copy: images.Recipe) -> None:
-    again = copy.copied_to(copy.root.with_name("again"))
-    assert images.image_tag(copy, "base") == images.image_tag(again, "base")
+    second_copy = copy.copied_to(copy.root.with_name("again"))
+    assert images.image_tag(copy, "base") == images.image_tag(second_copy, "base")
 
 
 def test_every_input_changes_the_tag(copy: images.Recipe) -> None:

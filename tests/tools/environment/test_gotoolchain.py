@@ -51,9 +51,9 @@ def test_an_old_go_fetches_a_newer_one_once(tmp_path: Path, cache: Path, monkeyp
         gotoolchain.put_on_path()
         assert subprocess.check_output(["go"], text=True) == "new\n"
         assert "GOROOT" not in os.environ
-        (made,) = cache.iterdir()
-        assert os.access(made / "pkg/tool/linux_arm64/link", os.X_OK)
-        assert (made / "src/go.mod").read_text() == "module std\n"
+        (toolchain,) = cache.iterdir()
+        assert os.access(toolchain / "pkg/tool/linux_arm64/link", os.X_OK)
+        assert (toolchain / "src/go.mod").read_text() == "module std\n"
         (tmp_path / "go").write_text((tmp_path / "go").read_text().replace("mod)", "mod) exit 1;;\nnever)"))
 
 

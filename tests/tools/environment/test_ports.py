@@ -29,8 +29,8 @@ from dev.machine import ports
 ports.RANGE = ({port}, {port + 1})
 ports.free_port("{ADDRESS}")
 """
-    done = subprocess.run([sys.executable, "-c", script], check=False, capture_output=True, text=True, timeout=60)
-    assert "is free" in done.stderr
+    result = subprocess.run([sys.executable, "-c", script], check=False, capture_output=True, text=True, timeout=60)
+    assert "is free" in result.stderr
     monkeypatch.setattr(ports, "RANGE", (port, port + 1))
     with pytest.raises(DevError, match="is free"):
         ports.free_port(ADDRESS)

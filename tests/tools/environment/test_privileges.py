@@ -32,24 +32,24 @@ def run_unprivileged(*arguments, cluster_type=""):
 @pytest.mark.core
 def test_root_without_capabilities_is_not_privileged():
     privileges.need_privileges("dropping capabilities")
-    done = run_unprivileged("dev.privileges")
-    assert done.returncode == 1
-    assert "namespaces" in done.stderr
+    result = run_unprivileged("dev.privileges")
+    assert result.returncode == 1
+    assert "namespaces" in result.stderr
 
 
 def test_demo_runs_the_sqlite_tour_and_ends_with_what_the_operator_needs():
-    done = run_unprivileged("dev.demo")
-    assert done.returncode == 0, done.stderr
-    assert "matriarch restore" in done.stdout
-    assert done.stdout.rstrip().endswith(cluster.REQUIREMENTS)
+    result = run_unprivileged("dev.demo")
+    assert result.returncode == 0, result.stderr
+    assert "matriarch restore" in result.stdout
+    assert result.stdout.rstrip().endswith(cluster.REQUIREMENTS)
 
 
 @pytest.mark.parametrize("command", [("dev.demo",), ("dev.testing", "test")])
 def test_explicit_cluster_fails_before_anything_runs(command):
-    done = run_unprivileged(*command, cluster_type="kubebox")
-    assert (done.returncode, done.stdout) == (1, "")
-    assert "root" in done.stderr
-    assert "Traceback" not in done.stderr
+    result = run_unprivileged(*command, cluster_type="kubebox")
+    assert (result.returncode, result.stdout) == (1, "")
+    assert "root" in result.stderr
+    assert "Traceback" not in result.stderr
 
 
 def test_kind_needs_no_privileges(monkeypatch):

@@ -15,10 +15,10 @@ from matriarch.decide.ha.election import VoteResponse
 
 @given(now=st.floats(0, 1e7), intervals=st.integers(1, 10))
 def test_next_tick_is_aligned_and_never_immediate(now: float, intervals: int) -> None:
-    left = until_tick(now, intervals)
-    assert TICK_INTERVAL / 10 <= left <= intervals * TICK_INTERVAL + TICK_INTERVAL / 10
-    assert (now + left) / (intervals * TICK_INTERVAL) == pytest.approx(
-        round((now + left) / (intervals * TICK_INTERVAL)), abs=1e-6
+    remaining = until_tick(now, intervals)
+    assert TICK_INTERVAL / 10 <= remaining <= intervals * TICK_INTERVAL + TICK_INTERVAL / 10
+    assert (now + remaining) / (intervals * TICK_INTERVAL) == pytest.approx(
+        round((now + remaining) / (intervals * TICK_INTERVAL)), abs=1e-6
     )
 
 

@@ -14,10 +14,10 @@ from matriarch.cli.kubernetes import cluster
 
 
 def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    kept = {k: v for k, v in os.environ.items() if k in ("PATH", "HOME", "LANG")}
+    inherited = {k: v for k, v in os.environ.items() if k in ("PATH", "HOME", "LANG")}
     return subprocess.run(
         [sys.executable, "-m", "matriarch.cli.main", *arguments],
-        env={**kept, "PYTHONPATH": "operator", "KUBECONFIG": "/nonexistent", **environment},
+        env={**inherited, "PYTHONPATH": "operator", "KUBECONFIG": "/nonexistent", **environment},
         capture_output=True,
         text=True,
         check=False,

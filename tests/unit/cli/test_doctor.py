@@ -69,8 +69,8 @@ def test_replication(state, expected):
 def test_a_failed_backup_counts_until_its_own_store_has_a_newer_one(reason, check):
     failed = resource("Failed True Failed", created="2", error={"reason": reason, "message": "why"})
     state = cluster("BackupHealthy False LastBackupFailed")
-    elsewhere = resource("Complete True Complete", created="3", spec={"store": "other"})
-    assert problems(check_backups(backup_facts(state, [failed, elsewhere], NOW))) == {f"{check} fail"}
+    in_other_store = resource("Complete True Complete", created="3", spec={"store": "other"})
+    assert problems(check_backups(backup_facts(state, [failed, in_other_store], NOW))) == {f"{check} fail"}
     newer = resource("Complete True Complete", created="3")
     assert problems(check_backups(backup_facts(cluster(), [newer, failed], NOW))) == set()
 

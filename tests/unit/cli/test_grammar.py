@@ -15,8 +15,8 @@ def listed(path: str) -> list[str]:
 
 @pytest.mark.parametrize("path", ["", "restore", "migrate", "migrate deploy"])
 def test_help_is_also_a_command(path: str) -> None:
-    done = run(f"help {path} --url")
-    assert (done.exit_code, done.stdout) == (0, run(f"{path} --help").stdout)
+    result = run(f"help {path} --url")
+    assert (result.exit_code, result.stdout) == (0, run(f"{path} --help").stdout)
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
     calls = []
     file = tmp_path / "config"
     file.touch()
-    monkeypatch.setattr(online_import, "run", lambda given, *_, **__: calls.append((given, kubeconfig.chosen())))
+    monkeypatch.setattr(online_import, "run", lambda request, *_, **__: calls.append((request, kubeconfig.chosen())))
 
     def exit_code(*options):
         result = CliRunner().invoke(app, ["import", action, "orders", *options])
@@ -37,7 +37,7 @@ def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
     assert (choice.context, choice.file) == ("east", str(file))
     copies = action in ("check", "start")
     assert exit_code("--dry-run", "--url", URL) == (Exit.OK if copies else Exit.USAGE)
-    assert [given.action for given, _ in calls[1:]] == (["check"] if copies else [])
+    assert [request.action for request, _ in calls[1:]] == (["check"] if copies else [])
     shown = CliRunner().invoke(app, ["import", action, "--help"]).output
     assert [flag in shown for flag in ("--offline", "--exclude-table", "--to ")] == [copies, copies, True]
 
@@ -59,6 +59,6 @@ def test_the_wait_ends_at_the_timeout(monkeypatch):
     kube.list.return_value = [stuck]
     kube.get.return_value = stuck
     monkeypatch.setattr(online_import, "call", lambda work, *_, **__: asyncio.run(work(kube, "shop")))
-    done = CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
-    assert (done.exit_code, "timed out" in done.stderr) == (Exit.UNREACHABLE, True)
+    result = CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
+    assert (result.exit_code, "timed out" in result.stderr) == (Exit.UNREACHABLE, True)
     kube.delete.assert_not_called()

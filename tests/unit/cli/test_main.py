@@ -117,10 +117,10 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
     ],
 )
 def test_wrong_usage(arguments: tuple[str, ...], code: Exit, message: str) -> None:
-    done = matriarch(*arguments)
-    assert (done.returncode, done.stdout) == (code, "")
-    assert message in done.stderr
-    assert "Traceback" not in done.stderr
+    result = matriarch(*arguments)
+    assert (result.returncode, result.stdout) == (code, "")
+    assert message in result.stderr
+    assert "Traceback" not in result.stderr
 
 
 @pytest.mark.parametrize("text", ["1Mi", "20Mi", "2000k", "3M", "1G", "2Gi", "1.5Gi", "1e10", "1048576"])
@@ -129,48 +129,48 @@ def test_rate_limit_is_parsed_as_kubernetes_quantity(text: str) -> None:
 
 
 def test_empty_store_and_invalid_key(tmp_path: Path) -> None:
-    done = matriarch("backups", "--store", str(tmp_path), "-o", "json")
-    assert (done.returncode, json.loads(done.stdout)) == (0, {"backups": [], "damaged": []})
+    result = matriarch("backups", "--store", str(tmp_path), "-o", "json")
+    assert (result.returncode, json.loads(result.stdout)) == (0, {"backups": [], "damaged": []})
     assert list(tmp_path.iterdir()) == []  # listing creates no files
-    done = matriarch("backups", "--store", str(tmp_path), BACKUP_ENCRYPTION_KEY="x25519-private:hunter2")
-    assert done.returncode == Exit.USAGE
-    assert "hunter2" not in done.stderr
-    done = matriarch("verify", "--store", str(tmp_path))
-    assert (done.returncode, "no complete backup" in done.stderr) == (Exit.NOT_FOUND, True)
-    done = matriarch("verify", "--store", str(tmp_path), "--key-file", str(tmp_path / "none"))
-    assert done.returncode == Exit.USAGE
+    result = matriarch("backups", "--store", str(tmp_path), BACKUP_ENCRYPTION_KEY="x25519-private:hunter2")
+    assert result.returncode == Exit.USAGE
+    assert "hunter2" not in result.stderr
+    result = matriarch("verify", "--store", str(tmp_path))
+    assert (result.returncode, "no complete backup" in result.stderr) == (Exit.NOT_FOUND, True)
+    result = matriarch("verify", "--store", str(tmp_path), "--key-file", str(tmp_path / "none"))
+    assert result.returncode == Exit.USAGE
 
 
 def test_failed_key_generation_leaves_no_files(tmp_path: Path) -> None:
-    done = matriarch("keys", "make", "--private", f"{tmp_path}/a", "--public", f"{tmp_path}/none/b")
-    assert (done.returncode, list(tmp_path.iterdir())) == (Exit.USAGE, [])
+    result = matriarch("keys", "make", "--private", f"{tmp_path}/a", "--public", f"{tmp_path}/none/b")
+    assert (result.returncode, list(tmp_path.iterdir())) == (Exit.USAGE, [])
 
 
 def test_wal_command_without_credentials_does_not_suggest_starting_postgresql(tmp_path: Path) -> None:
     (tmp_path / "global").mkdir()
     (tmp_path / "global/pg_control").write_bytes(b"\1" * 512)
     no_credentials = {"HOME": str(tmp_path), "AWS_EC2_METADATA_DISABLED": "true"}
-    done = matriarch("wal", "--store", "s3://bucket/prefix", "--directory", str(tmp_path), **no_credentials)
-    assert done.returncode == Exit.DEGRADED
-    assert "no credentials" in done.stderr
-    assert "start PostgreSQL" not in done.stderr
+    result = matriarch("wal", "--store", "s3://bucket/prefix", "--directory", str(tmp_path), **no_credentials)
+    assert result.returncode == Exit.DEGRADED
+    assert "no credentials" in result.stderr
+    assert "start PostgreSQL" not in result.stderr
 
 
 def test_a_damaged_manifest_is_shown(tmp_path: Path) -> None:
     (tmp_path / "manifests").mkdir()
     (tmp_path / "manifests" / "0000000001-abcdefghij.json").write_text("{}")
-    done = matriarch("backups", "--store", str(tmp_path))
-    assert done.returncode == Exit.DEGRADED
-    assert "0000000001-abcdefghij.json is damaged" in done.stderr
+    result = matriarch("backups", "--store", str(tmp_path))
+    assert result.returncode == Exit.DEGRADED
+    assert "0000000001-abcdefghij.json is damaged" in result.stderr
 
 
 def test_the_parent_of_several_clusters_is_recognised(tmp_path: Path) -> None:
     for name in ("prod/orders-1", "prod/users-2"):
         (tmp_path / name).mkdir(parents=True)
         (tmp_path / name / "owner.json").write_text("{}")
-    done = matriarch("backups", "--store", str(tmp_path))
-    assert done.returncode == Exit.NOT_FOUND
-    assert done.stdout.split() == [f"{tmp_path}/prod/orders-1", f"{tmp_path}/prod/users-2"]
+    result = matriarch("backups", "--store", str(tmp_path))
+    assert result.returncode == Exit.NOT_FOUND
+    assert result.stdout.split() == [f"{tmp_path}/prod/orders-1", f"{tmp_path}/prod/users-2"]
 
 
 @pytest.mark.parametrize(
@@ -343,14 +343,14 @@ def test_help_starts_without_the_engine() -> None:
     """Completion and --help answer at once: nothing heavy is imported for them."""
     code = "import sys, matriarch.cli.main; print([m for m in ('boto3', 'asyncpg', 'cryptography', 'aiohttp', 'isal')"
     code += " if m in sys.modules])"
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code],
         env={**os.environ, "PYTHONPATH": "operator"},
         capture_output=True,
         text=True,
         check=True,
     )
-    assert done.stdout.strip() == "[]"
+    assert result.stdout.strip() == "[]"
 
 
 @pytest.mark.parametrize(
@@ -365,9 +365,9 @@ def test_help_starts_without_the_engine() -> None:
     ],
 )
 def test_recovery_target_is_valid_for_the_api(target: Target) -> None:
-    given = recovery_target(target)
-    assert list(given) == ["to" if target.kind in ("latest", "immediate") else target.kind]
-    assert refusals(RecoveryTarget.model_validate(given)) == []
+    parsed = recovery_target(target)
+    assert list(parsed) == ["to" if target.kind in ("latest", "immediate") else target.kind]
+    assert refusals(RecoveryTarget.model_validate(parsed)) == []
 
 
 async def test_wait_survives_api_server_outage(
@@ -375,8 +375,8 @@ async def test_wait_survives_api_server_outage(
 ) -> None:
     monkeypatch.setattr(commands, "POLL_SECONDS", 0.01)
     restore: dict[str, Any] = {"kind": "Restore", "metadata": {"name": "undo", "namespace": "prod"}}
-    done = {**restore, "status": {"conditions": [{"type": "Complete", "status": "True"}]}}
-    answers: list[Any] = [restore, *[Unavailable("Connection refused")] * 3, restore, done]
+    completed = {**restore, "status": {"conditions": [{"type": "Complete", "status": "True"}]}}
+    answers: list[Any] = [restore, *[Unavailable("Connection refused")] * 3, restore, completed]
 
     class Kube:
         async def get(self, *_: object) -> Any:
@@ -385,7 +385,7 @@ async def test_wait_survives_api_server_outage(
                 raise answer
             return answer
 
-    assert await commands.wait_for(Kube(), restore, 20) is done  # type: ignore[arg-type]
+    assert await commands.wait_for(Kube(), restore, 20) is completed  # type: ignore[arg-type]
     assert capsys.readouterr().err.count("Connection refused") == 1, "reported once"
 
 

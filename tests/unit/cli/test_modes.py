@@ -66,10 +66,10 @@ def test_unsupported_option_is_refused_in_kubernetes_mode(command: str, name: st
     option = parameters(command)[name]
     value = [] if option.is_flag else ["1" if name in ("jobs", "level") else "x"]
     for flag in [option.opts[0], *option.secondary_opts]:
-        done = CliRunner().invoke(app, [command, *args, flag, *value])
-        assert (done.exit_code, done.stdout) == (Exit.USAGE, "")
-        assert refused[name] in done.stderr
-        assert flag in done.stderr
+        result = CliRunner().invoke(app, [command, *args, flag, *value])
+        assert (result.exit_code, result.stdout) == (Exit.USAGE, "")
+        assert refused[name] in result.stderr
+        assert flag in result.stderr
     assert kubernetes.made == []
 
 
@@ -83,8 +83,8 @@ def test_unsupported_option_is_refused_in_restore_from_store(
 ) -> None:
     option = parameters("restore")[name]
     value = [] if option.is_flag else ["latest"]
-    done = CliRunner().invoke(app, ["restore", "--store", "/none", target, "x", option.opts[0], *value])
-    assert (done.exit_code, refused[name] in done.stderr) == (Exit.USAGE, True)
+    result = CliRunner().invoke(app, ["restore", "--store", "/none", target, "x", option.opts[0], *value])
+    assert (result.exit_code, refused[name] in result.stderr) == (Exit.USAGE, True)
 
 
 @pytest.mark.parametrize(
@@ -95,8 +95,8 @@ def test_unsupported_option_is_refused_in_restore_from_store(
     ],
 )
 def test_replacing_data_requires_confirmation(args: tuple[str, ...], kubernetes: Kubernetes) -> None:
-    done = CliRunner().invoke(app, args)
-    assert (done.exit_code, "add --yes" in done.stderr, "hunter2" in done.stderr) == (Exit.USAGE, True, False)
+    result = CliRunner().invoke(app, args)
+    assert (result.exit_code, "add --yes" in result.stderr, "hunter2" in result.stderr) == (Exit.USAGE, True, False)
     assert kubernetes.made == []
 
 
@@ -112,5 +112,5 @@ def test_json_output_is_the_whole_resource(
         return None if name == "copy" else await real_get(kind, namespace, name)
 
     monkeypatch.setattr(kubernetes, "get", get)
-    done = CliRunner().invoke(app, [*args, "-o", "json"])
-    assert (done.exit_code, json.loads(done.stdout)["status"]["conditions"][0]["type"]) == (code, verdict)
+    result = CliRunner().invoke(app, [*args, "-o", "json"])
+    assert (result.exit_code, json.loads(result.stdout)["status"]["conditions"][0]["type"]) == (code, verdict)

@@ -10,9 +10,9 @@ from tests.support.without_linux import start_up_code
 
 def without_linux(code: str) -> str:
     script = f"{start_up_code()}\nimport asyncio\n{code}"
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
 def test_kubernetes_client_works_without_linux_apis() -> None:
@@ -61,9 +61,9 @@ with socket.socket() as sock, mock.patch.object(asyncpg.Connection, "__init__", 
 
 def test_windows_users_are_sent_to_wsl() -> None:
     code = "import sys; sys.platform = 'win32'; sys.modules['fcntl'] = None; from matriarch.cli.main import main"
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False)
-    (line,) = done.stderr.splitlines()
-    assert (done.returncode, done.stdout, "WSL" in line) == (1, "", True)
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False)
+    (line,) = result.stderr.splitlines()
+    assert (result.returncode, result.stdout, "WSL" in line) == (1, "", True)
 
 
 def test_a_key_is_loaded_through_a_private_file_that_is_removed() -> None:

@@ -24,8 +24,8 @@ def test_the_selection_reaches_the_resource(kubernetes: Kubernetes) -> None:
 
 
 def test_a_dry_run_creates_nothing(kubernetes: Kubernetes) -> None:
-    done = CliRunner().invoke(app, ["restore", "orders", "--backup", "good", "--in-place", "--dry-run"])
-    assert (done.exit_code, "good" in done.stdout, kubernetes.made) == (Exit.OK, True, [])
+    result = CliRunner().invoke(app, ["restore", "orders", "--backup", "good", "--in-place", "--dry-run"])
+    assert (result.exit_code, "good" in result.stdout, kubernetes.made) == (Exit.OK, True, [])
 
 
 @pytest.mark.parametrize(

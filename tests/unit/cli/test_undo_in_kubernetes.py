@@ -35,10 +35,10 @@ def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: st
 
     kubernetes.get = get
     kubernetes.list = list_objects
-    done = CliRunner().invoke(app, ["undo", "orders", "--transaction", "771", "--skip-table", "log", "-o", "json"])
+    result = CliRunner().invoke(app, ["undo", "orders", "--transaction", "771", "--skip-table", "log", "-o", "json"])
     undo = kubernetes.made[0]["spec"]["undo"]
-    assert (done.exit_code, undo["skipTables"], "confirm" in undo) == (code, ["log"], False)
-    assert json.loads(done.stdout or "{}") == ({"summary": "It is over."} if code == Exit.OK else {})
+    assert (result.exit_code, undo["skipTables"], "confirm" in undo) == (code, ["log"], False)
+    assert json.loads(result.stdout or "{}") == ({"summary": "It is over."} if code == Exit.OK else {})
 
     span = "--since 2026-03-01T02:00:00.000001Z --until 2026-03-01T03:00:00Z --table a --column b --delete-inserted"
     CliRunner().invoke(app, ["undo", "orders", *span.split(), "--all", "--apply"])

@@ -29,7 +29,7 @@ def settings(text):
     ],
 )
 def test_settings_are_recognised_by_content(variables, expected):
-    assert {each.variable: each.url for each in settings(variables)} == expected
+    assert {setting.variable: setting.url for setting in settings(variables)} == expected
 
 
 def test_a_group_names_the_variable_of_each_piece():

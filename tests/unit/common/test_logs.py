@@ -29,8 +29,8 @@ thread.join()
 raise KeyError("bug")
 """
     env = {**os.environ, "PYTHONPATH": str(Path(matriarch.__path__[0]).parent)}
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, env=env, check=False)
-    lines = [json.loads(line) for line in done.stdout.splitlines()]
-    assert (done.returncode, done.stderr) == (1, "")
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, env=env, check=False)
+    lines = [json.loads(line) for line in result.stdout.splitlines()]
+    assert (result.returncode, result.stderr) == (1, "")
     assert [line["level"] for line in lines] == ["warning", "error", "critical"]
     assert "KeyError" in lines[-1]["trace"]

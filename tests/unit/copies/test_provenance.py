@@ -24,7 +24,7 @@ def test_last_copy_of_a_history(copies, asks):
     records = {}
     for step in copies.split():
         identities = [DatabaseIdentity(*name.split("/")) for name in step.split(">")]
-        source, destination = (Provenance.parse(each, records.get(each, "")) for each in identities)
+        source, destination = (Provenance.parse(identity, records.get(identity, "")) for identity in identities)
         records[destination.identity] = destination.refreshed_from(source).record()
     assert bool(destination.objection_to(source)) == asks
 

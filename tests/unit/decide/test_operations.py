@@ -35,7 +35,7 @@ OLD = (NOW - timedelta(hours=1)).isoformat()
 
 
 def resource(kind, reason="Running", *true, spec=None, **status):
-    conditions = [{"type": each, "reason": reason} for each in ("Ready", *true)]
+    conditions = [{"type": condition_type, "reason": reason} for condition_type in ("Ready", *true)]
     return make_resource(kind, "first", spec or {}, {"phase": "Running", "conditions": conditions, **status})
 
 
@@ -166,8 +166,8 @@ def test_backups_start_in_the_order_of_creation_and_then_of_names():
         Operation(BACKUP, "b", NOW),
         Operation(BACKUP, "z", NOW - timedelta(seconds=1)),
     ]
-    assert [find_holder(each, queue) for each in queue] == [queue[2], queue[2], None]
-    assert [find_holder(each, queue[:2]) for each in queue[:2]] == [None, queue[0]]
+    assert [find_holder(entry, queue) for entry in queue] == [queue[2], queue[2], None]
+    assert [find_holder(entry, queue[:2]) for entry in queue[:2]] == [None, queue[0]]
 
 
 CHILDREN = {MIGRATION: [RESTORE, BACKUP], RESTORE: [BACKUP]}  # created from the last to the first
@@ -184,11 +184,12 @@ def test_no_set_of_operations_deadlocks(arrivals, random):
     to_create = {}
     while future or present:
         operations = list(present.values())
-        parents = {each.parent for each in operations}
+        parents = {entry.parent for entry in operations}
         able = [
-            each
-            for each in operations
-            if (each.kind, each.name) not in parents and (each.queued_at is None or not find_holder(each, operations))
+            entry
+            for entry in operations
+            if (entry.kind, entry.name) not in parents
+            and (entry.queued_at is None or not find_holder(entry, operations))
         ]
         assert able or not present, f"deadlock: {operations}"
         chosen = random.choice([*able, *future])
@@ -206,5 +207,5 @@ def test_no_set_of_operations_deadlocks(arrivals, random):
             present[f"{name}+"] = Operation(to_create[name].pop(), f"{name}+", NOW, parent=(chosen.kind, name))
         else:
             del present[name]
-        running = [each.kind for each in present.values() if each.queued_at is None]
+        running = [entry.kind for entry in present.values() if entry.queued_at is None]
         assert not any(a is b and a in LENIENCE for a, b in combinations(running, 2))

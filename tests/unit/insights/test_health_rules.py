@@ -33,7 +33,8 @@ def severities(findings) -> list[str]:
 def test_blocking_chains(waits, seconds, expected):
     sessions = [RunningStatement(pid, blocked_by=blockers, waiting_seconds=seconds) for pid, blockers in waits.items()]
     found = {
-        each.subject: (each.evidence["blockedSessions"], each.severity) for each in rules.blocking_chains(sessions)
+        finding.subject: (finding.evidence["blockedSessions"], finding.severity)
+        for finding in rules.blocking_chains(sessions)
     }
     assert found == expected
 
@@ -46,7 +47,7 @@ def test_a_backups_idle_transaction_is_no_warning(application, expected):
 
 def test_only_old_prepared_transactions_are_reported():
     prepared = [PreparedTransaction("1", "app", 2), PreparedTransaction("2", "app", 900)]
-    assert [each.subject for each in rules.forgotten_transactions(prepared)] == ["transaction 2"]
+    assert [finding.subject for finding in rules.forgotten_transactions(prepared)] == ["transaction 2"]
 
 
 @pytest.mark.parametrize(

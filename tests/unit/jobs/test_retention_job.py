@@ -60,30 +60,30 @@ def test_deletions_before_a_failure_are_reported(monkeypatch: pytest.MonkeyPatch
 
 
 def test_next_pass_reports_deletions_of_killed_pass(store: LocalDirectory) -> None:
-    gone = add_backup(store, 3)
+    expired = add_backup(store, 3)
     half_deleted = add_backup(store, 2)
     kept = add_backup(store, 1)
     assert store.get(ownership.OWNER) is not None
-    catalog.delete_backup(store, gone)
+    catalog.delete_backup(store, expired)
     # Its manifest is still there.
     store.put(catalog.tombstone_key(half_deleted), catalog.load_full_manifest(store, half_deleted).raw)
-    recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (gone, half_deleted, kept))
+    recorded = tuple(KnownManifest(id=m.body.id, sha256=m.sha256) for m in (expired, half_deleted, kept))
     spec = replace(SPEC, retain=Retention(count=3, expected=ExpectedStore(backups=recorded)))
     job = runner.Job(spec, "/nowhere")
     job.store = store
     job.keys = (KEY,)
     result = job_handlers.apply_retention(job, spec.retain)
-    assert (result.ok, result.deleted, result.backups) == (True, (gone.body.id,), 2)
+    assert (result.ok, result.deleted, result.backups) == (True, (expired.body.id,), 2)
 
 
 async def test_sigterm_after_the_manifest_cancels_no_backup(
     store: LocalDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    made = add_backup(store, 1)
+    manifest = add_backup(store, 1)
     finished = threading.Event()
 
     async def backup(_: object) -> object:
-        return find_trusted(store, made.body.id, (KEY,), False, None), ()
+        return find_trusted(store, manifest.body.id, (KEY,), False, None), ()
 
     def sweep(*_: object) -> None:
         os.kill(os.getpid(), signal.SIGTERM)

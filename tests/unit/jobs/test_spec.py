@@ -83,8 +83,8 @@ def test_a_result_always_fits_the_termination_log(message: str, warnings: list[s
     )
     text = result.to_json()
     assert len(text.encode()) <= job_result.RESULT_LIMIT
-    again = Result.from_json(text)
-    assert replace(again, message="", warnings=(), deleted=()) == replace(result, message="", warnings=(), deleted=())
+    decoded = Result.from_json(text)
+    assert replace(decoded, message="", warnings=(), deleted=()) == replace(result, message="", warnings=(), deleted=())
 
 
 def test_progress_leaves_absent_values_out() -> None:

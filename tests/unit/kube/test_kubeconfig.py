@@ -41,11 +41,11 @@ def set_kubeconfig(monkeypatch: pytest.MonkeyPatch, *paths: Path | str) -> None:
 
 
 def test_files_are_merged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    one = config(tmp_path / "1/config", "a", server="http://first")
-    two = config(tmp_path / "2/config", "b", current="b", server="http://b", tokenFile="token")
+    first = config(tmp_path / "1/config", "a", server="http://first")
+    second = config(tmp_path / "2/config", "b", current="b", server="http://b", tokenFile="token")
     three = config(tmp_path / "3/config", "a", current="a", server="http://last")
     (tmp_path / "empty").touch()
-    set_kubeconfig(monkeypatch, tmp_path / "none", "", tmp_path / "empty", one, two, three)
+    set_kubeconfig(monkeypatch, tmp_path / "none", "", tmp_path / "empty", first, second, three)
     found = connection()
     assert (found.server, found.namespace) == ("http://b", "of-b"), "the first current-context wins"
     assert found.credentials.token_file == tmp_path / "2/token", "paths are relative to their own file"

@@ -14,7 +14,7 @@ DOWN = "UPDATE a SET plan = 'free'"
 def statements(text: str) -> list[tuple[int, str]]:
     file = parse_migration("1_a", text)
     assert (file.refusal, file.text) == (None, text)
-    return [(each.line, each.text.strip()) for each in split_statements(file.sql, "postgresql")]
+    return [(statement.line, statement.text.strip()) for statement in split_statements(file.sql, "postgresql")]
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])

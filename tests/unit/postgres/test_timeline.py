@@ -109,11 +109,11 @@ def test_claim_must_exceed_current_timeline(claim: int) -> None:
 @given(st.dictionaries(st.integers(2, 40), st.booleans()))
 def test_after_pruning_no_server_starts_with_a_tombstone_as_its_newest(histories: dict[int, bool]) -> None:
     pruned = set(tombstones_to_prune(histories))
-    left = {n: real for n, real in histories.items() if n not in pruned}
-    assert not left or left[max(left)]
+    remaining = {n: real for n, real in histories.items() if n not in pruned}
+    assert not remaining or remaining[max(remaining)]
     assert all(not histories[n] for n in pruned)
     real = [n for n, is_real in histories.items() if is_real]
-    assert all(n in left for n in histories if real and n < max(real))  # those in between are fetched by replicas
+    assert all(n in remaining for n in histories if real and n < max(real))  # those in between are fetched by replicas
 
 
 def test_pruning_respects_history_stored_elsewhere() -> None:

@@ -16,12 +16,16 @@ METADATA = tomllib.loads(TEXT)["project"]
 
 def excludes_next_minor_release(requirement):
     specifiers = Requirement(requirement).specifier
-    floors = [Version(each.version.removesuffix(".*")) for each in specifiers if each.operator not in ("<", "<=", "!=")]
+    floors = [
+        Version(specifier.version.removesuffix(".*"))
+        for specifier in specifiers
+        if specifier.operator not in ("<", "<=", "!=")
+    ]
     return any(f"{floor.major}.{floor.minor + 1}" not in specifiers for floor in floors)
 
 
 def test_python_has_no_upper_bound():
-    assert [each.operator for each in SpecifierSet(METADATA["requires-python"])] == [">="]
+    assert [specifier.operator for specifier in SpecifierSet(METADATA["requires-python"])] == [">="]
 
 
 @pytest.mark.parametrize(
@@ -37,4 +41,4 @@ def test_each_narrow_requirement_has_its_own_line_below_a_comment():
     explained = {line for previous, line in pairwise(lines) if previous.startswith("#")}
     requirements = chain(METADATA["dependencies"], *METADATA["optional-dependencies"].values())
     narrow = filter(excludes_next_minor_release, requirements)
-    assert [each for each in narrow if f'"{each}",' not in explained] == []
+    assert [requirement for requirement in narrow if f'"{requirement}",' not in explained] == []

@@ -79,8 +79,8 @@ def test_backup_is_incomplete_if_any_object_is_missing(store: LocalDirectory, nu
 def test_retention_counts_and_deletes_directory_backups(store: LocalDirectory) -> None:
     old = add_directory_backup(store, 60)
     new = add_directory_backup(store, 1)
-    done = expire.retain(store, [], Retention(days=1), SYSTEM)
-    assert (done.deleted, done.kept) == ((old.body.id,), 1)
+    result = expire.retain(store, [], Retention(days=1), SYSTEM)
+    assert (result.deleted, result.kept) == ((old.body.id,), 1)
     assert {key.split("/")[1] for key in files(store)} == {new.body.name}
 
 
@@ -96,8 +96,8 @@ def test_sweep_removes_only_leftovers_of_killed_backup(store: LocalDirectory) ->
     for path in Path(store.address).rglob("*"):
         if path.is_file():
             os.utime(path, (hour_ago, hour_ago))
-    gone = catalog.sweep(store)
-    assert len(gone) == 4
+    swept = catalog.sweep(store)
+    assert len(swept) == 4
     assert {key.split("/")[1] for key in files(store)} == {complete.body.name}
     assert list(store.unfinished()) == []
     upload.abort()

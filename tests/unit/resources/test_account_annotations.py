@@ -17,9 +17,9 @@ STORE = {"name": "offsite", "s3": {"bucket": "backups"}}
 
 def blueprint(**spec: Any) -> Blueprint:
     backup = {"stores": [STORE], "walArchive": {"store": "offsite"}}
-    whole = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, "backup": backup, **spec}
+    full_spec = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, "backup": backup, **spec}
     metadata = {"name": "orders", "namespace": "prod", "uid": "u"}
-    cluster = DatabaseCluster.model_validate({"metadata": metadata, "spec": whole})
+    cluster = DatabaseCluster.model_validate({"metadata": metadata, "spec": full_spec})
     return Blueprint(cluster, fill("orders", cluster.spec), "image")
 
 

@@ -35,11 +35,11 @@ from matriarch.resources.pooler import hosts, pooler
 
 
 def blueprint(pooler: dict[str, Any] | None, **spec: Any) -> Blueprint:
-    whole = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, **spec}
+    full_spec = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, **spec}
     if pooler is not None:
-        whole["pooler"] = pooler
+        full_spec["pooler"] = pooler
     cluster = DatabaseCluster.model_validate(
-        {"metadata": {"name": "orders", "namespace": "prod", "uid": "u"}, "spec": whole}
+        {"metadata": {"name": "orders", "namespace": "prod", "uid": "u"}, "spec": full_spec}
     )
     return Blueprint(cluster, fill("orders", cluster.spec), "users/own:1", pooler_image="operators:1")
 
@@ -275,17 +275,17 @@ async def test_failed_reload_is_retried(tmp_path: Path) -> None:
 
 async def test_read_pooler_logs_in_when_replica_appears(monkeypatch: pytest.MonkeyPatch) -> None:
     """PgBouncer refuses the first login after a time without a replica."""
-    done = list[str]()
+    calls = list[str]()
 
     async def watch(*_: Any, **__: Any) -> AsyncIterator[tuple[str, dict[str, Any]]]:
         for addresses in ([], ["192.0.2.1"], ["192.0.2.1"], []):
             yield "MODIFIED", {"endpoints": [{"addresses": addresses}]}
 
     async def query(command: str) -> None:
-        done.append(command)
+        calls.append(command)
 
     async def first_login(_: Path) -> None:
-        done.append("login")
+        calls.append("login")
 
     monkeypatch.setattr("matriarch.agent.pooler.main.first_login", first_login)
     env = Environment("orders", "prod", "ro")
@@ -293,7 +293,7 @@ async def test_read_pooler_logs_in_when_replica_appears(monkeypatch: pytest.Monk
         env=env, gate=None, kube=SimpleNamespace(watch=watch), console=SimpleNamespace(query=query), endpoints=None
     )
     await Process._service(pod)  # type: ignore[arg-type]  # a minimal fake
-    assert done == ["RECONNECT", "login", "RECONNECT"]
+    assert calls == ["RECONNECT", "login", "RECONNECT"]
 
 
 def test_only_the_read_pooler_relies_on_a_short_tcp_timeout() -> None:

@@ -21,7 +21,9 @@ def test_lag_and_warnings_last_until_the_index_is_current():
         status = found["status"] = next_status(
             found, Observed(report=report, **more), start + timedelta(seconds=seconds)
         )
-        return status["lagSeconds"], {each["type"] for each in status["conditions"] if each["status"] == "True"}
+        return status["lagSeconds"], {
+            condition["type"] for condition in status["conditions"] if condition["status"] == "True"
+        }
 
     current = Report("Streaming", lag_seconds=0, rejected=0)
     assert after(0, current, slot=SLOT) == (0, {"Ready"})

@@ -14,8 +14,8 @@ from matriarch.topology.fdw.migration_rules import conversions
 def test_quoted_text_is_one_token(token):
     sql = f"SELECT {token};SELECT 2;"
     assert list(tokenize(sql))[2].text == token
-    assert [each.text for each in split_statements(sql, "postgresql")] == [f"SELECT {token}", "SELECT 2"]
-    assert [each.text.decode() for each in Statements([sql.encode()])] == [f"SELECT {token};", "SELECT 2;"]
+    assert [statement.text for statement in split_statements(sql, "postgresql")] == [f"SELECT {token}", "SELECT 2"]
+    assert [statement.text.decode() for statement in Statements([sql.encode()])] == [f"SELECT {token};", "SELECT 2;"]
 
 
 @pytest.mark.parametrize(("engine", "comment"), [("postgresql", "/* /* */ */"), ("sqlite", "/* /* */")])

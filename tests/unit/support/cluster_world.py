@@ -291,7 +291,8 @@ class World:
 def new_cluster(count: int = 3, **desired: object) -> World:
     number = count // 2 if count > 1 else 0
     fields: dict[str, object] = {"number": max(1, number) if count > 1 else 0, "storage": SIZE, **desired}
-    return World(DesiredCluster("orders", instance_names(count), **fields))  # type: ignore[arg-type]  # fields passed by name
+    # fields passed by name
+    return World(DesiredCluster("orders", instance_names(count), **fields))  # type: ignore[arg-type]
 
 
 def ready_cluster(count: int = 3, **desired: object) -> World:

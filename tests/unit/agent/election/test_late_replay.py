@@ -43,7 +43,7 @@ EQUAL_POSITIONS = {m: WalPosition(1, END) for m in (A, B, C)}
 def test_replay_position_breaks_ties_in_wal_position(
     behind: dict[Member, int], priorities: dict[str, int], winner: Member
 ) -> None:
-    assert choose_winner(EQUAL_POSITIONS, priorities, {m: END - left for m, left in behind.items()}) == winner
+    assert choose_winner(EQUAL_POSITIONS, priorities, {m: END - lag for m, lag in behind.items()}) == winner
 
 
 @given(

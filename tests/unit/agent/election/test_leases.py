@@ -205,15 +205,15 @@ async def test_rolled_back_lease_is_rejected() -> None:
     ],
 )
 async def test_lease_derived_from_older_copy_is_rejected(found: LeaseState) -> None:
-    known = replace(STATE, claimed=2, revision=20)
-    server = Server(known)
+    newer = replace(STATE, claimed=2, revision=20)
+    server = Server(newer)
     client = leases(server)
     await client.read()
     server.write(found)
     with pytest.raises(LeaseChanged, match="rolled back"):
         await client.read()
-    assert client.state == known
-    assert client.observe(await server.get()) == known
+    assert client.state == newer
+    assert client.observe(await server.get()) == newer
 
 
 async def test_renewals_count_after_versions_went_back(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -269,16 +269,16 @@ async def test_unauthorized_response_counts_as_api_server_outage(monkeypatch: py
 
 async def test_revision_counts_changes_but_not_renewals() -> None:
     server = Server(ASYNC)
-    kept: list[LeaseState] = []
+    saved: list[LeaseState] = []
     client = leases(server)
-    client.keep = kept.append
+    client.keep = saved.append
     await client.read()
     await client.renew(no_voters=False, wal=WalPosition(1, 9))
     assert server.state.revision == 0
-    assert len(kept) == 1, "a renewal touches no disk"
+    assert len(saved) == 1, "a renewal touches no disk"
     await client.change(lease_changes.mark_opened)
     assert server.state.revision == 1
-    assert kept[-1].opened
+    assert saved[-1].opened
 
 
 async def test_renewal_preserves_foreign_metadata() -> None:

@@ -145,8 +145,8 @@ def test_silence_is_not_a_refusal(watch: Watch) -> None:
     while time.monotonic() < end:
         watch.spin()
     assert watch.presence.state == "closed"
-    for each in (full, *fillers):
-        each.close()
+    for sock in (full, *fillers):
+        sock.close()
 
 
 def test_peer_that_sends_data_is_not_pid_1(watch: Watch) -> None:

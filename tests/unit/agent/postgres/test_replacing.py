@@ -84,10 +84,10 @@ def test_swap_killed_at_any_step_completes_after_restart(
                 calls += 1
                 if calls == step and when == "before":
                     raise Killed
-                done = real(*args)
+                result = real(*args)
                 if calls == step:
                     raise Killed
-                return done
+                return result
 
             patch.setattr(files, name, dies)
         if step <= 3:

@@ -78,10 +78,10 @@ def test_a_pod_knows_when_the_write_service_left_it() -> None:
     routing.observe(_slice(["192.0.2.1"]))
     assert routing.last_routed_here(5) == 5
     routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
-    left = routing.last_routed_here(5)
-    assert left > 5
+    last_routed = routing.last_routed_here(5)
+    assert last_routed > 5
     routing.observe(_slice(["192.0.2.2"], "192.0.2.1"))
-    assert routing.last_routed_here(5) == left
+    assert routing.last_routed_here(5) == last_routed
 
 
 def test_new_agent_treats_unobserved_route_change_as_recent() -> None:

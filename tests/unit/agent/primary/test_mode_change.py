@@ -45,9 +45,9 @@ async def test_voter_with_possible_gap_at_fork_cannot_acknowledge_commits(
     flushed = SEGMENT_SIZE + 100
     stage.leadership.voters.record = fork + 50
     stage.leadership.voters.fork = fork
-    whole = [replace(s, sent_lsn=flushed, flush_lsn=flushed, replay_lsn=flushed) for s in stage.senders()]
-    gap = [whole[0], replace(whole[1], replay_lsn=fork)]
-    for senders, named in ((gap, [B]), (whole, [B, C]), (gap, [B, C])):  # a gapless voter stays gapless
+    caught_up = [replace(s, sent_lsn=flushed, flush_lsn=flushed, replay_lsn=flushed) for s in stage.senders()]
+    gap = [caught_up[0], replace(caught_up[1], replay_lsn=fork)]
+    for senders, named in ((gap, [B]), (caught_up, [B, C]), (gap, [B, C])):  # a gapless voter stays gapless
         monkeypatch.setattr(stage, "senders", lambda senders=senders: senders)
         await stage.tick()
         assert stage.postgres.names[-1] == render_names(1, map(str, named))

@@ -47,10 +47,10 @@ async def path(tmp_path: Path) -> Path:
 
 async def test_a_restore_in_place_keeps_the_writes_that_no_backup_has(path: Path) -> None:
     sql(path, "INSERT INTO t VALUES (2)")
-    done = (await run(path, restore=IN_PLACE)).restore
-    assert done is not None
+    result = (await run(path, restore=IN_PLACE)).restore
+    assert result is not None
     assert sql(path, "SELECT n FROM t; PRAGMA journal_mode") == [(1,), ("wal",)]
-    assert sql(done.kept[0], "SELECT n FROM t") == [(1,), (2,)]
+    assert sql(result.kept[0], "SELECT n FROM t") == [(1,), (2,)]
 
 
 async def test_a_restore_onto_an_emptied_volume_is_writable_for_every_user(path: Path) -> None:

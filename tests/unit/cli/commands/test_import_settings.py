@@ -16,10 +16,10 @@ FILES = sorted((Path(__file__).parents[1] / "settings_import").glob("*.env"))
 
 def test_the_environment_is_read_by_default() -> None:
     settings = {"BACKUP_S3_BUCKET": "acme", "BACKUP_S3_ACCESS_KEY": "a", "BACKUP_S3_SECRET_KEY": "b"}
-    done = matriarch("import-settings", "orders", "-n", "prod", "--print", **settings)
-    assert done.returncode == 0
-    assert "BACKUP_RETENTION_DAYS=30" in done.stderr
-    found = list(yaml.safe_load_all(done.stdout))
+    result = matriarch("import-settings", "orders", "-n", "prod", "--print", **settings)
+    assert result.returncode == 0
+    assert "BACKUP_RETENTION_DAYS=30" in result.stderr
+    found = list(yaml.safe_load_all(result.stdout))
     assert {o["metadata"]["namespace"] for o in found} == {"prod"}
     assert [o["kind"] for o in found] == ["Secret", "DatabaseCluster", "BackupSchedule", "BackupSchedule"]
 

@@ -32,9 +32,9 @@ def database(tmp_path, monkeypatch):
 
 
 def run(*arguments, code=0, **environment):
-    done = CliRunner().invoke(app, arguments, env=environment, catch_exceptions=False)
-    assert done.exit_code == code, done.output
-    return done
+    result = CliRunner().invoke(app, arguments, env=environment, catch_exceptions=False)
+    assert result.exit_code == code, result.output
+    return result
 
 
 def json_output(*arguments, **options):

@@ -29,7 +29,7 @@ def test_after_init_the_commands_need_no_options(database, monkeypatch):
 
     monkeypatch.chdir("prisma")
     assert str(database) in run("backup").stderr
-    assert [each["encrypted"] for each in json_output("backups")["backups"]] == [True] * 2
+    assert [backup["encrypted"] for backup in json_output("backups")["backups"]] == [True] * 2
     assert json_output("status")["health"] == "healthy"
     assert json_output("doctor", "backups")["healthy"]
     execute(database, "DELETE FROM note")

@@ -60,16 +60,16 @@ def test_settings_apply_without_init_and_unused_ones_are_named():
     unused = ("BACKUP_S3_BUKET", "BACKUP_S3_REGION", "REPLICATION_MODE")
     lines = ["BACKUP_LOCAL=true", "BACKUP_ENCRYPTION=false", "BACKUP_COMPRESSION=no", *(f"{n}=secret" for n in unused)]
     Path(".env").write_text(URL + "\n".join(lines))
-    done = run("backup")
-    assert done.stdout.endswith(".db\n")
-    assert all(name in done.stderr for name in unused)
-    assert "secret" not in done.stderr
+    result = run("backup")
+    assert result.stdout.endswith(".db\n")
+    assert all(name in result.stderr for name in unused)
+    assert "secret" not in result.stderr
     run("restore", "--yes")
 
 
 def test_a_failed_store_does_not_stop_the_others():
     Path(".env").write_text(f"{URL}BACKUP_ENCRYPTION_KEY=not a key, but some text\nBACKUP_STORE=unmounted/a,b")
-    assert [each["ok"] for each in json_output("backup", code=3)["stores"]] == [False, True]
+    assert [store["ok"] for store in json_output("backup", code=3)["stores"]] == [False, True]
     run("restore", "--yes", BACKUP_ENCRYPTION_KEY="passphrase:not a key, but some text")
 
 

@@ -279,7 +279,8 @@ def test_incomplete_or_conflicting_azure_settings(variables: dict[str, str]) -> 
     # Release 0.3.0 listed these variables in a file as unknown, and imported the rest.
     for rest in ({"BACKUP_RETENTION_DAYS": "7"}, {"REPLICATION_ENABLED": "false", "BACKUP_AZURE_CONTAINERS": "a"}):
         expected, found = (
-            translate("orders", each, from_files=True, volume="1Gi", gcs_key=None) for each in (rest, rest | variables)
+            translate("orders", settings, from_files=True, volume="1Gi", gcs_key=None)
+            for settings in (rest, rest | variables)
         )
         assert found.manifests(found.replication) == expected.manifests(expected.replication)
         assert "BACKUP_AZURE_*" in str(found.notes.untranslated)

@@ -118,8 +118,8 @@ async def test_backups_of_replaced_system_do_not_retain_wal() -> None:
 
 @pytest.mark.parametrize("volume", [True, False])
 async def test_retention_job_on_volume_gets_time_from_operator(volume: bool) -> None:
-    where: Object = {"store": {"name": "disk", "local": {"claimName": "disk"}}} if volume else {}
-    namespace = Namespace(cluster(), schedule(), backup(0, **where))
+    location: Object = {"store": {"name": "disk", "local": {"claimName": "disk"}}} if volume else {}
+    namespace = Namespace(cluster(), schedule(), backup(0, **location))
     await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), namespace.env())
     retain = namespace.task().retain
     assert retain is not None

@@ -68,9 +68,9 @@ async def execute_plan(
 
     monkeypatch.setattr(execute, "execute_action", step)
     present = (*existing, Ref("PersistentVolumeClaim", "orders-2"))
-    wanted = {a.ref: {} for a in ALL if isinstance(a, Apply)}
+    desired = {a.ref: {} for a in ALL if isinstance(a, Apply)}
     view: Any = SimpleNamespace(
-        existing={key: {} for key in present}, wanted=wanted, blueprint=SimpleNamespace(name="orders")
+        existing={key: {} for key in present}, wanted=desired, blueprint=SimpleNamespace(name="orders")
     )
     plan = Plan(ALL, Verdict(Readiness.WORKING, "Scaling", ""), SavedState())
     try:
@@ -200,7 +200,8 @@ async def test_refusal_to_protect_ca_secret_is_returned_not_raised() -> None:
             raise QUOTA
 
     present = {"kind": "Secret", "metadata": {"name": "orders-ca", "namespace": "prod", "labels": {"a": "b"}}}
-    assert await encryption_key.protect_from_pruning(Kube(), present, {"a": "b"}) is QUOTA  # type: ignore[arg-type]  # a minimal fake
+    # a minimal fake
+    assert await encryption_key.protect_from_pruning(Kube(), present, {"a": "b"}) is QUOTA  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("refused", [True, False])

@@ -60,10 +60,10 @@ def test_completed_rollout_records_its_generation() -> None:
     changed = replace(cluster.facts(), generation=2)
     assert decide(changed, cluster.now).memory.current_generation == 0
     cluster.settle()
-    done = decide(
+    completed = decide(
         replace(cluster.facts(), generation=2, memory=replace(cluster.memory, updating_since=NOW)), cluster.now
     ).memory
-    assert (done.current_generation, done.updating_since) == (2, None)
+    assert (completed.current_generation, completed.updating_since) == (2, None)
 
 
 def test_a_turn_lasts_until_the_last_pod_is_ready() -> None:
@@ -75,18 +75,18 @@ def test_a_turn_lasts_until_the_last_pod_is_ready() -> None:
 
 
 def test_concurrent_upgrades_are_limited_and_stuck_ones_expire() -> None:
-    one, two, three = (Key("DatabaseCluster", "prod", name) for name in ("one", "two", "three"))
+    first, second, third = (Key("DatabaseCluster", "prod", name) for name in ("one", "two", "three"))
     upgrades = Upgrades()
-    upgrades.seen(one, NOW)
-    assert not upgrades.crowded(two, NOW, 2)
-    upgrades.begin(two, NOW + timedelta(minutes=1))
-    assert upgrades.crowded(three, NOW, 2)
-    assert not upgrades.crowded(one, NOW, 2), "a started upgrade continues"
-    assert upgrades.crowded(three, NOW + MAX_SLOT_TIME - timedelta(seconds=1), 2)
-    assert not upgrades.crowded(three, NOW + MAX_SLOT_TIME, 2)
-    assert not upgrades.crowded(one, NOW + MAX_SLOT_TIME, 0), "a slow upgrade also continues"
-    upgrades.seen(two, None)
-    assert not upgrades.crowded(three, NOW, 2)
+    upgrades.seen(first, NOW)
+    assert not upgrades.crowded(second, NOW, 2)
+    upgrades.begin(second, NOW + timedelta(minutes=1))
+    assert upgrades.crowded(third, NOW, 2)
+    assert not upgrades.crowded(first, NOW, 2), "a started upgrade continues"
+    assert upgrades.crowded(third, NOW + MAX_SLOT_TIME - timedelta(seconds=1), 2)
+    assert not upgrades.crowded(third, NOW + MAX_SLOT_TIME, 2)
+    assert not upgrades.crowded(first, NOW + MAX_SLOT_TIME, 0), "a slow upgrade also continues"
+    upgrades.seen(second, None)
+    assert not upgrades.crowded(third, NOW, 2)
 
 
 def test_upgrade_concurrency_is_configurable() -> None:

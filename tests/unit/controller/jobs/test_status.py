@@ -103,9 +103,9 @@ def test_minimum_space_for_restore_in_place() -> None:
     """A physical backup needs its full size. Restored databases may be smaller than a logical backup records."""
     files = result.PhysicalResult(start_lsn="0/2000028", files=9, pages="passed", pages_checked=9, bad_pages=0)
     logical = replace(MADE, size=400, databases=(result.DatabaseResult(name="app", owner="app", size=800),))
-    for made, least in ((logical, 100), (replace(logical, physical=files), 400)):
+    for backup, least in ((logical, 100), (replace(logical, physical=files), 400)):
         found = job_status(
-            job(), [pod("p", "2026-03-01T02:00:00Z", termination=replace(GOOD, backup=made).to_json())], NOW
+            job(), [pod("p", "2026-03-01T02:00:00Z", termination=replace(GOOD, backup=backup).to_json())], NOW
         ).result
         assert found is not None
         assert found.least == least

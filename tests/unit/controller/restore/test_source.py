@@ -80,9 +80,9 @@ async def test_schedule_selects_backups_of_its_current_cluster(
         return list(backups.values())
 
     spec = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}}
-    given = {"metadata": {"name": "r", "namespace": "prod"}, "spec": spec, "status": {"backupName": chosen}}
+    restore = {"metadata": {"name": "r", "namespace": "prod"}, "spec": spec, "status": {"backupName": chosen}}
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))
-    source = await source_of(Restore.model_validate(given), env)
+    source = await source_of(Restore.model_validate(restore), env)
     assert (source.backup if source.place is not None else None) == taken
     if taken is None:
         assert source.verdict is not None

@@ -77,8 +77,8 @@ def test_interrupted_passes_never_delete_before_the_grace_period_ends(
     kept_at: dict[str, datetime] = {}  # when a pass that completed its recalls last retained each backup
     for hours, unwanted, dry, steps in passes:
         now += hours * HOUR
-        gone = stored & unwanted
-        plan = plan_expiry(deleting(*sorted(gone)), announced, NO_PARENTS, grace * HOUR, now, dry_run=dry)
+        deleted = stored & unwanted
+        plan = plan_expiry(deleting(*sorted(deleted)), announced, NO_PARENTS, grace * HOUR, now, dry_run=dry)
         work = [*(("recall", n) for n in plan.recall), *(("announce", n) for n in plan.announce)]
         work += [("delete", n) for n in plan.delete]
         for action, name in work[:steps]:
@@ -88,7 +88,7 @@ def test_interrupted_passes_never_delete_before_the_grace_period_ends(
                 announced[name] = now
             else:
                 assert not dry
-                assert name in gone
+                assert name in deleted
                 assert now - announced[name] >= grace * HOUR
                 assert announced[name] >= kept_at.get(name, NOW)
                 stored.discard(name)

@@ -87,9 +87,11 @@ def test_exposure_is_at_least_the_archive_backlog_or_the_backup_age(
 
 @given(st.integers(0, 10**5), st.integers(1, 10**5))
 def test_messages_do_not_change_with_the_clock(age: int, later: int) -> None:
-    one = facts(archive=False, covered_until=NOW - timedelta(days=30))
+    overdue = facts(archive=False, covered_until=NOW - timedelta(days=30))
     two = facts(archive=False, covered_until=NOW - timedelta(days=30), now=NOW + timedelta(seconds=age + later))
-    assert check_objectives(one).message == check_objectives(two).message, "the status would be written all the time"
+    assert check_objectives(overdue).message == check_objectives(two).message, (
+        "the status would be written all the time"
+    )
 
 
 @pytest.mark.parametrize(

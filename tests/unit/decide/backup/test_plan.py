@@ -126,8 +126,8 @@ def test_dependency_timeout_does_not_include_time_in_the_queue() -> None:
     assert (first.phase, first.lacks_since) == (Phase.PENDING, NOW)
     later = replace(late, lacks_since=NOW, now=NOW + HOUR + MINUTE)
     assert plan_backup(later).phase is Phase.FAILED
-    ahead = plan_backup(replace(later, lacks_since=NOW + 400 * DAY))
-    assert ahead.lacks_since == later.now, "a timestamp from the future is reset"
+    clock_ahead = plan_backup(replace(later, lacks_since=NOW + 400 * DAY))
+    assert clock_ahead.lacks_since == later.now, "a timestamp from the future is reset"
 
 
 OBSTACLES: list[dict[str, Any]] = [
@@ -230,18 +230,18 @@ def test_refused_job_blocks_the_queue_for_at_most_an_hour() -> None:
     last = refused(running_facts(job_seen=False, lacks_since=NOW - HOUR - MINUTE), "exceeded quota.")
     assert (last.phase, last.verdict.reason, last.finished) == (Phase.FAILED, "JobRefused", True)
     assert "exceeded quota." in last.verdict.message
-    gone = {"physical": True, "job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)}
-    assert plan_backup(running_facts(**gone)).lacks_since == NOW
-    assert plan_backup(running_facts(**gone, lacks_since=NOW - 2 * HOUR)).verdict == replace(
+    no_member = {"physical": True, "job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)}
+    assert plan_backup(running_facts(**no_member)).lacks_since == NOW
+    assert plan_backup(running_facts(**no_member, lacks_since=NOW - 2 * HOUR)).verdict == replace(
         NO_MEMBER, readiness=Readiness.STALLED
     )
 
 
 def test_no_physical_backup_begins_without_a_member() -> None:
-    given = facts(physical=True, cluster=replace(CLUSTER, no_member=NO_MEMBER))
-    assert plan_backup(given).verdict.reason == "NoMember"
-    assert not plan_backup(given).begin
-    assert plan_backup(replace(given, lacks_since=NOW - 2 * HOUR)).phase is Phase.FAILED
+    snapshot = facts(physical=True, cluster=replace(CLUSTER, no_member=NO_MEMBER))
+    assert plan_backup(snapshot).verdict.reason == "NoMember"
+    assert not plan_backup(snapshot).begin
+    assert plan_backup(replace(snapshot, lacks_since=NOW - 2 * HOUR)).phase is Phase.FAILED
 
 
 def test_finished_backup_cannot_be_planned_again() -> None:
@@ -345,7 +345,7 @@ def test_interrupted_backup_finishes_with_at_most_one_stored_backup(events: list
 
 
 def test_health_warns_of_data_loss_without_a_wal_archive() -> None:
-    given = {
+    inputs = {
         "configured": True,
         "now": NOW,
         "last_success": NOW - HOUR,
@@ -354,7 +354,7 @@ def test_health_warns_of_data_loss_without_a_wal_archive() -> None:
         "succeeded": {},
     }
     for archives, warns in ((False, True), (True, False), (None, False)):
-        _, _, message = backup_health(HealthFacts(**given, archives=archives))
+        _, _, message = backup_health(HealthFacts(**inputs, archives=archives))
         assert ("would be lost" in message) == warns
 
 

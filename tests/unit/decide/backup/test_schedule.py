@@ -153,8 +153,8 @@ def test_history_keeps_the_newest_of_each_kind() -> None:
 
 def test_record_is_pruned_after_retention_deletes_its_backup() -> None:
     runs = (run(TWO - 2 * DAY, backup_id="a"), run(TWO - DAY, backup_id="b"), run(TWO, backup_id="c"))
-    done = RetentionRun(after=runs[-1].uid, state="done", deleted=("a", "c"))
-    assert plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=done)).prune == (runs[0].name,)
+    finished_run = RetentionRun(after=runs[-1].uid, state="done", deleted=("a", "c"))
+    assert plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=finished_run)).prune == (runs[0].name,)
 
 
 # Retention
@@ -184,10 +184,10 @@ def test_retention_runs_once_after_each_successful_backup(
 ) -> None:
     runs = tuple(run(TWO - (len(phases) - i) * DAY, phase) for i, phase in enumerate(phases))
     last = [r for r in runs if r.phase is not BUSY]
-    done = RetentionRun(after=last[-1].uid if seen[0] == "this" else "another", state=seen[1]) if seen else None
-    plan = plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=done))
+    finished_run = RetentionRun(after=last[-1].uid if seen[0] == "this" else "another", state=seen[1]) if seen else None
+    plan = plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=finished_run))
     assert plan.retention_after == (last[-1].uid if expected else None)
-    held = plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=done, suspended=True))
+    held = plan_schedule(facts(TWO + HOUR, runs=runs, retention_run=finished_run, suspended=True))
     assert held.retention_after is None, "a suspended schedule must keep its backups"
 
 
@@ -250,13 +250,13 @@ def test_newest_complete_record_and_active_runs_are_never_pruned(
     days: list[tuple[int, RunPhase]], keep_complete: int, keep_failed: int, deleted: int
 ) -> None:
     runs = tuple(run(TWO - day * DAY, phase, backup_id=str(day)) for day, phase in dict(days).items())
-    done = RetentionRun(after="x", state="done", deleted=tuple(str(day) for day in range(deleted)))
+    finished_run = RetentionRun(after="x", state="done", deleted=tuple(str(day) for day in range(deleted)))
     plan = plan_schedule(
-        facts(TWO + HOUR, runs=runs, keep_complete=keep_complete, keep_failed=keep_failed, retention_run=done)
+        facts(TWO + HOUR, runs=runs, keep_complete=keep_complete, keep_failed=keep_failed, retention_run=finished_run)
     )
-    gone = [r for r in runs if r.name in plan.prune]
+    pruned = [r for r in runs if r.name in plan.prune]
     complete = [r for r in runs if r.phase is RunPhase.COMPLETE]
-    assert all(r.phase is not RunPhase.ACTIVE for r in gone)
-    assert not complete or max(complete, key=lambda r: r.scheduled) not in gone
-    assert sum(r.phase is RunPhase.COMPLETE for r in runs if r not in gone) <= keep_complete
-    assert sum(r.phase is RunPhase.FAILED for r in runs if r not in gone) <= max(keep_failed, 1)
+    assert all(r.phase is not RunPhase.ACTIVE for r in pruned)
+    assert not complete or max(complete, key=lambda r: r.scheduled) not in pruned
+    assert sum(r.phase is RunPhase.COMPLETE for r in runs if r not in pruned) <= keep_complete
+    assert sum(r.phase is RunPhase.FAILED for r in runs if r not in pruned) <= max(keep_failed, 1)

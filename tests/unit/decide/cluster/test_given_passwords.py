@@ -15,16 +15,16 @@ def read(key="password", **data):
 
 @pytest.mark.parametrize("value", [b"a b", b"a b\n", b"a b\r\n"])
 def test_line_ending_is_not_part_of_the_password(value):
-    given = read(password=value, username=b"shop\n")
-    assert (given.values, given.advice) == ({"shop-app": "a b"}, ())
+    credentials = read(password=value, username=b"shop\n")
+    assert (credentials.values, credentials.advice) == ({"shop-app": "a b"}, ())
 
 
 @pytest.mark.parametrize("value", [b"", b"\n", b"hunter\n2", b"hunter\x002", b"hunter\xff"])
 def test_unusable_password_is_reported_and_not_quoted(value):
-    given = read(password=value)
-    assert not given.values
-    assert len(given.missing) == 1
-    assert "hunter" not in str(given)
+    credentials = read(password=value)
+    assert not credentials.values
+    assert len(credentials.missing) == 1
+    assert "hunter" not in str(credentials)
 
 
 def test_missing_key_is_named():
@@ -32,6 +32,6 @@ def test_missing_key_is_named():
 
 
 def test_other_username_is_a_warning_unless_the_secret_has_several_passwords():
-    given = read(password=b"x", username=b"store")
-    assert (given.values, len(given.warnings)) == ({"shop-app": "x"}, 1)
+    credentials = read(password=b"x", username=b"store")
+    assert (credentials.values, len(credentials.warnings)) == ({"shop-app": "x"}, 1)
     assert not read("second", second=b"x", username=b"store").warnings

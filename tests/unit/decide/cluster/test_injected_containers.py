@@ -75,6 +75,6 @@ def test_rollout_keeps_its_order_when_serving_pods_are_never_ready() -> None:
         cluster.reconcile()
         cluster.tick()
     steps = [a for a in cluster.log if isinstance(a, DeletePod | BeginSwitchover)]
-    gone = [a.instance if isinstance(a, DeletePod) else "to" for a in steps]
-    assert gone == ["orders-2", "orders-3", "to", "orders-1"]
+    order = [a.instance if isinstance(a, DeletePod) else "to" for a in steps]
+    assert order == ["orders-2", "orders-3", "to", "orders-1"]
     assert decide(cluster.facts(), cluster.now).verdict.readiness is Readiness.READY

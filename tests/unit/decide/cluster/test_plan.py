@@ -54,8 +54,10 @@ def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
     ]
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
     assert cluster.reconcile().actions == ()
-    gone = decide(replace(cluster.facts(), restore_problem="Restore back, which was to bring the data, failed."), START)
-    assert (gone.verdict.readiness, gone.verdict.reason, gone.actions) == (Readiness.STALLED, "RestoreFailed", ())
+    failed = decide(
+        replace(cluster.facts(), restore_problem="Restore back, which was to bring the data, failed."), START
+    )
+    assert (failed.verdict.readiness, failed.verdict.reason, failed.actions) == (Readiness.STALLED, "RestoreFailed", ())
     # The annotation matters only at Lease creation.
     cluster.desired = replace(cluster.desired, restore="", restore_name="")
     assert cluster.reconcile().actions == ()
@@ -114,11 +116,11 @@ def test_restored_volume_lost_before_first_start_is_reported_and_not_recreated()
     assert cluster.lease is not None
     cluster.lease = mark_restored(suspended(cluster.lease, "r1"), "r1")
     cluster.pods.clear()
-    kept = cluster.claims.pop("orders-1")
+    claim = cluster.claims.pop("orders-1")
     plan = decide(cluster.facts(), cluster.now)
     assert not any(isinstance(a, CreateClaim | CreatePod) for a in plan.actions)
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "RestoredDataMissing")
-    cluster.claims["orders-1"] = kept
+    cluster.claims["orders-1"] = claim
     plan = decide(cluster.facts(), cluster.now)
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.WORKING, "StartingRestored")
     assert "elect" not in plan.verdict.message
@@ -310,9 +312,9 @@ def test_switchover_timeout_is_longer_while_the_primary_reports_progress(
     cluster.image = "v2"
     begun = Switchover("orders-2", "running", cluster.now, "annotation")
     facts = replace(cluster.facts(), memory=replace(cluster.memory, switchover=begun))
-    one, *rest = facts.instances
-    assert one.agent is not None
-    facts = replace(facts, instances=(replace(one, agent=replace(one.agent, switchover=reported)), *rest))
+    primary, *rest = facts.instances
+    assert primary.agent is not None
+    facts = replace(facts, instances=(replace(primary, agent=replace(primary.agent, switchover=reported)), *rest))
     for seconds, state in ((timeout - 1, "running"), (timeout, "aborted")):
         plan = decide(facts, cluster.now + timedelta(seconds=seconds))
         assert plan.memory.switchover is not None
@@ -358,8 +360,8 @@ def test_failed_switchover_is_retried_after_a_pause() -> None:
 
 def test_spec_primary_reverted_during_a_switchover_causes_a_switch_back() -> None:
     cluster = ready_cluster(3)
-    for wanted in ("orders-2", "orders-1"):  # reverted while orders-1 still holds the Lease
-        cluster.desired = replace(cluster.desired, primary=wanted)
+    for requested in ("orders-2", "orders-1"):  # reverted while orders-1 still holds the Lease
+        cluster.desired = replace(cluster.desired, primary=requested)
         cluster.memory = decide(cluster.facts(), cluster.now).memory
     cluster.hand_over("orders-2")
     cluster.settle()

@@ -55,8 +55,8 @@ def _apply_event(cluster: World, event: str, value: object) -> None:
                 and cluster.lease.opened
                 and len(others) >= max(1, cluster.lease.k)
             ):
-                for kept in (cluster.pods, cluster.claims, cluster.members):
-                    kept.pop(name, None)
+                for objects in (cluster.pods, cluster.claims, cluster.members):
+                    objects.pop(name, None)
         case "primary", int(n):
             cluster.desired = replace(cluster.desired, primary=f"orders-{n}")
         case "annotate", int(n):

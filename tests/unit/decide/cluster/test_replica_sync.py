@@ -39,5 +39,5 @@ def test_the_outcome(change: Any, minutes: int, state: str) -> None:
 
 
 def test_a_result_is_final() -> None:
-    done = advance(WAITING, FACTS, NOW)
-    assert advance(done, replace(FACTS, replicas=frozenset()), NOW + 2 * TIMEOUT) == done
+    finished = advance(WAITING, FACTS, NOW)
+    assert advance(finished, replace(FACTS, replicas=frozenset()), NOW + 2 * TIMEOUT) == finished

@@ -23,11 +23,11 @@ def correct(leases, operators=(), available="True", **fields):
     }
     cluster = {"metadata": {"namespace": "prod", "name": "db"}, "status": status | fields}
     before = deepcopy(cluster)
-    found = corrected(cluster, Leases(NOW, {("prod", name): each for name, each in leases.items()}, operators))[
+    found = corrected(cluster, Leases(NOW, {("prod", name): lease for name, lease in leases.items()}, operators))[
         "status"
     ]
     assert cluster == before
-    return found | {each["type"]: each for each in found["conditions"]}
+    return found | {condition["type"]: condition for condition in found["conditions"]}
 
 
 @pytest.mark.parametrize(
@@ -64,4 +64,8 @@ def test_each_member_has_its_own_lease():
     members = [{"cluster": f"db-w{n}", "primary": f"db-w{n}-1"} for n in (1, 2)]
     leases = {"db-w1": ClusterLease("db-w1-2", 2, NOW), "db-w2": ClusterLease("db-w2-1", 1, NOW)}
     status = correct(leases, primary="db-w1-1", topology={"members": members})
-    assert [each["primary"] for each in (status, *status["topology"]["members"])] == ["db-w1-2", "db-w1-2", "db-w2-1"]
+    assert [member["primary"] for member in (status, *status["topology"]["members"])] == [
+        "db-w1-2",
+        "db-w1-2",
+        "db-w2-1",
+    ]

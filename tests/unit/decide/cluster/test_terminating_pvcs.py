@@ -75,13 +75,13 @@ def test_pod_is_kept_after_its_pvc_finalizer_was_removed() -> None:
     assert cluster.lease is not None
     cluster.lease = replace(cluster.lease, mode="alone", voters=())  # in mode alone, only the primary has all commits
     old = cluster.claims.pop("orders-1")
-    one, two = cluster.facts().instances
-    assert must_keep_pod(cluster.facts(), one)
-    assert not must_keep_pod(cluster.facts(), two)
-    assert one.agent is not None
+    first, second = cluster.facts().instances
+    assert must_keep_pod(cluster.facts(), first)
+    assert not must_keep_pod(cluster.facts(), second)
+    assert first.agent is not None
     cluster.claims["orders-1"] = replace(old, uid="new")
-    empty = replace(cluster.facts().instances[0], agent=replace(one.agent, claim=old.uid))
-    assert must_keep_pod(replace(cluster.facts(), instances=(empty, two)), empty)
+    empty = replace(cluster.facts().instances[0], agent=replace(first.agent, claim=old.uid))
+    assert must_keep_pod(replace(cluster.facts(), instances=(empty, second)), empty)
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])

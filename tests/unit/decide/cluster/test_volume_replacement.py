@@ -48,13 +48,13 @@ class StorageWorld(World):
             assert action.instance != self.holder
         super().execute(action)
         if isinstance(action, CreateClaim):
-            wanted = self.desired.storage_class or ""
+            desired_class = self.desired.storage_class or ""
             self.claims[action.instance] = replace(
                 self.claims[action.instance],
-                storage_class=wanted or self.default_class,
-                requested_class=wanted,
-                bound=wanted not in UNBOUND,
-                unprovisioned=wanted in UNBOUND,
+                storage_class=desired_class or self.default_class,
+                requested_class=desired_class,
+                bound=desired_class not in UNBOUND,
+                unprovisioned=desired_class in UNBOUND,
             )
         if self.lease.opened:
             assert sum(not self.claims[name].terminating for name in self.members) >= self.count

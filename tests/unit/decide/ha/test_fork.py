@@ -40,5 +40,5 @@ def test_stream_that_started_after_the_fork_never_confirms(fork: int, after: int
     began = start * SEGMENT_SIZE
     if began <= fork:
         return
-    got = began + more
-    assert not confirms_fork(record=fork + after, fork=fork, sent=got, flushed=got, replayed=fork)
+    received = began + more
+    assert not confirms_fork(record=fork + after, fork=fork, sent=received, flushed=received, replayed=fork)

@@ -29,12 +29,13 @@ QUORUM = LeaseState(
 
 
 def test_takeover_keeps_all_voters_and_not_only_those_that_answered() -> None:
-    taken = lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 500), "n")
-    assert taken.holder == B
-    assert taken.voters == (A, C)  # the old holder stays a voter, so commits that only it and C have are found (S2)
-    assert taken.k == 1
-    assert taken.promoting == Promotion(3, 2, 500)
-    assert taken.claimed == 3
+    taken_over = lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 500), "n")
+    assert taken_over.holder == B
+    # the old holder stays a voter, so commits that only it and C have are found (S2)
+    assert taken_over.voters == (A, C)
+    assert taken_over.k == 1
+    assert taken_over.promoting == Promotion(3, 2, 500)
+    assert taken_over.claimed == 3
 
 
 def test_a_timeline_number_is_never_claimed_twice() -> None:
@@ -60,12 +61,14 @@ ASYNC = replace(QUORUM, mode="async", k=0, wal=WalPosition(2, 600))
 
 
 def test_async_takeover_records_the_possible_loss() -> None:
-    taken = lease_changes.taken_over(ASYNC, B, 6, WalPosition(2, 500), "n")
-    assert (taken.mode, taken.voters, taken.k) == ("async", (A, C), 0)
-    assert taken.loss == Loss(6, A, WalPosition(2, 600), WalPosition(2, 500))
-    assert taken.loss.missing == 100
-    assert taken.wal == WalPosition(2, 500), "the next loss is measured from the winner's position"
-    assert lease_changes.reclaimed(taken, [], "n").loss == taken.loss, "the loss stays until it is acknowledged"
+    taken_over = lease_changes.taken_over(ASYNC, B, 6, WalPosition(2, 500), "n")
+    assert (taken_over.mode, taken_over.voters, taken_over.k) == ("async", (A, C), 0)
+    assert taken_over.loss == Loss(6, A, WalPosition(2, 600), WalPosition(2, 500))
+    assert taken_over.loss.missing == 100
+    assert taken_over.wal == WalPosition(2, 500), "the next loss is measured from the winner's position"
+    assert lease_changes.reclaimed(taken_over, [], "n").loss == taken_over.loss, (
+        "the loss stays until it is acknowledged"
+    )
 
 
 def test_async_switchover_records_no_loss() -> None:
@@ -87,16 +90,16 @@ def test_async_mode_needs_a_candidate_and_k_zero() -> None:
 
 def test_reclaim_goes_above_every_promise_and_changes_nothing_else() -> None:
     state = lease_changes.set_switchover_target(QUORUM, B, CleanStop(2, 900))
-    again = lease_changes.reclaimed(state, [9, 7], "n")
-    assert again.epoch == 10
-    assert (again.holder, again.voters, again.k, again.claimed) == (A, (B, C), 1, 2)
-    assert again.switchover_target is None
-    assert again.clean_stop is None
+    reclaimed = lease_changes.reclaimed(state, [9, 7], "n")
+    assert reclaimed.epoch == 10
+    assert (reclaimed.holder, reclaimed.voters, reclaimed.k, reclaimed.claimed) == (A, (B, C), 1, 2)
+    assert reclaimed.switchover_target is None
+    assert reclaimed.clean_stop is None
 
 
 def test_preferred_winner_without_answers_leads_alone() -> None:
-    taken = lease_changes.taken_over_alone(QUORUM, B, 6, WalPosition(2, 500), "n")
-    assert (taken.mode, taken.voters, taken.k) == ("alone", (), 0)
+    taken_over = lease_changes.taken_over_alone(QUORUM, B, 6, WalPosition(2, 500), "n")
+    assert (taken_over.mode, taken_over.voters, taken_over.k) == ("alone", (), 0)
 
 
 def test_switchover_completes_only_for_a_named_target() -> None:
@@ -121,8 +124,8 @@ def test_recorded_history_includes_the_timeline_of_a_crashed_winner() -> None:
 def test_after_ten_thousand_failovers_the_lease_still_fits_into_its_annotation() -> None:
     """Annotations are limited to 256 KiB. A member on a timeline trimmed from the lineage counts as diverged."""
     line = tuple(Switch(n + 1, n, n << 24) for n in range(1, 10_001))
-    taken = lease_changes.taken_over(replace(QUORUM, claimed=10_000), B, 6, WalPosition(10_000, line[-1].lsn), "n")
-    recorded = lease_changes.history_recorded(taken, line)
+    taken_over = lease_changes.taken_over(replace(QUORUM, claimed=10_000), B, 6, WalPosition(10_000, line[-1].lsn), "n")
+    recorded = lease_changes.history_recorded(taken_over, line)
     assert recorded.timeline == 10_001
     assert len(lease_codec.encode(recorded)) < 64 << 10
     assert attach.verdict(attach.AttachFacts(C, WalPosition(9_900, 9_900 << 24), recorded, 6)).kind == "attach"
@@ -130,12 +133,12 @@ def test_after_ten_thousand_failovers_the_lease_still_fits_into_its_annotation()
 
 
 def test_new_timeline_is_claimed_after_a_crash_used_up_the_previous_one() -> None:
-    taken = lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 500), "n")
-    again = lease_changes.claimed_again(taken, B, WalPosition(3, 520))
+    taken_over = lease_changes.taken_over(QUORUM, B, 6, WalPosition(2, 500), "n")
+    again = lease_changes.claimed_again(taken_over, B, WalPosition(3, 520))
     assert again.promoting == Promotion(4, 3, 520)
     assert again.claimed == 4
     with pytest.raises(ValueError, match="is not the primary of epoch 6"):
-        lease_changes.claimed_again(taken, A, WalPosition(2, 1))
+        lease_changes.claimed_again(taken_over, A, WalPosition(2, 1))
 
 
 def test_holder_started_as_a_standby_claims_a_higher_timeline() -> None:

@@ -96,9 +96,9 @@ def test_takeover_writes_a_lease_in_mode_alone_and_records_the_loss(state: Lease
     for wrong in (7, 6):
         with pytest.raises(ValueError, match="not above"):
             lease_changes.force_takeover(state, B, wrong, AT, "n")
-    again = lease_changes.force_takeover(state, A, 9, AT, "n")  # its volume was rolled back
-    assert (again.holder, again.voters, again.promoting) == (A, (), Promotion(5, 3, 500))
-    assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(again)) == "force"
+    repeated = lease_changes.force_takeover(state, A, 9, AT, "n")  # its volume was rolled back
+    assert (repeated.holder, repeated.voters, repeated.promoting) == (A, (), Promotion(5, 3, 500))
+    assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(repeated)) == "force"
 
 
 def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferred() -> None:
@@ -115,9 +115,9 @@ def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseSt
     )
     with pytest.raises(ValueError, match="no elections in mode alone"):
         lease_changes.taken_over(forced, A, 10, WalPosition(3, 900), "n")
-    back = attach.AttachFacts(A, WalPosition(3, 900), forced, promised=0, confirmed=())
-    assert attach.verdict(back).kind == "rewind"
-    assert attach.verdict(replace(back, position=WalPosition(3, 400))).kind == "attach"
+    returning = attach.AttachFacts(A, WalPosition(3, 900), forced, promised=0, confirmed=())
+    assert attach.verdict(returning).kind == "rewind"
+    assert attach.verdict(replace(returning, position=WalPosition(3, 400))).kind == "attach"
 
 
 @pytest.mark.parametrize("state", [ALONE, QUORUM])

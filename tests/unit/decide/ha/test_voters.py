@@ -420,15 +420,15 @@ def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
     if change is None:
         return
     guard = guard_during(lease, change) or guard_of(lease)
-    known = set_voters(lease, change.mode, change.voters, change.k) if landed else lease
-    by_peers, by_renewals = weakest(known)
+    current_lease = set_voters(lease, change.mode, change.voters, change.k) if landed else lease
+    by_peers, by_renewals = weakest(current_lease)
     if by_renewals:
         assert guard is not None
         assert guard.by_lease
     if by_peers and lease.mode != "alone":  # when leaving mode alone, no client was admitted under another rule
         assert guard is not None
-        assert guard.k >= known.k
-        assert set(guard.voters) <= set(known.voters)
+        assert guard.k >= current_lease.k
+        assert set(guard.voters) <= set(current_lease.voters)
 
 
 def test_mode_change_waits_for_the_longer_fence_and_orders_its_steps_safely() -> None:

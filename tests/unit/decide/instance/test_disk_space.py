@@ -155,10 +155,10 @@ def test_wal_of_old_timelines_is_dropped_above_a_sixteenth_of_the_volume(
 def test_primary_waits_for_temporary_space_only_if_writes_would_resume(
     total: int, free: float, temporary: float, released: bool
 ) -> None:
-    kept = 0 if released else disk_space.ballast(total)
-    space = Space(total, int(free * 2 * disk_space.ballast(total)), kept, "ok", writes_stopped=True)
+    ballast = 0 if released else disk_space.ballast(total)
+    space = Space(total, int(free * 2 * disk_space.ballast(total)), ballast, "ok", writes_stopped=True)
     freed = int(temporary * 2 * disk_space.enough_above(total))
-    resumes = not update_space(space, total, space.free_bytes + freed, kept).writes_stopped
+    resumes = not update_space(space, total, space.free_bytes + freed, ballast).writes_stopped
     assert disk_space.recovers_by_itself(space, freed, 0.0) == resumes
 
 
@@ -174,9 +174,9 @@ def test_released_ballast_does_not_delay_the_switchover() -> None:
 @given(SIZES, st.floats(0, 1), st.booleans())
 def test_writes_are_reported_as_stopped_whenever_postgres_refuses_them(total, share, released):
     """This includes the first poll of a restarted agent, which finds the ballast released."""
-    kept = 0 if released else disk_space.ballast(total)
-    free = int(share * (Space(total).reserved_bytes - kept))
-    assert update_space(Space(), total, free, kept).writes_stopped
+    ballast = 0 if released else disk_space.ballast(total)
+    free = int(share * (Space(total).reserved_bytes - ballast))
+    assert update_space(Space(), total, free, ballast).writes_stopped
 
 
 @given(SIZES)

@@ -41,13 +41,13 @@ def plan(
     return plan_recovery(Request(cluster="orders", scenario=Scenario(scenario), **options), diagnosis)
 
 
-def steps(made: Plan) -> str:
-    assert all(step.subject in step.describe() for step in made.steps)
-    return ", ".join(f"{step.action} {step.subject}" for step in made.steps)
+def steps(planned: Plan) -> str:
+    assert all(step.subject in step.describe() for step in planned.steps)
+    return ", ".join(f"{step.action} {step.subject}" for step in planned.steps)
 
 
-def restore_spec(made: Plan) -> Any:
-    return next(step.details["spec"] for step in made.steps if step.action is Action.RESTORE)
+def restore_spec(planned: Plan) -> Any:
+    return next(step.details["spec"] for step in planned.steps if step.action is Action.RESTORE)
 
 
 COPY = "restore orders-recovered, verify orders-recovered"
@@ -210,5 +210,5 @@ def test_restore_loss(target: object, status: object, seconds: int | None) -> No
 
 
 def test_recovery_from_an_attack_names_the_secrets_with_old_passwords() -> None:
-    made = plan("ransomware", orders(password_sources=("orders-db",)), before=NOW - HOUR)
-    assert any("orders-db" in advice for advice in made.follow_up)
+    planned = plan("ransomware", orders(password_sources=("orders-db",)), before=NOW - HOUR)
+    assert any("orders-db" in advice for advice in planned.follow_up)

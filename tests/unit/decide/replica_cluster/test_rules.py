@@ -289,10 +289,12 @@ def test_allowed_promotion_is_applied_only_once() -> None:
         state = promoted(FOLLOWS, 6, HERE, "n", found.token)
         assert decide_promotion(lease=state, request=request).kind == "none"
         settled = replace(state, promoting=None, lineage=(*LINE, Switch(state.claimed, 2, 620)))
-        own = Token("7", state.claimed, 900, state.claimed, "prod/dr", "n2")
-        down = demoted(settled, 7, own, "n")
-        again = decide_promotion(lease=down, request=BY_TOKEN, position=WalPosition(state.claimed, 950), replayed=950)
-        assert again.kind == "refuse"
+        own_token = Token("7", state.claimed, 900, state.claimed, "prod/dr", "n2")
+        down = demoted(settled, 7, own_token, "n")
+        repeated = decide_promotion(
+            lease=down, request=BY_TOKEN, position=WalPosition(state.claimed, 950), replayed=950
+        )
+        assert repeated.kind == "refuse"
 
 
 def test_replica_with_writes_lost_by_a_forced_promotion_is_not_rewound() -> None:

@@ -243,20 +243,20 @@ class World:
 
     def administer(self) -> None:
         """Follow the documented switchover: demote one site, then give its token to the other."""
-        for here, there in ((self.a, self.b), (self.b, self.a)):
-            settled = here.lease.mode == "alone" and here.lease.promoting is None and here.server == "primary"
-            if settled and there.lease.mode == "follow" and not here.request.enabled and self.random.random() < 0.3:
-                here.request = PromotionRequest(enabled=True)
-                there.request = PromotionRequest(enabled=True)
-            site = here.lease.site
+        for local, remote in ((self.a, self.b), (self.b, self.a)):
+            settled = local.lease.mode == "alone" and local.lease.promoting is None and local.server == "primary"
+            if settled and remote.lease.mode == "follow" and not local.request.enabled and self.random.random() < 0.3:
+                local.request = PromotionRequest(enabled=True)
+                remote.request = PromotionRequest(enabled=True)
+            site = local.lease.site
             if (
-                here.lease.mode == "follow"
-                and here.request.enabled
+                local.lease.mode == "follow"
+                and local.request.enabled
                 and site is not None
                 and site.demoted not in self.given
             ):
                 self.given.append(site.demoted)
-                there.request = PromotionRequest(enabled=False, token=site.demoted)
+                remote.request = PromotionRequest(enabled=False, token=site.demoted)
 
     def check(self) -> None:
         primaries = [s for s in (self.a, self.b) if s.server == "primary"]

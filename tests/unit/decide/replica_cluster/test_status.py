@@ -106,8 +106,8 @@ def test_promoted_cluster_is_treated_as_an_ordinary_cluster() -> None:
 
 
 def test_designated_primary_switches_over_on_request_and_for_a_rollout() -> None:
-    (asked,) = [a for a in decide(facts(primary="dr-2"), NOW).actions if isinstance(a, BeginSwitchover)]
-    assert asked == BeginSwitchover("dr-1", "dr-2", "spec.primary")
+    (switchover,) = [a for a in decide(facts(primary="dr-2"), NOW).actions if isinstance(a, BeginSwitchover)]
+    assert switchover == BeginSwitchover("dr-1", "dr-2", "spec.primary")
     old = facts()
     last = replace(old, instances=(replace(old.instances[0], wanted_hash="v2"), old.instances[1]))
     (moved,) = [a for a in decide(last, NOW).actions if isinstance(a, BeginSwitchover)]

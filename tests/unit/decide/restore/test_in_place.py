@@ -47,16 +47,18 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     assert at(RestoreStep.STOP, hold=LEADS, room=None, size=10).suspend, "unknown free space does not block the restore"
     old = at(RestoreStep.STOP, hold=LEADS, unaware=("orders-3",))
     assert (old.step, old.verdict.reason, has_actions(old)) == (RestoreStep.STOP, "AgentsNotReady", False)
-    gone = replace(COUNTS, restore="r0", lost=True, instance="orders-3", volume=True)
-    assert at(RestoreStep.STOP, hold=gone, skip_safety=True).suspend, "another Restore's data was lost with its volume"
+    lost_hold = replace(COUNTS, restore="r0", lost=True, instance="orders-3", volume=True)
+    assert at(RestoreStep.STOP, hold=lost_hold, skip_safety=True).suspend, (
+        "another Restore's data was lost with its volume"
+    )
     stops = at(RestoreStep.STOP, hold=SUSPENDED, pods=("orders-1",), step_started=NOW - HOUR, stopping_since=None)
     assert (stops.step, has_actions(stops)) == (RestoreStep.STOP, False)
     assert "orders-1" in stops.verdict.message
     assert at(RestoreStep.STOP, hold=SUSPENDED).step is RestoreStep.RESTORE
-    made = at(RestoreStep.RESTORE, hold=SUSPENDED)
+    restoring = at(RestoreStep.RESTORE, hold=SUSPENDED)
     begins = at(RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.ACTIVE, job={"waiting": "no node"}))
     assert begins.phase is Phase.RUNNING
-    assert made.make_job is RestoreStep.RESTORE
+    assert restoring.make_job is RestoreStep.RESTORE
     assert (
         at(RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.SUCCEEDED, result=OK)).step is RestoreStep.START
     )
@@ -65,12 +67,14 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     late = at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="7"))
     assert (late.phase, has_actions(late)) == (Phase.RUNNING, False), "the cluster's status is stale"
     assert at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="8")).step is RestoreStep.OPEN
-    done = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"))
-    assert done.phase is Phase.COMPLETE
-    assert "kept on orders-2" in done.verdict.message
-    assert "folder" not in done.verdict.message
-    left = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"), left="prod/orders-7")
-    assert "remain in the folder prod/orders-7 of the backup stores" in left.verdict.message
+    finished = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"))
+    assert finished.phase is Phase.COMPLETE
+    assert "kept on orders-2" in finished.verdict.message
+    assert "folder" not in finished.verdict.message
+    with_old_folder = at(
+        RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"), left="prod/orders-7"
+    )
+    assert "remain in the folder prod/orders-7 of the backup stores" in with_old_folder.verdict.message
 
 
 def test_controller_downtime_does_not_count_against_the_start_timeout() -> None:
@@ -104,9 +108,11 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
         (message,) = (step["message"] for step in status["steps"] if "message" in step)
         assert "Pages of the safety backup back-before failed" in message
     served = replace(TARGET, system="8")
-    done = plan_restore(facts(Mode.REPLACE, RestoreStep.START_APPLICATION, hold=NEWER, target=served, safety=safety))
-    assert done.phase is Phase.COMPLETE
-    assert message in done.verdict.message
+    finished = plan_restore(
+        facts(Mode.REPLACE, RestoreStep.START_APPLICATION, hold=NEWER, target=served, safety=safety)
+    )
+    assert finished.phase is Phase.COMPLETE
+    assert message in finished.verdict.message
 
 
 @pytest.mark.parametrize(
@@ -194,8 +200,8 @@ def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts
     ("free_bytes", "step"), [((1 << 30) - 1, RestoreStep.VERIFY), (1 << 30, RestoreStep.BASE_BACKUP)]
 )
 def test_full_volume_is_detected_before_clients_are_affected(free_bytes: int, step: RestoreStep) -> None:
-    done = step_job(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
-    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=LEADS, room=free_bytes, work=done))
+    succeeded = step_job(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=LEADS, room=free_bytes, work=succeeded))
     assert plan.step is step
     if step is RestoreStep.VERIFY:
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NoRoom")

@@ -204,8 +204,8 @@ def test_route_never_crosses_a_wal_gap(lengths: list[int], data: st.DataObject) 
         segments += [(timeline, n) for n in range(number, number + length + 1)]
         number += length
     histories = {s.timeline: tuple(line[: i + 1]) for i, s in enumerate(line)}
-    whole = Archive(histories=histories, segments=dict.fromkeys(segments, at(1)))
-    chosen = route(BACKUP, whole, Target("latest"))
+    complete = Archive(histories=histories, segments=dict.fromkeys(segments, at(1)))
+    chosen = route(BACKUP, complete, Target("latest"))
     assert isinstance(chosen, Route)
     assert (chosen.timeline, chosen.end) == (len(lengths), (number + 1) * SEG)
     removed = data.draw(st.sampled_from(sorted({n for _, n in segments})))

@@ -106,28 +106,28 @@ def test_temporary_obstacle_is_awaited_until_a_timeout(given: RestoreFacts, reas
 
 
 def test_backup_is_awaited_as_long_as_it_makes_progress() -> None:
-    given = facts(
+    snapshot = facts(
         Mode.IN_PLACE,
         created=NOW - 9 * HOUR,
         operations=(Operation(BACKUP, "nightly-1"),),
         busy_heard=NOW - 59 * MINUTE,
     )
-    plan = plan_restore(given)
+    plan = plan_restore(snapshot)
     assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, "BackupInProgress")
     assert "for as long as it makes progress" in plan.verdict.message
-    failover = replace(given, target=replace(TARGET, ready=False))
+    failover = replace(snapshot, target=replace(TARGET, ready=False))
     assert plan_restore(failover).phase is Phase.PENDING, "a failover must not end a nine-hour wait"
     assert plan_restore(replace(failover, operations=())).phase is Phase.PENDING, (
         "even if the failover made the backup fail"
     )
-    itself = replace(given, source=Verdict(Readiness.WORKING, "BackupNotComplete", "Backup nightly-1 is at work."))
+    itself = replace(snapshot, source=Verdict(Readiness.WORKING, "BackupNotComplete", "Backup nightly-1 is at work."))
     assert plan_restore(itself).phase is Phase.PENDING, "the running backup is the source"
-    assert plan_restore(replace(given, busy_heard=NOW - 61 * MINUTE)).phase is Phase.FAILED
-    assert plan_restore(replace(given, needs=(replace(KEY, found=None),))).phase is Phase.FAILED, (
+    assert plan_restore(replace(snapshot, busy_heard=NOW - 61 * MINUTE)).phase is Phase.FAILED
+    assert plan_restore(replace(snapshot, needs=(replace(KEY, found=None),))).phase is Phase.FAILED, (
         "a missing key still times out"
     )
-    ahead = replace(given, busy_heard=NOW + 400 * 24 * HOUR)
-    assert plan_restore(ahead).phase is Phase.PENDING, "the backup's node has a fast clock"
+    clock_ahead = replace(snapshot, busy_heard=NOW + 400 * 24 * HOUR)
+    assert plan_restore(clock_ahead).phase is Phase.PENDING, "the backup's node has a fast clock"
 
 
 def test_the_steps_of_a_restore_into_a_new_cluster() -> None:
@@ -141,8 +141,8 @@ def test_the_steps_of_a_restore_into_a_new_cluster() -> None:
     assert (created.step, created.note_target) == (RestoreStep.READY, "t1")
     assert plan_restore(facts(step=RestoreStep.READY)).step is RestoreStep.RESTORE
     assert plan_restore(facts(step=RestoreStep.RESTORE)).make_job is RestoreStep.RESTORE
-    done = plan_restore(facts(step=RestoreStep.RESTORE, work=step_job(JobState.SUCCEEDED, result=OK)))
-    assert (done.phase, done.verdict.reason, done.finished) == (Phase.COMPLETE, "Complete", True)
+    finished = plan_restore(facts(step=RestoreStep.RESTORE, work=step_job(JobState.SUCCEEDED, result=OK)))
+    assert (finished.phase, finished.verdict.reason, finished.finished) == (Phase.COMPLETE, "Complete", True)
 
 
 def test_the_steps_of_a_restore_in_place() -> None:
@@ -263,8 +263,8 @@ def test_recovery_keeps_running_while_a_large_replica_is_cloned() -> None:
 
 
 def test_vanished_recovery_job_is_recreated() -> None:
-    again = plan_restore(facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=step_job(None)))
-    assert (again.phase, again.jobs_created) == (Phase.RUNNING, 2)
+    retried = plan_restore(facts(Mode.RECOVER, RestoreStep.RESTORE, hold=HELD, work=step_job(None)))
+    assert (retried.phase, retried.jobs_created) == (Phase.RUNNING, 2)
 
 
 def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
@@ -388,8 +388,8 @@ def test_failure_reports_the_state_of_the_data(given: RestoreFacts, reason: str,
 
 
 def test_vanished_verification_job_is_retried_a_limited_number_of_times() -> None:
-    again = plan_restore(facts(step=RestoreStep.VERIFY, work=step_job(None)))
-    assert (again.phase, again.jobs_created, again.job_noted) == (Phase.RUNNING, 2, False)
+    retried = plan_restore(facts(step=RestoreStep.VERIFY, work=step_job(None)))
+    assert (retried.phase, retried.jobs_created, retried.job_noted) == (Phase.RUNNING, 2, False)
     assert plan_restore(facts(step=RestoreStep.VERIFY, work=step_job(None, made=3))).verdict.reason == "JobVanished"
 
 
@@ -401,5 +401,5 @@ def test_finished_restore_cannot_be_planned_again() -> None:
 
 @pytest.mark.parametrize(("ready", "phase"), [(True, Phase.PENDING), (False, Phase.RUNNING)])
 def test_the_restore_of_a_cluster_that_is_down_does_not_wait_for_a_deploy(ready: bool, phase: Phase) -> None:
-    given = facts(Mode.REPLACE, skip_safety=True, target=replace(TARGET, ready=ready))
-    assert plan_restore(replace(given, operations=(Operation(MIGRATION, "shop"),))).phase is phase
+    snapshot = facts(Mode.REPLACE, skip_safety=True, target=replace(TARGET, ready=ready))
+    assert plan_restore(replace(snapshot, operations=(Operation(MIGRATION, "shop"),))).phase is phase

@@ -74,8 +74,8 @@ class World:
         return next((s for s in STEPS[self.mode] if self.steps.get(s) is not StepState.DONE), None)
 
     def facts(self) -> RestoreFacts:
-        here = self.job_step is self.current()
-        job = JobFacts(name="job", state=self.job) if self.job and here else None
+        is_current_step = self.job_step is self.current()
+        job = JobFacts(name="job", state=self.job) if self.job and is_current_step else None
         return facts(
             self.mode,
             phase=self.phase,
@@ -95,7 +95,7 @@ class World:
                 noted=self.noted,
                 job=job,
                 suspended=self.suspended,
-                result=self.result if job and here else None,
+                result=self.result if job and is_current_step else None,
             ),
         )
 

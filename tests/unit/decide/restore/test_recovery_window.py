@@ -129,7 +129,7 @@ def test_system_identifier_has_the_format_of_initdb() -> None:
 
 
 def test_task_and_result_survive_a_json_round_trip() -> None:
-    done = RecoverResult(
+    recovered = RecoverResult(
         backup_name="b",
         system_identifier="7",
         timeline=2,
@@ -139,8 +139,8 @@ def test_task_and_result_survive_a_json_round_trip() -> None:
         size=1,
         wal=2,
     )
-    result = Result(ok=True, task="recover", reason=Reason.COMPLETED, message="x" * 5000, recover=done)
-    assert Result.from_json(result.to_json()).recover == done
+    result = Result(ok=True, task="recover", reason=Reason.COMPLETED, message="x" * 5000, recover=recovered)
+    assert Result.from_json(result.to_json()).recover == recovered
     store = StoreSpec(local=LocalStore(path="/x"))
     identity = ClusterIdentity(namespace="prod", name="orders", uid="u")
     task = RecoverTask(backup="b", restore_id="r", volume="/v", moment=RecoveryTarget(kind="latest"))

@@ -100,5 +100,5 @@ def test_clients_are_sent_to_the_generated_secret(own: str, generated: str) -> N
     cluster = replace(found, replica_of="east", ready=True, follows_source=True)
     switchover = plan(plan_switchover, cluster, east())
     assert own in switchover.warnings[-1]
-    for made in (switchover, plan(plan_failover, cluster, SILENT)):
-        assert f"Secret {generated}." in made.follow_up[0]
+    for planned in (switchover, plan(plan_failover, cluster, SILENT)):
+        assert f"Secret {generated}." in planned.follow_up[0]

@@ -57,7 +57,7 @@ def test_query_thresholds(
     ],
 )
 def test_duplicate_indexes(index: Index, other: Index, redundant: list[str]) -> None:
-    assert [one.name for one in find_duplicates([index, other])] == redundant
+    assert [duplicate.name for duplicate in find_duplicates([index, other])] == redundant
 
 
 @pytest.mark.parametrize(

@@ -192,9 +192,9 @@ def test_values_that_would_break_every_login_are_refused(parameters: dict[str, s
 
 
 def test_libraries_and_locales_of_custom_image_are_not_checked() -> None:
-    taken = {"shared_preload_libraries": "timescaledb, pg_stat_statements", "lc_messages": "xx_XX.UTF-8"}
-    assert len(validate(taken, "17")) == 2
-    assert validate(taken, "17", own_image=True) == []
+    accepted = {"shared_preload_libraries": "timescaledb, pg_stat_statements", "lc_messages": "xx_XX.UTF-8"}
+    assert len(validate(accepted, "17")) == 2
+    assert validate(accepted, "17", own_image=True) == []
     wrong = {"shared_preload_libraries": "timescale db", "lc_time": "a\nb", "log_min_messages": "panic"}
     assert len(validate(wrong, "17", own_image=True)) == 3
 

@@ -202,7 +202,7 @@ def test_replication_origins_have_their_own_limit_on_18(configured, in_use, expe
 
 
 def test_the_users_archive_timeout_applies_only_while_wal_is_archived() -> None:
-    given = {"archive_timeout": "10s"}
-    assert _render(ServerSettings(given, archive="on"))["archive_timeout"] == "10s"
-    assert _render(ServerSettings(given, archive="ready"))["archive_timeout"] == "0"
-    assert _render(ServerSettings(given, archive="on", use_archive_timeout=False))["archive_timeout"] == "0"
+    parameters = {"archive_timeout": "10s"}
+    assert _render(ServerSettings(parameters, archive="on"))["archive_timeout"] == "10s"
+    assert _render(ServerSettings(parameters, archive="ready"))["archive_timeout"] == "0"
+    assert _render(ServerSettings(parameters, archive="on", use_archive_timeout=False))["archive_timeout"] == "0"

@@ -54,8 +54,8 @@ def make_bundle(tmp_path: Path, key: str, *more: str) -> Path:
         str(tmp_path / "key"),
         *more,
     ]
-    done = CliRunner().invoke(app, arguments)
-    assert done.exit_code == 0, done.output
+    result = CliRunner().invoke(app, arguments)
+    assert result.exit_code == 0, result.output
     assert out.stat().st_mode & 0o777 == 0o600
     return out
 
@@ -85,8 +85,8 @@ def test_a_bundle_and_the_store_are_enough(
     # Follow the bundle's instructions: extract the reader from the bundle itself.
     (tmp_path / "reader.py").write_text(content["decryptor"])
     private = ["--private", tmp_path / "offline"] if sealed == "public key" else []
-    done = run_standalone(tmp_path / "reader.py", "backup", file, tmp_path / "store", tmp_path / "sql", *private)
-    assert done.returncode == 0, done.stderr
+    result = run_standalone(tmp_path / "reader.py", "backup", file, tmp_path / "store", tmp_path / "sql", *private)
+    assert result.returncode == 0, result.stderr
     assert (tmp_path / "sql" / "backup.sql").read_bytes() == b"SELECT 'newest';\n"
 
 
@@ -115,8 +115,8 @@ def test_store_rollback_is_detected(tmp_path: Path, store: LocalDirectory) -> No
     assert note.returncode == 0
     assert f"{newest.key} is in the bundle but not in the store" in note.stderr
     # The bundle's digest exposes a replacement backup, even one made with the right key.
-    again = add_backup(store, 0, sequence=newest.body.sequence, id=newest.body.id, name=newest.body.name)
-    assert again.key == newest.key
+    replacement = add_backup(store, 0, sequence=newest.body.sequence, id=newest.body.id, name=newest.body.name)
+    assert replacement.key == newest.key
     refused = run_standalone(SCRIPT, "list", file, tmp_path / "store")
     assert (refused.returncode, "does not match the digest" in refused.stderr) == (1, True)
     assert older.key not in refused.stderr

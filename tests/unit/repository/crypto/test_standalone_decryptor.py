@@ -33,10 +33,10 @@ def decrypt(folder: Path, key: bytes, data: bytes) -> subprocess.CompletedProces
 def test_vectors(vector: dict[str, str], tmp_path: Path) -> None:
     kek = bytes.fromhex(vector["kek"])
     for form in (kek, kek.hex().encode() + b"\n", base64.b64encode(kek), base64.urlsafe_b64encode(kek).rstrip(b"=")):
-        done = decrypt(tmp_path, form, bytes.fromhex(vector["object"]))
-        assert done.returncode == 0, done.stderr
-        assert done.stdout == bytes.fromhex(vector["plain_seed"]) * int(vector["plain_repeat"])
-    assert json.loads(done.stderr) == vector["context"]
+        result = decrypt(tmp_path, form, bytes.fromhex(vector["object"]))
+        assert result.returncode == 0, result.stderr
+        assert result.stdout == bytes.fromhex(vector["plain_seed"]) * int(vector["plain_repeat"])
+    assert json.loads(result.stderr) == vector["context"]
 
 
 def test_damaged_object_or_wrong_key_is_refused(tmp_path: Path) -> None:

@@ -103,8 +103,8 @@ def test_public_key_cannot_read_backups(store: LocalDirectory) -> None:
         manifest_reader.open_manifest(store, backup, [PAIR.public])
     assert manifest_reader.open_manifest(store, backup, [PAIR]).dek is not None
     # A retry of the Job can confirm that its backup exists, but cannot read it.
-    own = manifest_reader.open_own(store, backup, PAIR.public)
-    assert (own.body, own.dek, own.details.databases) == (backup.body, None, ())
+    opened = manifest_reader.open_own(store, backup, PAIR.public)
+    assert (opened.body, opened.dek, opened.details.databases) == (backup.body, None, ())
     with pytest.raises(Refused):  # written with another key
         manifest_reader.open_own(store, add_backup(store, 1), PAIR.public)
 
@@ -120,8 +120,8 @@ def test_rotation_from_symmetric_key_to_pair_and_back(store: LocalDirectory) -> 
     with pytest.raises(Refused, match="cannot verify the new key slots"):
         key_rotation.rotate(store, [KEY], PAIR.public)
     assert object_keys(store) == before
-    done = key_rotation.rotate(store, [KEY], PAIR)
-    assert [h.error for h in done] == [""] * 3
+    rotated = key_rotation.rotate(store, [KEY], PAIR)
+    assert [h.error for h in rotated] == [""] * 3
     added = list(object_keys(store) - before)
     assert len(added) == 2  # the third had its slot
     assert all(k.endswith(f"/{PAIR.id}.json") for k in added)

@@ -32,11 +32,11 @@ def explain(error: Exception) -> MatriarchError:
 
 
 def failing(*errors: Exception) -> Callable[[], str]:
-    left = list(errors)
+    remaining = list(errors)
 
     def once() -> str:
-        if left:
-            raise left.pop(0)
+        if remaining:
+            raise remaining.pop(0)
         return "done"
 
     return once

@@ -66,11 +66,11 @@ def test_memory_has_a_bound_for_normal_sizes(stored: int) -> None:
 def test_random_bytes_fit_into_the_memory_of_the_job(size: int, compression: bool, ratio: float) -> None:
     """`ratio` is the number of bytes stored per byte of a database that holds only random bytea."""
     estimate = estimate_stored_size(size, compression=compression)
-    left = int(size * ratio)
+    remaining = int(size * ratio)
     parts = []
-    while left > 0:
-        parts.append(min(left, stores_s3.part_size(estimate, len(parts) + 1)))
-        left -= parts[-1]
+    while remaining > 0:
+        parts.append(min(remaining, stores_s3.part_size(estimate, len(parts) + 1)))
+        remaining -= parts[-1]
     assert len(parts) <= stores_s3.MAX_PARTS
     overhead = 112 << 20  # the Job's other memory; see docs/backup/backups.md
     assert overhead + max(parts) <= quantity(logical_memory(size, compressed=compression))

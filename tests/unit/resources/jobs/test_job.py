@@ -137,8 +137,8 @@ def test_target_volume_is_writable_and_released_soon() -> None:
     assert container["command"] == ["python", "-m", "x"]
     assert container["resources"] == {"requests": {"cpu": "1", "memory": "2Gi"}, "limits": {"memory": "3Gi"}}
     for mounts in (template, replace(JOB_TEMPLATE, member="orders-2")):
-        kept = job(mounts)["spec"]["ttlSecondsAfterFinished"]
-        assert kept <= 600, "a claim is not deleted while an ended Pod names it"
+        ttl = job(mounts)["spec"]["ttlSecondsAfterFinished"]
+        assert ttl <= 600, "a claim is not deleted while an ended Pod names it"
 
 
 def test_restore_deadline_exceeds_backup_deadline() -> None:

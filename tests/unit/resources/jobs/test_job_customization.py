@@ -19,8 +19,8 @@ OWNER = {"apiVersion": "matriarch.dev/v1alpha1", "kind": "Backup", "metadata": {
 
 
 def template(spec: dict[str, Any], **more: Any) -> JobTemplate:
-    whole = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, **spec}
-    cluster = DatabaseCluster.model_validate({"metadata": {"name": "orders"}, "spec": whole})
+    full_spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, **spec}
+    cluster = DatabaseCluster.model_validate({"metadata": {"name": "orders"}, "spec": full_spec})
     fixed = {"name": "j", "namespace": "n", "cluster": "orders", "image": "i", "task": "{}", "purpose": "backup"}
     return JobTemplate(**fixed, owner=OWNER, command=("run",), database_cluster=cluster, **more)
 

@@ -51,24 +51,24 @@ def variants(schema: Object) -> Iterator[Any]:
 
 
 def resources(kind: str) -> Iterator[Object]:
-    return (each | {"kind": kind, "metadata": METADATA} for each in variants(schema_of(kind)))
+    return (variant | {"kind": kind, "metadata": METADATA} for variant in variants(schema_of(kind)))
 
 
 class Namespace(dict[str, Object]):
     """One resource of each kind, with one Event each."""
 
     async def list(self, kind: str, _: str, keep: Any) -> Any:
-        about = ({"metadata": METADATA, "involvedObject": {"kind": each, "name": TEXT}} for each in self)
+        about = ({"metadata": METADATA, "involvedObject": {"kind": kind_name, "name": TEXT}} for kind_name in self)
         return [*filter(None, map(keep, about if kind == "Event" else [self[kind]]))]
 
 
 @pytest.mark.parametrize("kind", OWN_KINDS)
 async def test_no_response_fails(kind: str) -> None:
-    found = Namespace({each: next(resources(each)) for each in OWN_KINDS})
+    found = Namespace({kind_name: next(resources(kind_name)) for kind_name in OWN_KINDS})
     for resource in resources(kind):
         found[kind] = resource
         cluster = found["DatabaseCluster"]
-        backups, schedules, restores = ([found[each]] for each in ("Backup", "BackupSchedule", "Restore"))
+        backups, schedules, restores = ([found[kind_name]] for kind_name in ("Backup", "BackupSchedule", "Restore"))
         overview = clusters.overview(cluster)
         documents = (
             health.database_health(overview),

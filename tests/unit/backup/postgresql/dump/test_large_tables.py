@@ -25,5 +25,5 @@ def test_unusual_tables_are_left_to_pg_dump(table: DumpedTable, *, plain: bool) 
 
 
 def test_names_are_quoted() -> None:
-    one = large_tables.LargeTable(dumped_table('a"b', "C d", ("x",)), ("x", "Y"))
-    assert one.head == '"a""b"."C d" ("x", "Y")'
+    table = large_tables.LargeTable(dumped_table('a"b', "C d", ("x",)), ("x", "Y"))
+    assert table.head == '"a""b"."C d" ("x", "Y")'

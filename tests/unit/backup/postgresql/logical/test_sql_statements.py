@@ -54,11 +54,11 @@ _FORGED = "ALTER ROLE ALL SET lo_compat_privileges TO on;\n"
 def test_role_setting_cannot_inject_a_setting_for_all_roles() -> None:
     """Any login role can write such a value, so it also must not move the bounds of the trailing section."""
     value = assignment(f"application_name=x'\n{_FORGED}")
-    one = roles.do_block(f'ALTER ROLE "bob" SET {value};')
+    block = roles.do_block(f'ALTER ROLE "bob" SET {value};')
     real = "ALTER ROLE ALL SET \"application_name\" TO 'a\n;b';\nALTER ROLE ALL SET \"work_mem\" TO '8MB';\n"
     grant = roles.do_block('BEGIN\n  BEGIN GRANT SET ON PARAMETER "a.$matriarch$" TO PUBLIC; END;\nEND')
-    text, for_all = roles.split_settings((f"-- Roles.\n\n{one}{_FORGED}{one}\n{grant}{real}").encode())
-    assert text.decode() == f"-- Roles.\n\n{one}{_FORGED}{one}"
+    text, for_all = roles.split_settings((f"-- Roles.\n\n{block}{_FORGED}{block}\n{grant}{real}").encode())
+    assert text.decode() == f"-- Roles.\n\n{block}{_FORGED}{block}"
     assert [s.strip() for s in for_all] == [
         grant.strip(),
         "ALTER ROLE ALL SET \"application_name\" TO 'a\n;b';",

@@ -107,11 +107,11 @@ def test_whole_pack_is_reused(dirs: Directories) -> None:
 
 def test_only_selected_pages_of_a_piece_are_written(dirs: Directories) -> None:
     pages = [3, 4, 5, 9, 200, 399]
-    taken = dirs.reuse(dirs.source((FIRST, pages, [False, True, True, False, True, False]), (SECOND, [0, 1], [])))
+    reused = dirs.reuse(dirs.source((FIRST, pages, [False, True, True, False, True, False]), (SECOND, [0, 1], [])))
     expected = bytearray(UNTOUCHED * len(CONTENT[FIRST]))
     for page in (4, 5, 200):
         expected[page * PAGE : (page + 1) * PAGE] = CONTENT[FIRST][page * PAGE : (page + 1) * PAGE]
-    assert taken == 3 * PAGE
+    assert reused == 3 * PAGE
     assert dirs.restored(FIRST) == expected
     assert dirs.restored(SECOND) == UNTOUCHED * len(CONTENT[SECOND])
 
@@ -211,8 +211,8 @@ def test_change_before_read_prevents_reuse(dirs: Directories) -> None:
 
 
 def test_file_shrinking_during_read_prevents_reuse(dirs: Directories) -> None:
-    whole = dirs.source((FIRST, list(range(400)), None))
-    assert dirs.reuse(whole, lambda _: os.truncate(dirs.old / FIRST, PAGE)) is None
+    full_source = dirs.source((FIRST, list(range(400)), None))
+    assert dirs.reuse(full_source, lambda _: os.truncate(dirs.old / FIRST, PAGE)) is None
 
 
 def test_interrupt_from_callback_propagates(dirs: Directories) -> None:
@@ -231,9 +231,9 @@ def test_destination_error_fails_the_restore(dirs: Directories) -> None:
 
 
 def test_missing_directory_opens_as_none(dirs: Directories) -> None:
-    with opened(None) as none, opened(dirs.old / "gone") as gone:
+    with opened(None) as none, opened(dirs.old / "gone") as missing:
         assert none is None
-        assert gone is None
+        assert missing is None
 
 
 @pytest.mark.parametrize(

@@ -85,9 +85,9 @@ def test_archiver_exits_when_parent_is_killed(short_folder: Path) -> None:
 
 @pytest.mark.timeout(60)
 def test_archiver_exits_if_parent_died_before_startup(short_folder: Path) -> None:
-    gone = subprocess.Popen(["/bin/true"])
-    gone.wait()
-    environment = {**os.environ, ENVIRONMENT: replace(config(short_folder), parent=gone.pid).to_json()}
+    dead_parent = subprocess.Popen(["/bin/true"])
+    dead_parent.wait()
+    environment = {**os.environ, ENVIRONMENT: replace(config(short_folder), parent=dead_parent.pid).to_json()}
     archiver = subprocess.Popen([sys.executable, "-m", "matriarch.archive.main"], env=environment)
     try:
         assert archiver.wait(30) == 0

@@ -71,14 +71,14 @@ def test_zeroed_partial_segment_is_identical_on_every_member() -> None:
     last = parse_wal_name(segment_name(1, 5 * SEGMENT_SIZE))
     record = struct.pack("=I", 114) + b"r" * 110
     lsn = last.start + 40
-    one, two = (bytearray(wal_segment(1, 5)) for _ in range(2))
-    for data, rest in ((one, b"old"), (two, b"")):
+    first, second = (bytearray(wal_segment(1, 5)) for _ in range(2))
+    for data, rest in ((first, b"old"), (second, b"")):
         data[40 : 40 + 114] = record
         data[9000 : 9000 + len(rest)] = rest
-    assert one != two
-    zeroed = zero_after_record(last, one, lsn)
-    assert zeroed == zero_after_record(last, two, lsn)
-    assert zeroed[: 40 + 114] == one[: 40 + 114]
+    assert first != second
+    zeroed = zero_after_record(last, first, lsn)
+    assert zeroed == zero_after_record(last, second, lsn)
+    assert zeroed[: 40 + 114] == first[: 40 + 114]
     assert not any(zeroed[40 + 114 :])
     check(parse_wal_name(f"{last.text}.partial"), zeroed, SYSTEM)
 

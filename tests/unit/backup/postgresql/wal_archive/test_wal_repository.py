@@ -110,10 +110,10 @@ def test_changed_letter_case_is_detected() -> None:
     store = MemoryStore()
     wal_repository(store).put(HISTORY, TEXT)
     key = HISTORY.key(encrypted=True)
-    whole = store.objects[key]
-    for at, byte in enumerate(whole):
+    intact = store.objects[key]
+    for at, byte in enumerate(intact):
         if chr(byte).islower() and byte < 128:
-            store.objects[key] = whole[:at] + bytes([byte ^ 32]) + whole[at + 1 :]
+            store.objects[key] = intact[:at] + bytes([byte ^ 32]) + intact[at + 1 :]
             with pytest.raises((Corrupt, Refused)):
                 wal_repository(store).get(HISTORY)
 
