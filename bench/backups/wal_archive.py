@@ -32,6 +32,7 @@ from tests.postgres.backup.bed import Postgres, install_tools, s3_spec
 from tests.postgres.pgbox import _ENTER
 
 SEGMENT = 16 << 20
+SEGMENT_NAME_LENGTH = 24
 
 
 def fill(server: Postgres, segments: int) -> set[str]:
@@ -41,7 +42,9 @@ def fill(server: Postgres, segments: int) -> set[str]:
     # The WAL of the initial load is archived first and not counted.
     server.sql("SELECT pg_switch_wal()", "CHECKPOINT")
     before = pending_wal_files(server)
-    while len(new_segments := {n for n in pending_wal_files(server) - before if len(n) == 24}) < segments:
+    while (
+        len(new_segments := {n for n in pending_wal_files(server) - before if len(n) == SEGMENT_NAME_LENGTH}) < segments
+    ):
         subprocess.run(
             ["pgbench", "-n", "-c", "8", "-j", "2", "-T", "10", *connection_options], check=True, capture_output=True
         )
@@ -90,21 +93,21 @@ def _archive(server: Postgres, archiver: Archiver, before: set[str]) -> dict[str
     # The initialisation's segments warm it up.
     wait_until(lambda: not before & pending_wal_files(server), "what came before is archived", within=600)
     archiver.stop()
-    counted = {n for n in pending_wal_files(server) if len(n) == 24}
+    counted = {n for n in pending_wal_files(server) if len(n) == SEGMENT_NAME_LENGTH}
     began = time.monotonic()
     archiver.start()
     started = time.monotonic()
     wait_until(lambda: archiver.status()["stored"] >= len(counted), "all is stored", within=900)
-    stored = time.monotonic() - started
+    stored_seconds = time.monotonic() - started
     status = archiver.status()
     wait_until(lambda: not counted & pending_wal_files(server), "PostgreSQL knows", within=900)
-    known = time.monotonic() - began
+    acknowledged_seconds = time.monotonic() - began
     assert archiver.process is not None
     cpu, peak = cpu_and_memory(archiver.process.pid)
     return {
         "segments": len(counted),
-        "wal_segments_per_s": round(len(counted) / stored, 1),
-        "acknowledged_segments_per_s": round(len(counted) / known, 1),
+        "wal_segments_per_s": round(len(counted) / stored_seconds, 1),
+        "acknowledged_segments_per_s": round(len(counted) / acknowledged_seconds, 1),
         "stored_ratio": round(len(counted) * SEGMENT / status["stored_bytes"], 2),
         "cpu_s_per_segment": round(cpu / len(counted), 4),
         "peak_memory_mib": peak,

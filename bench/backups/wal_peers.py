@@ -56,18 +56,18 @@ def pgbackrest(bed: BackupEnvironment, segments: list[Path], codec: str, level: 
     bed.pgbackrest_stanza("theirwal")
     # The asynchronous process does not read secrets from the environment.
     config = bed.place / "pgbackrest.conf"
-    words = [w.removeprefix("--") for w in common] + [
-        f"{n[11:].lower().replace('_', '-')}={v}" for n, v in environment.items()
-    ]
-    config.write_text("\n".join(["[global]", *(w for w in words if not w.startswith("stanza=")), ""]))
-    options = [f"--compress-type={codec}", *([] if level is None else [f"--compress-level={level}"])]
+    config.write_text(_config_text(common, environment))
+    options = [f"--compress-type={codec}"]
+    if level is not None:
+        options.append(f"--compress-level={level}")
     options += ["--archive-async", f"--process-max={bed.jobs}", f"--spool-path={spool}"]
     push = " ".join(
         f"'{w}'"
         for w in ["pgbackrest", f"--config={config}", "--stanza=b", f"--pg1-path={bed.data}", *options, "archive-push"]
     )
     loop = f'for f in "$@"; do {push} "$f" || exit 1; done'
-    name = f"pgBackRest {codec} {'default' if level is None else level}, WAL"
+    level_name = "default" if level is None else level
+    name = f"pgBackRest {codec} {level_name}, WAL"
     run = timed(name, ["sh", "-c", loop, "sh", *map(str, segments)], {})
     _wait_for_unlock(bed.place / "lock" / "b-archive.lock")
     stored = sum(1 for f in folder.rglob("0*-*") if f.is_file())
@@ -75,6 +75,16 @@ def pgbackrest(bed: BackupEnvironment, segments: list[Path], codec: str, level: 
         sys.exit(f"pgBackRest stored {stored} of {len(segments)} segments")
     bed.emptied("theirwal")
     return run
+
+
+def _config_text(options: list[str], environment: dict[str, str]) -> str:
+    """Render command-line options and PGBACKREST_ variables as a pgbackrest.conf."""
+    lines = ["[global]"]
+    lines += [option.removeprefix("--") for option in options if not option.startswith("--stanza=")]
+    for variable, value in environment.items():
+        name = variable.removeprefix("PGBACKREST_").lower().replace("_", "-")
+        lines.append(f"{name}={value}")
+    return "\n".join(lines) + "\n"
 
 
 def _wait_for_unlock(lock: Path, seconds: float = 120.0) -> None:

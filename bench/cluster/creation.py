@@ -54,11 +54,11 @@ def measure(kubectl: Kubectl, instances: int, timeout: float = 300) -> Creation:
         kubectl.run("delete", "namespace", namespace, "--wait=false")
 
 
-def report(seen: Sequence[Creation], instances: int) -> str:
+def report(runs: Sequence[Creation], instances: int) -> str:
     """A Markdown table with one line."""
-    ready = [run.ready for run in seen]
-    written = [run.written for run in seen]
-    cells = (f"{len(seen)}", f"{min(ready):.1f}", f"{statistics.median(ready):.1f}", f"{max(ready):.1f}")
+    ready = [run.ready for run in runs]
+    written = [run.written for run in runs]
+    cells = (f"{len(runs)}", f"{min(ready):.1f}", f"{statistics.median(ready):.1f}", f"{max(ready):.1f}")
     return "\n".join(
         (
             "| instances | runs | ready: min | median | max | first write: median | target |",
@@ -77,16 +77,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     parser.add_argument("--instances", type=positive, default=3)
     args = parser.parse_args(arguments)
-    seen: list[Creation] = []
+    runs: list[Creation] = []
     with AbortCatcher("creation") as ended:
         kube_cluster = kubernetes(args.name)
         install.Helm(kube_cluster.kubeconfig).install(install.values(kube_cluster.load_images()))
         kubectl = Kubectl(kube_cluster.kubeconfig)
         for number in range(args.runs):
-            seen.append(measure(kubectl, args.instances))
-            print(f"run {number + 1}: ready after {seen[-1].ready:.1f} s", file=sys.stderr, flush=True)
-    if seen:
-        print(report(seen, args.instances))
+            runs.append(measure(kubectl, args.instances))
+            print(f"run {number + 1}: ready after {runs[-1].ready:.1f} s", file=sys.stderr, flush=True)
+    if runs:
+        print(report(runs, args.instances))
     return ended.code
 
 

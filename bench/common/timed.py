@@ -52,8 +52,10 @@ def timed(
     os.sync()  # do not charge this run for the previous run's dirty pages
     result = subprocess.run(
         [sys.executable, "-I", "-S", "-c", _STARTER, *words],
-        env={**os.environ, **(env or {})}, stdout=subprocess.PIPE, check=True,
-    )  # fmt: skip
+        env={**os.environ, **(env or {})},
+        stdout=subprocess.PIPE,
+        check=True,
+    )
     code, seconds, cpu, peak = json.loads(result.stdout)
     if code not in exit_codes:
         sys.exit(f"{name} failed with {code}; see its output above")

@@ -41,7 +41,8 @@ def replay_logs(logs: Path, since: datetime) -> ReplayResult:
     fresh = {entry: None for time, entry in entries if time >= since}
     active = {entry.line.member for entry in fresh}
     before = {entry.line.member: entry for time, entry in entries if time < since}
-    findings = [f for f in replay([*(e for m, e in before.items() if m in active), *fresh]) if f.entry in fresh]
+    predecessors = [entry for member, entry in before.items() if member in active]
+    findings = [finding for finding in replay([*predecessors, *fresh]) if finding.entry in fresh]
     missing += [str(f) for f in findings if f.missing]
     if not fresh:
         missing.append("no transition was logged at all")

@@ -36,7 +36,8 @@ def boottime() -> int:
 def describe_error(error: BaseException) -> str:
     """An error in one short line."""
     text = str(error).strip().splitlines()
-    return f"{type(error).__name__}: {text[0] if text else ''}"[:160]
+    first_line = text[0] if text else ""
+    return f"{type(error).__name__}: {first_line}"[:160]
 
 
 def outcome_of(error: BaseException, *, sent: bool) -> Outcome:
@@ -67,8 +68,8 @@ class Session:
         """Return an open connection, reconnecting with back-off if necessary. Return None if the attempt fails."""
         if self._connection is not None and not self._connection.is_closed():
             return self._connection
-        scattered = random.uniform(0, TIMEOUT_JITTER * min(max(self._timeouts - 2, 0), 4))
-        await asyncio.sleep(BACK_OFF[min(self._failures, len(BACK_OFF) - 1)] + scattered)
+        jitter = random.uniform(0, TIMEOUT_JITTER * min(max(self._timeouts - 2, 0), 4))
+        await asyncio.sleep(BACK_OFF[min(self._failures, len(BACK_OFF) - 1)] + jitter)
         # On an overloaded machine a TLS handshake can always take longer than the first timeout.
         timeout = CONNECT_TIMEOUT * min(max(self._timeouts - 3, 1), 8)
         try:
@@ -113,8 +114,11 @@ class Session:
 
 
 async def unless_stopped(stop: asyncio.Event, seconds: float) -> None:
-    """Sleeps, but no longer than until `stop`."""
-    await ignore_timeout(asyncio.wait_for(stop.wait(), seconds)) if seconds > 0 else await asyncio.sleep(0)
+    """Sleep for `seconds`, or until `stop` is set."""
+    if seconds > 0:
+        await ignore_timeout(asyncio.wait_for(stop.wait(), seconds))
+    else:
+        await asyncio.sleep(0)
 
 
 async def ignore_timeout(work: Awaitable[Any]) -> None:

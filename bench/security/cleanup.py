@@ -101,7 +101,8 @@ def _latencies(server: Postgres) -> Iterator[tuple[float, float]]:
     """Yield the end of each transaction as Unix time, and its latency in milliseconds."""
     for file in server.folder.glob("latency.*"):
         for fields in map(str.split, file.read_text().splitlines()):
-            yield int(fields[4]) + int(fields[5]) / 1e6, int(fields[2]) / 1000
+            _client, _transaction, latency_us, _script, end_seconds, end_us, *_ = fields
+            yield int(end_seconds) + int(end_us) / 1e6, int(latency_us) / 1000
 
 
 def measure(rows: int = 1_000_000, seconds: int = 20) -> dict[str, Any]:

@@ -78,7 +78,8 @@ class Kubectl:
         """Return the object. Raises DevError if it does not exist."""
         resource = self.get(kind, name, namespace)
         if resource is None:
-            raise DevError(f"{kind}/{name} is not there{f' in namespace {namespace}' if namespace else ''}")
+            location = f" in namespace {namespace}" if namespace else ""
+            raise DevError(f"{kind}/{name} is not there{location}")
         return resource
 
     def list(self, kind: str, namespace: str | None = None, labels: str = "") -> list[Object]:

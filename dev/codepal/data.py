@@ -215,7 +215,13 @@ def _file(rng: random.Random, i: int, project: str) -> Row:
     ending = rng.choice(tuple(LANGUAGES))
     name = f"file{i}.{ending}"
     created = _instant(rng)
-    content = None if i % 97 == 0 else "" if i % 101 == 0 else _text(rng, rng.randrange(20, 90))
+    content: str | None
+    if i % 97 == 0:  # about one file in a hundred has no content, and another one is empty
+        content = None
+    elif i % 101 == 0:
+        content = ""
+    else:
+        content = _text(rng, rng.randrange(20, 90))
     raw = (content or "").encode()
     checksum = hashlib.sha256(raw).digest() if content is not None else None
     path = f"{rng.choice(FOLDERS)}/{name}"

@@ -69,7 +69,9 @@ def run_steps(display: Display, demo: Demo) -> None:
 
 
 def clean_up_command() -> str:
-    return f"make cluster-down {'CLUSTER=existing' if os.environ.get('CLUSTER') == 'existing' else f'NAME={NAME}'}"
+    if os.environ.get("CLUSTER") == "existing":
+        return "make cluster-down CLUSTER=existing"
+    return f"make cluster-down NAME={NAME}"
 
 
 def print_summary(display: Display, demo: Demo) -> None:

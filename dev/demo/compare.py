@@ -16,7 +16,7 @@ from dev.host import DevError
 from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import FullManifest, OpenedManifest
-from matriarch.repository.manifest_body import Table as Wanted
+from matriarch.repository.manifest_body import Table
 from matriarch.sql.server import Server
 
 if TYPE_CHECKING:
@@ -43,16 +43,18 @@ class TableComparison:
 
 def find_manifest(client: S3Client, bucket: str, status: Mapping[str, Any]) -> FullManifest:
     """Find the manifest whose SHA-256 is in the Backup's status."""
-    seen = []
+    manifest_keys = []
     for page in client.get_paginator("list_objects_v2").paginate(Bucket=bucket):
         for entry in page.get("Contents", []):
             if "/manifests/" not in f"/{entry['Key']}":
                 continue
-            seen.append(entry["Key"])
+            manifest_keys.append(entry["Key"])
             raw = client.get_object(Bucket=bucket, Key=entry["Key"])["Body"].read()
             if hashlib.sha256(raw).hexdigest() == status["manifestSha256"]:
                 return FullManifest.parse(raw, where=f"manifests/{entry['Key'].rpartition('/')[2]}")
-    raise DevError(f"no manifest in bucket {bucket} has the SHA-256 that the Backup's status names; seen: {seen}")
+    raise DevError(
+        f"no manifest in bucket {bucket} has the SHA-256 that the Backup's status names; seen: {manifest_keys}"
+    )
 
 
 def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, uri: str) -> list[TableComparison]:
@@ -63,21 +65,24 @@ def compare(client: S3Client, bucket: str, status: Mapping[str, Any], key: str, 
     name = uri.rpartition("/")[2]
     database = next((d for d in opened.details.databases if d.name == name), None)
     if database is None:
-        raise DevError(f"the backup holds no database `{name}`; it has {[d.name for d in opened.details.databases]}")
+        available = [d.name for d in opened.details.databases]
+        raise DevError(f"the backup holds no database `{name}`; it has {available}")
     return asyncio.run(_compare(database.tables, uri))
 
 
-async def _compare(expected: tuple[Wanted, ...], uri: str) -> list[TableComparison]:
+async def _compare(expected: tuple[Table, ...], uri: str) -> list[TableComparison]:
     # Use the backup engine's session settings, because the hash depends on the text format of values.
     session = await Server.from_url(uri).connect()
     try:
         tables = {(t.schema, t.name): t for t in await fingerprint.find_tables(session)}
-        seen = []
+        comparisons = []
         for table in expected:
             restored = tables.get((table.schema, table.name))
             actual = await fingerprint.measure_table(session, table, restored) if restored else None
             label = f"{table.schema}.{table.name}"
-            seen.append(TableComparison(label, table.rows, table.hash, (actual.rows, actual.hash) if actual else None))
-        return seen
+            comparisons.append(
+                TableComparison(label, table.rows, table.hash, (actual.rows, actual.hash) if actual else None)
+            )
+        return comparisons
     finally:
         await session.close(timeout=5)

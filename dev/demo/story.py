@@ -249,16 +249,15 @@ class Demo:
         key = self.kubectl.secret(f"{CLUSTER}-backup-key", NAMESPACE)["key"]
         with self.s3.client() as client, tunnels.to_primary(self.copy) as uri:
             seen = compare(client, BUCKET, backup["status"], key, uri)
-        differing = [one for one in seen if not one.equal]
+        differing = [entry for entry in seen if not entry.equal]
         if differing:
             raise DevError(
-                "these tables differ from the backup's manifest: " + ", ".join(str(one) for one in differing)
+                "these tables differ from the backup's manifest: " + ", ".join(str(entry) for entry in differing)
             )
-        width = max(len(one.table) for one in seen)
-        lines = [
-            f"{len(seen)} tables, {sum(one.rows for one in seen):,} rows: every count and every hash is the manifest's"
-        ]
-        lines += [f"  {one.table:<{width}} {one.rows:>8,} rows  {one.hash}" for one in seen]
+        width = max(len(entry.table) for entry in seen)
+        row_count = sum(entry.rows for entry in seen)
+        lines = [f"{len(seen)} tables, {row_count:,} rows: every count and every hash is the manifest's"]
+        lines += [f"  {entry.table:<{width}} {entry.rows:>8,} rows  {entry.hash}" for entry in seen]
         step.result = "\n".join(lines)
 
     def undo(self, step: Step) -> None:

@@ -34,16 +34,21 @@ def page(kinds: Iterable[type[Resource]]) -> str:
             rows = list(_fields(schema["properties"][section], ""))
             parts.extend(f"| `{path}`{mark} | {kind} | {text} |\n" for path, mark, kind, text in _linked(rows, earlier))
             table = f"[{names['kind']}.{section}](#{names['kind'].lower()}{section})"
-            links = {
-                nested: f"Has the fields of `{path}` in {table}."
-                for path, *_ in rows
-                if len(nested := _nested(rows, path)) >= _MIN_SHARED_FIELDS
-            }
-            earlier = links | earlier  # Only the first table lists the fields.
+            earlier = _links_to(table, rows) | earlier  # Only the first table lists the fields.
         if rules := list(_rules(schema, "")):
             parts.append(f"\n### Rules of {names['kind']}\n\nThe API server rejects violations of these rules.\n\n")
             parts.extend(f"- {location}{text}\n" for location, text in rules)
     return "".join(parts)
+
+
+def _links_to(table: str, rows: list[_Row]) -> dict[tuple[_Row, ...], str]:
+    """Map the nested fields of each large object in `rows` to the sentence that links to them."""
+    links: dict[tuple[_Row, ...], str] = {}
+    for path, *_ in rows:
+        nested = _nested(rows, path)
+        if len(nested) >= _MIN_SHARED_FIELDS:
+            links[nested] = f"Has the fields of `{path}` in {table}."
+    return links
 
 
 def _nested(rows: list[_Row], parent: str) -> tuple[_Row, ...]:
@@ -60,7 +65,8 @@ def _linked(rows: list[_Row], earlier: dict[tuple[_Row, ...], str]) -> Iterator[
     index = 0
     while index < len(rows):
         path, mark, kind, text = rows[index]
-        if link := earlier.get(nested := _nested(rows, path)):
+        nested = _nested(rows, path)
+        if link := earlier.get(nested):
             text = f"{text} {link}".strip()
             index = index + len(nested)
         yield path, mark, kind, text

@@ -22,7 +22,8 @@ class StoreServer:
 
     @property
     def endpoint(self) -> str:
-        return f"{'https' if self.tls else 'http'}://{self.address}:{self.port}"
+        scheme = "https" if self.tls else "http"
+        return f"{scheme}://{self.address}:{self.port}"
 
     @property
     def ca_file(self) -> Path | None:

@@ -78,18 +78,22 @@ async def test_every_impersonation_field_reaches_the_server(server: apiserver.Ap
     extra = {"example.com/Team": ["a", "b"], "reason": ["audit"]}
     user = {"as": "jane", "as-uid": "42", "as-groups": ["one", "two"], "as-user-extra": extra}
     config = kubeconfig(server, tmp_path, user)
-    seen = await user_info(config)
-    assert (seen["username"], seen["uid"], seen["groups"]) == ("jane", "42", ["one", "two", "system:authenticated"])
-    assert seen["extra"]["example.com/team"] == ["a", "b"]
-    assert seen == json.loads(Kubectl(config).run("auth", "whoami", "-o", "json"))["status"]["userInfo"]
+    identity = await user_info(config)
+    assert (identity["username"], identity["uid"], identity["groups"]) == (
+        "jane",
+        "42",
+        ["one", "two", "system:authenticated"],
+    )
+    assert identity["extra"]["example.com/team"] == ["a", "b"]
+    assert identity == json.loads(Kubectl(config).run("auth", "whoami", "-o", "json"))["status"]["userInfo"]
 
 
 async def test_a_plugin_logs_in_with_a_token(server: apiserver.ApiServer, tmp_path: Path) -> None:
     kubectl = Kubectl(server.kubeconfig)
     kubectl.run("create", "serviceaccount", "robot")
     user = plugin(tmp_path, {"token": kubectl.run("create", "token", "robot").strip()})
-    seen = await user_info(kubeconfig(server, tmp_path, user, as_admin=False))
-    assert seen["username"] == "system:serviceaccount:default:robot"
+    identity = await user_info(kubeconfig(server, tmp_path, user, as_admin=False))
+    assert identity["username"] == "system:serviceaccount:default:robot"
 
 
 async def test_a_plugin_logs_in_with_a_certificate(server: apiserver.ApiServer, tmp_path: Path) -> None:

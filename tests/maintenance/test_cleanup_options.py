@@ -86,7 +86,8 @@ def test_the_units_of_the_move_are_read(request, engine):
         "seconds": ("text" if engine == "sqlite" else "bigint", int),
     }
     for number, (unit, (column, stored)) in enumerate(forms.items()):
-        rows = ", ".join(f"({age}, {stored(now - age * 3600)})" for age in (-1, 25 if unit == "days" else 1))
+        expired_hours = 25 if unit == "days" else 1
+        rows = ", ".join(f"({age}, {stored(now - age * 3600)})" for age in (-1, expired_hours))
         application.sql(f"CREATE TABLE t{number} (age integer PRIMARY KEY, expires_at {column})")
         application.sql(f"INSERT INTO t{number} VALUES {rows}")
     application.clean_up(*(f"--cleanup=t{number}.expires_at:unit={unit}" for number, unit in enumerate(forms)))

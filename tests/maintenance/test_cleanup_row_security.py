@@ -52,7 +52,8 @@ def test_all_tenants_are_cleaned_up_while_the_application_sees_none(server, in_j
     protect(server, "device")
     dry_run = " ".join(run_task(server, "cleanup", in_job=in_job, dry_run=True).lines)
     assert "1,000 rows" in dry_run
-    assert f"{1 if in_job else 'an unknown number of'} rows from device" in dry_run
+    device_rows = 1 if in_job else "an unknown number of"
+    assert f"{device_rows} rows from device" in dry_run
     with ThreadPoolExecutor() as pool:
         running = pool.submit(run_task, server, "cleanup", in_job=in_job, batch_size=100)
         while not running.done():

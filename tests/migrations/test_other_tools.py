@@ -40,7 +40,7 @@ def dropping_the_note_needs_an_allowance(app):
 
 
 def test_alembic_is_not_run_until_it_reads_the_copy(app):
-    def add(number, code):
+    def add_migration(number, code):
         previous = f"r{number - 1}" if number > 1 else None
         header = f"from alembic import op\nrevision, down_revision = 'r{number}', {previous!r}"
         (app.root / f"db/versions/{number}.py").write_text(f"{header}\ndef upgrade():\n    {code}\n")
@@ -48,12 +48,14 @@ def test_alembic_is_not_run_until_it_reads_the_copy(app):
     run("alembic", "init", "db")
     ini = app.root / "alembic.ini"
     env = app.root / "db/env.py"
-    url = app.url.replace("file:", "sqlite:///").replace("%", "%%") + "&port=5432" * (app.engine == "postgresql")
+    url = app.url.replace("file:", "sqlite:///").replace("%", "%%")
+    if app.engine == "postgresql":
+        url += "&port=5432"
     ini.write_text(re.sub(r"(?m)^sqlalchemy.url = .*", f"sqlalchemy.url = {url}", ini.read_text()))
-    add(1, "op.execute('CREATE TABLE guest (id integer PRIMARY KEY, mail text UNIQUE, note text)')")
+    add_migration(1, "op.execute('CREATE TABLE guest (id integer PRIMARY KEY, mail text UNIQUE, note text)')")
     run("alembic", "upgrade", "head")
     app.sql(GUESTS)
-    add(2, "with op.batch_alter_table('guest') as batch: batch.drop_column('note')")
+    add_migration(2, "with op.batch_alter_table('guest') as batch: batch.drop_column('note')")
     usual = env.read_text()
     command = ("--tool", "command", "--", "alembic", "upgrade", "head")
     deploy(app, "--store", "store", "--yes", *command, reason="CopyNotReached")
@@ -67,13 +69,13 @@ def test_alembic_is_not_run_until_it_reads_the_copy(app):
     env.write_text(usual.replace("config = context.config", f"config = context.config\n{advised}"))
     dropping_the_note_needs_an_allowance(app)
 
-    add(3, "op.execute('ALTER TABLE guest ADD age integer')")
-    add(4, "with op.batch_alter_table('guest') as batch: batch.drop_column('age')")
+    add_migration(3, "op.execute('ALTER TABLE guest ADD age integer')")
+    add_migration(4, "with op.batch_alter_table('guest') as batch: batch.drop_column('age')")
     assert ["guest.age" in line for line in check(app, "--store", "store", reason=LOSS)["not_checked"]] == [True]
 
 
 def test_django_works_with_settings_that_ignore_the_url(app):
-    def add(name, dependencies, operation):
+    def add_migration(name, dependencies, operation):
         (app.root / f"shop/migrations/{name}.py").write_text(
             "from django.db import migrations as m, models as f\n"
             f"class Migration(m.Migration): dependencies, operations = {dependencies}, [{operation}]\n"
@@ -85,11 +87,11 @@ def test_django_works_with_settings_that_ignore_the_url(app):
     (app.root / "shop/migrations").mkdir()
     (app.root / "shop/migrations/__init__.py").touch()
     fields = "('id', f.AutoField(primary_key=True)), ('mail', f.TextField(unique=True)), ('note', f.TextField())"
-    add("first", [], f"m.CreateModel('Guest', [{fields}], dict(db_table='guest'))")
+    add_migration("first", [], f"m.CreateModel('Guest', [{fields}], dict(db_table='guest'))")
     deploy(app, "--no-backup")
     app.sql(GUESTS)
     rebuild = "m.AlterField('Guest', 'mail', f.TextField(unique=True, null=True)), m.RenameField('Guest', 'mail', 'to')"
-    add("second", [("shop", "first")], f"{rebuild}, m.RemoveField('Guest', 'note')")
+    add_migration("second", [("shop", "first")], f"{rebuild}, m.RemoveField('Guest', 'note')")
     dropping_the_note_needs_an_allowance(app)
     assert not (app.root / "db.sqlite3").exists()
 
@@ -97,14 +99,16 @@ def test_django_works_with_settings_that_ignore_the_url(app):
     check(app, *explicit, reason="CopyNotReached")
     with settings.open("a") as file:
         file.write("import dj_database_url\nDATABASES = {'default': dj_database_url.config()}\n")
-    add("third", [("shop", "second")], "m.AddField('Guest', 'age', f.IntegerField(default=0))")
-    add("fourth", [("shop", "third")], "m.RemoveField('Guest', 'age')")
+    add_migration("third", [("shop", "second")], "m.AddField('Guest', 'age', f.IntegerField(default=0))")
+    add_migration("fourth", [("shop", "third")], "m.RemoveField('Guest', 'age')")
     assert ["guest.age" in line for line in check(app, *explicit, reason=LOSS)["not_checked"]] == [True]
 
 
 def test_a_prisma_8_project_is_recognised(app, monkeypatch):
     def plan(name, fields, *options):
-        header = "// use prisma-8\n" + "capabilities {\n+postgres17\n+postgresDriver\n}" * (app.engine == "postgresql")
+        header = "// use prisma-8\n"
+        if app.engine == "postgresql":
+            header += "capabilities {\n+postgres17\n+postgresDriver\n}"
         (app.root / "contract.prisma").write_text(f"{header}\nmodel guest {{\n id Int @id\n {fields}\n}}\n")
         run("node_modules/.bin/prisma", "contract", "emit")
         run("node_modules/.bin/prisma", "migration", "plan", "--name", name, *options)
@@ -130,21 +134,21 @@ def test_another_command_needs_consent_and_is_guarded(sqlite, monkeypatch):
         code = f"import os, sqlite3; sqlite3.connect(os.environ['DATABASE_URL'], uri=True).executescript({sql!r})"
         return ("--store", "store", "--tool", "command", "--", sys.executable, "-c", code)
 
-    read = set()
+    tables_read = set()
     store = Scratch.store
     monkeypatch.setattr(
-        Scratch, "store", lambda self, reader, table: read.add(table.label) or store(self, reader, table)
+        Scratch, "store", lambda self, reader, table: tables_read.add(table.label) or store(self, reader, table)
     )
     sqlite.prepare(f"CREATE TABLE guest (id, mail, note); {GUESTS}; CREATE TABLE other AS SELECT 1 AS n")
     erase = command("UPDATE guest SET note = NULL")
     matriarch(sqlite, "migrate", "deploy", "--url", sqlite.url, *erase, expect=2)
     deploy(sqlite, "--yes", *erase, reason=LOSS)
-    assert (read, sqlite.sql("SELECT count(note) FROM guest")) == ({"guest"}, [(2,)])
+    assert (tables_read, sqlite.sql("SELECT count(note) FROM guest")) == ({"guest"}, [(2,)])
 
     failing = command("SELECT json_extract('{}', mail) FROM guest")
     assert "ada@" not in matriarch(sqlite, "migrate", "check", "--yes", "-o", "json", *failing, expect=1).output
     deploy(sqlite, "--no-rehearse", *failing, reason="CommandFailed")
-    other = ("--yes", "--store", "store", "--statement-timeout", "1", "--tool", "command", "--")
-    check(sqlite, *other, "true", reason="CopyNotReached")
-    check(sqlite, *other, "sleep", "60", reason="StatementTimeout")
-    check(sqlite, *other, "./missing", reason="BadSpec")
+    options = ("--yes", "--store", "store", "--statement-timeout", "1", "--tool", "command", "--")
+    check(sqlite, *options, "true", reason="CopyNotReached")
+    check(sqlite, *options, "sleep", "60", reason="StatementTimeout")
+    check(sqlite, *options, "./missing", reason="BadSpec")

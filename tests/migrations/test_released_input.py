@@ -57,8 +57,8 @@ COMMON = {
     "down_note": Case(f"BEGIN;\n{ADD}\n-- DOWN MIGRATION (manual)\n-- To roll back, run:\n{NOTE}\nCOMMIT;"),
     "rollback_note": Case(f"-- Up\nBEGIN;\n{ADD}\n-- Rollback:\n{NOTE}\nCOMMIT;"),
     "note_between": Case(f"-- Up\n{ADD}\n-- Rollback:\n{NOTE}\nCREATE INDEX i ON t (c);"),
-    "targeted_delete": Case("DELETE FROM t WHERE format < 2", LARGE),
-    "goose_cascade": Case(GOOSE + "DELETE FROM parent WHERE id = 1;", GOOSE + START),
+    "targeted_delete": Case("DELETE FROM t WHERE format < 2", start=LARGE),
+    "goose_cascade": Case(GOOSE + "DELETE FROM parent WHERE id = 1;", start=GOOSE + START),
     "broken_journal": Case(ADD, others={"meta/_journal.json": "<<<<<<< HEAD"}),
     "prisma_7_beside_8": Case(
         ADD,
@@ -69,13 +69,13 @@ COMMON = {
     "delete_all": Case("DELETE FROM t WHERE 1 = 1; INSERT INTO t (id) VALUES (1)", is_refused=True),
 }
 SQLITE = {
-    "url_setting": Case(GOOSE + "REPLACE INTO parent VALUES (1);", GOOSE + START, parameters="?_fk=1"),
+    "url_setting": Case(GOOSE + "REPLACE INTO parent VALUES (1);", start=GOOSE + START, parameters="?_fk=1"),
     "replaced_row": Case("DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (2, 'z', NULL)", rehearsed=True),
     "targeted_null": Case("UPDATE t SET b = NULL WHERE b = 'none'", rehearsed=True),
     "quoted_string": Case(f'UPDATE t SET a = "admin" WHERE id = 1; {ADD} UPDATE t SET c = "new"', rehearsed=True),
     "counter": Case(
         REBUILD.format(COUNTED),
-        f"CREATE TABLE t ({COUNTED}); INSERT INTO t VALUES (1), (2); DELETE FROM t WHERE id = 2",
+        start=f"CREATE TABLE t ({COUNTED}); INSERT INTO t VALUES (1), (2); DELETE FROM t WHERE id = 2",
         rehearsed=True,
     ),
     "quoted_name": Case('UPDATE t SET a = "typo"', rehearsed=True, is_refused=True),
@@ -88,7 +88,8 @@ def deploy_all(checkout: Checkout, cases: dict[str, Case], projects: dict[str, P
     commands = []
     for name, case in cases.items():
         project = projects[name]
-        for path, text in {case.name.format(number): (case.start, case.pending)[number - 1], **case.others}.items():
+        sql = case.start if number == 1 else case.pending
+        for path, text in {case.name.format(number): sql, **case.others}.items():
             (project.migrations / path).parent.mkdir(exist_ok=True)
             (project.migrations / path).write_text(text)
         rehearse = ["--store", f"{project.root}/store", "--unencrypted", "--rehearse"]
@@ -115,8 +116,10 @@ def test_only_losses_are_newly_refused(release: Checkout, server: Postgres, tmp_
         return Project(tmp_path / name, engine, server.url(name, "app"))
 
     cases = COMMON | (SQLITE if engine == "sqlite" else {})
-    old, new = ({name: create(f"{side}_{name}") for name in cases} for side in ("old", "new"))
-    start, released = (deploy_all(release, cases, old, number) for number in (1, 2))
+    old = {name: create(f"old_{name}") for name in cases}
+    new = {name: create(f"new_{name}") for name in cases}
+    start = deploy_all(release, cases, old, 1)
+    released = deploy_all(release, cases, old, 2)
     assert {code for code, _ in released.values()} == {0}
     assert deploy_all(Checkout(), cases, new, 1) == start
     refused = {name: (1, start[name][1]) for name, case in cases.items() if case.is_refused}

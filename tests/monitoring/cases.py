@@ -40,7 +40,7 @@ class Case:
 
 
 def _flag(alert: str, severity: str, metric: str, summary: str, labels: Mapping[str, str] = PLACE) -> Case:
-    return Case(alert, severity, {metric: YES}, {metric: NO}, summary, labels)
+    return Case(alert, severity, firing={metric: YES}, healthy={metric: NO}, summary=summary, labels=labels)
 
 
 def condition_selector(kind: str, status: str, reason: str) -> str:
@@ -58,9 +58,9 @@ def _unavailable(variant: str, firing: Mapping[str, Value | None], healthy: Mapp
     return Case(
         "MatriarchClusterUnavailable",
         "critical",
-        firing,
-        healthy,
-        "prod/orders is not accepting writes.",
+        firing=firing,
+        healthy=healthy,
+        summary="prod/orders is not accepting writes.",
         variant=variant,
     )
 
@@ -71,7 +71,7 @@ def _condition(
     """Build cases for a condition of a serving cluster. `others` names further states that must not fire the alert."""
     states = {"": SERVES, **others}
     return [
-        Case(alert, severity, {**SERVES, firing: YES}, healthy, summary, variant=variant)
+        Case(alert, severity, firing={**SERVES, firing: YES}, healthy=healthy, summary=summary, variant=variant)
         for variant, healthy in states.items()
     ]
 
@@ -82,9 +82,9 @@ def _not_archived(variant: str, firing: Mapping[str, Value | None], healthy: Map
     return Case(
         "MatriarchWalArchiveFailing",
         "critical",
-        {**failing, **firing},
-        {**failing, **healthy},
-        summary,
+        firing={**failing, **firing},
+        healthy={**failing, **healthy},
+        summary=summary,
         variant=variant,
     )
 
@@ -179,24 +179,24 @@ CLUSTER_CASES = (
     Case(
         "MatriarchReplicasUnhealthy",
         "warning",
-        {**FOLLOWS, _NO_STREAM: YES},
-        FOLLOWS,
-        "A replica of prod/orders is not receiving WAL or needs repair.",
+        firing={**FOLLOWS, _NO_STREAM: YES},
+        healthy=FOLLOWS,
+        summary="A replica of prod/orders is not receiving WAL or needs repair.",
         variant="replica-cluster",
     ),
     Case(
         "MatriarchReplicaLagging",
         "warning",
-        {"matriarch_cluster_replica_lag_seconds": Value(301)},
-        {"matriarch_cluster_replica_lag_seconds": Value(300)},
-        "A replica of prod/orders is lagging by more than five minutes.",
+        firing={"matriarch_cluster_replica_lag_seconds": Value(301)},
+        healthy={"matriarch_cluster_replica_lag_seconds": Value(300)},
+        summary="A replica of prod/orders is lagging by more than five minutes.",
     ),
     Case(
         "MatriarchWritersLagging",
         "critical",
-        {"matriarch_writer_links_down": Value(1), "matriarch_writer_lag_seconds": Value(0)},
-        {"matriarch_writer_links_down": Value(0), "matriarch_writer_lag_seconds": Value(300)},
-        "A writer of prod/orders is not receiving another writer's changes.",
+        firing={"matriarch_writer_links_down": Value(1), "matriarch_writer_lag_seconds": Value(0)},
+        healthy={"matriarch_writer_links_down": Value(0), "matriarch_writer_lag_seconds": Value(300)},
+        summary="A writer of prod/orders is not receiving another writer's changes.",
     ),
     _flag(
         "MatriarchWritersDiverged",
@@ -230,9 +230,9 @@ CLUSTER_CASES = (
         Case(
             "MatriarchSourceNotFollowed",
             "warning",
-            {**FOLLOWS, _NO_SOURCE: YES},
-            healthy,
-            "The replica cluster prod/orders is not receiving WAL from its source.",
+            firing={**FOLLOWS, _NO_SOURCE: YES},
+            healthy=healthy,
+            summary="The replica cluster prod/orders is not receiving WAL from its source.",
             variant=variant,
         )
         for variant, healthy in {
@@ -247,49 +247,49 @@ CASES = (
     Case(
         "MatriarchMetricsAbsent",
         "critical",
-        {},
-        {"matriarch_controller_active": YES},
-        "No active Matriarch controller is reporting metrics, so no other Matriarch alert can fire.",
-        {},
+        firing={},
+        healthy={"matriarch_controller_active": YES},
+        summary="No active Matriarch controller is reporting metrics, so no other Matriarch alert can fire.",
+        labels={},
     ),
     Case(
         "MatriarchMetricsAbsent",
         "critical",
-        {"matriarch_controller_active": NO},
-        {"matriarch_controller_active": YES},
-        "No active Matriarch controller is reporting metrics, so no other Matriarch alert can fire.",
-        {},
-        "standing-by",
+        firing={"matriarch_controller_active": NO},
+        healthy={"matriarch_controller_active": YES},
+        summary="No active Matriarch controller is reporting metrics, so no other Matriarch alert can fire.",
+        labels={},
+        variant="standing-by",
     ),
     Case(
         "MatriarchReconcileFailing",
         "warning",
-        {"matriarch_reconcile_failing_seconds": Value(901)},
-        {"matriarch_reconcile_failing_seconds": Value(900)},
-        "Restore prod/shop has failed to reconcile for 15 minutes, so its spec is not being applied.",
-        RESOURCE,
+        firing={"matriarch_reconcile_failing_seconds": Value(901)},
+        healthy={"matriarch_reconcile_failing_seconds": Value(900)},
+        summary="Restore prod/shop has failed to reconcile for 15 minutes, so its spec is not being applied.",
+        labels=RESOURCE,
     ),
     Case(
         "MatriarchBackupTooOld",
         "critical",
-        {"matriarch_backup_last_success_timestamp_seconds": Value(-86401, 60), "matriarch_backup_running": NO},
-        {"matriarch_backup_last_success_timestamp_seconds": Value(-86400, 60), "matriarch_backup_running": NO},
-        "The newest backup of prod/orders is older than 24 hours.",
+        firing={"matriarch_backup_last_success_timestamp_seconds": Value(-86401, 60), "matriarch_backup_running": NO},
+        healthy={"matriarch_backup_last_success_timestamp_seconds": Value(-86400, 60), "matriarch_backup_running": NO},
+        summary="The newest backup of prod/orders is older than 24 hours.",
     ),
     Case(
         "MatriarchBackupTooOld",
         "critical",
-        {"matriarch_backup_last_success_timestamp_seconds": Value(-93601, 60), "matriarch_backup_running": YES},
-        {"matriarch_backup_last_success_timestamp_seconds": Value(-93600, 60), "matriarch_backup_running": YES},
-        "The newest backup of prod/orders is older than 24 hours.",
+        firing={"matriarch_backup_last_success_timestamp_seconds": Value(-93601, 60), "matriarch_backup_running": YES},
+        healthy={"matriarch_backup_last_success_timestamp_seconds": Value(-93600, 60), "matriarch_backup_running": YES},
+        summary="The newest backup of prod/orders is older than 24 hours.",
         variant="the-next-one-runs",
     ),
     Case(
         "MatriarchBackupFailed",
         "warning",
-        {"matriarch_backup_last_failure_timestamp_seconds": Value(-3599, 60)},
-        {"matriarch_backup_last_failure_timestamp_seconds": Value(-3600, 60)},
-        "A backup of prod/orders failed within the last hour.",
+        firing={"matriarch_backup_last_failure_timestamp_seconds": Value(-3599, 60)},
+        healthy={"matriarch_backup_last_failure_timestamp_seconds": Value(-3600, 60)},
+        summary="A backup of prod/orders failed within the last hour.",
     ),
     _flag(
         "MatriarchBackupUnhealthy",
@@ -300,17 +300,17 @@ CASES = (
     Case(
         "MatriarchBackupUnhealthy",
         "critical",
-        {"matriarch_backup_schedule_stalled": YES},
-        {"matriarch_backup_schedule_stalled": NO},
-        "Backups of prod/orders are failing, overdue or have never run.",
+        firing={"matriarch_backup_schedule_stalled": YES},
+        healthy={"matriarch_backup_schedule_stalled": NO},
+        summary="Backups of prod/orders are failing, overdue or have never run.",
         variant="no-such-cluster",
     ),
     Case(
         "MatriarchBackupUnhealthy",
         "critical",
-        {"matriarch_backup_unhealthy": YES},
-        {"matriarch_backup_unhealthy": YES, condition_selector("Hibernated", "True", "Hibernated"): YES},
-        "Backups of prod/orders are failing, overdue or have never run.",
+        firing={"matriarch_backup_unhealthy": YES},
+        healthy={"matriarch_backup_unhealthy": YES, condition_selector("Hibernated", "True", "Hibernated"): YES},
+        summary="Backups of prod/orders are failing, overdue or have never run.",
         variant="hibernated",
     ),
     _flag(
@@ -327,9 +327,9 @@ CASES = (
     Case(
         "MatriarchWalArchiveBehind",
         "warning",
-        {"matriarch_wal_archive_oldest_pending_seconds": Value(301)},
-        {"matriarch_wal_archive_oldest_pending_seconds": Value(300)},
-        "WAL archiving for prod/orders is more than five minutes behind.",
+        firing={"matriarch_wal_archive_oldest_pending_seconds": Value(301)},
+        healthy={"matriarch_wal_archive_oldest_pending_seconds": Value(300)},
+        summary="WAL archiving for prod/orders is more than five minutes behind.",
     ),
     _flag(
         "MatriarchWalArchiveGap",
@@ -340,9 +340,9 @@ CASES = (
     Case(
         "MatriarchWalSummariesBehind",
         "warning",
-        {"matriarch_wal_summaries_behind_bytes": Value((256 << 20) + 1)},
-        {"matriarch_wal_summaries_behind_bytes": Value(256 << 20)},
-        "The WAL summarizer of an instance of prod/orders has been over 256 MiB behind for 30 minutes.",
+        firing={"matriarch_wal_summaries_behind_bytes": Value((256 << 20) + 1)},
+        healthy={"matriarch_wal_summaries_behind_bytes": Value(256 << 20)},
+        summary="The WAL summarizer of an instance of prod/orders has been over 256 MiB behind for 30 minutes.",
     ),
     _flag(
         "MatriarchBackupStoreLost",
@@ -353,25 +353,28 @@ CASES = (
     Case(
         "MatriarchWalExpiryFrozen",
         "warning",
-        {"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": NO},
-        {"matriarch_wal_expiry_frozen_seconds": Value(259200), "matriarch_backup_store_look_failures": NO},
-        "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
+        firing={"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": NO},
+        healthy={"matriarch_wal_expiry_frozen_seconds": Value(259200), "matriarch_backup_store_look_failures": NO},
+        summary="Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
         variant="in-doubt",
     ),
     Case(
         "MatriarchWalExpiryFrozen",
         "warning",
-        {"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(3)},
-        {"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(2)},
-        "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
+        firing={"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(3)},
+        healthy={"matriarch_wal_expiry_frozen_seconds": NO, "matriarch_backup_store_look_failures": Value(2)},
+        summary="Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
         variant="not-seen",
     ),
     Case(
         "MatriarchWalExpiryFrozen",
         "warning",
-        {"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": Value(3)},
-        {"matriarch_wal_expiry_frozen_seconds": Value(259200), "matriarch_backup_store_look_failures": Value(2)},
-        "Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
+        firing={"matriarch_wal_expiry_frozen_seconds": Value(259201), "matriarch_backup_store_look_failures": Value(3)},
+        healthy={
+            "matriarch_wal_expiry_frozen_seconds": Value(259200),
+            "matriarch_backup_store_look_failures": Value(2),
+        },
+        summary="Old WAL of prod/orders is not being deleted, or its store cannot be checked.",
         variant="both-and-still-one-alert",
     ),
     _flag(

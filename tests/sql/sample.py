@@ -36,13 +36,14 @@ class Sample:
 
 def read_sample(file: Path) -> Sample:
     header, *parts = re.split(r"^-- \[(\w+)\]\n", file.read_text(), flags=re.MULTILINE)
+    sections = dict(zip(parts[::2], parts[1::2], strict=True))  # each `-- [name]` is followed by its SQL
     needed = re.search(r"-- Needs PostgreSQL (\d+)", header)
     return Sample(
         file.stem,
         proxies="-- Also behind the proxies." in header,
         minimum_version=int(needed[1]) if needed else 0,
         refusals=tuple(re.findall(r"-- Refused by (\S+) with (\w+)", header)),
-        **dict(zip(parts[::2], parts[1::2], strict=True)),
+        **sections,
     )
 
 

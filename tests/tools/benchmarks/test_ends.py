@@ -51,10 +51,10 @@ def test_aborted_throughput_run_reports_completed_pairs(
 def test_throughput_run_without_pairs_reports_the_error(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def none(_: object) -> None:
+    def fail(_: object) -> None:
         raise DevError("no Kubernetes")
 
-    monkeypatch.setattr(throughput, "kubernetes", none)
+    monkeypatch.setattr(throughput, "kubernetes", fail)
     assert throughput.main([]) == 1
     result = last_json_line(capsys)
     assert (result["pairs"], result["error"]) == (0, "no Kubernetes")
@@ -81,7 +81,16 @@ class Writer:
 
     def times(self, begun: int) -> Figures:
         assert self.stopped
-        return Figures(Gap(1.5, begun, open_end=False), 1.5, 0.0, 700, 1, 2, (), {"x": 1})
+        return Figures(
+            gap=Gap(1.5, begun, open_end=False),
+            slowest_client=1.5,
+            gap_before=0.0,
+            acknowledged=700,
+            failed=1,
+            unknown=2,
+            lost=(),
+            errors={"x": 1},
+        )
 
 
 def test_terminated_false_failover_run_reports_partial_results(
@@ -123,10 +132,10 @@ def test_terminated_false_failover_run_reports_partial_results(
 def test_failed_restore_keeps_incremental_backup_results(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def measure(_: object, __: Path, known: incremental.Measured) -> None:
-        known.size = 10**9
-        known.runs += [Run("full", 4.0, 1.0, 0, 100), Run("incremental", 1.0, 1.0, 0, 5)]
-        known.figures.update(incremental.backup_figures(*known.runs, *known.runs))
+    def measure(_: object, __: Path, results: incremental.Measured) -> None:
+        results.size = 10**9
+        results.runs += [Run("full", 4.0, 1.0, 0, 100), Run("incremental", 1.0, 1.0, 0, 5)]
+        results.figures.update(incremental.backup_figures(*results.runs, *results.runs))
         raise SystemExit("the restored chain lacks base/5/16384")
 
     monkeypatch.setattr(incremental, "need_privileges", lambda _: None)
@@ -168,13 +177,13 @@ def test_aborted_creation_run_reports_completed_clusters(
     assert capsys.readouterr().out.splitlines()[-1].startswith("| 3 | 1 | 20.0 |")
 
 
-@pytest.mark.parametrize(("how", "code"), [(DevError("no node"), 2), (KeyboardInterrupt(), 130)])
+@pytest.mark.parametrize(("error", "code"), [(DevError("no node"), 2), (KeyboardInterrupt(), 130)])
 def test_aborted_history_run_reports_completed_pieces(
-    how: BaseException, code: int, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+    error: BaseException, code: int, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def pieces(run: history.Run, *_: object) -> None:
         run.results.append({"seconds": 60.0, "rounds": [], "lost": 0, "violations": [], "stuck": ""})
-        raise how
+        raise error
 
     kube_cluster = SimpleNamespace(archiving=lambda: None, ready=lambda: None)
     monkeypatch.setattr(history, "ClusterUnderTest", SimpleNamespace(up=lambda *_: kube_cluster))

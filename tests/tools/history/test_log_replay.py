@@ -12,7 +12,24 @@ from model.replay import MARK
 
 BEGAN = datetime(2026, 12, 1, 12, 0, 10, tzinfo=UTC)
 FIRST = LoggedTransition(
-    "a-1", "none", "start", "primary", 3, "a-1", "quorum", ("b-2", "c-3"), 1, 1, (), "", 3, 0, 30, "7", 8, 1
+    member="a-1",
+    before="none",
+    event="start",
+    after="primary",
+    epoch=3,
+    holder="a-1",
+    mode="quorum",
+    voters=("b-2", "c-3"),
+    k=1,
+    claimed=1,
+    lineage=(),
+    heir="",
+    promised=3,
+    fenced=0,
+    version=30,
+    system="7",
+    revision=8,
+    count=1,
 )
 PROMISE = replace(FIRST, before="primary", event="promise", after="primary", promised=5, count=2)
 LOWER_PROMISE = replace(PROMISE, promised=4, count=3)

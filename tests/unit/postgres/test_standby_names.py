@@ -53,7 +53,12 @@ MEMBERS = st.sets(st.sampled_from(["a-1", "b-2", "c-3", "d-4"]))
 def test_combined_quorum_satisfies_both_quorums(
     first: set[str], second: set[str], k: int, other: int, flushed: set[str]
 ) -> None:
-    rules = [render_names(min(n, len(names)) or 1, names) if n else "" for n, names in ((k, first), (other, second))]
+    def quorum_rule(size: int, names: set[str]) -> str:
+        if size == 0:
+            return ""
+        return render_names(min(size, len(names)) or 1, names)
+
+    rules = [quorum_rule(k, first), quorum_rule(other, second)]
 
     def acknowledged(rule: str) -> bool:
         quorum = parse_names(rule)

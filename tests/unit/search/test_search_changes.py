@@ -16,8 +16,15 @@ COMMIT = b"C" + struct.pack("!BQQq", 0, 900, 950, 0)
 RELATION = b"R\0\0\0\1public\0items\0d\0\2" + b"".join(b"\0" + name + bytes(9) for name in (b"note", b"id"))
 
 
+def encode_column(value):
+    """Encode a string as a pgoutput text column. Bytes are already encoded."""
+    if isinstance(value, bytes):
+        return value
+    return b"t" + struct.pack("!I", len(value.encode())) + value.encode()
+
+
 def row(tag, *values):
-    parts = (v if isinstance(v, bytes) else b"t" + struct.pack("!I", len(v.encode())) + v.encode() for v in values)
+    parts = map(encode_column, values)
     return tag + struct.pack("!H", len(values)) + b"".join(parts)
 
 

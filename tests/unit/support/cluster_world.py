@@ -109,8 +109,9 @@ class World:
             tuple(Stream(v.instance, v.incarnation, "streaming", 0) for v in self.streaming()) if is_holder else ()
         )
         up = self.up(name)
+        role = "primary" if is_holder else "replica"
         return Agent(
-            role=("primary" if is_holder else "replica") if up else "none",
+            role=role if up else "none",
             state="running" if up else "starting",
             ready=up,
             gate_open=is_holder and self.open(),

@@ -51,6 +51,7 @@ def states_at_step(mode: Mode, step: RestoreStep) -> dict[RestoreStep, StepState
 
 
 def facts(mode: Mode = Mode.NEW, step: RestoreStep | None = None, **given: Any) -> RestoreFacts:
+    new_target = MADE if step in WITH_TARGET else None
     base: dict[str, Any] = {
         "name": "back",
         "uid": "r1",
@@ -64,7 +65,7 @@ def facts(mode: Mode = Mode.NEW, step: RestoreStep | None = None, **given: Any) 
         "step_started": NOW if step else None,
         "source": None,
         "needs": (KEY,),
-        "target": TARGET if mode.in_place else MADE if step in WITH_TARGET else None,
+        "target": TARGET if mode.in_place else new_target,
         "target_uid": "t1" if step not in (None, RestoreStep.CHECK) else None,
         "leftover": None,
         "rival": None,

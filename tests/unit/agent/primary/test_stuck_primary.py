@@ -106,7 +106,7 @@ async def test_primary_restarts_after_crash_during_api_server_outage(
     """No election is possible, so fencing would stop all writes until the API server returns."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     a = cluster.a
-    done = []
+    calls = []
     a.postgres.started_as_primary, a.election.promised, a.server = True, 5, Crashed(100)  # type: ignore[assignment]
 
     async def kill_others(_: float) -> bool:
@@ -123,12 +123,12 @@ async def test_primary_restarts_after_crash_during_api_server_outage(
     agent = Loop(a)
 
     async def start_primary() -> float:
-        done.append("start-primary")
+        calls.append("start-primary")
         return 0.0
 
     monkeypatch.setattr(agent.holder, "start_primary", start_primary)
     await agent._run_step()
-    assert done == ["start-primary"]
+    assert calls == ["start-primary"]
 
 
 @pytest.mark.parametrize(("desired", "single"), [(A, True), (B, False)])
@@ -153,23 +153,23 @@ async def test_heartbeats_resume_when_postgresql_becomes_primary_again(
     holder = Holder(cluster.a)
     a.fencing.heartbeats_stopped = True
 
-    async def done(*_: object, **__: object) -> Any:
+    async def succeed(*_: object, **__: object) -> Any:
         return SimpleNamespace(timeline=2, switch_lsn=100)
 
     a.server = FakeServer(  # type: ignore[assignment]
-        start_primary=done,
-        promote=done,
-        summarizer_failed=done,
-        set_standby_names=done,
-        ensure_slots=done,
-        end_client_sessions=done,
-        write_record=done,
+        start_primary=succeed,
+        promote=succeed,
+        summarizer_failed=succeed,
+        set_standby_names=succeed,
+        ensure_slots=succeed,
+        end_client_sessions=succeed,
+        write_record=succeed,
     )
-    a.routing = SimpleNamespace(route_writes_here=done)  # type: ignore[assignment]
-    monkeypatch.setattr(settings, "apply_config", done)
-    monkeypatch.setattr(promotion, "apply_config", done)
-    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=done))
-    monkeypatch.setattr(holder, "lead", done)
+    a.routing = SimpleNamespace(route_writes_here=succeed)  # type: ignore[assignment]
+    monkeypatch.setattr(settings, "apply_config", succeed)
+    monkeypatch.setattr(promotion, "apply_config", succeed)
+    monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=succeed))
+    monkeypatch.setattr(holder, "lead", succeed)
     await (holder.start_primary() if transition == "start" else holder.promote())
     assert a.server_role == "primary"
     await cluster.live(1)

@@ -29,12 +29,13 @@ def writers(home=None, *, tables=(), **topology):
 
 
 def api_with(cluster, down=()):
-    slices = [
-        {"metadata": {"name": f"{name}-{service}"}, "endpoints": [{"targetRef": {"name": f"{name}-{number}"}}]}
-        for name in (member["cluster"] for member in cluster["status"]["topology"]["members"])
-        for service, number in (("rw", 1), ("ro", 2))
-        if name not in down
-    ]
+    slices = []
+    for member in cluster["status"]["topology"]["members"]:
+        name = member["cluster"]
+        if name in down:
+            continue
+        for service, pod in ((f"{name}-rw", f"{name}-1"), (f"{name}-ro", f"{name}-2")):
+            slices.append({"metadata": {"name": service}, "endpoints": [{"targetRef": {"name": pod}}]})
     return ApiServer(objects={"databaseclusters": [cluster], "endpointslices": slices})
 
 

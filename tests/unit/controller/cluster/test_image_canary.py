@@ -64,7 +64,8 @@ class Kube:
         self.objects = objects
 
     async def list(self, kind: str, *_: object, keep: Callable[[Object], Object | None] = dict) -> list[Object]:
-        return [kept for found in self.objects if found["kind"] == kind and (kept := keep(found)) is not None]
+        projected = [keep(found) for found in self.objects if found["kind"] == kind]
+        return [item for item in projected if item is not None]
 
 
 def cluster(name: str, phase: str = "Ready", **spec: object) -> Object:

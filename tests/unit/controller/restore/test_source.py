@@ -124,7 +124,7 @@ async def test_backup_of_replaced_data_is_refused_for_ambiguous_targets(
     resource["status"] |= {"finishedAt": "2026-03-01T02:00:00Z", "systemIdentifier": "7"}
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
     metadata = {"name": "orders", "namespace": "prod", "uid": "u"}
-    metadata["creationTimestamp"] = f"2026-03-{'02' if system == '9' else '01'}T00:00:00Z"
+    metadata["creationTimestamp"] = "2026-03-02T00:00:00Z" if system == "9" else "2026-03-01T00:00:00Z"
     cluster = {"metadata": metadata, "spec": spec, "status": {"systemIdentifier": system}}
 
     async def get(kind: str, *_: str) -> dict[str, Any] | None:

@@ -54,5 +54,6 @@ secrets = st.sampled_from([None, "mine", GENERATED])
 def test_unencrypted_store_is_never_masked_by_encrypted_ones(store_secrets: list[str | None], saved: bool) -> None:
     keys = [StoreKey(f"s{i}", secret) for i, secret in enumerate(store_secrets)]
     found = {c.type: c.status for c in encryption_conditions(keys, made=GENERATED, saved=saved)}
-    assert found.get("BackupsEncrypted") == (None if not keys else "False" if None in store_secrets else "True")
+    all_encrypted = None not in store_secrets
+    assert found.get("BackupsEncrypted") == (str(all_encrypted) if keys else None)
     assert found.get("BackupKeySaved") == (str(saved) if GENERATED in store_secrets else None)

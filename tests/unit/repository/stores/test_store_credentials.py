@@ -28,7 +28,8 @@ def test_invalid_access_key_is_refused_and_not_echoed(tmp_path: Path, entry: str
 
 
 def test_rejected_header_value_is_not_echoed() -> None:
-    error = explain(ValueError(f"Invalid header value {f'Credential={KEY}'.encode()!r}"), "s3://backups")
+    header = f"Credential={KEY}".encode()
+    error = explain(ValueError(f"Invalid header value {header!r}"), "s3://backups")
     assert "MIGH" not in str(error)
 
 

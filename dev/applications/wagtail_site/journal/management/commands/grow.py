@@ -36,10 +36,11 @@ class Command(BaseCommand):
             get_search_backend().add_bulk(ArticlePage, articles)
             self.add_history(articles)
             Event.objects.bulk_create(map(self.event, articles * 2))
-        Session.objects.bulk_create(
-            Session(self.uuid().hex, self.text(25), START.replace(year=2099 if n % 100 else 2020) + timedelta(hours=n))
-            for n in range(sections * PER_SECTION * 2)
-        )
+        Session.objects.bulk_create(map(self.session, range(sections * PER_SECTION * 2)))
+
+    def session(self, number):
+        year = 2099 if number % 100 else 2020  # one session in a hundred has expired
+        return Session(self.uuid().hex, self.text(25), START.replace(year=year) + timedelta(hours=number))
 
     def text(self, words):
         return " ".join(self.random.choices(self.words, k=words))
