@@ -58,7 +58,9 @@ async def run_migrate(job: Job, task: MigrateTask) -> Result:
 async def check_or_deploy(opened: contextlib.AbstractAsyncContextManager[Database], task: MigrateTask) -> Result:
     source = _read_source(task.options)
     async with opened as database:
-        return await (_deploy if task.action == "deploy" else _check)(database, source, task)
+        if task.action == "deploy":
+            return await _deploy(database, source, task)
+        return await _check(database, source, task)
 
 
 async def _check(database: Database, source: MigrationSource, task: MigrateTask) -> Result:
@@ -81,13 +83,14 @@ async def _check(database: Database, source: MigrationSource, task: MigrateTask)
 async def _resolve(database: Database, source: MigrationSource, request: str, options: MigrationOptions) -> None:
     action, _, argument = request.strip().partition("/")
     if action == "adopt" or (action == "up-to" and argument):
-        table, up_to = (argument or None, None) if action == "adopt" else (None, argument)
+        table = argument if action == "adopt" and argument else None
+        up_to = argument if action == "up-to" else None
         adoption = await adopt(database, source, up_to=up_to, table=table, allow_missing=options.allow_missing)
         log.info("recorded %d migrations as applied", len(adoption.applied))
         for warning in adoption.warnings:
             log.warning("%s", warning)
         return
-    resolution: Resolution | None = next((each for each in get_args(Resolution) if each == action), None)
+    resolution: Resolution | None = next((choice for choice in get_args(Resolution) if choice == action), None)
     if resolution is None or not argument:
         raise Refused(
             "The annotation matriarch.dev/resolve must be applied/NAME, rolled-back/NAME, pending/NAME, adopt, "
@@ -106,7 +109,7 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
     error: DeployFailed | Refused | None = None
     applied: tuple[AppliedMigration, ...] = ()
     try:
-        done = await deploy(
+        result = await deploy(
             database,
             source,
             allow_destructive=options.allow_destructive,
@@ -114,7 +117,7 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
             timeouts=_timeouts(options),
             progress=_log_progress,
         )
-        applied = done.applied
+        applied = result.applied
     except DeployFailed as failed:
         if failed.reason in (MigrationReason.CONNECTION_LOST, MigrationReason.DATABASE_UNAVAILABLE):
             raise Unavailable(str(failed), reason=MigrationReason.CONNECTION_LOST) from failed
@@ -124,8 +127,10 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
         error = refused
     plan = await read_plan(database, source)
     count = _applied_count(plan) - (task.applied_before or 0)
-    timings = tuple(TimingResult(name=one.name, milliseconds=round(one.seconds * 1000)) for one in applied)
-    warnings = tuple(f"{one.name}: {warning}" for one in applied for warning in one.warnings)
+    timings = tuple(
+        TimingResult(name=migration.name, milliseconds=round(migration.seconds * 1000)) for migration in applied
+    )
+    warnings = tuple(f"{migration.name}: {warning}" for migration in applied for warning in migration.warnings)
     untouched = count == 0 and not plan.names("Failed")
     report = _report(plan, source, timings=timings, untouched=untouched, deploy_warnings=warnings)
     if error is None:
@@ -172,7 +177,7 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
     source = _read_source(options) if options.tool != "command" else None
     log.info("restoring %s", task.backup)
     scratch = Path(task.folder)
-    place = CopyOptions(
+    copy_options = CopyOptions(
         scratch=scratch,
         database=task.database,
         role=task.role,
@@ -185,7 +190,7 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
         job.store,
         job.keys,
         task.backup,
-        place,
+        copy_options,
         allow_unencrypted=task.allow_unencrypted,
         tracker=job.tracker,
         stop=job.stop,
@@ -209,12 +214,13 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
         timings=tuple(map(_timing_result, rehearsal.migrations)), verified_lossless=rehearsal.verified
     )
     for timing, migration in zip(report.timings, rehearsal.migrations, strict=True):
-        lists = (migration.describe_lost(), migration.describe_changed(), migration.not_compared)
         log.info(
             "%s: strongest lock: %s; lost: %s; changed: %s; not compared: %s",
             timing.name,
             timing.lock or "none",
-            *(", ".join(texts) or "nothing" for texts in lists),
+            ", ".join(migration.describe_lost()) or "nothing",
+            ", ".join(migration.describe_changed()) or "nothing",
+            ", ".join(migration.not_compared) or "nothing",
         )
         for warning in migration.warnings:
             log.warning("%s: %s", migration.name, warning)
@@ -279,7 +285,8 @@ def _report(
         if migration.state != "Applied":
             log.info("%s: %s", migration.name, migration.state)
     findings = tuple(
-        FindingResult(migration=f.migration, kind=f.kind, message=f"Line {f.line}: {f.message}") for f in plan.findings
+        FindingResult(migration=finding.migration, kind=finding.kind, message=f"Line {finding.line}: {finding.message}")
+        for finding in plan.findings
     )
     for finding in findings:
         log.info("%s: %s: %s", finding.migration, finding.kind, finding.message)
@@ -292,7 +299,7 @@ def _report(
         changed=plan.names("Changed"),
         missing=plan.names("Missing"),
         out_of_order=tuple(migration.name for migration in plan.migrations if migration.out_of_order),
-        warnings=_first((*deploy_warnings, *plan.warnings), limit=3),
+        warnings=_abridged((*deploy_warnings, *plan.warnings), limit=3),
     )
     return MigrationResult(
         source_digest=_digest(source),
@@ -310,13 +317,13 @@ def _timing_result(migration: RehearsedMigration) -> TimingResult:
         name=migration.name,
         milliseconds=round(migration.seconds * 1000),
         lock=None if lock is None else lock.description,
-        lost=_first(migration.describe_lost()),
-        changed=_first(migration.describe_changed()),
-        not_compared=_first(migration.not_compared),
+        lost=_abridged(migration.describe_lost()),
+        changed=_abridged(migration.describe_changed()),
+        not_compared=_abridged(migration.not_compared),
     )
 
 
-def _first(texts: Iterable[str], limit: int = 5) -> tuple[str, ...]:
+def _abridged(texts: Iterable[str], limit: int = 5) -> tuple[str, ...]:
     all_texts = tuple(texts)
     return all_texts if len(all_texts) <= limit else (*all_texts[:limit], f"and {len(all_texts) - limit} more")
 

@@ -7,8 +7,10 @@ from matriarch.migrations.deploy import DEFAULT_TIMEOUTS, DeployProgress, Progre
 from matriarch.migrations.drivers.base import Database
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationSource
-from matriarch.migrations.statements import IDENTIFIER, parse_name
+from matriarch.migrations.statements import IDENTIFIER, Engine, parse_name
 from matriarch.migrations.steps import plan_steps
+
+_CREATE_SCHEMA = rf"CREATE SCHEMA (?:IF NOT EXISTS )?(?:AUTHORIZATION )?({IDENTIFIER})"
 
 
 async def require_development(database: Database) -> None:
@@ -25,12 +27,15 @@ async def erase(database: Database, source: MigrationSource, progress: ProgressC
     """Drop the database's own schema and those that the migrations create. Raises Refused (NotDevelopment)."""
     await require_development(database)
     source.check_engine(database.engine)
-    schemas = [
-        parse_name(match[1], database.engine)[0]
-        for file in source.files
-        for step in plan_steps(file, database.engine)
-        for statement in step.statements
-        if (match := statement.match(rf"CREATE SCHEMA (?:IF NOT EXISTS )?(?:AUTHORIZATION )?({IDENTIFIER})"))
-    ]
+    schemas = _created_schemas(source, database.engine)
     async with database.deploy_lock(DEFAULT_TIMEOUTS, lambda: progress(DeployProgress("Waiting"))):
         await database.erase(schemas)
+
+
+def _created_schemas(source: MigrationSource, engine: Engine) -> list[str]:
+    schemas: list[str] = []
+    for file in source.files:
+        for step in plan_steps(file, engine):
+            matches = (statement.match(_CREATE_SCHEMA) for statement in step.statements)
+            schemas += [parse_name(match[1], engine)[0] for match in matches if match]
+    return schemas

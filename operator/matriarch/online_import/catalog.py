@@ -13,6 +13,7 @@ GUARD = "matriarch_import_guard"
 KEY_WATCH = "matriarch_import_keys"
 LEFT_OUT_SETTING = "matriarch.import_left_out"  # see scope.py
 LEFT_OUT_IDS = f"SELECT unnest(nullif(current_setting('{LEFT_OUT_SETTING}', true), '')::int8[])"
+_FIRST_USER_OID = 16384  # PostgreSQL's FirstNormalObjectId
 
 
 def object_id(catalog_oid: str, oid: str) -> str:
@@ -21,7 +22,8 @@ def object_id(catalog_oid: str, oid: str) -> str:
 
 def kept(alias: str, catalog_oid: str = "tableoid", oid: str = "oid") -> str:
     """Return an SQL condition: the object of this catalog row is not left out."""
-    return f"({object_id(f'{alias}.{catalog_oid}', f'{alias}.{oid}')} NOT IN ({LEFT_OUT_IDS}))"
+    row_id = object_id(f"{alias}.{catalog_oid}", f"{alias}.{oid}")
+    return f"({row_id} NOT IN ({LEFT_OUT_IDS}))"
 
 
 def type_name(oid: str) -> str:
@@ -39,10 +41,17 @@ FUNCTION_NAME = f"""format('%s.%s(%s)', (SELECT nspname FROM pg_namespace WHERE 
 
 def user_object(alias: str, namespace: str = "") -> str:
     """Return an SQL condition: this catalog row is the application's, and not PostgreSQL's or an extension's."""
-    return (
-        f"{alias}.oid >= 16384 AND ({alias}.tableoid, {alias}.oid) NOT IN (SELECT classid, objid FROM pg_depend "
-        f"WHERE deptype = 'e' OR deptype = 'i' AND classid <> 'pg_class'::regclass) AND {kept(alias)}"
-    ) + (f" AND {alias}.{namespace} IN {IMPORTED_SCHEMAS}" if namespace else "")
+    parts_of_other_objects = (
+        "SELECT classid, objid FROM pg_depend WHERE deptype = 'e' OR deptype = 'i' AND classid <> 'pg_class'::regclass"
+    )
+    conditions = [
+        f"{alias}.oid >= {_FIRST_USER_OID}",
+        f"({alias}.tableoid, {alias}.oid) NOT IN ({parts_of_other_objects})",
+        kept(alias),
+    ]
+    if namespace:
+        conditions.append(f"{alias}.{namespace} IN {IMPORTED_SCHEMAS}")
+    return " AND ".join(conditions)
 
 
 IMPORTED_RELATION = f"{USER_RELATION} AND c.relnamespace IN {IMPORTED_SCHEMAS} AND {kept('c')}"
@@ -84,7 +93,10 @@ class ImportedTable(catalog.Table):
     def unique_index(self) -> str | None:
         """Return the best index that could be its replica identity."""
         usable = [key for key in self.keys if key.can_be_replica_identity]
-        return min(usable, key=lambda key: (not key.is_primary, len(key.columns), key.name)).name if usable else None
+        if not usable:
+            return None
+        best = min(usable, key=lambda key: (not key.is_primary, len(key.columns), key.name))
+        return best.name
 
     @property
     def has_primary_key(self) -> bool:

@@ -29,7 +29,11 @@ from matriarch.sql.keys import FROM_OR_TO, ForeignKey, read_foreign_keys
 from matriarch.sql.rows import hash_rows
 from matriarch.sql.server import Session
 
+# Rough costs of the copy, for the estimate of the pause.
+_SETUP_SECONDS = 0.2
+_SECONDS_PER_TABLE = 0.01
 _BYTES_PER_SECOND = 10 << 20
+
 _CONDITIONS = "SELECT id, condition, extname FROM pg_extension, unnest(extconfig, extcondition) tables (id, condition)"
 _TRIGGERS = f"""
     SELECT tgrelid::regclass::text, quote_ident(tgname) FROM pg_trigger
@@ -58,9 +62,11 @@ async def reason_to_pause(source: Side, table: ImportedTable) -> str | None:
         return "OtherOwner"
     if table.unlogged:
         return "UnloggedTables"
-    if table.has_key or (table.unique_index if table.needs_identity else table.has_primary_key):
+    can_get_key = table.unique_index if table.needs_identity else table.has_primary_key
+    if table.has_key or can_get_key:
         return None
     try:
+        # This fails if a column's type has no equality operator.
         await source.session.execute(f"SELECT DISTINCT 1, * FROM ONLY {table.identifier} LIMIT 0")
     except asyncpg.UndefinedFunctionError:
         return "NoReplicaIdentity"
@@ -72,7 +78,10 @@ async def reason_to_pause(source: Side, table: ImportedTable) -> str | None:
 async def estimate(side: Side, tables: Iterable[Table]) -> tuple[int, float]:
     """Return the bytes of these tables, and roughly the seconds that they add to the pause."""
     sizes = (await read_sizes(side.session, tables)).values()
-    return sum(sizes), 0.2 + sum(0.01 + each / _BYTES_PER_SECOND for each in sizes) if sizes else 0.0
+    if not sizes:
+        return 0, 0.0
+    table_seconds = sum(_SECONDS_PER_TABLE + size / _BYTES_PER_SECOND for size in sizes)
+    return sum(sizes), _SETUP_SECONDS + table_seconds
 
 
 async def filled_configuration(side: Side) -> list[PausedRows]:
@@ -86,7 +95,8 @@ async def read_paused(run: ImportRun) -> list[PausedRows]:
     paused = [PausedRows(table) for table in tables if not run.state.replicates(table)]
     target_columns = {rows.table.identifier: rows.table.copied_columns for rows in await _configuration(run.follower)}
     for rows in await _configuration(run.live):
-        shared = tuple(c for c in rows.table.columns if c.name in target_columns.get(rows.table.identifier, ()))
+        on_follower = target_columns.get(rows.table.identifier, ())
+        shared = tuple(column for column in rows.table.columns if column.name in on_follower)
         if shared:
             paused.append(rows._replace(table=replace(rows.table, columns=shared)))
     return paused
@@ -112,14 +122,14 @@ async def copy_paused(run: ImportRun, paused: Sequence[PausedRows], *, is_final:
                 await writer.execute(_AS_OWNER, table.identifier)
                 await copy_rows(reader, writer, (table.schema, table.name), table.copied_columns, query=query)
                 await writer.execute("SET LOCAL ROLE NONE")
-        if wrong := await _changed(reader, writer, ordered):
-            raise Refused(f"The rows of {wrong[0].table} differ after their copy.", reason=DIFFERS)
+        if differing := await _changed(reader, writer, ordered):
+            raise Refused(f"The rows of {differing[0].table} differ after their copy.", reason=DIFFERS)
         if any((rows.extension, rows.table.name) == ("pg_cron", "job") for rows in ordered):
             await _move_cron_jobs(run, writer)
 
 
 async def _configuration(side: Side) -> list[PausedRows]:
-    conditions = {row[0]: row[1:] for row in await side.session.fetch(_CONDITIONS)}
+    conditions = {oid: (condition, extension) for oid, condition, extension in await side.session.fetch(_CONDITIONS)}
     readable = f"relkind = 'r' AND {CONFIGURATION} AND {READABLE} AND NOT row_security_active(c.oid)"
     return [PausedRows(table, *conditions[table.oid]) for table in await read_tables(side.session, readable)]
 
@@ -128,8 +138,10 @@ async def _changed(reader: Session, writer: Session, paused: Sequence[PausedRows
     changed = []
     for rows in paused:
         columns = quote_list(rows.table.copied_columns)
-        ours, theirs = await together(hash_rows(reader, columns, rows.sql), hash_rows(writer, columns, rows.sql))
-        if ours != theirs:
+        on_live, on_follower = await together(
+            hash_rows(reader, columns, rows.sql), hash_rows(writer, columns, rows.sql)
+        )
+        if on_live != on_follower:
             changed.append(rows)
     return changed
 
@@ -148,16 +160,22 @@ async def _without_triggers(
         yield changed
         return
     # An owner can drop its foreign keys for the transaction. Those of other roles stay, and dictate the order.
-    tables = await read_tables(writer, "c.oid = ANY ($1::text[]::regclass[])", [r.table.identifier for r in paused])
-    keys = await read_foreign_keys(writer, FROM_OR_TO, [oid for t in tables for oid in (t.oid, t.root, *t.parents)])
+    identifiers = [rows.table.identifier for rows in paused]
+    oids: list[int] = []
+    for paused_table in await read_tables(writer, "c.oid = ANY ($1::text[]::regclass[])", identifiers):
+        oids += [paused_table.oid, paused_table.root, *paused_table.parents]
+    keys = await read_foreign_keys(writer, FROM_OR_TO, oids)
     ordered = _parents_first(changed, paused, [key for key in keys if not key.child.owned])
     own_keys = [key for key in keys if key.child.owned]
     triggers = await writer.fetch(_TRIGGERS, [rows.table.identifier for rows in ordered if not rows.extension])
-    before = [f"ALTER TABLE ONLY {table} DISABLE TRIGGER {name}" for table, name in triggers]
-    after = [f"ALTER TABLE ONLY {table} ENABLE TRIGGER {name}" for table, name in triggers]
-    await writer.execute(";".join(["SET CONSTRAINTS ALL IMMEDIATE", *before, *(key.drop_sql() for key in own_keys)]))
+    disable_triggers = [f"ALTER TABLE ONLY {table} DISABLE TRIGGER {name}" for table, name in triggers]
+    enable_triggers = [f"ALTER TABLE ONLY {table} ENABLE TRIGGER {name}" for table, name in triggers]
+    drop_keys = [key.drop_sql() for key in own_keys]
+    add_keys = [key.add_sql() for key in own_keys]
+
+    await writer.execute(";".join(["SET CONSTRAINTS ALL IMMEDIATE", *disable_triggers, *drop_keys]))
     yield ordered
-    for statement in (*after, *(key.add_sql() for key in own_keys)):
+    for statement in enable_triggers + add_keys:
         await writer.execute(statement)
 
 
@@ -170,7 +188,8 @@ def _parents_first(changed: list[PausedRows], paused: Sequence[PausedRows], keys
         parent = pending.pop()
         children = {key.child.identifier for key in keys if key.parent.identifier == parent or key.parent.partitioned}
         for child in children - {parent}:
-            pending += [] if child in parents else [child]
+            if child not in parents:
+                pending.append(child)
             parents.setdefault(child, set()).add(parent)
     try:
         return [by_name[name] for name in TopologicalSorter(parents).static_order()]

@@ -19,6 +19,8 @@ LEVELS = ("debug", "info", "warning", "error", "critical")
 _LEVEL_NAMES = {"warn": "warning", "fatal": "error", "panic": "critical", "log": "info", "notice": "info"}
 _LEVEL_WORD = re.compile(r"\b(DEBUG|INFO|LOG|NOTICE|WARN|WARNING|ERROR|FATAL|PANIC|CRITICAL)\d?\b")
 _CONTINUATION = re.compile(r"\s|.{0,200}?\b(DETAIL|HINT|QUERY|CONTEXT|STATEMENT|LOCATION):  ")
+_TRUNCATED_JSON = re.compile(r'\{"time": "[^"]*", "level": "(?P<level>\w+)"')  # the start of an overlong line
+_MAX_PREFIX_LENGTH = 200  # A level's name after this position is part of the message.
 _DETAILS = ("detail", "hint", "context", "internalQuery", "statement", "trace")
 
 
@@ -35,8 +37,14 @@ class Entry:
 
     def document(self) -> dict[str, Any]:
         time = self.time.isoformat(timespec="milliseconds")
-        own = {"time": time, "pod": self.pod, "container": self.container, "level": self.level, "message": self.message}
-        return own | {key: value for key, value in (self.fields or {}).items() if key not in own}
+        standard = {
+            "time": time,
+            "pod": self.pod,
+            "container": self.container,
+            "level": self.level,
+            "message": self.message,
+        }
+        return standard | {key: value for key, value in (self.fields or {}).items() if key not in standard}
 
 
 def level_named(word: str) -> str | None:
@@ -61,13 +69,15 @@ def parse_entry(line: str, pod: str, container: str, previous: Entry | None) -> 
         fields = None
     if fields is not None and isinstance(message := fields.get("message", fields.get("msg")), str):
         return Entry(time, pod, container, level_named(str(fields.get("level"))) or "info", message, fields)
-    word = _LEVEL_WORD.search(text, 0, 200)
+
+    word = _LEVEL_WORD.search(text, 0, _MAX_PREFIX_LENGTH)
     continuation = _CONTINUATION.match(text)
-    if word is None and (cut := re.match(r'\{"time": "[^"]*", "level": "(\w+)"', text)):  # an overlong JSON line
-        return Entry(time, pod, container, level_named(cut[1]) or "info", text)
+    if word is None and (truncated := _TRUNCATED_JSON.match(text)):
+        return Entry(time, pod, container, level_named(truncated["level"]) or "info", text)
     if previous is not None and continuation and (word is None or word.start() >= continuation.end()):
         return Entry(time, pod, container, previous.level, text)
-    return Entry(time, pod, container, (level_named(word[1]) if word else None) or "info", text)
+    level = level_named(word[1]) if word else None
+    return Entry(time, pod, container, level or "info", text)
 
 
 def format_entry(entry: Entry) -> str:
@@ -80,7 +90,8 @@ def format_entry(entry: Entry) -> str:
     time = entry.time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     parts = [f"{time} {entry.pod} {entry.level.upper():<7} {source}: {entry.message}{code}"]
     parts += [f"{key}: {fields[key]}" for key in _DETAILS if fields.get(key)]
-    return "\n    ".join(printable(line.expandtabs(4)) for part in parts for line in part.rstrip().split("\n"))
+    lines = [line for part in parts for line in part.rstrip().split("\n")]
+    return "\n    ".join(printable(line.expandtabs(4)) for line in lines)
 
 
 def parse_since(text: str, now: datetime, flag: str = "--since") -> datetime:

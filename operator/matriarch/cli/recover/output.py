@@ -12,10 +12,10 @@ from matriarch.kube.client import Object
 
 def format_plan(journal: Journal) -> str:
     plan = journal.plan
-    steps = [
-        f"{number}. {step.describe()}{' (done)' if number <= len(journal.results) else ''}"
-        for number, step in enumerate(plan.steps, 1)
-    ]
+    steps: list[str] = []
+    for number, step in enumerate(plan.steps, 1):
+        suffix = " (done)" if number <= len(journal.results) else ""
+        steps.append(f"{number}. {step.describe()}{suffix}")
     sections = {"Diagnosis": plan.findings, "Plan": steps or ["Nothing to do."], "Before you continue": plan.warnings}
     return "\n\n".join(_section(title, lines) for title, lines in sections.items() if lines)
 
@@ -27,9 +27,13 @@ def format_outcome(journal: Journal) -> str:
         _row("Recovery time", "", recovery_time(plan, results)),
         _row("Data loss", "up to ", data_loss(plan, results)),
     ]
-    notes = [f"{plan.serving_cluster} is ready for clients.", *(text for result in results for text in result.notes)]
+    notes = [f"{plan.serving_cluster} is ready for clients."]
+    for result in results:
+        notes += result.notes
     parts = [_section("Result", notes), table(("", "REACHED", "OBJECTIVE", "MET"), rows)]
-    return "\n\n".join([*parts, _section("Next", plan.follow_up)] if plan.follow_up else parts)
+    if plan.follow_up:
+        parts.append(_section("Next", plan.follow_up))
+    return "\n\n".join(parts)
 
 
 def to_document(journal: Journal) -> Object:
@@ -69,10 +73,15 @@ def _section(title: str, lines: Iterable[str]) -> str:
 
 
 def _row(title: str, prefix: str, measure: Measure) -> tuple[str, ...]:
-    reached = "unknown" if measure.seconds is None else prefix + _duration(measure.seconds)
+    if measure.seconds is None:
+        reached = "unknown"
+    elif measure.seconds == 0:
+        reached = "none"
+    else:
+        reached = prefix + _duration(measure.seconds)
     objective = "not set" if measure.objective is None else _duration(measure.objective)
     met = {True: "yes", False: "NO", None: "-"}[measure.met]
-    return title, "none" if measure.seconds == 0 else reached, objective, met
+    return title, reached, objective, met
 
 
 def _duration(seconds: int) -> str:

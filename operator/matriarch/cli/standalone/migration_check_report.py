@@ -11,14 +11,19 @@ from matriarch.common.errors import MatriarchError
 from matriarch.migrations.check import CheckReport
 
 _MAX_COMMENT_LENGTH = 60_000  # GitHub accepts 65,536 characters.
+_MARKUP = re.compile(r"[\\`*\[\]<>|~&$]|\b_|_\b")  # An underscore inside a word has no meaning in Markdown.
 
 
 def format_text(report: CheckReport, error: MatriarchError | None) -> str:
     """The error itself goes to stderr."""
     rows = rehearsal_rows(report.rehearsal) if report.rehearsal else []
     notes = [*_warnings(report), *(f"not checked: {text}" for text in report.not_checked)]
-    parts = [table(REHEARSAL_COLUMNS, rows) if rows else "", "\n".join(map(printable, notes))]
-    return "\n\n".join(filter(None, [*parts, printable(f"{_verdict(report, error)}. {_basis(report)}").strip()]))
+    parts = [
+        table(REHEARSAL_COLUMNS, rows) if rows else "",
+        "\n".join(map(printable, notes)),
+        printable(f"{_verdict(report, error)}. {_basis(report)}").strip(),
+    ]
+    return "\n\n".join(filter(None, parts))
 
 
 def format_markdown(report: CheckReport, error: MatriarchError | None) -> str:
@@ -29,12 +34,14 @@ def format_markdown(report: CheckReport, error: MatriarchError | None) -> str:
     ]
     if report.rehearsal is not None:
         head = [name.capitalize() for name in REHEARSAL_COLUMNS]
-        parts.append("\n".join(map(_row, [head, ["---"] * len(head), *rehearsal_rows(report.rehearsal)])))
+        rows = [_row(head), _row(["---"] * len(head))]
+        rows += map(_row, rehearsal_rows(report.rehearsal))
+        parts.append("\n".join(rows))
     parts += [_section("Warnings", _warnings(report)), _section("Not checked", report.not_checked)]
     text = "\n\n".join(filter(None, parts))
-    return (
-        text if len(text) <= _MAX_COMMENT_LENGTH else f"{text[:_MAX_COMMENT_LENGTH]}\n\nThe rest is in the JSON output."
-    )
+    if len(text) > _MAX_COMMENT_LENGTH:
+        return f"{text[:_MAX_COMMENT_LENGTH]}\n\nThe rest is in the JSON output."
+    return text
 
 
 def _verdict(report: CheckReport, error: MatriarchError | None) -> str:
@@ -48,17 +55,23 @@ def _verdict(report: CheckReport, error: MatriarchError | None) -> str:
 def _basis(report: CheckReport) -> str:
     if report.adopted_from:
         return f"Checked on {report.checked_on}, following {report.adopted_from}."
-    return report.checked_on and f"Checked on {report.checked_on}."
+    return f"Checked on {report.checked_on}." if report.checked_on else ""
 
 
 def _warnings(report: CheckReport) -> list[str]:
     rehearsed = report.rehearsal.migrations if report.rehearsal else ()
-    warnings = [*report.warnings, *(f"{each.name}: {warning}" for each in rehearsed for warning in each.warnings)]
-    return [*map(describe_finding, report.findings), *(f"warning: {warning}" for warning in warnings)]
+    lines = [describe_finding(finding) for finding in report.findings]
+    lines += [f"warning: {warning}" for warning in report.warnings]
+    for migration in rehearsed:
+        lines += [f"warning: {migration.name}: {warning}" for warning in migration.warnings]
+    return lines
 
 
 def _section(title: str, lines: Sequence[str]) -> str:
-    return "\n".join([f"**{title}**\n", *(f"- {_escape(line)}" for line in lines)]) if lines else ""
+    if not lines:
+        return ""
+    items = [f"- {_escape(line)}" for line in lines]
+    return "\n".join([f"**{title}**", "", *items])
 
 
 def _row(cells: Iterable[str]) -> str:
@@ -66,5 +79,5 @@ def _row(cells: Iterable[str]) -> str:
 
 
 def _escape(text: str) -> str:
-    """A name must not become markup. An underscore inside a word is none."""
-    return re.sub(r"[\\`*\[\]<>|~&$]|\b_|_\b", r"\\\g<0>", printable(text))
+    """Keep the names of tables and migrations from becoming markup."""
+    return _MARKUP.sub(r"\\\g<0>", printable(text))

@@ -27,15 +27,13 @@ def format_status(plan: Plan) -> str:
     older = set(plan.names("Applied")[:-_MAX_LISTED_APPLIED])
     listed = [migration for migration in plan.migrations if migration.name not in older]
     rows = [(migration.name, migration.state, _note(migration)) for migration in listed]
-    first = [(f"({len(older)} earlier)", "Applied", "")] if older else []
+    collapsed = [(f"({len(older)} earlier)", "Applied", "")] if older else []
     counts = Counter(migration.state.lower() for migration in plan.migrations)
-    summary = ", ".join(f"{count} {state}" for state, count in counts.items())
-    return "\n".join([
-        table(("MIGRATION", "STATE", "NOTE"), [*first, *rows]),
-        "",
-        *format_findings(plan),
-        f"{summary}." + (" The database is up to date." if plan.up_to_date else ""),
-    ])  # fmt: skip
+    summary = ", ".join(f"{count} {state}" for state, count in counts.items()) + "."
+    if plan.up_to_date:
+        summary += " The database is up to date."
+    listing = table(("MIGRATION", "STATE", "NOTE"), [*collapsed, *rows])
+    return "\n".join([listing, "", *format_findings(plan), summary])
 
 
 def _note(migration: MigrationStatus) -> str:
@@ -72,16 +70,20 @@ def rehearsal_rows(rehearsal: Rehearsal) -> Sequence[Sequence[str]]:
     rows = []
     for migration in rehearsal.migrations:
         lock = migration.lock
-        held = "none" if lock is None else lock.description
+        strongest_lock = "none" if lock is None else lock.description
         unknown = [f"unknown for {name}, which cannot be read" for name in migration.not_compared]
         lost = "; ".join([*migration.describe_lost(), *unknown]) or "nothing"
         changed = "; ".join(migration.describe_changed()) or ("unknown" if unknown else "none")
-        rows.append((migration.name, f"{migration.seconds:.2f} s", held, changed, lost))
+        rows.append((migration.name, f"{migration.seconds:.2f} s", strongest_lock, changed, lost))
     if rehearsal.failure is not None:
         rows.append((rehearsal.failure.migration, "failed", "", "", ""))
     return rows
 
 
 def format_rehearsal(rehearsal: Rehearsal) -> str:
-    warnings = [printable(f"warning: {one.name}: {text}") for one in rehearsal.migrations for text in one.warnings]
+    warnings = [
+        printable(f"warning: {migration.name}: {text}")
+        for migration in rehearsal.migrations
+        for text in migration.warnings
+    ]
     return "\n".join([table(REHEARSAL_COLUMNS, rehearsal_rows(rehearsal)), _COMPARED, *warnings])

@@ -41,21 +41,24 @@ class Constraint:
 
     def is_enforced_by(self, others: Iterable[Constraint]) -> bool:
         """A unique index on fewer columns or on more rows is stricter, and so is one on `lower(column)`."""
-        return any(
-            (other.columns <= self.columns if self.kind == "unique" else other.columns >= self.columns)
-            and self.expression in ("", other.expression)
-            and other.predicate in ("", self.predicate)
-            for other in others
-            if other.kind == self.kind
-        )
+        return any(self._follows_from(other) for other in others if other.kind == self.kind)
+
+    def _follows_from(self, other: Constraint) -> bool:
+        covers_columns = other.columns <= self.columns if self.kind == "unique" else other.columns >= self.columns
+        covers_values = not self.expression or self.expression == other.expression
+        covers_rows = not other.predicate or other.predicate == self.predicate
+        return covers_columns and covers_values and covers_rows
 
 
 def unique_index(name: str, keys: str, predicate: str, columns: Collection[str], engine: Engine) -> Constraint:
     """`keys` and `predicate` are SQL, and `columns` has those of the table."""
-    (used, expression), (tested, condition) = (parse_expression(text, columns, engine) for text in (keys, predicate))
-    if condition == "? is not null" and tested <= used:  # NULLs are distinct anyway.
+    key_columns, expression = parse_expression(keys, columns, engine)
+    tested_columns, condition = parse_expression(predicate, columns, engine)
+    if condition == "? is not null" and tested_columns <= key_columns:  # NULLs are distinct anyway.
         condition = ""
-    return Constraint("unique", name, used, expression if expression.strip("? ") else "", condition)
+    if not expression.strip("? "):  # The keys are plain columns.
+        expression = ""
+    return Constraint("unique", name, key_columns, expression, condition)
 
 
 def parse_expression(sql: str, columns: Collection[str], engine: Engine) -> tuple[frozenset[str], str]:

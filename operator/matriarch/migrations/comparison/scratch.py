@@ -21,6 +21,7 @@ from matriarch.migrations.comparison.state import ColumnState, TableState, Value
 from matriarch.migrations.reasons import MigrationReason
 
 T = TypeVar("T")
+_CACHE_KIB = 8192
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +81,7 @@ class Scratch:
             self._encoding = await reader.encoding()
             self.connection.pragma("encoding", self._encoding)
             self.connection.execute("PRAGMA main.journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
-            self.connection.pragma("cache_size", -8192)
+            self.connection.pragma("cache_size", -_CACHE_KIB)
         if not table.columns:
             return None
         name = f"t{next(self._numbers)}"
@@ -104,7 +105,7 @@ class Scratch:
     def count_missing(self, before: str, after: str, columns: Sequence[ColumnPair], rows: str = "old") -> int:
         """Count the rows of `before` without a counterpart that has equal values. Duplicates count separately."""
         # Most rows keep their position. Leaving them out saves sorting them.
-        same = f"a.rowid = b.rowid AND ({_values('b', columns)}) IS ({_values('a', columns)})"
+        same = _is_same_row(columns)
         query = f"""
             SELECT total(missing) FROM (SELECT max(sum(weight), 0) AS missing FROM (
                 SELECT 1 AS weight, {_values("b", columns)} FROM {before} b
@@ -122,7 +123,7 @@ class Scratch:
             return f"""SELECT {values}, row_number() OVER (PARTITION BY {values} ORDER BY rowid) AS n,
                               rowid AS id, old, '{alias}' AS side FROM {table} {alias}"""
 
-        same = f"a.rowid = b.rowid AND ({_values('b', columns)}) IS ({_values('a', columns)})"
+        same = _is_same_row(columns)
         self.connection.execute("DROP TABLE IF EXISTS pairs")
         if not self._exists(f"{before} b WHERE NOT EXISTS (SELECT 1 FROM {after} a WHERE {same})"):  # saves the sorting
             self.connection.execute(
@@ -188,9 +189,10 @@ class Scratch:
         """
         is_listed = False
 
-        def judge_blobs(*values: Any) -> int:
+        def judge_blobs(old_blob: Any, new_blob: Any) -> int:
             nonlocal is_listed
-            old, new = (None if value is None else value.decode(self._encoding, "backslashreplace") for value in values)
+            old = self._decode(old_blob)
+            new = self._decode(new_blob)
             verdict = judge(old, new, column.old.type, column.new.type)
             is_listed |= old in cases
             if new is not None and verdict == Conversion.NARROWED and old in cases:
@@ -215,10 +217,22 @@ class Scratch:
                        sum(source IS NULL AND result IS NOT NULL) AS filled
                 FROM judged GROUP BY result)"""
         lost, changed, recoded, are_categories = self.connection.execute(query).get
-        are_categories = are_categories or is_listed
-        return (int(lost), int(changed + recoded)) if are_categories else (int(lost + recoded), int(changed))
+        if are_categories or is_listed:  # New codes for categories lose no information.
+            changed += recoded
+        else:
+            lost += recoded
+        return int(lost), int(changed)
+
+    def _decode(self, blob: bytes | None) -> str | None:
+        return None if blob is None else blob.decode(self._encoding, "backslashreplace")
+
+
+def _is_same_row(columns: Sequence[ColumnPair]) -> str:
+    """Return the condition that a row has kept both its position and its values."""
+    return f"a.rowid = b.rowid AND ({_values('b', columns)}) IS ({_values('a', columns)})"
 
 
 def _values(alias: str, columns: Sequence[ColumnPair]) -> str:
     """List the columns of the table before (`b`) or after (`a`) the migration."""
-    return ", ".join(f"{alias}.{column.before if alias == 'b' else column.after}" for column in columns) or "NULL"
+    names = [column.before if alias == "b" else column.after for column in columns]
+    return ", ".join(f"{alias}.{name}" for name in names) or "NULL"

@@ -12,23 +12,22 @@ from matriarch.cli.terminal import note, show
 from matriarch.common.plural import counted
 from matriarch.postgres.lsn import format_lsn
 
+_MAX_LISTED_OBJECTS = 10
+_MAX_NAMED_BACKUPS = 3
+
 
 def print_recovery(restorable: Restorable) -> None:
     """Print the restorable ranges and gaps. Print nothing if there is no physical backup and no archive."""
     if restorable.recovery.reaches:
         head = ("BACKUP", "TIMELINE", "FROM", "TO", "FROM LSN", "TO LSN", "STATE")
-        rows = [
-            (
-                r.backup,
-                str(r.timeline),
-                _time(r.first_time),
-                _time(r.last_time),
-                format_lsn(r.first),
-                format_lsn(r.last),
-                f"gap: {r.gap}" if r.gap else "good" if r.backup in restorable.good else "not good",
-            )
-            for r in restorable.recovery.reaches
-        ]
+        rows: list[tuple[str, ...]] = []
+        for span in restorable.recovery.reaches:
+            state = "good" if span.backup in restorable.good else "not good"
+            if span.gap:
+                state = f"gap: {span.gap}"
+            times = (_time(span.first_time), _time(span.last_time))
+            positions = (format_lsn(span.first), format_lsn(span.last))
+            rows.append((span.backup, str(span.timeline), *times, *positions, state))
         show(terminal.table(head, rows))
         note(
             "FROM is when the backup ended. TO is the last commit in the last segment. If that segment cannot be "
@@ -46,7 +45,7 @@ def print_recovery(restorable: Restorable) -> None:
     if restorable.recovery.reaches:
         for timeline in restorable.recovery.unreachable:
             note(f"no backup can be recovered to timeline {timeline}")
-    for key in restorable.strange[:10]:
+    for key in restorable.strange[:_MAX_LISTED_OBJECTS]:
         note(f"unrecognized object, never deleted: {key}")
 
 
@@ -56,30 +55,32 @@ def describe_loss(name: WalName, restorable: Restorable) -> str:
         return f"recovery cannot follow timeline {name.timeline}, except from a backup made on it"
     if name.kind != "segment":
         return "no restore needs this file"
-    cut = [r for r in restorable.recovery.reaches if r.gap_start == name.text]
-    if not cut:
+    interrupted = [span for span in restorable.recovery.reaches if span.gap_start == name.text]
+    if not interrupted:
         return "recovery from the stored backups does not reach this file, or earlier WAL is already missing or damaged"
-    until = max(r.last_time for r in cut)
-    backups = list(dict.fromkeys(r.backup for r in cut))
-    more = f" and {len(backups) - 3} more" if len(backups) > 3 else ""
-    lsn = format_lsn(max(r.last for r in cut))
-    return f"recovery from backup {', '.join(backups[:3])}{more} cannot continue past {_time(until)} ({lsn})"
+    until = max(span.last_time for span in interrupted)
+    backups = list(dict.fromkeys(span.backup for span in interrupted))
+    names = ", ".join(backups[:_MAX_NAMED_BACKUPS])
+    if len(backups) > _MAX_NAMED_BACKUPS:
+        names += f" and {len(backups) - _MAX_NAMED_BACKUPS} more"
+    lsn = format_lsn(max(span.last for span in interrupted))
+    return f"recovery from backup {names} cannot continue past {_time(until)} ({lsn})"
 
 
 def recovery_json(restorable: Restorable) -> dict[str, Any]:
     return {
         "reaches": [
             {
-                "backup": r.backup,
-                "good": r.backup in restorable.good,
-                "timeline": r.timeline,
-                "firstLsn": format_lsn(r.first),
-                "lastLsn": format_lsn(r.last),
-                "firstTime": _time(r.first_time),
-                "lastTime": _time(r.last_time),
-                "gap": r.gap or None,
+                "backup": span.backup,
+                "good": span.backup in restorable.good,
+                "timeline": span.timeline,
+                "firstLsn": format_lsn(span.first),
+                "lastLsn": format_lsn(span.last),
+                "firstTime": _time(span.first_time),
+                "lastTime": _time(span.last_time),
+                "gap": span.gap or None,
             }
-            for r in restorable.recovery.reaches
+            for span in restorable.recovery.reaches
         ],
         "windows": [{"from": _time(first), "to": _time(last)} for first, last in restorable.windows],
         "timesFrom": "the backup's manifest, and the last commit or else the store's clock",
@@ -89,5 +90,5 @@ def recovery_json(restorable: Restorable) -> dict[str, Any]:
     }
 
 
-def _time(moment: datetime) -> str:
-    return f"{moment:%Y-%m-%dT%H:%M:%SZ}"
+def _time(time: datetime) -> str:
+    return f"{time:%Y-%m-%dT%H:%M:%SZ}"

@@ -23,6 +23,7 @@ _NAMES_ITS_OBJECTS = (
     r"(ALTER TABLE|DROP (TABLE|(MATERIALIZED )?VIEW|INDEX|SEQUENCE|TRIGGER|POLICY|RULE"
     r"|TYPE|DOMAIN|FUNCTION|PROCEDURE|SCHEMA))\b(?!.*\bU&)"
 )
+# The list of names after DROP and a kind, up to ON, the next action of an ALTER TABLE, or the statement's end.
 _NAMES = r"(?:\s+IF\s+EXISTS)?((?:[^;,]|,(?!\s*(?:DROP|ADD|ALTER)\b))*?)(?=\bON\b|[;,]\s*(?:DROP|ADD|ALTER)\b|;|$)"
 _EXPLICIT_DROPS = {
     "Default": rf"({IDENTIFIER}|%\S+|')\s*DROP\s+DEFAULT\b",
@@ -116,8 +117,8 @@ class CascadeWatch:
     async def start(self) -> None:
         """Only objects that exist now can be lost."""
         existing = await self._read_objects()
-        self._existing_oids = {each.oid for each in existing}
-        self._existing_keys = {each.key for each in existing}
+        self._existing_oids = {obj.oid for obj in existing}
+        self._existing_keys = {obj.key for obj in existing}
         self._dropped = []
 
     @asynccontextmanager
@@ -128,35 +129,35 @@ class CascadeWatch:
             yield
             return
         at_risk = None if _CASCADE.search(bodies) else await self._read_dependents(statement)
-        before = [each for each in await self._read_objects(at_risk) if self._has_existed(each)]
+        before = [obj for obj in await self._read_objects(at_risk) if self._has_existed(obj)]
         yield
-        remaining = {each.oid for each in await self._read_objects(at_risk)}
-        dropped = [each for each in before if each.oid not in remaining]
-        self._dropped += [each for each in await self._with_place(dropped) if not each.is_dropped_by_name(code)]
+        remaining = {obj.oid for obj in await self._read_objects(at_risk)}
+        dropped = [obj for obj in before if obj.oid not in remaining]
+        self._dropped += [obj for obj in await self._whose_place_remains(dropped) if not obj.is_dropped_by_name(code)]
 
     async def read_losses(self) -> list[Loss]:
         """Return what cascades have dropped so far, unless it was rolled back or created again."""
         if not self._dropped:
             return []
         present = await self._read_objects()
-        oids = {each.oid for each in present}
-        keys = {each.key for each in present}
+        oids = {obj.oid for obj in present}
+        keys = {obj.key for obj in present}
         # An identity replaces the default of a serial column.
         keys |= {("Default", table, column) for table, column in await self._session.fetch(_IDENTITY_COLUMNS)}
         return [
-            Loss(each.kind, each.label, None if each.kind == "View" else each.name)
-            for each in await self._with_place(self._dropped)
-            if each.oid not in oids and each.key not in keys
+            Loss(obj.kind, obj.label, None if obj.kind == "View" else obj.name)
+            for obj in await self._whose_place_remains(self._dropped)
+            if obj.oid not in oids and obj.key not in keys
         ]
 
-    async def _with_place(self, objects: list[_SchemaObject]) -> list[_SchemaObject]:
+    async def _whose_place_remains(self, objects: list[_SchemaObject]) -> list[_SchemaObject]:
         """Leave out the objects that were dropped as part of their table or column."""
-        rows = await self._session.fetch(_REMAINING_PLACES, [each.place for each in objects]) if objects else []
+        rows = await self._session.fetch(_REMAINING_PLACES, [obj.place for obj in objects]) if objects else []
         places = set(map(tuple, rows))
-        return [each for each in objects if all((each.place, column) in places for column in each.columns or [0])]
+        return [obj for obj in objects if all((obj.place, column) in places for column in obj.columns or [0])]
 
-    def _has_existed(self, found: _SchemaObject) -> bool:
-        return found.oid in self._existing_oids or found.key in self._existing_keys
+    def _has_existed(self, obj: _SchemaObject) -> bool:
+        return obj.oid in self._existing_oids or obj.key in self._existing_keys
 
     async def _read_dependents(self, statement: Statement) -> list[int] | None:
         """Return the objects that the statement can drop, or None if that could be any."""
