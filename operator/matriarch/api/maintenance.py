@@ -26,11 +26,26 @@ from matriarch.common.time_columns import PAST_COLUMN
 Identifier = Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[^\x00]+$")]
 Weekday = Literal["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"]
 TaskName = Literal[
-    "health", "error-log", "performance", "analyze", "cleanup",
-    "slow-queries", "statistics", "security-review", "restore-drill",
-    "index-review", "reindex", "integrity", "old-data", "updates", "capacity",
-    "security-audit", "performance-review", "recovery-test", "documentation",
-]  # fmt: skip
+    "health",
+    "error-log",
+    "performance",
+    "analyze",
+    "cleanup",
+    "slow-queries",
+    "statistics",
+    "security-review",
+    "restore-drill",
+    "index-review",
+    "reindex",
+    "integrity",
+    "old-data",
+    "updates",
+    "capacity",
+    "security-audit",
+    "performance-review",
+    "recovery-test",
+    "documentation",
+]
 
 
 class MaintenanceWindow(Model):

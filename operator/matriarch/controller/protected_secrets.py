@@ -36,7 +36,8 @@ class SecretGuard:
         is_superusers = any(resource["superuser"] == (name, entry) for resource in resources for entry in entries)
         if any(read_key(secret, entry) for entry in entries):  # Only Backups and Restores name the earlier keys.
             resources = [*resources, *await self._list("Backup"), *await self._list("Restore")]
-        key_entries = {entry for resource in resources for holder, entry in resource["keys"] if holder == name}
+        references = [reference for resource in resources for reference in resource["keys"]]
+        key_entries = {entry for secret_name, entry in references if secret_name == name}
         content = _SUPERUSER if is_superusers else protected_content(name, secret, entries, clusters, key_entries)
         if content:
             message = f"{field} cannot name Secret {name}, which is for {content}. Use a Secret of your own."

@@ -13,13 +13,20 @@ NODE_LABEL = "kubernetes.io/arch"
 def selected_architecture(cluster: DatabaseCluster) -> str | None:
     """Return the one architecture that the spec's node selector or required node affinity asks for."""
     scheduling = cluster.spec.scheduling or Scheduling()
+    if selected := (scheduling.node_selector or {}).get(NODE_LABEL):
+        return selected
     required = (scheduling.node_affinity or NodeAffinity()).required_during_scheduling_ignored_during_execution
-    of_terms = {_architecture(term) for term in (required.node_selector_terms if required else ())}
-    return (scheduling.node_selector or {}).get(NODE_LABEL) or (of_terms.pop() if len(of_terms) == 1 else None)
+    if not required:
+        return None
+    architectures = {_architecture(term) for term in required.node_selector_terms}
+    return architectures.pop() if len(architectures) == 1 else None
 
 
 def _architecture(term: NodeTerm) -> str | None:
-    listed = {v for e in term.match_expressions if (e.key, e.operator) == (NODE_LABEL, "In") for v in e.values or ()}
+    listed: set[str] = set()
+    for expression in term.match_expressions:
+        if expression.key == NODE_LABEL and expression.operator == "In":
+            listed.update(expression.values or ())
     return listed.pop() if len(listed) == 1 else None
 
 
@@ -43,6 +50,6 @@ def pin_instance(pod_spec: Object, cluster: str, architecture: str | None) -> No
     if architecture:
         pod_spec["nodeSelector"] = {NODE_LABEL: architecture, **pod_spec.get("nodeSelector", {})}
     else:
-        same = {"labelSelector": {"matchLabels": names.selector(cluster)}, "topologyKey": NODE_LABEL}
+        term = {"labelSelector": {"matchLabels": names.selector(cluster)}, "topologyKey": NODE_LABEL}
         affinity = pod_spec["affinity"].setdefault("podAffinity", {})
-        affinity.setdefault("requiredDuringSchedulingIgnoredDuringExecution", [same])
+        affinity.setdefault("requiredDuringSchedulingIgnoredDuringExecution", [term])

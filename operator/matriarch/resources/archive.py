@@ -35,7 +35,10 @@ def keys(blueprint: Blueprint) -> tuple[EncryptionKeyRef, ...]:
     desired = blueprint.defaults.wal_archive
     previous = tuple(blueprint.cluster.status.archive_keys or ())
     key = blueprint.defaults.backup_keys[desired.name] if desired is not None else None
-    return previous if key is None else (key, *(old for old in previous if old != key))[:KEYS_KEPT]
+    if key is None:
+        return previous
+    earlier = [old for old in previous if old != key]
+    return (key, *earlier)[:KEYS_KEPT]
 
 
 def document(blueprint: Blueprint) -> Object | None:
@@ -45,7 +48,7 @@ def document(blueprint: Blueprint) -> Object | None:
         return None
     return {
         "name": desired.name,
-        **_place(desired.store),
+        **_store_document(desired.store),
         "keys": [KEY_FILE] if blueprint.defaults.backup_keys[desired.name] is not None else [],
         "max_rate": desired.max_rate,
     }
@@ -59,22 +62,22 @@ def source_document(blueprint: Blueprint) -> Object | None:
     archive = blueprint.defaults.replica.archive if blueprint.defaults.replica is not None else None
     if archive is None:
         return None
-    place = _place(archive.store)
-    place["prefix"] = "/".join(part for part in (place["prefix"], archive.folder) if part)
-    return {**place, "keys": [KEY_FILE] if archive.key_secret is not None else []}
+    store = _store_document(archive.store)
+    store["prefix"] = "/".join(part for part in (store["prefix"], archive.folder) if part)
+    return {**store, "keys": [KEY_FILE] if archive.key_secret is not None else []}
 
 
 def _credentials(store: BackupStore) -> list[Object]:
     """List the files that the archiver must find, so that it can name a missing key."""
     return [
-        {"file": file, "secret": each.secret, "keys": list(each.spellings(key))}
-        for each in files_of(store)
-        for key, file in each.files.items()
+        {"file": file, "secret": mount.secret, "keys": list(mount.spellings(key))}
+        for mount in files_of(store)
+        for key, file in mount.files.items()
         if file != CA
     ]
 
 
-def _place(store: BackupStore) -> Object:
+def _store_document(store: BackupStore) -> Object:
     bucket = store.bucket
     assert bucket is not None  # guaranteed by the resource's validation rules
     return bucket.to_document() | {"credentials": _credentials(store)}
@@ -86,7 +89,11 @@ def pod_labels(blueprint: Blueprint) -> dict[str, str]:
         blueprint.defaults.wal_archive,
         blueprint.defaults.replica.archive if blueprint.defaults.replica is not None else None,
     )
-    return {key: value for each in archives if each is not None for key, value in identity_labels(each.store).items()}
+    labels: dict[str, str] = {}
+    for archive in archives:
+        if archive is not None:
+            labels |= identity_labels(archive.store)
+    return labels
 
 
 def mounts(blueprint: Blueprint) -> list[Object]:
@@ -105,27 +112,28 @@ def volumes(blueprint: Blueprint) -> list[Object]:
     defaults = blueprint.defaults
     result = []
     if defaults.wal_archive is not None:
-        keyed = keys(blueprint) if defaults.backup_keys[defaults.wal_archive.name] is not None else ()
-        result += _of("archive", defaults.wal_archive.store, keyed)
+        archive_keys = keys(blueprint) if defaults.backup_keys[defaults.wal_archive.name] is not None else ()
+        result += _secret_volumes("archive", defaults.wal_archive.store, archive_keys)
     if defaults.replica is not None and (source := defaults.replica.archive) is not None:
         secret = source.key_secret
-        result += _of(
-            "source", source.store, () if secret is None else (EncryptionKeyRef(name=secret, key=source.key),)
-        )
+        source_keys = () if secret is None else (EncryptionKeyRef(name=secret, key=source.key),)
+        result += _secret_volumes("source", source.store, source_keys)
     return result
 
 
 def is_mounted(blueprint: Blueprint, pod: Object) -> bool:
     """Return whether an existing Pod has the Secrets with which the cluster archives now."""
-    mounted = {each["name"]: without_alternatives(each).get("projected") for each in pod["spec"].get("volumes") or ()}
-    desired = [without_alternatives(each) for each in volumes(blueprint) if each["name"].startswith("archive-")]
-    return all(mounted.get(each["name"]) == each["projected"] for each in desired)
+    mounted = {
+        volume["name"]: without_alternatives(volume).get("projected") for volume in pod["spec"].get("volumes") or ()
+    }
+    desired = [without_alternatives(volume) for volume in volumes(blueprint) if volume["name"].startswith("archive-")]
+    return all(mounted.get(volume["name"]) == volume["projected"] for volume in desired)
 
 
-def _of(name: str, store: BackupStore, keyed: tuple[EncryptionKeyRef, ...]) -> list[Object]:
-    files = [each.in_both_spellings() for each in files_of(store)]
+def _secret_volumes(name: str, store: BackupStore, encryption_keys: tuple[EncryptionKeyRef, ...]) -> list[Object]:
+    files = [secret.in_both_spellings() for secret in files_of(store)]
     result = [projected_volume(f"{name}-store", files, optional=True)] if files else []
-    if keyed:
-        present, *earlier = keyed
-        result.append(projected_volume(f"{name}-key", key_files(present, earlier), optional=True))
+    if encryption_keys:
+        current, *earlier = encryption_keys
+        result.append(projected_volume(f"{name}-key", key_files(current, earlier), optional=True))
     return result

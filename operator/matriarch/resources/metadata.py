@@ -35,9 +35,9 @@ def with_recorded_metadata(template: Object, source: Object) -> Object:
     """Return `template` with the custom metadata that `source` has, instead of its own."""
     metadata = dict(template["metadata"])
     for section in _SECTIONS:
-        own = {k: v for k, v in metadata.get(section, {}).items() if k not in _recorded(template, section)}
-        kept = {k: v for k, v in source["metadata"].get(section, {}).items() if k in _recorded(source, section)}
-        metadata[section] = own | kept
+        built_in = {k: v for k, v in metadata.get(section, {}).items() if k not in _recorded(template, section)}
+        custom = {k: v for k, v in source["metadata"].get(section, {}).items() if k in _recorded(source, section)}
+        metadata[section] = built_in | custom
     return {**template, "metadata": metadata}
 
 

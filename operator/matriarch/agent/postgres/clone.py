@@ -239,10 +239,18 @@ class Cloning:
         # Page checksums are not verified, because one bad page on the source would fail every clone after the whole
         # transfer. The manifest verifies the transfer, and physical backups verify the pages.
         copy = [
-            self._handle.tool("pg_basebackup", for_new_data=True), f"--pgdata={new}", f"--dbname={conninfo}",
-            "--wal-method=stream", "--checkpoint=fast", "--no-verify-checksums", "--progress", "--no-password",
-            "--status-interval=1", "--no-sync", f"--label=clone of {self._handle.identity.instance}",
-        ]  # fmt: skip
+            self._handle.tool("pg_basebackup", for_new_data=True),
+            f"--pgdata={new}",
+            f"--dbname={conninfo}",
+            "--wal-method=stream",
+            "--checkpoint=fast",
+            "--no-verify-checksums",
+            "--progress",
+            "--no-password",
+            "--status-interval=1",
+            "--no-sync",
+            f"--label=clone of {self._handle.identity.instance}",
+        ]
         # Stream through the member's own slot. That advances it to the end of the clone's WAL, instead of leaving it
         # where it was created, possibly hours earlier.
         slot = [f"--slot={source.slot}"] if source.slot else []
@@ -353,9 +361,12 @@ class Cloning:
         await files.in_thread(DISK_TIMEOUT, tls_files.copy_tls, self._handle.paths)
         conninfo = await self._conninfo(source, role=REWIND_ROLE, database="postgres", purpose="rewind")
         argv = [
-            self._handle.tool("pg_rewind"), f"--target-pgdata={self._handle.paths.pgdata}",
-            f"--source-server={conninfo}", "--no-ensure-shutdown", "--progress",
-        ]  # fmt: skip
+            self._handle.tool("pg_rewind"),
+            f"--target-pgdata={self._handle.paths.pgdata}",
+            f"--source-server={conninfo}",
+            "--no-ensure-shutdown",
+            "--progress",
+        ]
         tried = await _run_pg_rewind([*argv, "--dry-run"], timeout)
         if not tried.done or tried.needless:
             return tried

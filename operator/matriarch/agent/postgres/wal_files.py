@@ -27,8 +27,28 @@ from matriarch.postgres.timeline import (
     tombstones_to_prune,
 )
 
+# A segment's name has hexadecimal digits for the timeline, followed by those of the segment number.
+_SEGMENT_NAME_LENGTH = 24
+_TIMELINE_DIGITS = 8
 # XLogPageHeaderData: magic, info, timeline, page address
 _PAGE_HEADER = struct.Struct("=HHIQ")
+
+
+def _segment_names(pg_wal: Path) -> list[str]:
+    return [name for name in os.listdir(pg_wal) if len(name) == _SEGMENT_NAME_LENGTH]  # noqa: PTH208 - only names
+
+
+def _timeline_of(name: str) -> int:
+    return int(name[:_TIMELINE_DIGITS], 16)
+
+
+def _number_of(name: str) -> str:
+    """Return the rest of a segment's name, which is the same on every timeline and sorts by LSN."""
+    return name[_TIMELINE_DIGITS:]
+
+
+def _timelines_in(history: tuple[Switch, ...]) -> set[int]:
+    return {timeline for switch in history for timeline in (switch.timeline, switch.parent)}
 
 
 def histories(pg_wal: Path) -> dict[int, bool]:
@@ -54,12 +74,12 @@ def _has_entries(pg_wal: Path, timeline: int) -> bool:
 def read_history(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
     """Return the history of `timeline`. It is empty if the file is missing, a tombstone or malformed."""
     try:
-        return _line(pg_wal, timeline)
+        return _load_history(pg_wal, timeline)
     except (FileNotFoundError, ValueError):
         return ()
 
 
-def _line(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
+def _load_history(pg_wal: Path, timeline: int) -> tuple[Switch, ...]:
     path = pg_wal / history_file(timeline)
     stat = path.stat()
     return _parsed(path, timeline, (stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns))
@@ -90,11 +110,9 @@ def end_of_wal(pg_wal: Path, lsn: int) -> WalPosition:
     identifies the history, and the history identifies the timeline that the byte belongs to.
     """
     last = max(lsn - 1, 0)
-    suffix = segment_name(0, last)[8:]
-    timelines = sorted(
-        (int(name[:8], 16) for name in os.listdir(pg_wal) if len(name) == 24 and name[8:] == suffix),  # noqa: PTH208 - only the names are needed
-        reverse=True,
-    )
+    number = _number_of(segment_name(0, last))
+    copies = [name for name in _segment_names(pg_wal) if _number_of(name) == number]
+    timelines = sorted(map(_timeline_of, copies), reverse=True)
     # After a forced switch, a segment ends in unwritten pages. Fall back to checking its first page.
     pages = (last,) if lsn % SEGMENT_SIZE else (last, last - last % SEGMENT_SIZE)
     for page in pages:
@@ -121,38 +139,43 @@ def segments_around(pg_wal: Path, wanted: str, before: int) -> list[Path]:
     segment still has its old pages and counts as a gap. As in PostgreSQL, the newest timeline wins if several have the
     same segment.
     """
-    here, own, names = segment_start(wanted), int(wanted[:8], 16), set(os.listdir(pg_wal))  # noqa: PTH208 - only the names are needed
-    line = newest_history(pg_wal)
-    if own not in {t for s in line for t in (s.timeline, s.parent)}:
-        line = read_history(pg_wal, own)
-    timelines = sorted({own, *(t for s in line for t in (s.timeline, s.parent))}, reverse=True)
+    wanted_start = segment_start(wanted)
+    wanted_timeline = _timeline_of(wanted)
+    names = set(_segment_names(pg_wal))
+    history = newest_history(pg_wal)
+    if wanted_timeline not in _timelines_in(history):
+        history = read_history(pg_wal, wanted_timeline)
+    timelines = sorted({wanted_timeline, *_timelines_in(history)}, reverse=True)
 
-    def file(start: int) -> Path | None:
-        found = (pg_wal / name for t in timelines if (name := segment_name(t, start)) in names)
-        return next((f for f in found if page_address(f, start) == start), None)
+    def find_segment(start: int) -> Path | None:
+        for timeline in timelines:
+            name = segment_name(timeline, start)
+            if name in names and page_address(pg_wal / name, start) == start:
+                return pg_wal / name
+        return None
 
-    row: list[Path] = []
-    start = here - SEGMENT_SIZE
-    while len(row) < before and start > 0 and (found := file(start)) is not None:
-        row.insert(0, found)
+    segments: list[Path] = []
+    start = wanted_start - SEGMENT_SIZE
+    while len(segments) < before and start > 0 and (segment := find_segment(start)) is not None:
+        segments.insert(0, segment)
         start -= SEGMENT_SIZE
-    start = here
-    while (found := file(start)) is not None:
-        row.append(found)
+    start = wanted_start
+    while (segment := find_segment(start)) is not None:
+        segments.append(segment)
         start += SEGMENT_SIZE
-    return row
+    return segments
 
 
 def without_gap(pg_wal: Path, end: WalPosition, replayed: int) -> WalPosition:
     """Return `end`, or the replay position if a timeline's first segment never arrived (decide/ha/fork.py)."""
-    names = [name for name in os.listdir(pg_wal) if len(name) == 24]  # noqa: PTH208 - only the names are needed
+    names = _segment_names(pg_wal)
     for switch in reversed(read_history(pg_wal, end.timeline)):
         if switch.lsn < replayed:
             break
-        first = segment_name(0, switch.lsn)[8:]
-        if first < segment_name(0, max(end.lsn - 1, 0))[8:] and not any(
-            name[8:] == first and int(name[:8], 16) >= switch.timeline for name in names
-        ):
+        first = _number_of(segment_name(0, switch.lsn))
+        last = _number_of(segment_name(0, max(end.lsn - 1, 0)))
+        copies = (name for name in names if _number_of(name) == first)
+        if first < last and not any(_timeline_of(name) >= switch.timeline for name in copies):
             return canonical(WalPosition(end.timeline, replayed), read_history(pg_wal, end.timeline))
     return end
 
@@ -162,14 +185,12 @@ def oldest_lsn(pg_wal: Path) -> int:
 
     PostgreSQL removes the oldest segments first.
     """
-    names = (name for name in os.listdir(pg_wal) if len(name) == 24)  # noqa: PTH208 - only the names are needed
-    return min(map(segment_start, names), default=0)
+    return min(map(segment_start, _segment_names(pg_wal)), default=0)
 
 
 def newest_segment_timeline(pg_wal: Path) -> int:
     """Return the highest timeline in any segment's file name, or 0 if there are no segments."""
-    names = (name for name in os.listdir(pg_wal) if len(name) == 24)  # noqa: PTH208 - only the names are needed
-    return max((int(name[:8], 16) for name in names), default=0)
+    return max(map(_timeline_of, _segment_names(pg_wal)), default=0)
 
 
 def count_segment_copies(pg_wal: Path) -> int:
@@ -177,10 +198,9 @@ def count_segment_copies(pg_wal: Path) -> int:
 
     The other WAL of old timelines is not counted, because PostgreSQL would retain as much without any failover.
     """
-    names = [path.name for path in pg_wal.iterdir() if len(path.name) == 24]
-    # A name has eight hexadecimal digits for the timeline, followed by the segment number.
-    last_number = max(names, default="")[8:]
-    numbers = [name[8:] for name in names if name[8:] <= last_number]
+    names = _segment_names(pg_wal)
+    last_number = _number_of(max(names, default=""))
+    numbers = [number for number in map(_number_of, names) if number <= last_number]
     return len(numbers) - len(set(numbers))
 
 
@@ -189,7 +209,7 @@ def remove_archived(pg_wal: Path, before: int) -> int:
     removed = 0
     for mark in (pg_wal / "archive_status").glob("*.done"):
         name = mark.name.removesuffix(".done")
-        if len(name) == 24 and segment_start(name) + SEGMENT_SIZE <= before:
+        if len(name) == _SEGMENT_NAME_LENGTH and segment_start(name) + SEGMENT_SIZE <= before:
             (pg_wal / name).unlink(missing_ok=True)
             mark.unlink(missing_ok=True)
             removed += 1

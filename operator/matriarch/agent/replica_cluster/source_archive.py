@@ -298,8 +298,14 @@ async def _start(
     """Start a subprocess. If `folder` is given, it is the working directory, and stderr is captured."""
     try:
         return await asyncio.create_subprocess_exec(
-            sys.executable, "-m", module, *arguments, env={**os.environ, ENVIRONMENT: config.to_json()}, cwd=folder,
-            stdin=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE if folder is not None else None,
-        )  # fmt: skip
+            sys.executable,
+            "-m",
+            module,
+            *arguments,
+            env={**os.environ, ENVIRONMENT: config.to_json()},
+            cwd=folder,
+            stdin=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.PIPE if folder is not None else None,
+        )
     except OSError as error:
         raise Unavailable(f"the reader of the source's archive cannot be started: {error}") from error

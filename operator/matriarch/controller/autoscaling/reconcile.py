@@ -37,6 +37,13 @@ CONDITION = "Autoscaling"
 INTERVAL = 30.0  # seconds
 FORECAST_TIMEOUT = 20.0
 
+_DEFAULT_SCALE_DOWN_MINUTES = 15
+_DEFAULT_THRESHOLD_PERCENT = 80
+_DEFAULT_COOLDOWN_MINUTES = 360
+_DEFAULT_MAX_CONNECTIONS = 100
+_HISTORY_MARGIN_SECONDS = 300  # so that the samples cover the whole scale-down period
+_MIN_CAPACITY_SHARE = 0.9  # of the requested size
+
 
 @dataclass(slots=True)
 class _Round:
@@ -97,9 +104,10 @@ def _effective_decisions(resource: Object, effective: DatabaseCluster) -> Object
 
 
 async def _decide(state: _Round, settings: Autoscaling, monitor: Monitor, env: Env) -> None:
-    minutes = (settings.replicas and settings.replicas.scale_down_minutes) or 15
+    minutes = (settings.replicas and settings.replicas.scale_down_minutes) or _DEFAULT_SCALE_DOWN_MINUTES
+    history_seconds = minutes * 60 + _HISTORY_MARGIN_SECONDS
     with env.worker_slots.waiting():
-        history = await monitor.read(History, f"/v1/history?seconds={minutes * 60 + 300}")
+        history = await monitor.read(History, f"/v1/history?seconds={history_seconds}")
         if settings.storage is not None:
             _grow_volumes(state, settings.storage, history, await _forecast(monitor), await _claims(state.cluster, env))
         if settings.replicas is not None:
@@ -130,23 +138,25 @@ def _grow_volumes(
     disk = forecasts.disk
     growth = forecasts.volume_growth
     sizes = {name: claim.size for name, claim in claims.items()}
+    latest_points = {point.instance: point for point in history.points if point.instance in current}
+    min_capacity = int(requested * _MIN_CAPACITY_SHARE)
     usages = [
         volume.VolumeUsage(
             instance=point.instance,
             # The point may predate an expansion, or reflect the free space of a disk that the volume shares.
-            capacity_bytes=max(min(point.volume_bytes, sizes.get(point.instance, requested)), int(requested * 0.9)),
+            capacity_bytes=max(min(point.volume_bytes, sizes.get(point.instance, requested)), min_capacity),
             used_bytes=point.volume_used_bytes or 0,
             inactive_slot_bytes=point.inactive_slot_bytes or 0,
             forecast_bytes=disk.next_day.value if disk and point.instance == cluster.status.primary else None,
             growth_per_second=growth.per_second if growth else 0,
         )
-        for point in {p.instance: p for p in history.points if p.instance in current}.values()
+        for point in latest_points.values()
         if point.volume_bytes
     ]
     policy = volume.GrowthPolicy(
         max_bytes=int(quantity(settings.max_size)),
-        threshold=(settings.threshold_percent or 80) / 100,
-        cooldown=timedelta(minutes=settings.cooldown_minutes or 360),
+        threshold=(settings.threshold_percent or _DEFAULT_THRESHOLD_PERCENT) / 100,
+        cooldown=timedelta(minutes=settings.cooldown_minutes or _DEFAULT_COOLDOWN_MINUTES),
     )
     expansion = unfinished_expansion({name: claims.get(name) for name in current}, requested)
     decision = volume.next_size(usages, requested, policy, state.now - grown_at if grown_at else None, expansion)
@@ -168,7 +178,8 @@ def _scale_replicas(state: _Round, settings: ReplicaAutoscaling, history: Histor
         return  # a failover, a rolling update or the last change is in progress
     if status.storage is not None and status.storage.temporary_instance:
         return  # the counts also match while a volume replacement recreates a Pod
-    max_connections = next((point.max_connections for point in history.points if point.max_connections), 100)
+    reported_limits = (point.max_connections for point in history.points if point.max_connections)
+    max_connections = next(reported_limits, _DEFAULT_MAX_CONNECTIONS)
     policy = replicas.ReplicaPolicy(
         minimum=state.minimum,
         maximum=settings.max_instances,
@@ -203,9 +214,10 @@ async def _adjust_requests(state: _Round, history: History, env: Env, *, apply: 
     if amounts != state.status.get("recommended"):
         state.status["recommended"] = amounts
         state.events.append(("RequestsRecommended", f"Recommending {summary}"))
-    if not apply or not requests.is_worth_a_restart(
-        _numbers(resources.requests if resources else None), recommended.value
-    ):
+    if not apply:
+        return
+    current_requests = _numbers(resources.requests if resources else None)
+    if not requests.is_worth_a_restart(current_requests, recommended.value):
         return
     windows = await read_windows(env.kube, cluster.metadata.namespace, cluster.name)
     if not windows:

@@ -87,24 +87,24 @@ async def report(view: ClusterView, plan: Plan, memory: SavedState, env: Env, *,
     return True
 
 
-def has_changed(before: Object, wanted: Object) -> bool:
+def has_changed(before: Object, desired: Object) -> bool:
     """Return whether two statuses differ in more than the values that change constantly."""
-    return _without_volatile(before) != _without_volatile(wanted)
+    return _without_volatile(before) != _without_volatile(desired)
 
 
-def is_progress_due(view: ClusterView, before: Object, wanted: Object, env: Env, *, early: float = 0.0) -> bool:
+def is_progress_due(view: ClusterView, before: Object, desired: Object, env: Env, *, early: float = 0.0) -> bool:
     """Return whether the constantly changing values have changed, and are due in at most `early` seconds."""
-    if _volatile_fields(before) == _volatile_fields(wanted):
+    if _volatile_fields(before) == _volatile_fields(desired):
         return False
     if (reported := parse_time(before.get("reportedAt"))) is None:
         return True
     age = (view.now - reported).total_seconds()
-    usual = view.blueprint.defaults.sync_interval_milliseconds / 1000
+    interval = view.blueprint.defaults.sync_interval_milliseconds / 1000
     replication = view.blueprint.cluster.spec.replication
     is_default = replication is None or replication.sync_interval_milliseconds is None
-    if is_default and (longer := report_interval(usual, len(env.settled), before, wanted)) > usual:
-        return age > (view.now.timestamp() + _offset(view)) % longer
-    return age + early >= usual
+    if is_default and (fleet_interval := report_interval(interval, len(env.settled), before, desired)) > interval:
+        return age > (view.now.timestamp() + _offset(view)) % fleet_interval
+    return age + early >= interval
 
 
 def _offset(view: ClusterView) -> float:
@@ -142,15 +142,17 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
     instances = [
         i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in blueprint.instances
     ]
-    holder = view.answers.get(facts.holder or "")
-    continuous = _continuous_wal(holder)
+    primary_status = view.answers.get(facts.holder or "")
+    continuous = _continuous_wal(primary_status)
     own_conditions = [*_conditions(facts, verdict, memory, view.now), *filter(None, [view.certificate_condition])]
     own_conditions = unavailable_while_empty(blueprint.cluster, own_conditions)
+    site = lease.site if lease is not None else None
+    largest_volume = max((i.claim.requested for i in instances if i.claim is not None), default=0)
     status: Object = {
         **common_status(view.resource, phase(verdict), own_conditions, view.now),
         "instances": sum(i.pod is not None for i in instances),
         "readyInstances": sum(_is_pod_ready(i) for i in instances),
-        "volumeSize": size_text(max((i.claim.requested for i in instances if i.claim is not None), default=0)),
+        "volumeSize": size_text(largest_volume),
         "storage": _storage(memory),
         "awaitsVolumes": has_no_volumes(facts) or None,
         "architecture": cluster_architecture(view),
@@ -162,20 +164,20 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
         "reportedAt": rfc3339(view.now),
         "primary": facts.holder if facts.serving and not facts.follows else None,
         "replica": _replica(facts),
-        "demotionToken": lease.site.demoted or None if lease is not None and lease.site is not None else None,
+        "demotionToken": site.demoted if site is not None and site.demoted else None,
         "walArchive": _wal_archive(facts, continuous),
         **_recovery(view, before, continuous),
         "archiveKeys": [key.model_dump(by_alias=True, exclude_none=True) for key in archive_keys(blueprint)] or None,
         "systemIdentifier": memory.system_identifier or None,
-        "timeline": (holder or {}).get("timeline"),
-        "postgresVersion": (holder or {}).get("postgres_version") or before.get("postgresVersion"),
+        "timeline": (primary_status or {}).get("timeline"),
+        "postgresVersion": (primary_status or {}).get("postgres_version") or before.get("postgresVersion"),
         "lastFailoverAt": rfc3339(memory.failed_over),
         "lastFailoverCause": memory.failover_cause or None,
         "switchover": _switchover(memory),
         "sync": view.sync,
         "handled": _handled(memory),
         "rollout": _rollout(facts, memory),
-        "pendingRestart": sorted({p for i in instances if i.agent is not None for p in i.agent.pending}) or None,
+        "pendingRestart": _pending_parameters(instances) or None,
     }
     if lease is not None:
         status["leadership"] = without_none(
@@ -192,6 +194,14 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
 
 def phase(verdict: Verdict) -> str:
     return "Ready" if verdict.readiness is Readiness.READY and verdict.reason != "Hibernated" else verdict.reason
+
+
+def _pending_parameters(instances: list[Instance]) -> list[str]:
+    parameters: set[str] = set()
+    for instance in instances:
+        if instance.agent is not None:
+            parameters.update(instance.agent.pending)
+    return sorted(parameters)
 
 
 def _storage(memory: SavedState) -> Object | None:
@@ -298,9 +308,9 @@ def _instance(instance: Instance, view: ClusterView) -> Object:
     response = view.answers.get(instance.name) or {}
     lease = view.facts.lease
     stopped = view.facts.desired.hibernate and instance.pod is None
-    named = lease is not None and response.get("incarnation") in {
-        v.incarnation for v in lease.voters if v.instance == instance.name
-    }
+    voters = lease.voters if lease is not None else ()
+    incarnation = response.get("incarnation")
+    is_voter = any(voter.instance == instance.name and voter.incarnation == incarnation for voter in voters)
     fields = {
         "name": instance.name,
         "role": response.get("role") or "none",
@@ -312,8 +322,8 @@ def _instance(instance: Instance, view: ClusterView) -> Object:
         "lagSeconds": lag_seconds(view.facts, instance, view.now),
         "summariesBehindBytes": response.get("summaries_behind_bytes"),
         "epoch": response.get("epoch"),
-        "incarnation": response.get("incarnation") or None,
-        "voter": named,
+        "incarnation": incarnation or None,
+        "voter": is_voter,
         "upstream": response.get("upstream") or None,
         "node": (instance.pod.node if instance.pod is not None else "") or None,
         "address": (instance.pod.ip if instance.pod is not None else "") or None,
@@ -331,6 +341,7 @@ def _message(instance: Instance) -> str:
 
 def _effective(view: ClusterView) -> Object:
     defaults = view.blueprint.defaults
+    key = defaults.backup_keys.get(defaults.backup_store or "")
     return without_none(
         {
             "engine": defaults.engine,
@@ -353,7 +364,7 @@ def _effective(view: ClusterView) -> Object:
             "database": defaults.database,
             "owner": defaults.owner,
             "backupStore": defaults.backup_store,
-            "backupKeySecret": key.name if (key := defaults.backup_keys.get(defaults.backup_store or "")) else None,
+            "backupKeySecret": key.name if key else None,
             "pooler": _effective_pooler(defaults.pooler),
         }
     )
@@ -434,8 +445,10 @@ def _without_volatile(status: Object) -> Object:
 
 
 def _volatile_fields(status: Object) -> Any:
-    moving = {i["name"]: [i.get(k) for k in _VOLATILE] for i in status.get("instanceStatuses") or ()}
-    return moving, status.get("walArchive"), status.get("recoveryWindow"), status.get("recoverableUntil")
+    positions = {
+        instance["name"]: [instance.get(key) for key in _VOLATILE] for instance in status.get("instanceStatuses") or ()
+    }
+    return positions, status.get("walArchive"), status.get("recoveryWindow"), status.get("recoverableUntil")
 
 
 def _is_pod_ready(instance: Instance) -> bool:

@@ -55,14 +55,15 @@ class JobStatus:
         if self.report is None:
             return None
         backup = self.report.backup
+        bad_pages = 0
+        if backup is not None and backup.suspect and backup.physical is not None:
+            bad_pages = backup.physical.bad_pages
         return Result(
             ok=self.report.ok,
             reason=str(self.report.reason),
             message=self.report.message,
             warnings=self.report.warnings,
-            suspect=backup.physical.bad_pages
-            if backup is not None and backup.suspect and backup.physical is not None
-            else 0,
+            suspect=bad_pages,
             least=_min_restore_bytes(backup) if backup is not None else 0,
         )
 
@@ -74,16 +75,16 @@ class JobStatus:
 ABSENT = JobStatus(job=None)
 
 
-def _min_restore_bytes(made: job_result.BackupResult) -> int:
+def _min_restore_bytes(backup: job_result.BackupResult) -> int:
     """Return a lower bound, in bytes, for the space that a restore of this backup needs.
 
     For a physical backup this is the size of its files. For a logical one it is a quarter of the known size: restored
     databases have no bloat, PostgreSQL compresses long rows that the SQL text holds in full, and the file system may
     compress too. The bound only rejects hopeless restores; the Job detects the rest.
     """
-    if made.physical is not None:
-        return made.size
-    return min(made.size, sum(d.size for d in made.databases)) // 4
+    if backup.physical is not None:
+        return backup.size
+    return min(backup.size, sum(database.size for database in backup.databases)) // 4
 
 
 def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
@@ -97,16 +98,24 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
         state = JobState.FAILED
         reason = conditions["Failed"].get("reason") or "JobFailed"
     newest_first = sorted(pods, key=lambda pod: pod["metadata"].get("creationTimestamp") or "", reverse=True)
-    waiting = _waiting(newest_first[0], now) if newest_first and state is JobState.ACTIVE else ""
-    pending = _pending(newest_first[0], now) if newest_first and state is JobState.ACTIVE else timedelta(0)
-    podless = _started(job) if not newest_first and state is JobState.ACTIVE else None
+
+    waiting = ""
+    pending = timedelta(0)
+    podless = None
+    if state is JobState.ACTIVE and newest_first:
+        waiting = _waiting(newest_first[0], now)
+        pending = _pending(newest_first[0], now)
+    elif state is JobState.ACTIVE:
+        podless = _started(job)
     if podless is not None:
         waiting = _no_pod_message(job, now - podless)
     field = STORAGE_FIELDS.get(labels_of(job).get("matriarch.dev/job", ""))
     lacks_scratch = field is not None and "Insufficient ephemeral-storage" in waiting
     if lacks_scratch:
         waiting = f"{waiting} If no node has the disk space for the temporary copy, set {field}.storageClassName."
-    last = next((end for pod in newest_first if (end := _end(pod))), {})
+
+    terminations = (_termination(pod) for pod in newest_first)
+    last_termination = next((termination for termination in terminations if termination), {})
     facts = JobFacts(
         name=job["metadata"]["name"],
         state=state,
@@ -115,9 +124,9 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
         pending=pending,
         podless=podless,
         lacks_scratch=lacks_scratch,
-        out_of_memory=last.get("reason") == "OOMKilled",
+        out_of_memory=last_termination.get("reason") == "OOMKilled",
     )
-    report = next((pod_report for pod in newest_first if (pod_report := pod_result(pod)) is not None), None)
+    report = next((result for result in map(pod_result, newest_first) if result is not None), None)
     suspended = bool((job.get("spec") or {}).get("suspend"))
     stuck = tuple(pod for pod in newest_first if is_stuck(pod, now))
     return JobStatus(
@@ -138,8 +147,8 @@ def _pending(pod: Object, now: datetime) -> timedelta:
 
 
 def _started(job: Object) -> datetime | None:
-    at = status_of(job).get("startTime")
-    return datetime.fromisoformat(at) if at else None
+    start_time = status_of(job).get("startTime")
+    return datetime.fromisoformat(start_time) if start_time else None
 
 
 def _no_pod_message(job: Object, since: timedelta) -> str:
@@ -161,7 +170,7 @@ def is_stuck(pod: Object, now: datetime) -> bool:
     return now - datetime.fromisoformat(deadline) > STUCK_AFTER
 
 
-def _end(pod: Object) -> Object:
+def _termination(pod: Object) -> Object:
     """Return the terminated state of the Job's own container, or {} before it exits. Injected sidecars are ignored."""
     for status in status_of(pod).get("containerStatuses") or ():
         if status.get("name") == CONTAINER:
@@ -170,7 +179,7 @@ def _end(pod: Object) -> Object:
 
 
 def pod_result(pod: Object) -> job_result.Result | None:
-    text = _end(pod).get("message") or ""
+    text = _termination(pod).get("message") or ""
     try:
         return job_result.Result.from_json(text) if text else None
     except ValueError as error:  # the message is from the container runtime, such as `failed to start container`
@@ -183,24 +192,17 @@ def _waiting(pod: Object, now: datetime) -> str:
     status = status_of(pod)
     name = pod["metadata"]["name"]
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
-        # An injected sidecar, which the Job does not need.
-        if container.get("name") not in (
-            CONTAINER,
-            SOURCE_CONTAINER,
-            TOOL_CONTAINER,
-        ):
-            continue
-        waits = (container.get("state") or {}).get("waiting") or {}
-        reason = waits.get("reason")
+        if container.get("name") not in (CONTAINER, SOURCE_CONTAINER, TOOL_CONTAINER):
+            continue  # The Job does not need an injected sidecar.
+        waiting = (container.get("state") or {}).get("waiting") or {}
+        reason = waiting.get("reason")
         if reason and reason not in _EVERY_START:
-            detail = f": {waits['message']}" if waits.get("message") else ""
+            detail = f": {waiting['message']}" if waiting.get("message") else ""
             return f"Pod {name} cannot start ({reason}{detail[:MAX_ERROR_EXCERPT]})."
         if reason and _pending(pod, now) > _START_GRACE:  # the kubelet reports the cause only in Events
             return f"Pod {name} cannot start ({reason}); run `kubectl describe pod {name}` for the cause."
     for condition in status.get("conditions") or ():
         if condition.get("type") == "PodScheduled" and condition.get("status") == "False":
-            return (
-                f"Pod {name} cannot be scheduled "
-                f"({(condition.get('message') or condition.get('reason') or '')[:MAX_ERROR_EXCERPT]})."
-            )
+            cause = condition.get("message") or condition.get("reason") or ""
+            return f"Pod {name} cannot be scheduled ({cause[:MAX_ERROR_EXCERPT]})."
     return ""

@@ -111,7 +111,9 @@ def desired_role(role: DatabaseRole, cluster: Cluster, credentials: Credentials 
     limit = spec.connection_limit
     groups = spec.member_of
     if spec.name != cluster.owner:  # A resource that only rotates the owner's password must take nothing from it.
-        attributes = {word: word in ("LOGIN", "INHERIT") if on is None else on for word, on in attributes.items()}
+        unset = [keyword for keyword, value in attributes.items() if value is None]
+        for keyword in unset:
+            attributes[keyword] = keyword in ("LOGIN", "INHERIT")  # Only these are on by default.
         limit = -1 if limit is None else limit
         groups = groups or []
     grants = [

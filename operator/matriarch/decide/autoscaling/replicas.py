@@ -14,6 +14,7 @@ from matriarch.decide.autoscaling.decision import Change, Obstacle
 from matriarch.reports.insights import MetricPoint
 
 SCALE_UP_SECONDS = 60
+MAX_SAMPLE_AGE_SECONDS = 180
 SCALE_DOWN_MARGIN = 0.8  # the remaining replicas must stay below this part of their target, so that none flaps
 
 
@@ -41,11 +42,13 @@ def total_load(points: Iterable[MetricPoint], replicas: frozenset[str]) -> list[
     for point in points:
         if point.instance in replicas and point.connections is not None:
             by_time[point.time].append(point)
-    return [
-        Load(time, sum(p.connections or 0 for p in found), sum(p.cpu_cores or 0 for p in found))
-        for time, found in sorted(by_time.items())
-        if len(found) == len(replicas)
-    ]
+    loads = []
+    for time, samples in sorted(by_time.items()):
+        if len(samples) == len(replicas):
+            connections = sum(sample.connections or 0 for sample in samples)
+            cpu_cores = sum(sample.cpu_cores or 0 for sample in samples)
+            loads.append(Load(time, connections, cpu_cores))
+    return loads
 
 
 def next_count(
@@ -72,7 +75,7 @@ def next_count(
 
 def _covering(loads: list[Load], now: float, seconds: float) -> list[Load] | None:
     """Return the loads of the newest `seconds`, or None if the samples are stale or do not reach that far back."""
-    if not loads or now - loads[-1].time > 180 or loads[-1].time - loads[0].time < seconds:
+    if not loads or now - loads[-1].time > MAX_SAMPLE_AGE_SECONDS or loads[-1].time - loads[0].time < seconds:
         return None
     return [load for load in loads if loads[-1].time - load.time <= seconds]
 

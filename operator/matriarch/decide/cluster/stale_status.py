@@ -56,16 +56,11 @@ def corrected(cluster: Object, leases: Leases) -> Object:
     if not (status := cluster.get("status")):
         return cluster
     namespace = cluster["metadata"]["namespace"]
-    own = leases.clusters.get((namespace, cluster["metadata"]["name"]))
-    is_ahead = own is not None and own.epoch > (status.get("leadership") or {}).get("epoch", 0)
-    moved = {
-        member["primary"]: lease
-        for member in _members(status)
-        if (lease := leases.clusters.get((namespace, member["cluster"])))
-        and member.get("primary") not in (None, lease.holder)
-    }
-    ahead = [own] if own is not None and is_ahead else list(moved.values())
-    causes = [f"the Lease names {lease.holder} as primary at epoch {lease.epoch}" for lease in ahead]
+    cluster_lease = leases.clusters.get((namespace, cluster["metadata"]["name"]))
+    is_ahead = cluster_lease is not None and cluster_lease.epoch > (status.get("leadership") or {}).get("epoch", 0)
+    moved = _moved_primaries(status, namespace, leases)
+    newer_leases = [cluster_lease] if cluster_lease is not None and is_ahead else list(moved.values())
+    causes = [f"the Lease names {lease.holder} as primary at epoch {lease.epoch}" for lease in newer_leases]
     if since := _without_operator_since(status, namespace, leases):
         causes.append(f"no operator has been active since {since:%Y-%m-%dT%H:%M:%SZ}")
     if not causes:
@@ -76,15 +71,25 @@ def corrected(cluster: Object, leases: Leases) -> Object:
         if member.get("primary") in moved:
             member["primary"] = moved[member["primary"]].holder
     has_recovered = False
-    if lease := own or moved.get(status.get("primary")):
+    if lease := cluster_lease or moved.get(status.get("primary")):
         is_renewed = leases.now - lease.renewed < _MAX_RENEWAL_AGE
         has_recovered = is_renewed and not lease.follows and status.get("primary") != lease.holder
-        if ahead or is_renewed:
+        if newer_leases or is_renewed:
             _set_primary(status, lease)
     reported = f" It was last written at {status['reportedAt']}." if "reportedAt" in status else ""
     message = f"The status is stale: {', and '.join(causes)}.{reported}"
-    _mark_stale(status, LEASE_AHEAD if ahead else "NoActiveOperator", message, has_recovered=has_recovered)
+    _mark_stale(status, LEASE_AHEAD if newer_leases else "NoActiveOperator", message, has_recovered=has_recovered)
     return {**cluster, "status": status}
+
+
+def _moved_primaries(status: Object, namespace: str, leases: Leases) -> dict[str, ClusterLease]:
+    """Return the Leases of the members that have another primary now, by the primary that the status names."""
+    moved = {}
+    for member in _members(status):
+        lease = leases.clusters.get((namespace, member["cluster"]))
+        if lease and member.get("primary") not in (None, lease.holder):
+            moved[member["primary"]] = lease
+    return moved
 
 
 def _members(status: Object) -> list[Object]:
@@ -124,7 +129,8 @@ def _mark_stale(status: Object, reason: str, message: str, *, has_recovered: boo
         for key in ("timeline", "lagBytes", "lagSeconds", "upstream"):
             instance.pop(key, None)
     conditions = status.setdefault("conditions", [])
-    for each in conditions:
-        if each["type"] == "Ready" or (each["type"] == "Available" and (each["status"] == "True" or has_recovered)):
-            each.update(status="Unknown", reason=PHASE, message=message)
+    for condition in conditions:
+        is_uncertain = condition["type"] == "Available" and (condition["status"] == "True" or has_recovered)
+        if condition["type"] == "Ready" or is_uncertain:
+            condition.update(status="Unknown", reason=PHASE, message=message)
     conditions.append({"type": CONDITION, "status": "False", "reason": reason, "message": message})

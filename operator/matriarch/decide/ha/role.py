@@ -118,10 +118,18 @@ class RoleStep:
 
 _LASTING = frozenset(
     {
-        "initialize", "record-bootstrap", "exchange", "clone", "clone-source", "reclaim", "start-primary", "claim",
-        "promote", "inherit",
+        "initialize",
+        "record-bootstrap",
+        "exchange",
+        "clone",
+        "clone-source",
+        "reclaim",
+        "start-primary",
+        "claim",
+        "promote",
+        "inherit",
     }
-)  # fmt: skip
+)
 """Steps that take the lead or destroy data on the strength of the Lease."""
 
 

@@ -22,32 +22,36 @@ class SyncCommitOverride:
     subscription: str = ""  # a subscription in `database`
 
 
-def warnings(found: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
+def warnings(overrides: Sequence[SyncCommitOverride]) -> tuple[str, ...]:
     """Return a warning for each override, with what it applies to, its effect, and how to undo it."""
-    messages = [_message(each) for each in found[:MAX_REPORTED]]
-    if len(found) > MAX_REPORTED:
+    messages = [_message(override) for override in overrides[:MAX_REPORTED]]
+    if len(overrides) > MAX_REPORTED:
         messages.append(
-            f"{len(found) - MAX_REPORTED} more settings of synchronous_commit in pg_db_role_setting have the same "
+            f"{len(overrides) - MAX_REPORTED} more settings of synchronous_commit in pg_db_role_setting have the same "
             "effect"
         )
     return tuple(messages)
 
 
-def _message(found: SyncCommitOverride) -> str:
-    if found.subscription:
+def _message(override: SyncCommitOverride) -> str:
+    if override.subscription:
         return (
-            f"a failover may lose changes that subscription {found.subscription} of database {found.database} "
-            f"has received, because its synchronous_commit is {found.value}; if that is unintended, run: "
-            f"ALTER SUBSCRIPTION {found.subscription} SET (synchronous_commit = on)"
+            f"a failover may lose changes that subscription {override.subscription} of database {override.database} "
+            f"has received, because its synchronous_commit is {override.value}; if that is unintended, run: "
+            f"ALTER SUBSCRIPTION {override.subscription} SET (synchronous_commit = on)"
         )
-    who = [f"role {found.role}"] if found.role else []
-    who += [f"database {found.database}"] if found.database else []
-    if found.role or not found.database:
-        where = f" IN DATABASE {found.database}" if found.database else ""
-        undo = f"ALTER ROLE {found.role or 'ALL'}{where} RESET synchronous_commit"
+    scopes = []
+    if override.role:
+        scopes.append(f"role {override.role}")
+    if override.database:
+        scopes.append(f"database {override.database}")
+    subject = " in ".join(scopes) or "all roles"
+    if override.role or not override.database:
+        in_database = f" IN DATABASE {override.database}" if override.database else ""
+        undo = f"ALTER ROLE {override.role or 'ALL'}{in_database} RESET synchronous_commit"
     else:
-        undo = f"ALTER DATABASE {found.database} RESET synchronous_commit"
+        undo = f"ALTER DATABASE {override.database} RESET synchronous_commit"
     return (
-        f"a failover may lose acknowledged writes of {' in '.join(who) or 'all roles'}, whose "
-        f"synchronous_commit is {found.value}; if that is unintended, run: {undo}"
+        f"a failover may lose acknowledged writes of {subject}, whose "
+        f"synchronous_commit is {override.value}; if that is unintended, run: {undo}"
     )

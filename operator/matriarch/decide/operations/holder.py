@@ -101,7 +101,7 @@ def find_holder(operation: Operation, operations: Sequence[Operation]) -> Operat
         passed = STOPS if any(other.kind is BACKUP for other in running) else frozenset()
         queue = [other for other in operations if other.queued_at is not None and other.kind not in passed]
         ahead += sorted((other for other in queue if _position(other) < _position(operation)), key=_position)
-    return next((other for other in ahead if all(_conflict(own, other) for own in lineage)), None)
+    return next((other for other in ahead if all(_conflict(ancestor, other) for ancestor in lineage)), None)
 
 
 def waiting_for(holder: Operation | str, reason: str, detail: str = "") -> Verdict:
@@ -117,10 +117,14 @@ def _lineage(operation: Operation, running: Sequence[Operation]) -> list[Operati
     return [operation, *_lineage(Operation(parent.kind, parent.name, parent=parent.parent), running)]
 
 
-def _conflict(one: Operation, other: Operation) -> bool:
-    if (one.kind, one.name) == (other.kind, other.name) or one.kind in other.allows or other.kind in one.allows:
+def _conflict(first: Operation, second: Operation) -> bool:
+    if (
+        (first.kind, first.name) == (second.kind, second.name)
+        or first.kind in second.allows
+        or second.kind in first.allows
+    ):
         return False
-    return other.kind in _CONFLICTS.get(one.kind, ()) or one.kind in _CONFLICTS.get(other.kind, ())
+    return second.kind in _CONFLICTS.get(first.kind, ()) or first.kind in _CONFLICTS.get(second.kind, ())
 
 
 def _position(operation: Operation) -> tuple[int, datetime | None, str]:

@@ -13,15 +13,39 @@ from matriarch.decide.restore.drill import LastDrill
 _INCONCLUSIVE = frozenset(
     {
         # The drill lacked space, a node or time.
-        "TimedOut", "OutOfMemory", "NoRoom", "JobFailed", "JobVanished", "JobRefused", "NoResult", "Cancelled",
+        "TimedOut",
+        "OutOfMemory",
+        "NoRoom",
+        "JobFailed",
+        "JobVanished",
+        "JobRefused",
+        "NoResult",
+        "Cancelled",
         "TargetUnavailable",
         # The drill never got as far as reading the data.
-        "NoBackup", "MissingCluster", "UnknownStore", "UnsupportedVersion", "QueriesTooLong", "BadSpec",
-        "VersionUnsupported", "MissingSecret", "MissingSecretKey", "MissingClaim", "InvalidSecret", "KeyMissing",
-        "BadKey", "WrongKey", "StoreUnavailable", "StoreFull", "StoreRefused", "BucketMissing", "CredentialsMissing",
-        "CredentialsRefused", "ClockSkewed",
+        "NoBackup",
+        "MissingCluster",
+        "UnknownStore",
+        "UnsupportedVersion",
+        "QueriesTooLong",
+        "BadSpec",
+        "VersionUnsupported",
+        "MissingSecret",
+        "MissingSecretKey",
+        "MissingClaim",
+        "InvalidSecret",
+        "KeyMissing",
+        "BadKey",
+        "WrongKey",
+        "StoreUnavailable",
+        "StoreFull",
+        "StoreRefused",
+        "BucketMissing",
+        "CredentialsMissing",
+        "CredentialsRefused",
+        "ClockSkewed",
     }
-)  # fmt: skip
+)
 """Failure reasons that are unrelated to the backup's content. Any other reason, even a new one, casts doubt on it."""
 _FULL = "No space left on device"
 """The C library's text for ENOSPC, which PostgreSQL and its tools pass on."""

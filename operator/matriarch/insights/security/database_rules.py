@@ -17,6 +17,7 @@ from matriarch.postgres.minimum_versions import outdated_extension
 from matriarch.postgres.sql import quote
 from matriarch.reports.insights import Finding
 
+_MAX_LISTED = 5
 _OWN_SCHEMA = "matriarch"  # In a multi-primary cluster, it has functions that the application is meant to call.
 _PATH_ENTRY = re.compile(r'"(?:[^"]|"")*"|[^,\s]+')
 _PLAIN_ENTRY = re.compile(r'"(?:[^"]|"")+"|[a-z_][a-z0-9_]*')
@@ -31,10 +32,10 @@ def _grant(what: str, users: Sequence[DatabaseUser], owner: str, prefix: str = "
 
 def _revoke_from_public(grant: PublicGrant, users: Sequence[DatabaseUser]) -> str:
     """Catalog privileges are not kept. Only the owner keeps CREATE, with which a role can shadow others' objects."""
-    keepers = [user for user in users if not grant.is_catalog and (user.is_owner or "CREATE" not in grant.privileges)]
+    grantees = [user for user in users if not grant.is_catalog and (user.is_owner or "CREATE" not in grant.privileges)]
     target = f"ON {grant.kind} {grant.name}"
-    kept = _grant(f"{', '.join(grant.clauses)} {target}", keepers, grant.owner)
-    return f"{kept}REVOKE {', '.join(grant.privileges)} {target} FROM PUBLIC;"
+    replacement = _grant(f"{', '.join(grant.clauses)} {target}", grantees, grant.owner)
+    return f"{replacement}REVOKE {', '.join(grant.privileges)} {target} FROM PUBLIC;"
 
 
 def public_grants(database: str, grants: Sequence[PublicGrant], users: Sequence[DatabaseUser]) -> Iterator[Finding]:
@@ -55,18 +56,18 @@ def public_grants(database: str, grants: Sequence[PublicGrant], users: Sequence[
 def public_defaults(
     database: str, defaults: Sequence[PublicDefault], users: Sequence[DatabaseUser]
 ) -> Iterator[Finding]:
-    for each in defaults:
-        scope = f" IN SCHEMA {each.schema}" if each.schema else ""
-        alter = f"ALTER DEFAULT PRIVILEGES FOR ROLE {each.owner}{scope} "
-        kept = _grant(f"{', '.join(each.privileges)} ON {each.kind}", users, each.owner, alter)
+    for default in defaults:
+        scope = f" IN SCHEMA {default.schema}" if default.schema else ""
+        alter = f"ALTER DEFAULT PRIVILEGES FOR ROLE {default.owner}{scope} "
+        replacement = _grant(f"{', '.join(default.privileges)} ON {default.kind}", users, default.owner, alter)
         yield Finding(
             "public-default-grant",
             "warning",
-            " ".join(filter(None, (each.owner, each.schema, each.kind.lower()))),
-            f"Every role gets privileges on the {each.kind.lower()} that {each.owner} creates",
+            " ".join(filter(None, (default.owner, default.schema, default.kind.lower()))),
+            f"Every role gets privileges on the {default.kind.lower()} that {default.owner} creates",
             f"Give the default privileges to the roles that need them, then revoke them from PUBLIC. {_REVIEW}",
-            {"schema": each.schema},
-            f"{kept}{alter}REVOKE ALL ON {each.kind} FROM PUBLIC;",
+            {"schema": default.schema},
+            f"{replacement}{alter}REVOKE ALL ON {default.kind} FROM PUBLIC;",
             database,
         )
 
@@ -81,7 +82,8 @@ def definer_functions(
         is_exposed = function.owner_is_superuser and function.public_may_call
         if function.resolves_names and not _is_safe_path(function.search_path, set(open_schemas)):
             path = _working_path(function)
-            closed = "".join(f"{_revoke_from_public(open_schemas[s], users)} " for s in path if s in open_schemas)
+            open_grants = [open_schemas[schema] for schema in path if schema in open_schemas]
+            revocations = "".join(f"{_revoke_from_public(grant, users)} " for grant in open_grants)
             yield Finding(
                 "unsafe-security-definer",
                 "critical" if is_exposed else "warning",
@@ -89,7 +91,7 @@ def definer_functions(
                 f"A caller of {function.signature} can make it run the caller's code as {function.owner}",
                 "Set a search_path of trusted schemas that ends in pg_temp. First qualify the names outside of it.",
                 {"owner": function.owner, "searchPath": function.search_path},
-                f"{closed}ALTER ROUTINE {function.signature} SET search_path = {', '.join(path)}, pg_temp;",
+                f"{revocations}ALTER ROUTINE {function.signature} SET search_path = {', '.join(path)}, pg_temp;",
                 database,
             )
         if is_exposed and function.schema != _OWN_SCHEMA:
@@ -107,7 +109,7 @@ def definer_functions(
 
 
 def _entries(search_path: str | None) -> list[str]:
-    return [each for each in _PATH_ENTRY.findall(search_path or "") if each != '""']
+    return [entry for entry in _PATH_ENTRY.findall(search_path or "") if entry != '""']
 
 
 def _working_path(function: DefinerFunction) -> list[str]:
@@ -118,8 +120,8 @@ def _working_path(function: DefinerFunction) -> list[str]:
     else:
         entries = _entries(function.search_path)
     # SET ... FROM CURRENT stores any text, and a superuser will run this SQL.
-    quoted = (each if _PLAIN_ENTRY.fullmatch(each) else quote(each.lower()) for each in entries)
-    return [each for each in dict.fromkeys(quoted) if each != "pg_temp"] or ["pg_catalog"]
+    quoted = (entry if _PLAIN_ENTRY.fullmatch(entry) else quote(entry.lower()) for entry in entries)
+    return [entry for entry in dict.fromkeys(quoted) if entry != "pg_temp"] or ["pg_catalog"]
 
 
 def _is_safe_path(search_path: str | None, open_schemas: set[str]) -> bool:
@@ -140,7 +142,7 @@ def pooled_row_security(database: str, tables: Sequence[str]) -> Iterator[Findin
             f"{database} has row security, and the pooler passes a tenant from SET or SET ROLE on to other clients",
             "Set the tenant with SET LOCAL in each transaction. Then set spec.pooler.resetSessions to true in the "
             "DatabaseCluster, or server_reset_query_always = 1 in your own PgBouncer.",
-            {"count": len(tables), "tables": ", ".join(tables[:5])},
+            {"count": len(tables), "tables": ", ".join(tables[:_MAX_LISTED])},
             database=database,
         )
 
@@ -154,7 +156,7 @@ def unprotected_partitions(database: str, tables: Sequence[UnprotectedPartitions
             f"Roles can bypass the policies of {table.table} by naming its partitions",
             "Revoke their privileges on the partitions, which queries on the table do not need. A DatabaseRole with "
             "a preset or grants also does so for future partitions.",
-            {"roles": ", ".join(table.roles[:5]), "count": table.count, "example": table.example},
+            {"roles": ", ".join(table.roles[:_MAX_LISTED]), "count": table.count, "example": table.example},
             database=database,
         )
 

@@ -73,12 +73,13 @@ def _inspect_tables(connection: apsw.Connection) -> Inspection:
 def _inspect_indexes(connection: apsw.Connection) -> Inspection:
     sizes = _sizes(connection)
     indexes = collectors.read_indexes(connection)
-    rows = tuple(
-        (i.name, sizes.get(i.name), i.table, ", ".join(name or "(expression)" for name in i.columns), i.unique)
-        for i in sorted(indexes, key=lambda index: -sizes.get(index.name, 0))[:MAX_ROWS]
-    )
+    largest = sorted(indexes, key=lambda index: -sizes.get(index.name, 0))[:MAX_ROWS]
+    rows: list[_Row] = []
+    for index in largest:
+        columns = ", ".join(name or "(expression)" for name in index.columns)
+        rows.append((index.name, sizes.get(index.name), index.table, columns, index.unique))
     notes = (*_omitted(indexes, "indexes"), "SQLite does not count index use. `insights --queries` shows the plans.")
-    return Inspection("indexes", ("index", "sizeBytes", "table", "columns", "unique"), rows, notes=notes)
+    return Inspection("indexes", ("index", "sizeBytes", "table", "columns", "unique"), tuple(rows), notes=notes)
 
 
 def _omitted(items: Sequence[object], what: str) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ from matriarch.insights.sqlite.reader import Reader, sidecar_path
 from matriarch.reports.insights import Finding, Report, SkippedCheck
 
 MAX_FINDINGS = 200
+_MAX_LISTED_TABLES = 20
 _FOREIGN_KEY_SHARE = 0.25  # of the time limit, because a report is requested often
 
 
@@ -26,11 +27,11 @@ def build_report(reader: Reader, queries: Sequence[str]) -> Report:
     unindexed = reader.read(collectors.read_unindexed_foreign_keys)
     advice = _advise(reader, queries, notes, skipped)
     tables = {key.table for key in unindexed}
-    for each in advice:
-        tables.update(each.scanned_tables, (index.table for index in each.indexes))
+    for statement in advice:
+        tables.update(statement.scanned_tables, (index.table for index in statement.indexes))
     rows = reader.read(lambda db: {t: collectors.count_rows(db, t, collectors.MAX_COUNTED_ROWS) for t in tables})
 
-    advised = {(index.table, index.columns[0].name) for each in advice for index in each.indexes}
+    advised = {(index.table, index.columns[0].name) for statement in advice for index in statement.indexes}
     unindexed = [key for key in unindexed if advised.isdisjoint((key.table, name) for name in key.columns)]
     findings = [
         *_check_foreign_keys(reader, skipped),
@@ -54,7 +55,7 @@ def _advise(reader: Reader, queries: Sequence[str], notes: list[str], skipped: l
     schema = reader.read(collectors.read_schema)
     deadline = time.monotonic() + reader.time_limit
     advice = advise(schema, queries, lambda: reader.stop.is_set() or time.monotonic() > deadline)
-    planned_count = sum(bool(each.plan) for each in advice)
+    planned_count = sum(bool(statement.plan) for statement in advice)
     notes.append(f"Planned {planned_count} of {len(queries)} statements.")
     if len(advice) < len(queries):
         skipped.append(
@@ -71,6 +72,6 @@ def _check_foreign_keys(reader: Reader, skipped: list[SkippedCheck]) -> list[Fin
         skipped.append(SkippedCheck("resources", "foreign keys", str(error)))
         return []
     if unchecked:
-        check = f"the foreign keys of {', '.join(unchecked[:20])}"
+        check = "the foreign keys of " + ", ".join(unchecked[:_MAX_LISTED_TABLES])
         skipped.append(SkippedCheck("resources", check, "they have no usable parent key"))
     return list(rules.foreign_key_violations(violations))

@@ -40,15 +40,42 @@ TOP_TABLES = 50  # per database
 _DATABASES = "(SELECT * FROM pg_database WHERE datallowconn ORDER BY oid LIMIT 100)"
 _CURRENT_LSN = "CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END"
 _DATABASE_COUNTERS = (
-    "xact_commit", "xact_rollback", "blks_read", "blks_hit", "tup_returned", "tup_fetched", "tup_inserted",
-    "tup_updated", "tup_deleted", "conflicts", "temp_files", "temp_bytes", "deadlocks", "checksum_failures",
-    "blk_read_time", "blk_write_time", "sessions", "sessions_abandoned", "sessions_fatal", "sessions_killed",
-)  # fmt: skip
+    "xact_commit",
+    "xact_rollback",
+    "blks_read",
+    "blks_hit",
+    "tup_returned",
+    "tup_fetched",
+    "tup_inserted",
+    "tup_updated",
+    "tup_deleted",
+    "conflicts",
+    "temp_files",
+    "temp_bytes",
+    "deadlocks",
+    "checksum_failures",
+    "blk_read_time",
+    "blk_write_time",
+    "sessions",
+    "sessions_abandoned",
+    "sessions_fatal",
+    "sessions_killed",
+)
 _CONFLICTS = ("confl_tablespace", "confl_lock", "confl_snapshot", "confl_bufferpin", "confl_deadlock")
 _TABLE_COUNTERS = (
-    "seq_scan", "seq_tup_read", "idx_scan", "idx_tup_fetch", "n_tup_ins", "n_tup_upd", "n_tup_del", "n_tup_hot_upd",
-    "vacuum_count", "autovacuum_count", "analyze_count", "autoanalyze_count",
-)  # fmt: skip
+    "seq_scan",
+    "seq_tup_read",
+    "idx_scan",
+    "idx_tup_fetch",
+    "n_tup_ins",
+    "n_tup_upd",
+    "n_tup_del",
+    "n_tup_hot_upd",
+    "vacuum_count",
+    "autovacuum_count",
+    "analyze_count",
+    "autoanalyze_count",
+)
 
 # ruff: noqa: S608 - only constants are interpolated
 SERVER_COLLECTORS = (

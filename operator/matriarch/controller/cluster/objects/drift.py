@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from typing import Any
 
+from matriarch.decide.objects import annotations_of
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -23,8 +24,9 @@ def has_stale_annotations(desired: Object, existing: Object | None) -> bool:
     """
     if desired["kind"] != "ServiceAccount" or existing is None:
         return False
-    before, now = ((obj["metadata"].get("annotations") or {}).get(names.GIVEN, "") for obj in (existing, desired))
-    return not set(before.split()) <= set(now.split())
+    existing_keys = annotations_of(existing).get(names.GIVEN, "").split()
+    desired_keys = annotations_of(desired).get(names.GIVEN, "").split()
+    return any(key not in desired_keys for key in existing_keys)
 
 
 def has_stale_source_ranges(desired: Object, existing: Object | None, manager: str) -> bool:
@@ -32,8 +34,8 @@ def has_stale_source_ranges(desired: Object, existing: Object | None, manager: s
     key = "loadBalancerSourceRanges"
     if desired["kind"] != "Service" or existing is None or key in desired["spec"] or key not in existing["spec"]:
         return False
-    applied = (f for f in existing["metadata"].get("managedFields") or () if f["manager"] == manager)
-    return any(f"f:{key}" in f.get("fieldsV1", {}).get("f:spec", {}) for f in applied)
+    applied = (entry for entry in existing["metadata"].get("managedFields") or () if entry["manager"] == manager)
+    return any(f"f:{key}" in entry.get("fieldsV1", {}).get("f:spec", {}) for entry in applied)
 
 
 def comparable(desired: Object) -> Object:
@@ -72,17 +74,17 @@ def is_subset(desired: Any, found: Any) -> bool:
     """Return whether `found` contains everything in `desired`. Fields added by the API server or others are ignored."""
     if isinstance(desired, dict):
         return isinstance(found, dict) and all(
-            _has_all_items(v, found.get(k)) if k == "ownerReferences" else is_subset(v, found.get(k))
-            for k, v in desired.items()
+            _has_all_items(value, found.get(key)) if key == "ownerReferences" else is_subset(value, found.get(key))
+            for key, value in desired.items()
         )
     if isinstance(desired, list):
         return (
             isinstance(found, list)
             and len(desired) == len(found)
-            and all(is_subset(w, f) for w, f in zip(desired, found, strict=True))
+            and all(is_subset(item, found_item) for item, found_item in zip(desired, found, strict=True))
         )
     return bool(desired == found)
 
 
 def _has_all_items(desired: list[Any], found: Any) -> bool:
-    return isinstance(found, list) and all(any(is_subset(w, f) for f in found) for w in desired)
+    return isinstance(found, list) and all(any(is_subset(item, found_item) for found_item in found) for item in desired)
