@@ -50,7 +50,7 @@ async def import_hold(env: Env, namespace: str, cluster: str, kind: OperationKin
 async def database_hold(env: Env, namespace: str, cluster: str, database: str) -> Verdict | None:
     """Return why the Database resource of a further database must wait for an Import into it, if it must."""
     imports = await list_if_installed(env.kube, "Import", namespace)
-    filling = [each for each in imports if each["spec"].get("database") == database]
+    filling = [obj for obj in imports if obj["spec"].get("database") == database]
     return hold(filling, cluster, OperationKind.DECLARATIONS)
 
 
@@ -58,14 +58,14 @@ async def list_for_cluster(env: Env, kind: str, namespace: str, cluster: str) ->
     """Return the resources of one kind that work on the cluster."""
     resources = await list_if_installed(env.kube, kind, namespace)
     if kind == "Import":
-        return [each for each in resources if side_of(each, cluster)]
-    return [each for each in resources if each["spec"].get("target", each["spec"])["cluster"] == cluster]
+        return [obj for obj in resources if side_of(obj, cluster)]
+    return [obj for obj in resources if obj["spec"].get("target", obj["spec"])["cluster"] == cluster]
 
 
 async def _working_on(env: Env, namespace: str, cluster: str) -> list[Object]:
     others = (list_for_cluster(env, kind, namespace, cluster) for kind in ("Restore", "Migration", "Import"))
     lists = await asyncio.gather(*others, backups_of(env.kube, namespace, cluster))
-    return [each for resources in lists for each in resources]
+    return [resource for resources in lists for resource in resources]
 
 
 async def _parent(env: Env, namespace: str, cluster: str) -> str | None:

@@ -24,7 +24,7 @@ def annotations_of(obj: Manifest | None) -> dict[str, str]:
 
 def condition_of(obj: Manifest | None, kind: str) -> dict[str, Any]:
     """Return the condition of this type, or {}."""
-    return next((each for each in status_of(obj).get("conditions") or () if each.get("type") == kind), {})
+    return next((entry for entry in status_of(obj).get("conditions") or () if entry.get("type") == kind), {})
 
 
 def status_time(obj: Manifest | None, field: str) -> datetime | None:

@@ -70,7 +70,7 @@ async def _read_operator_leases(kube: Kube, namespace: str | None) -> list[Opera
     try:
         leases = await kube.list("Lease", None, fields={"metadata.name": LOCK})
     except ApiError:
-        leases = await _get_all(kube, [(each, LOCK) for each in (namespace, _USUAL_NAMESPACE) if each])
+        leases = await _get_all(kube, [(candidate, LOCK) for candidate in (namespace, _USUAL_NAMESPACE) if candidate])
     except Unavailable:
         leases = []
     parsed = []

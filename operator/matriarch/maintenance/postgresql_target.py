@@ -103,15 +103,18 @@ def _is_placeholder(column: str) -> str:
 
 def _is_duration(column: str, expiry: Expiry) -> str:
     # `double precision` has no modulo operator.
-    multiple = "({0} < {1.stop} AND pg_catalog.floor({0} / {1.step}) * {1.step} = {0})"
-    return " OR ".join(multiple.format(column, each) for each in expiry.durations) or "false"
+    conditions = [
+        f"({column} < {span.stop} AND pg_catalog.floor({column} / {span.step}) * {span.step} = {column})"
+        for span in expiry.durations
+    ]
+    return " OR ".join(conditions) or "false"
 
 
 def _conditions(cleanup: Cleanup, column_type: str, expiry: Expiry) -> tuple[str, str]:
     column = quote(cleanup.column)
     if column_type in _NUMBERS:
         ranges = (expiry.expired_numbers, *expiry.live_numbers)
-        expired, *live = (f"({column} >= {each.start} AND {column} < {each.stop})" for each in ranges)
+        expired, *live = (f"({column} >= {span.start} AND {column} < {span.stop})" for span in ranges)
         return expired, f"NOT ({' OR '.join(live)})"
     bounds = {
         "timestamp with time zone": (expiry.cutoff, expiry.cutoff),

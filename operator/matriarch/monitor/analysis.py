@@ -38,7 +38,7 @@ class Analyses:
         self._command = [sys.executable, "-m", "matriarch.monitor", *settings.arguments, "--analyze"]
         self._running = asyncio.Lock()
         self._results = {
-            each: Cached(functools.partial(self.run, each), MAX_AGE) for each in ("report", *TOPICS, *QUERY_LISTS)
+            topic: Cached(functools.partial(self.run, topic), MAX_AGE) for topic in ("report", *TOPICS, *QUERY_LISTS)
         }
 
     async def document(self, subject: str) -> Any:

@@ -70,7 +70,7 @@ async def oldest_on_peers(settings: Settings, certificates: Certificates) -> Act
             cause = f"its monitor cannot be read: {str(error) or 'no response'}"
             skipped.append(SkippedCheck("queries", f"the sessions on {peer}", cause))
         else:
-            statements.extend([each for each in activity.statements if each.state == "active"][:MAX_STATEMENTS])
+            statements.extend([entry for entry in activity.statements if entry.state == "active"][:MAX_STATEMENTS])
             skipped.extend(activity.skipped)
 
     await asyncio.gather(*(read(peer, address) for peer, address in settings.config.peers.items()))

@@ -94,7 +94,7 @@ class Routes:
                 raise Refused(f"`range` must be one of {', '.join(QUERY_RANGES)}.", reason="BadRequest")
             return from_document(QueryList, await self._analyses.document(f"queries-{name}"))
         document, peers = await asyncio.gather(self._analyses.document("report"), self._peers.get())
-        forecasts = [from_document(Finding, each) for each in await self.forecasts.findings()]
+        forecasts = [from_document(Finding, finding) for finding in await self.forecasts.findings()]
         findings = [*forecasts, *long_statements(peers.statements)]
         return from_document(Report, document).with_findings(findings).with_skipped(peers.skipped)
 

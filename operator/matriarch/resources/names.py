@@ -152,7 +152,7 @@ def member_host(cluster: str, namespace: str, name: str) -> str:
 def password_sources(cluster: Mapping[str, Any] | None) -> set[str]:
     """Return the Secrets that a stored DatabaseCluster names in `spec.passwords`."""
     passwords = (cluster or {}).get("spec", {}).get("passwords") or {}
-    return {each["secretKeyRef"]["name"] for each in passwords.values()}
+    return {source["secretKeyRef"]["name"] for source in passwords.values()}
 
 
 def app_secret(cluster: str, sources: Collection[str] = ()) -> str:

@@ -44,7 +44,7 @@ def worker(resource: Import, cluster: DatabaseCluster, image: str) -> list[Objec
         *bound_role(metadata, name, rules),
         {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec},
     ]
-    return [with_metadata(cluster, each) for each in objects]
+    return [with_metadata(cluster, obj) for obj in objects]
 
 
 def _labels(resource: Import) -> dict[str, str]:

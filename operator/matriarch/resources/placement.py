@@ -47,9 +47,9 @@ def with_pod_affinity(affinity: Object, scheduling: Scheduling | None) -> Object
 def anti_affinity(spread: list[Spread] | None, labels: dict[str, str]) -> Object:
     """Return the entry for `affinity` that keeps the Pods with `labels` apart. `required` allows one per domain."""
     rules: Object = {}
-    for position, each in enumerate(spread or _DEFAULT_SPREAD, 1):
-        term = {"labelSelector": {"matchLabels": labels}, "topologyKey": each.topology_key}
-        if each.rule == "required":
+    for position, constraint in enumerate(spread or _DEFAULT_SPREAD, 1):
+        term = {"labelSelector": {"matchLabels": labels}, "topologyKey": constraint.topology_key}
+        if constraint.rule == "required":
             rules.setdefault("requiredDuringSchedulingIgnoredDuringExecution", []).append(term)
         else:
             weighted = {"weight": _SPREAD_WEIGHT // position, "podAffinityTerm": term}

@@ -248,21 +248,21 @@ def _placement(blueprint: Blueprint, defaults: PoolerDefaults, suffix: str) -> O
     spread = (own.spread if own else None) or []
     labels = names.pooler_selector(blueprint.name, suffix)
     fields = placement(
-        blueprint.cluster.spec, anti_affinity([each for each in spread if each.rule != "required"], labels), own
+        blueprint.cluster.spec, anti_affinity([entry for entry in spread if entry.rule != "required"], labels), own
     )
     fields["affinity"] = with_pod_affinity(fields["affinity"], own)
     # Required anti-affinity could leave no domain for the extra Pod of a rolling update. These constraints also allow
     # one Pod per domain, but count each revision separately.
     constraints = [
         {
-            "topologyKey": each.topology_key,
+            "topologyKey": entry.topology_key,
             "maxSkew": 1,
             "minDomains": defaults.instances,
             "whenUnsatisfiable": "DoNotSchedule",
             "labelSelector": {"matchLabels": labels},
             "matchLabelKeys": ["pod-template-hash"],
         }
-        for each in spread
-        if each.rule == "required"
+        for entry in spread
+        if entry.rule == "required"
     ]
     return fields | ({"topologySpreadConstraints": constraints} if constraints else {})

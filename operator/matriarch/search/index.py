@@ -162,8 +162,8 @@ class Index:
                 "or rebuild it with another target.index. Its documents are kept, and the writes are retried.",
                 reason="TargetRefused",
             )
-        for each in sorted(outdated - before)[:_MAX_LISTED]:
-            log.warning("document %r was rejected, and is retried: %s", each, causes[each])
+        for document_id in sorted(outdated - before)[:_MAX_LISTED]:
+            log.warning("document %r was rejected, and is retried: %s", document_id, causes[document_id])
         if outdated != before:
             self.state.outdated = tuple(sorted(outdated))
             await self.save()
@@ -181,7 +181,7 @@ class Index:
                 await self._target.request("DELETE", "/_search/scroll", scroll, allow={403, 404})
                 return
             old = {hit["_id"] for hit in page["hits"]["hits"] if hit["_version"] < version} - set(self.state.outdated)
-            await self._bulk([Document(each, None) for each in old], version, skip_newer=True)
+            await self._bulk([Document(document_id, None) for document_id in old], version, skip_newer=True)
             yield
             _, page = await self._target.request("POST", "/_search/scroll", {**scroll, "scroll": "5m"})
 

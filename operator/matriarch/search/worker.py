@@ -171,7 +171,8 @@ class Session:
                     return
                 next_check = time.monotonic() + CHECK_INTERVAL
             if time.monotonic() >= next_retry:
-                await self._synchronize([key_of(each, len(self._table.key)) for each in self._index.state.outdated])
+                outdated_keys = [key_of(document, len(self._table.key)) for document in self._index.state.outdated]
+                await self._synchronize(outdated_keys)
                 next_retry = time.monotonic() + RETRY_INTERVAL
             changes = self._stream.take()
             await self._rows.wait_until_visible(changes.transactions)

@@ -30,7 +30,7 @@ class PrimaryConnector:
         finally:
             self._overdue.add(attempt)
         failure = Unavailable(f"no response within {seconds:g} s")
-        for finished in [each for each in self._overdue if each.done()]:
+        for finished in [task for task in self._overdue if task.done()]:
             self._overdue.remove(finished)
             try:
                 sentinel = finished.result()

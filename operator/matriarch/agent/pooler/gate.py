@@ -217,8 +217,8 @@ class Gate:
         try:
             await asyncio.wait(waiters, timeout=SLOW_RETRY, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for one in waiters:
-                one.cancel()
+            for waiter in waiters:
+                waiter.cancel()
 
     async def _pause(self, seconds: float) -> None:
         try:

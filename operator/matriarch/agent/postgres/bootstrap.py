@@ -149,8 +149,8 @@ class Bootstrap:
             exists, former = await _ensure_database(session, database, owner, opened=opened)
         await self.grant_connect(timeout=timeout)
         # Catalog privileges are per database. Databases created later inherit them from template1.
-        for each in dict.fromkeys(("postgres", "template1", *([database] if exists else []))):
-            async with self._handle.sessions.new("bootstrap", timeout, database=each) as session:
+        for database_name in dict.fromkeys(("postgres", "template1", *([database] if exists else []))):
+            async with self._handle.sessions.new("bootstrap", timeout, database=database_name) as session:
                 await session.execute(f"GRANT SELECT ON pg_catalog.pg_authid TO {BACKUP_ROLE}")
         return former
 

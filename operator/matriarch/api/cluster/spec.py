@@ -196,4 +196,4 @@ class DatabaseCluster(Resource):
     def password_sources(self) -> set[str]:
         """The Secrets that `spec.passwords` names."""
         passwords = self.spec.passwords or Passwords()
-        return {each.secret_key_ref.name for each in (passwords.owner, passwords.superuser) if each is not None}
+        return {source.secret_key_ref.name for source in (passwords.owner, passwords.superuser) if source is not None}

@@ -78,10 +78,10 @@ async def repeat_old_searches(env: Env, context: BackupContext) -> None:
 async def _locations(env: Env, context: BackupContext, action: Action) -> list[StoreLocation]:
     """Return the root of each store that may hold earlier backups."""
     locations = []
-    for each in context.stores:
-        location = cluster_store_location(context, each.name)
+    for backup_store in context.stores:
+        location = cluster_store_location(context, backup_store.name)
         assert location is not None
-        if each.local is not None and (each.local.claim_name is None or action == "list"):
+        if backup_store.local is not None and (backup_store.local.claim_name is None or action == "list"):
             # A volume that is not provisioned yet is empty, and a Job would bind it to an arbitrary node.
             claim = await env.kube.get("PersistentVolumeClaim", context.namespace, store.claim_name(location))
             if claim is None or not claim["spec"].keys() & {"volumeName", "dataSource", "dataSourceRef"}:

@@ -52,7 +52,7 @@ async def reconcile_dependants(key: Key, env: Env) -> float | None:
     faults: list[Condition] = []
     for kind, find_fault in _FAULTS.items():
         with suppress(NotFound):  # the kind's CRD is not installed
-            own = [each for each in await env.kube.list(kind, key.namespace) if each["spec"]["cluster"] == key.name]
+            own = [obj for obj in await env.kube.list(kind, key.namespace) if obj["spec"]["cluster"] == key.name]
             faults += merge_faults(filter(None, map(find_fault, own)))
     faults += holds.cluster_condition(await list_if_installed(env.kube, "Import", key.namespace), key.name)
     await report_part(env, cluster, MANAGER, _CONDITIONS, faults)

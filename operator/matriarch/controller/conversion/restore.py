@@ -268,7 +268,7 @@ async def _remove_annotation(run: _Conversion, parent: Object, key: str) -> None
 
 def _readiness(parent: Object) -> Verdict:
     """Return the parent's Ready condition. Raises Refused if the parent is stalled."""
-    conditions = {each["type"]: each for each in parent.get("status", {}).get("conditions", ())}
+    conditions = {condition["type"]: condition for condition in parent.get("status", {}).get("conditions", ())}
     ready = conditions.get("Ready", {"status": "False", "reason": "Creating", "message": "It is being created."})
     message = f"DatabaseCluster {parent['metadata']['name']}: {ready['message']}"
     if conditions.get("Stalled", {}).get("status") == "True":

@@ -200,7 +200,8 @@ async def _read_partitions(
     if not parents:
         return {}
     async with connection.transaction():
-        await connection.execute("; ".join(f"SET LOCAL {name} = {each}" for name, each in partitions.SETTINGS.items()))
+        set_statements = [f"SET LOCAL {name} = {value}" for name, value in partitions.SETTINGS.items()]
+        await connection.execute("; ".join(set_statements))
         rows = await connection.fetch(_REPAIRS, list(parents), names, hypertables, owner)
     outdated = {row[0] for row in rows if row[1]}
     unprotectable = {row[0]: row[2] for row in rows}

@@ -49,7 +49,7 @@ async def report(env: Env, found: Object, outcome: Outcome) -> None:
     dependants.notify(env, found, status)
     if verdict.readiness is Readiness.STALLED and status["conditions"] != previous.get("conditions"):
         await env.recorder.record(found, verdict.reason, verdict.message, kind="Warning")
-    known = [(each["type"], each.get("message")) for each in previous.get("conditions") or ()]
+    known = [(old["type"], old.get("message")) for old in previous.get("conditions") or ()]
     for warning in outcome.warnings:
         if (warning.type, warning.message) not in known:
             await env.recorder.record(found, warning.reason, warning.message, kind="Warning")

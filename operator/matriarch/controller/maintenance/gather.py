@@ -99,7 +99,9 @@ async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, e
 async def _obstacle(schedule: MaintenanceSchedule, cluster: BackupContext, env: Env) -> Verdict | None:
     """Return why no run can start. A run that has started continues, for example through a failover."""
     assert cluster.cluster is not None
-    available = next((each for each in cluster.cluster.status.conditions if each.type == "Available"), None)
+    available = next(
+        (condition for condition in cluster.cluster.status.conditions if condition.type == "Available"), None
+    )
     if available is not None and available.reason == "ReplicaCluster":
         message = f"DatabaseCluster {cluster.name} is a replica cluster. Maintenance starts after its promotion."
         return Verdict.ready("ReplicaCluster", message)

@@ -54,8 +54,8 @@ async def start_job(env: Env, gathered: Gathered, run: MaintenanceRun) -> None:
     template = replace(template, deadline=seconds, task=template.task.replace("$", "\\u0024"))
     report = owned(gathered, "ConfigMap", name)
     rules = [policy_rule("", "configmaps", ["patch"], [name])]
-    for each in (report, *bound_role(report["metadata"], names.backup_account(cluster.name), rules)):
-        await create_if_absent(env, each)
+    for manifest in (report, *bound_role(report["metadata"], names.backup_account(cluster.name), rules)):
+        await create_if_absent(env, manifest)
     if cluster.is_sqlite:
         await create_job(env, template)
         return
@@ -92,7 +92,7 @@ async def _task(env: Env, gathered: Gathered, run: MaintenanceRun) -> MaintainTa
         ),
         batch_size=spec.batch_size or defaults.batch_size,
         max_lag_seconds=spec.max_lag_seconds or defaults.max_lag_seconds,
-        delayed=tuple(each["instance"] for each in (cluster["spec"].get("replication") or {}).get("delayed") or ()),
+        delayed=tuple(entry["instance"] for entry in (cluster["spec"].get("replication") or {}).get("delayed") or ()),
         free_bytes=await read_free_bytes(env, cluster) if "reindex" in run.tasks else None,
         config_map=gathered.run_name(run.number),
     )

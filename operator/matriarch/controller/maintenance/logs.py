@@ -37,7 +37,7 @@ async def review_logs(kube: Kube, cluster: Object, periods: Mapping[str, str], n
     reader = _Reader(kube, namespace, parser, list(tallies.values()), now)
     pods = await kube.list("Pod", namespace, names.selector(name))
     pods += await kube.list("Pod", namespace, {"matriarch.dev/pooler-of": name})
-    missing = {each["name"] for each in (cluster.get("status") or {}).get("instanceStatuses") or ()}
+    missing = {instance["name"] for instance in (cluster.get("status") or {}).get("instanceStatuses") or ()}
     reads = []
     for pod in pods:
         for container in (pod.get("status") or {}).get("containerStatuses") or ():
@@ -47,7 +47,10 @@ async def review_logs(kube: Kube, cluster: Object, periods: Mapping[str, str], n
                 if container.get("lastState") and "waiting" not in container["state"]:
                     reads.append(reader.read(pod["metadata"]["name"], container["name"], previous=True))
                 reads.append(reader.read(pod["metadata"]["name"], container["name"], previous=False))
-    logs = [*await asyncio.gather(*reads), *(Coverage(each, failure="its Pod is not running.") for each in missing)]
+    logs = [
+        *await asyncio.gather(*reads),
+        *(Coverage(instance, failure="its Pod is not running.") for instance in missing),
+    ]
     return [review_log(task, tally, logs) for task, tally in tallies.items()]
 
 

@@ -57,13 +57,13 @@ def with_report(gathered: Gathered, run: MaintenanceRun, report: RunReport) -> M
         request=run.request,
         dry_run=run.dry_run,
     )
-    reports = {each.config_map: each for each in (newest, *status.reports)}
+    reports = {entry.config_map: entry for entry in (newest, *status.reports)}
     keep = gathered.schedule.spec.keep_reports or KEEP_REPORTS
     kept = kept_reports(list(reports), keep, {task.config_map for task in tasks.values()})
     change = {
         "active": None,
         "tasks": list(tasks.values()),
-        "reports": [reports[each] for each in kept],
+        "reports": [reports[config_map] for config_map in kept],
         # A run that was stopped, for example by a Migration, continues in the same window.
         "last_window": (run.window if run.stopped is None else None) or status.last_window,
     }

@@ -286,7 +286,7 @@ def _competing_restore(restore: Object, context: BackupContext) -> tuple[str | N
     turn. An earlier Restore yields if the Backup that it names is missing, since this one may be its correction.
     """
     # The Restore of a lone shard has a child with the same target.
-    own = {each["uid"] for each in (restore["metadata"], *restore["metadata"].get("ownerReferences", ()))}
+    own = {owner["uid"] for owner in (restore["metadata"], *restore["metadata"].get("ownerReferences", ()))}
     ahead = [
         other
         for other in sorted(context.restores, key=creation_order)

@@ -233,13 +233,17 @@ def _safety_backup(restore: Object, context: BackupContext, mode: Mode, step: Re
     return backup_resource(context.namespace, name, spec, {RESTORE: restore["metadata"]["name"]})
 
 
+def _step_states(status: Object) -> list[str | None]:
+    return [step.get("state") for step in status.get("steps") or ()]
+
+
 async def _write(env: Env, restore: Object, status: Object) -> None:
     previous = {k: v for k, v in (restore.get("status") or {}).items() if k != "progress"}
     if status == previous:
         return
-    before, after = ([step.get("state") for step in each.get("steps") or ()] for each in (previous, status))
+    has_advanced = _step_states(previous) != _step_states(status)
     # The precondition keeps these steps off a Restore that was deleted and recreated meanwhile.
-    await apply_status(env, restore, status, if_same="resourceVersion" if before != after else None)
+    await apply_status(env, restore, status, if_same="resourceVersion" if has_advanced else None)
 
 
 async def _record_events(
@@ -248,7 +252,7 @@ async def _record_events(
     if plan.phase is Phase.FAILED:
         await env.recorder.record(restore, plan.verdict.reason, plan.verdict.message, kind="Warning")
     elif plan.phase is Phase.COMPLETE:
-        messages = {each["type"]: each["message"] for each in status["conditions"]}
+        messages = {condition["type"]: condition["message"] for condition in status["conditions"]}
         await env.recorder.record(restore, "RestoreComplete", messages["Complete"], kind="Normal")
         if warning := messages.get(later_writes.CONDITION):
             await env.recorder.record(restore, later_writes.CONDITION, warning, kind="Warning")

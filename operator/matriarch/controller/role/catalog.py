@@ -59,8 +59,8 @@ WHERE nspname = ANY($1) AND rolname = ANY($2) AND grantor = owner AND grantee <>
 
 async def read_roles(connection: Connection) -> dict[str, ActualRole]:
     settings: dict[str, dict[tuple[str, str], str]] = defaultdict(dict)
-    for each in await server_roles.read_stored_settings(connection):
-        settings[each.role][each.database, each.name] = each.value
+    for stored in await server_roles.read_stored_settings(connection):
+        settings[stored.role][stored.database, stored.name] = stored.value
     return {
         name: ActualRole(
             attributes=role.attributes,

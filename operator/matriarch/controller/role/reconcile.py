@@ -117,7 +117,9 @@ def _resolve_claims(views: list[RoleView]) -> list[RoleView]:
 async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: datetime) -> None:
     """Apply or drop the roles on every writable server, and then write their Secrets. Raises Unavailable."""
     cluster = read_cluster(resource)
-    servers: list[Connect] = [partial(sql.connect, env, each) for each in await sql.writable_clusters(env, resource)]
+    servers: list[Connect] = [
+        partial(sql.connect, env, writable) for writable in await sql.writable_clusters(env, resource)
+    ]
     existing = await _read_secrets(env, cluster, views)
     application = existing[cluster.app_secret]
     if application is None or not password_of(application):

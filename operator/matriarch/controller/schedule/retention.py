@@ -102,7 +102,7 @@ def _expiring_fields(report: Result) -> dict[str, Any]:
     """Return the status fields that list the backups that expire next."""
     if not report.going_count:
         return {}
-    expiring = [{"backup": one.name, "after": one.after} for one in report.going]
+    expiring = [{"backup": backup.name, "after": backup.after} for backup in report.going]
     return {"expiring": expiring, "expiringTotal": report.going_count}
 
 

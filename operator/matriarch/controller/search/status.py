@@ -46,11 +46,11 @@ async def report(env: Env, found: Object, observed: Observed) -> Verdict:
     METRICS.search_indexes[place] = search_gauges(status, verdict.reason, observed.slot, now)
     if status != previous:
         await apply_status(env, found, status, if_same="uid")
-        before = {(each.type, each.reason) for each in index.status.conditions}
-        for each in status["conditions"]:
-            is_warning = each["type"] in ("Stalled", "SlotDropped", "DocumentsRejected", "LossyMapping")
-            if is_warning and (each["type"], each["reason"]) not in before:
-                await env.recorder.record(found, each["reason"], each["message"], kind="Warning")
+        before = {(condition.type, condition.reason) for condition in index.status.conditions}
+        for condition in status["conditions"]:
+            is_warning = condition["type"] in ("Stalled", "SlotDropped", "DocumentsRejected", "LossyMapping")
+            if is_warning and (condition["type"], condition["reason"]) not in before:
+                await env.recorder.record(found, condition["reason"], condition["message"], kind="Warning")
     return verdict
 
 
@@ -115,7 +115,9 @@ def _verdict(index: SearchIndex, observed: Observed) -> Verdict:
 
 def _was_ready(index: SearchIndex) -> bool:
     is_current = index.status.observed_generation == index.metadata.generation  # a deletion raises the generation too
-    return is_current and any((each.type, each.status) == ("Ready", "True") for each in index.status.conditions)
+    return is_current and any(
+        (condition.type, condition.status) == ("Ready", "True") for condition in index.status.conditions
+    )
 
 
 def _warnings(index: SearchIndex, observed: Observed, verdict: Verdict, rejected: int) -> list[Condition]:

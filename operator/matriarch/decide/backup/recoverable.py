@@ -99,8 +99,8 @@ def recovery_windows(status: Status) -> list[tuple[str, str]]:
     backup = status.get("backup") or {}
     live = status.get("recoveryWindow")
     place = (backup.get("bases") or live or {}).get("place")
-    store: Status = next((each for each in backup.get("stores") or () if place and each.get("place") == place), {})
-    periods = [(each["since"], each["until"]) for each in (store.get("wal") or {}).get("windows") or ()]
+    store: Status = next((entry for entry in backup.get("stores") or () if place and entry.get("place") == place), {})
+    periods = [(period["since"], period["until"]) for period in (store.get("wal") or {}).get("windows") or ()]
     if live and live["place"] == place:
         # The store knows only when a segment arrived, which may be long after its last commit.
         periods = [(since, min(until, live["until"])) for since, until in periods if since <= live["until"]]

@@ -55,9 +55,9 @@ class ScriptPlanner:
 
     def _required(self, name: str) -> list[str]:
         def visit(dependent: str) -> Iterator[str]:
-            for each in self._available[dependent].requires:
-                if each in self._schema_of:  # Otherwise PostgreSQL reports that it is missing.
-                    yield from (*visit(each), each)
+            for required in self._available[dependent].requires:
+                if required in self._schema_of:  # Otherwise PostgreSQL reports that it is missing.
+                    yield from (*visit(required), required)
 
         return list(dict.fromkeys(visit(name)))
 
@@ -66,14 +66,14 @@ class ScriptPlanner:
         if self._available[name].trusted and not self._available[name].relocatable:
             return [script]  # TimescaleDB cannot be moved. Like any trusted script, it is written for such schemas.
         statements = [script]
-        for number, schema in enumerate(sorted({self._schema_of[each] for each in after} - self._private)):
+        for number, schema in enumerate(sorted({self._schema_of[extension] for extension in after} - self._private)):
             original = f"{_STAGING}_{number}"
             statements = [
                 f"ALTER SCHEMA {quote(schema)} RENAME TO {original}",
                 f"CREATE SCHEMA {quote(schema)}",
-                *(self._move(each, schema) for each in before if self._schema_of[each] == schema),
+                *(self._move(extension, schema) for extension in before if self._schema_of[extension] == schema),
                 *statements,
-                *(self._move(each, original) for each in after if self._schema_of[each] == schema),
+                *(self._move(extension, original) for extension in after if self._schema_of[extension] == schema),
                 f"DROP SCHEMA {quote(schema)}",
                 f"ALTER SCHEMA {original} RENAME TO {quote(schema)}",
             ]

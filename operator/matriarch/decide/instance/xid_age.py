@@ -27,18 +27,18 @@ class XidAge:
 def warnings(found: Sequence[XidAge]) -> tuple[str, ...]:
     """Return a warning for each problem, with its effect and what to do."""
     old = [
-        f"database {each.name} has not been frozen for {each.age // 1_000_000} million transactions, and "
+        f"database {database.name} has not been frozen for {database.age // 1_000_000} million transactions, and "
         "wraparound protection stops all writes at 2100 million; remove whatever blocks vacuum (see "
         "pg_stat_activity, pg_prepared_xacts, pg_replication_slots), then run in that database: VACUUM "
         "(FREEZE)"
-        for each in found
-        if each.age > WARNING_AGE
+        for database in found
+        if database.age > WARNING_AGE
     ]
     resorted = [
-        f"the image's collation version differs from that of database {each.name}, so its indexes may miss "
-        f"rows; run in that database: REINDEX DATABASE CONCURRENTLY {each.name}; ALTER DATABASE {each.name} "
+        f"the image's collation version differs from that of database {database.name}, so its indexes may miss "
+        f"rows; run in that database: REINDEX DATABASE CONCURRENTLY {database.name}; ALTER DATABASE {database.name} "
         "REFRESH COLLATION VERSION"
-        for each in found
-        if each.collation_changed
+        for database in found
+        if database.collation_changed
     ]
     return (*old[:MAX_REPORTED], *resorted[:MAX_REPORTED])

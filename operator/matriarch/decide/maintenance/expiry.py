@@ -120,7 +120,7 @@ def classify(expiry: Expiry, value: object) -> RowState:
         value = int(value) if value.isdecimal() and len(value) < 20 else float(value)
     if isinstance(value, int | float):
         if expiry.expired_numbers.start <= value < expiry.expired_numbers.stop:
-            is_duration = any(value < each.stop and value % each.step == 0 for each in expiry.durations)
+            is_duration = any(value < span.stop and value % span.step == 0 for span in expiry.durations)
             return RowState.DURATION if is_duration else RowState.EXPIRED
         is_live = any(live.start <= value < live.stop for live in expiry.live_numbers)
         return RowState.LIVE if is_live else RowState.UNKNOWN_UNIT

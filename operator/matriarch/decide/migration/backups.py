@@ -44,6 +44,6 @@ def rollback_backups(migrations: Iterable[Mapping[str, Any]], backups: Iterable[
     A backup is identified by its ID or, if its resource was deleted, by that name, which its manifest records.
     """
     ids = {backup["metadata"]["name"]: status_of(backup).get("id") for backup in backups}
-    physical = [each for each in migrations if (each["spec"].get("backup") or {}).get("method") == "physical"]
+    physical = [obj for obj in migrations if (obj["spec"].get("backup") or {}).get("method") == "physical"]
     names = [status_of(migration).get("backup") for migration in physical]
     return tuple(ids.get(name) or name for name in names if name)

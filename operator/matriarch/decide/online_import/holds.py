@@ -83,7 +83,7 @@ def _rank(resource: Object) -> tuple[bool, bool, str, str]:
 def cluster_condition(imports: Iterable[Object], cluster: str) -> list[Condition]:
     """Repeat the state of the cluster's Import, because `matriarch status` and the dashboard read only the cluster."""
     for resource in sorted(imports, key=_rank):
-        stored = {each["type"]: each for each in status_of(resource).get("conditions") or ()}
+        stored = {entry["type"]: entry for entry in status_of(resource).get("conditions") or ()}
         if "Ready" in stored and _operation_on(resource, cluster):
             ready = stored["Ready"]
             side = side_of(resource, cluster)

@@ -93,13 +93,13 @@ def operations_of(resources: Iterable[Object], now: datetime) -> tuple[Operation
         "DatabaseCluster": _cluster,
     }
     operations: list[Operation] = []
-    for each in resources:
-        metadata = each["metadata"]
-        status = each.get("status") or {}
+    for resource in resources:
+        metadata = resource["metadata"]
+        status = resource.get("status") or {}
         if not metadata.get("deletionTimestamp") and status.get("phase") not in (Phase.COMPLETE, Phase.FAILED):
             conditions = {condition["type"]: condition for condition in status.get("conditions") or ()}
-            operations += readers[each["kind"]](
-                _Resource(metadata["name"], metadata, each["spec"], status, conditions, now)
+            operations += readers[resource["kind"]](
+                _Resource(metadata["name"], metadata, resource["spec"], status, conditions, now)
             )
     return tuple(operations)
 
@@ -110,9 +110,9 @@ def inherited(of_parent: Iterable[Operation]) -> tuple[Operation, ...]:
     Queued ones do not count, because they may be waiting for this member's parts or for another member.
     """
     return tuple(
-        replace(each, allows=each.allows | (ALL - (STOPS if each.kind is MIGRATION else {HIBERNATION})))
-        for each in of_parent
-        if each.queued_at is None
+        replace(operation, allows=operation.allows | (ALL - (STOPS if operation.kind is MIGRATION else {HIBERNATION})))
+        for operation in of_parent
+        if operation.queued_at is None
     )
 
 

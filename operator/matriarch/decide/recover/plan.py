@@ -122,10 +122,12 @@ def _reclone(instance: Instance) -> RecoveryStep:
 
 def _corruption(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _Draft) -> None:
     damaged = [instance for instance in cluster.instances if instance.checksum_failures]
-    draft.findings += [f"{each.name} has had {each.checksum_failures} page checksum failures." for each in damaged]
+    for instance in damaged:
+        draft.findings.append(f"{instance.name} has had {instance.checksum_failures} page checksum failures.")
     if not damaged and not cluster.sqlite:
         draft.findings.append("No instance reports a page checksum failure.")
-    primary_intact = any(each.name == cluster.leader and each.checksum_failures == 0 for each in cluster.instances)
+    intact = {instance.name for instance in cluster.instances if instance.checksum_failures == 0}
+    primary_intact = cluster.leader in intact
     wants_restore = request.before or request.copy_name or request.in_place or request.backup or request.restore_spec
     if damaged and primary_intact and cluster.available and not wants_restore:
         # The primary is checked first, because a replica may have the only good copy of another page.
@@ -141,16 +143,20 @@ def _corruption(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft:
 def _hardware(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _Draft) -> None:
     name = request.cluster
     known = [instance.name for instance in cluster.instances]
-    if unknown := [each for each in request.failed_instances if each not in known]:
+    if unknown := [requested for requested in request.failed_instances if requested not in known]:
         raise Refused(f"{name} has no instance {unknown[0]}. Its instances are: {', '.join(known)}.", reason="NotFound")
-    failed = [each for each in cluster.instances if each.hardware_fault or each.name in request.failed_instances]
-    draft.findings += [f"{each.name}: {each.hardware_fault or 'named with --instance'}." for each in failed]
+    failed = []
+    for instance in cluster.instances:
+        if instance.hardware_fault or instance.name in request.failed_instances:
+            failed.append(instance)
+            cause = instance.hardware_fault or "named with --instance"
+            draft.findings.append(f"{instance.name}: {cause}.")
     if not failed:
         draft.findings.append("No node or volume is known to be lost. Name a failed instance with --instance.")
         if any(not instance.ready for instance in cluster.instances):  # the operator may be rebuilding it already
             draft.steps.append(RecoveryStep(Action.AWAIT_READY, name))
         return
-    survivors = [each for each in cluster.instances if each not in failed and each.promotable]
+    survivors = [instance for instance in cluster.instances if instance not in failed and instance.promotable]
     if cluster.sqlite or not survivors:
         draft.findings.append("No instance is left that could become the primary.")
         _restore(request, diagnosis, draft)

@@ -32,8 +32,8 @@ def newest_after(end: WalPosition, history: Sequence[Switch], found: Iterable[Ev
     def is_later(at: WalPosition) -> bool:
         return (at.lsn if at.timeline >= end.timeline else min(at.lsn, forks.get(at.timeline, 0))) > end.lsn
 
-    later = (each for each in found if is_later(each.position))  # Uploads finish out of order.
-    return max(later, key=lambda each: (each.position.timeline, each.position.lsn, each.time), default=None)
+    later = (write for write in found if is_later(write.position))  # Uploads finish out of order.
+    return max(later, key=lambda write: (write.position.timeline, write.position.lsn, write.time), default=None)
 
 
 def is_safety_backup(resource: str | None) -> bool:

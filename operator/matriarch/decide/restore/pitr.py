@@ -161,7 +161,7 @@ def route(
     lost = _timeline_without_history(base, timeline, archive)
     segments = archive.stored
     if lost is not None:  # it may be the right timeline, so follow no WAL past its possible start
-        segments = segments.select(each.part(0, lost[1]) for each in segments.ranges)
+        segments = segments.select(span.part(0, lost[1]) for span in segments.ranges)
     far = reach(base, timeline, line, segments)
     number = far.last // SEGMENT_SIZE
     begins = timeline_starts(base, line)
@@ -205,7 +205,7 @@ def _earlier_fork(base: BaseBackup, archive: Archive) -> tuple[Switch, datetime]
     own = {base.timeline, *(s.parent for s in lines.get(base.timeline, ()))}
     fork = next(s for s in lines[newest] if s.timeline not in own)
     since = {s.timeline for s in lines[newest] if s.timeline >= fork.timeline}
-    return fork, min(stored.earliest_upload(each) for each in stored.ranges if each.timeline in since)
+    return fork, min(stored.earliest_upload(span) for span in stored.ranges if span.timeline in since)
 
 
 def _refuse_abandoned_timeline(
@@ -234,9 +234,9 @@ def _timeline_without_history(base: BaseBackup, timeline: int, archive: Archive)
     A timeline that starts before the backup's end cannot descend from the backup, and is ignored.
     """
     first: dict[int, int] = {}
-    for each in archive.stored.ranges:
-        if each.timeline > timeline and each.timeline not in archive.histories:
-            first.setdefault(each.timeline, each.first)
+    for span in archive.stored.ranges:
+        if span.timeline > timeline and span.timeline not in archive.histories:
+            first.setdefault(span.timeline, span.first)
     later = ((t, n) for t, n in first.items() if n >= base.stop // SEGMENT_SIZE)
     return min(later, key=lambda found: (found[1], found[0]), default=None)
 

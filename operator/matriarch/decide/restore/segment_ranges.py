@@ -76,14 +76,14 @@ class SegmentRanges(Mapping[tuple[int, int], datetime]):
         raise KeyError(key)
 
     def __iter__(self) -> Iterator[tuple[int, int]]:
-        return ((each.timeline, number) for each in self.ranges for number in range(each.first, each.end))
+        return ((span.timeline, number) for span in self.ranges for number in range(span.first, span.end))
 
     def __len__(self) -> int:
-        return sum(each.end - each.first for each in self.ranges)
+        return sum(span.end - span.first for span in self.ranges)
 
     @property
     def timelines(self) -> set[int]:
-        return {each.timeline for each in self.ranges}
+        return {span.timeline for span in self.ranges}
 
     def time_at(self, position: int) -> datetime:
         return datetime.fromtimestamp(self._times[position], UTC)
@@ -141,5 +141,5 @@ class SegmentRanges(Mapping[tuple[int, int], datetime]):
         return self._latest[start, end]
 
     def newest_first(self) -> Iterator[tuple[int, int]]:
-        for each in reversed(self.ranges):
-            yield from ((each.timeline, number) for number in reversed(range(each.first, each.end)))
+        for span in reversed(self.ranges):
+            yield from ((span.timeline, number) for number in reversed(range(span.first, span.end)))

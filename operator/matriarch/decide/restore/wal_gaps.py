@@ -73,17 +73,17 @@ def find_gaps(
     ranges = [reach(b, timeline, line, stored) for b in led]
     begun = min(segments.first for segments in stored.ranges)
     ends: dict[int, WalGap] = {}
-    for base, one in zip(led, ranges, strict=True):
-        if not one.gap:
+    for base, base_range in zip(led, ranges, strict=True):
+        if not base_range.gap:
             continue
-        first = one.last // SEGMENT_SIZE  # the first missing segment
-        following = bisect_right(ranges, one.last, key=lambda each: each.first)
+        first = base_range.last // SEGMENT_SIZE  # the first missing segment
+        following = bisect_right(ranges, base_range.last, key=lambda span: span.first)
         until = ranges[following].first_time if following < len(ranges) else None
         missing = (timeline_at(timeline_starts(base, line), first), first)
         if missing > (settled if until is None else overdue):  # it may be in flight
             continue
         if until is None or first >= begun:  # WAL from before archiving began is not a gap
-            ends[one.last] = WalGap(since=one.last_time, until=until, lacking=one.gap)
+            ends[base_range.last] = WalGap(since=base_range.last_time, until=until, lacking=base_range.gap)
     return tuple(ends.values())
 
 

@@ -30,7 +30,7 @@ def key_secret_names(cluster: Object, backups: Sequence[Object]) -> set[str]:
     metadata = cluster["metadata"]
     parent = (metadata.get("labels") or {}).get("matriarch.dev/parent", metadata["name"])
     settings = cluster["spec"].get("backup") or {}
-    holders = [each.get("encryption") or {} for each in (settings, *(settings.get("stores") or ()))]
+    holders = [section.get("encryption") or {} for section in (settings, *(settings.get("stores") or ()))]
     holders += [backup.get("status") or {} for backup in backups]
     named = {holder["keySecret"]["name"] for holder in holders if holder.get("keySecret")}
     return {f"{metadata['name']}-ca", f"{parent}-ca", f"{metadata['name']}-backup-key", *named}

@@ -60,7 +60,7 @@ def predict_with_interval(series: Values, steps: int, *, accumulates: bool) -> P
     methods = GROWTH_METHODS if accumulates else LEVEL_METHODS
     errors = {name: errors_of(method) for name, method in methods.items()}
     first = next(iter(methods))
-    means = {name: float(np.nanmean(each)) for name, each in errors.items()}
+    means = {name: float(np.nanmean(model_errors)) for name, model_errors in errors.items()}
     best = min(means, key=lambda name: means[name] * (1 if name == first else _REQUIRED_LEAD))
     backtest = Backtest(len(origins), means[best], float(np.nanmean(errors_of(baselines.straight_line))), best)
     return Prediction(methods[best](series, steps), _margins(errors[best], days, steps), backtest)

@@ -62,9 +62,9 @@ def blocking_chains(sessions: Sequence[RunningStatement]) -> Iterator[Finding]:
         depth = 0
         while level:
             blocked |= level
-            level = {waiter for each in level for waiter in waiters.get(each, ())} - blocked
+            level = {waiter for blocked_pid in level for waiter in waiters.get(blocked_pid, ())} - blocked
             depth += 1
-        longest = max((by_pid[each] for each in blocked), key=lambda session: session.waiting_seconds)
+        longest = max((by_pid[blocked_pid] for blocked_pid in blocked), key=lambda session: session.waiting_seconds)
         if longest.waiting_seconds < LOCK_WAIT_SECONDS:
             continue
         name = f"process {pid}" if pid else "a prepared transaction"
@@ -110,16 +110,16 @@ def idle_transactions(sessions: Iterable[RunningStatement]) -> Iterator[Finding]
 
 
 def forgotten_transactions(prepared: Iterable[facts.PreparedTransaction]) -> Iterator[Finding]:
-    for each in prepared:
-        if each.age_seconds >= IDLE_SECONDS:
+    for transaction in prepared:
+        if transaction.age_seconds >= IDLE_SECONDS:
             yield Finding(
                 id="prepared-transaction",
                 severity="warning",
-                subject=f"transaction {each.transaction_id}",
-                title=f"The prepared transaction {each.transaction_id} keeps its locks and holds back vacuum",
+                subject=f"transaction {transaction.transaction_id}",
+                title=f"The prepared transaction {transaction.transaction_id} keeps its locks and holds back vacuum",
                 fix="Find it in pg_prepared_xacts, and end it with COMMIT PREPARED or ROLLBACK PREPARED.",
-                evidence={"ageSeconds": _rounded(each.age_seconds)},
-                database=each.database,
+                evidence={"ageSeconds": _rounded(transaction.age_seconds)},
+                database=transaction.database,
             )
 
 
@@ -141,21 +141,25 @@ def connections_near_limit(limits: Iterable[facts.ConnectionLimit]) -> Iterator[
 
 
 def wraparound(ages: Iterable[facts.DatabaseAge]) -> Iterator[Finding]:
-    for each in ages:
+    for entry in ages:
         # Autovacuum does not have to freeze before freeze_max_age, so reaching that age is normal.
-        if each.age < min(max(AGE, each.freeze_max_age * 1.25), CRITICAL_AGE):
+        if entry.age < min(max(AGE, entry.freeze_max_age * 1.25), CRITICAL_AGE):
             continue
-        vacuum = "vacuum this database as a superuser" if each.allows_connections else "wait for autovacuum"
+        vacuum = "vacuum this database as a superuser" if entry.allows_connections else "wait for autovacuum"
         yield Finding(
             id="wraparound",
-            severity=_severity(critical=each.age >= CRITICAL_AGE),
-            subject=f"{each.counter} IDs of {each.database}",
-            title=f"The database {each.database} has used {each.age / 2**31:.0%} of its {each.counter} IDs",
+            severity=_severity(critical=entry.age >= CRITICAL_AGE),
+            subject=f"{entry.counter} IDs of {entry.database}",
+            title=f"The database {entry.database} has used {entry.age / 2**31:.0%} of its {entry.counter} IDs",
             fix=f"End old transactions and drop abandoned replication slots, then {vacuum}. "
             "PostgreSQL refuses writes when the IDs run out.",
-            evidence={"age": each.age, "freezeMaxAge": each.freeze_max_age, "remainingIds": 2**31 - each.age},
-            sql="VACUUM;" if each.allows_connections else None,
-            database=each.database,
+            evidence={
+                "age": entry.age,
+                "freezeMaxAge": entry.freeze_max_age,
+                "remainingIds": 2**31 - entry.age,
+            },
+            sql="VACUUM;" if entry.allows_connections else None,
+            database=entry.database,
         )
 
 
@@ -228,21 +232,28 @@ def dead_rows(database: str, tables: Iterable[facts.DeadRows]) -> Iterator[Findi
 
 
 def bloat(database: str, relations: Iterable[facts.RelationSize]) -> Iterator[Finding]:
-    for each in relations:
-        wasted = each.size_bytes - each.needed_bytes
-        if wasted < max(BLOAT_BYTES, each.size_bytes * (INDEX_BLOAT_SHARE if each.is_index else TABLE_BLOAT_SHARE)):
+    for relation in relations:
+        wasted = relation.size_bytes - relation.needed_bytes
+        tolerated_share = INDEX_BLOAT_SHARE if relation.is_index else TABLE_BLOAT_SHARE
+        if wasted < max(BLOAT_BYTES, relation.size_bytes * tolerated_share):
             continue
+        if relation.is_index:
+            fix = "Rebuild the index. Reads and writes continue meanwhile."
+            sql = f"REINDEX INDEX CONCURRENTLY {relation.name};"
+        else:
+            fix = (
+                "New rows will reuse the space. To release it now, use pg_repack, or VACUUM FULL in a maintenance "
+                "window: it blocks reads and writes, and needs space for a copy."
+            )
+            sql = f"VACUUM (FULL, ANALYZE) {relation.name};"
         yield Finding(
             id="bloat",
             severity="warning",
-            subject=each.name,
-            title=f"About {wasted / each.size_bytes:.0%} of {each.name} is unused space",
-            fix="Rebuild the index. Reads and writes continue meanwhile."
-            if each.is_index
-            else "New rows will reuse the space. To release it now, use pg_repack, or VACUUM FULL in a maintenance "
-            "window: it blocks reads and writes, and needs space for a copy.",
-            evidence={"sizeBytes": each.size_bytes, "estimatedUnusedBytes": wasted},
-            sql=f"REINDEX INDEX CONCURRENTLY {each.name};" if each.is_index else f"VACUUM (FULL, ANALYZE) {each.name};",
+            subject=relation.name,
+            title=f"About {wasted / relation.size_bytes:.0%} of {relation.name} is unused space",
+            fix=fix,
+            evidence={"sizeBytes": relation.size_bytes, "estimatedUnusedBytes": wasted},
+            sql=sql,
             database=database,
         )
 

@@ -86,7 +86,7 @@ async def _check_catalog(reader: Reader) -> list[Row]:
     rows = []
     for check, query, result, detail in checks:
         found = await reader.try_fetch(check, query)
-        rows += [Row(check, reader.database, result, each[0], detail) for each in found or []]
+        rows += [Row(check, reader.database, result, record[0], detail) for record in found or []]
         if not found:
             rows.append(Row(check, reader.database, "skipped" if found is None else "ok"))
     return rows

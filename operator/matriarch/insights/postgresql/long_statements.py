@@ -13,30 +13,36 @@ LONG_SECONDS = 60.0
 
 
 def long_statements(sessions: Iterable[RunningStatement]) -> Iterator[Finding]:
-    for each in sessions:
-        if each.state != "active" or each.age_seconds is None or each.age_seconds < LONG_SECONDS:
+    for session in sessions:
+        if session.state != "active" or session.age_seconds is None or session.age_seconds < LONG_SECONDS:
             continue
-        is_expected = each.system or each.application == "pg_dump"
+        is_expected = session.system or session.application == "pg_dump"
+        if is_expected:
+            fix = "It is part of a backup, a migration, replication or maintenance. Wait for it to finish."
+        elif session.cancel_obstacle:
+            fix = session.cancel_obstacle
+        else:
+            fix = (
+                f"If it is not needed, cancel it with `matriarch activity --cancel {session.id}` or on the dashboard's "
+                "Activity page. statement_timeout limits later statements."
+            )
+        age = duration(session.age_seconds)
         yield Finding(
             id="long-running-query",
             severity="info" if is_expected else "warning",
-            subject=f"process {each.pid} on {each.instance}",
-            title=f"Process {each.pid} on {each.instance} has run one statement for {duration(each.age_seconds)}",
-            fix="It is part of a backup, a migration, replication or maintenance. Wait for it to finish."
-            if is_expected
-            else each.cancel_obstacle
-            or f"If it is not needed, cancel it with `matriarch activity --cancel {each.id}` or on the dashboard's "
-            "Activity page. statement_timeout limits later statements.",
+            subject=f"process {session.pid} on {session.instance}",
+            title=f"Process {session.pid} on {session.instance} has run one statement for {age}",
+            fix=fix,
             evidence={
-                "pid": each.pid,
-                "instance": each.instance,
-                "role": each.role,
-                "application": each.application,
-                "ageSeconds": round(each.age_seconds, 1),
-                "waitEvent": each.wait_event,
-                "blockedBy": ", ".join(map(str, each.blocked_by[:_MAX_LISTED])) or None,
-                "statementId": each.id,
+                "pid": session.pid,
+                "instance": session.instance,
+                "role": session.role,
+                "application": session.application,
+                "ageSeconds": round(session.age_seconds, 1),
+                "waitEvent": session.wait_event,
+                "blockedBy": ", ".join(map(str, session.blocked_by[:_MAX_LISTED])) or None,
+                "statementId": session.id,
             },
-            database=each.database,
-            query=each.query,
+            database=session.database,
+            query=session.query,
         )

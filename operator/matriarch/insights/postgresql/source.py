@@ -150,7 +150,7 @@ class PostgresSource:
             return
         changes = await asyncio.to_thread(self.store.record_statements, self._server.instance, snapshot)
         keys = await self._traffic.application_statements(
-            connection, {key: each.calls for key, each in changes.items()}
+            connection, {key: counters.calls for key, counters in changes.items()}
         )
         if keys:
             self._mean_query_ms = sum(changes[key].total_ms for key in keys) / sum(changes[key].calls for key in keys)

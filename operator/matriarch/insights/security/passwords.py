@@ -16,7 +16,7 @@ def is_guessable(role: str, stored: str) -> bool | None:
     candidates = dict.fromkeys((role, *COMMON))
     if stored.startswith("md5"):
         try:
-            digests = [hashlib.md5((each + role).encode(), usedforsecurity=False).hexdigest() for each in candidates]
+            digests = [hashlib.md5((guess + role).encode(), usedforsecurity=False).hexdigest() for guess in candidates]
         except ValueError:  # a FIPS build without MD5
             return None
         return stored[3:] in digests
@@ -24,6 +24,6 @@ def is_guessable(role: str, stored: str) -> bool | None:
     if iterations is None or int(iterations[1]) > MAX_ITERATIONS:
         return None
     try:
-        return any(scram.matches(each, stored) for each in candidates)
+        return any(scram.matches(guess, stored) for guess in candidates)
     except ValueError:
         return None

@@ -48,16 +48,16 @@ def large_wal(name: str, wal_bytes: int) -> Iterator[Finding]:
 
 
 def foreign_key_violations(violations: Iterable[Violation]) -> Iterator[Finding]:
-    for each in violations:
+    for violation in violations:
         yield Finding(
             id="foreign-key-violation",
             severity="warning",
-            subject=f"{each.table} -> {each.parent}",
-            title=f"Rows of {each.table} refer to missing rows of {each.parent}",
+            subject=f"{violation.table} -> {violation.parent}",
+            title=f"Rows of {violation.table} refer to missing rows of {violation.parent}",
             fix="List the rows with this statement, then correct or delete them. Every connection that writes needs "
             "PRAGMA foreign_keys = ON.",
-            evidence={"rows": each.rows},
-            sql=f"PRAGMA foreign_key_check({quote(each.table)});",
+            evidence={"rows": violation.rows},
+            sql=f"PRAGMA foreign_key_check({quote(violation.table)});",
         )
 
 
@@ -79,21 +79,21 @@ def unindexed_foreign_keys(keys: Iterable[ForeignKey], rows: RowCounts) -> Itera
 def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding]:
     """Report each advised index once, and the scans and sorts that no advised index removes."""
     advised: set[str] = set()
-    for each in advice:
-        name = f"statement {each.number}"
-        query = redact(each.statement)
-        plan = "\n".join(each.plan)
-        if each.error is not None:
+    for result in advice:
+        name = f"statement {result.number}"
+        query = redact(result.statement)
+        plan = "\n".join(result.plan)
+        if result.error is not None:
             yield Finding(
                 id="statement-not-planned",
                 severity="warning",
                 subject=name,
-                title=f"Statement {each.number} cannot be planned: {each.error}",
+                title=f"Statement {result.number} cannot be planned: {result.error}",
                 fix="Correct or remove it. End each statement with a semicolon. The application's own functions are "
                 "not available here.",
                 query=query,
             )
-        for index in each.indexes:
+        for index in result.indexes:
             column_list = ", ".join(column.name for column in index.columns)
             subject = f"{index.table}({column_list})"
             if subject in advised:
@@ -106,32 +106,32 @@ def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding
                 subject=subject,
                 title=f"An index on {subject} avoids {'a full scan' if index.avoids_scan else 'a sort'} in {name}",
                 fix="Create the index in a migration. SQLite's planner chose it on a copy of the schema.",
-                evidence={"statement": each.number, **_row_evidence(rows.get(index.table))},
+                evidence={"statement": result.number, **_row_evidence(rows.get(index.table))},
                 sql=_create_index(index.table, index.columns),
                 query=query,
-                plan=f"before: {'; '.join(each.plan)}\nafter:  {'; '.join(each.plan_after)}",
+                plan=f"before: {'; '.join(result.plan)}\nafter:  {'; '.join(result.plan_after)}",
                 basis="estimated",
             )
-        for table in each.scanned_tables:
+        for table in result.scanned_tables:
             yield Finding(
                 id="full-scan",
                 severity="info",
                 subject=f"{table} in {name}",
-                title=f"Statement {each.number} reads all of {table}, and no plain index avoids that",
+                title=f"Statement {result.number} reads all of {table}, and no plain index avoids that",
                 fix="Add a selective condition. A function of a column needs an expression index, and a search within "
                 "text needs FTS5.",
-                evidence={"statement": each.number, **_row_evidence(rows.get(table))},
+                evidence={"statement": result.number, **_row_evidence(rows.get(table))},
                 query=query,
                 plan=plan,
             )
-        if each.sorts:
+        if result.sorts:
             yield Finding(
                 id="temporary-sort",
                 severity="info",
                 subject=name,
-                title=f"Statement {each.number} sorts in a temporary B-tree, and no plain index avoids that",
+                title=f"Statement {result.number} sorts in a temporary B-tree, and no plain index avoids that",
                 fix="This matters only for many rows. Filter first, or order by columns of the table that is filtered.",
-                evidence={"statement": each.number},
+                evidence={"statement": result.number},
                 query=query,
                 plan=plan,
             )

@@ -19,7 +19,7 @@ async def read_given_passwords(blueprint: Blueprint, kube: Kube, *, superuser_ac
         references.append(_reference("owner", passwords.owner, blueprint.defaults.owner, blueprint.app_secret))
     if passwords.superuser is not None and superuser_access:
         references.append(_reference("superuser", passwords.superuser, "postgres", blueprint.superuser_secret))
-    secrets = {each.secret: await kube.get("Secret", blueprint.namespace, each.secret) for each in references}
+    secrets = {ref.secret: await kube.get("Secret", blueprint.namespace, ref.secret) for ref in references}
     return resolve(references, secrets)
 
 

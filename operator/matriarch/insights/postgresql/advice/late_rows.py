@@ -54,11 +54,12 @@ def _filtered_scans(plan: Plan, node: Node, *, is_filtered: bool) -> Iterator[No
         return
     is_filtered = is_filtered or "Filter" in node or (kind in _JOINS and _discards_rows(node))
     if "Relation Name" in node and kind != "Custom Scan":
-        yield from [node] if is_filtered else []
+        if is_filtered:
+            yield node
         return
     if kind == "CTE Scan":  # Only one level is followed, because nested CTEs can share a name.
-        named = (one for one in plan.nodes() if one.get("Subplan Name") == f"CTE {node['CTE Name']}")
-        inputs = [one for one in named if not Plan(one).has("CTE Scan")]
+        named = (subplan for subplan in plan.nodes() if subplan.get("Subplan Name") == f"CTE {node['CTE Name']}")
+        inputs = [subplan for subplan in named if not Plan(subplan).has("CTE Scan")]
     for child in inputs[:1] if kind == "Nested Loop" else inputs:
         yield from _filtered_scans(plan, child, is_filtered=is_filtered)
 

@@ -23,6 +23,7 @@ DOMINANT_SHARE = 0.1
 
 _EXCLUDED_LIST = re.compile(r"ALL \(+ARRAY\[")
 _PARAMETER = re.compile(r"\(*(\$\d+)(?:\)?::[^$()]+)*")
+_ANY_PARAMETER = re.compile(r"\$\d+")
 
 
 @dataclass(frozen=True, eq=False)
@@ -46,7 +47,7 @@ class Probe:
             # Any of the scan's conditions may be the selective one, so the index must serve all that it can.
             equal, ranges = filter_keys([c for c in comparisons(self.plan) if c.alias == self.guessed_alias])
             width = min(len(equal) + bool(ranges), 3)
-            return [one for one in plan_candidates if one.table != scan.table or len(one.keys) >= width]
+            return [index for index in plan_candidates if index.table != scan.table or len(index.keys) >= width]
         return plan_candidates
 
 
@@ -90,18 +91,30 @@ async def widest_probes(planner: Planner, probes: Sequence[Probe]) -> list[Probe
     """
     widest = []
     for probe in probes:
-        values: dict[str, str] = {}
-        if probe.plan.has("Limit") or any(orderings(probe.plan)):
-            for one in comparisons(probe.plan):
-                is_replaceable = _PARAMETER.fullmatch(one.operand) or _EXCLUDED_LIST.match(one.operand)
-                if is_replaceable and one.kind == "filter" and one.key.is_column:
-                    planner.check_time()
-                    distribution = await planner.distribution(probe.plan.scans[one.alias], unquote(one.key.expression))
-                    if distribution and (value := widest_value(distribution, one.operator)) is not None:
-                        values |= dict.fromkeys(re.findall(r"\$\d+", one.operand), value)
-        if values and (plan := await planner.explain(text := with_values(probe.text, values), probe.plan.search_path)):
+        if not probe.plan.has("Limit") and not any(orderings(probe.plan)):
+            continue
+        values = await _widest_values(planner, probe.plan)
+        if not values:
+            continue
+        text = with_values(probe.text, values)
+        if plan := await planner.explain(text, probe.plan.search_path):
             widest.append(Probe(probe.statement, text, plan))
     return widest
+
+
+async def _widest_values(planner: Planner, plan: Plan) -> dict[str, str]:
+    """Return the widest value for each parameter with which the plan filters a column."""
+    values: dict[str, str] = {}
+    for condition in comparisons(plan):
+        is_replaceable = _PARAMETER.fullmatch(condition.operand) or _EXCLUDED_LIST.match(condition.operand)
+        if not is_replaceable or condition.kind != "filter" or not condition.key.is_column:
+            continue
+        planner.check_time()
+        distribution = await planner.distribution(plan.scans[condition.alias], unquote(condition.key.expression))
+        value = widest_value(distribution, condition.operator) if distribution else None
+        if value is not None:
+            values |= dict.fromkeys(_ANY_PARAMETER.findall(condition.operand), value)
+    return values
 
 
 async def prepare_probes(planner: Planner, statements: Sequence[Statement], catalog: Catalog) -> list[Probe]:
@@ -142,8 +155,8 @@ async def _with_observed_rows(planner: Planner, probe: Probe) -> Probe:
     if scale > 0.5 or plan.has("Aggregate", "Limit", "Unique", "Group"):
         return probe
     conditions = comparisons(plan)
-    if not all(is_btree_condition(one) or one.operator == "<>" for one in conditions):  # A search explains few rows.
-        return probe
+    if not all(is_btree_condition(condition) or condition.operator == "<>" for condition in conditions):
+        return probe  # A search, such as LIKE, may be why so few rows are returned.
     for comparison in conditions:
         parameter = _PARAMETER.fullmatch(comparison.operand)
         if not parameter or comparison.kind != "filter" or not comparison.key.is_column:
