@@ -59,7 +59,7 @@ def _read_survivors(
 ) -> _Survivors:
     """Read full backups until one is intact: first those that remain, and those of an empty database last."""
     inventory = read_inventory(store, keys)
-    known = inventory.catalog
+    store_catalog = inventory.catalog
     survivors = _Survivors()
     good = [backup.manifest for backup in inventory.backups if backup.is_good]
     for manifest in sorted(good, key=lambda m: (m.body.physical is None and not m.body.tables, m.body.id in to_delete)):
@@ -67,7 +67,7 @@ def _read_survivors(
         is_deleted = manifest.body.id in to_delete
         if body.parent is not None or (is_deleted and not survivors.inconsistent):
             continue
-        read = verify_backup(store, known, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop)
+        read = verify_backup(store, store_catalog, manifest, keys, allow_unencrypted=True, tracker=tracker, stop=stop)
         if read.fault is not None:
             survivors.unreadable += (body.id,)
         elif read.whole and body.sqlite is not None and _fails_integrity_check(store, manifest, keys, stop):

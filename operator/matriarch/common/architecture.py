@@ -35,11 +35,11 @@ def node_architecture() -> str | None:
 
 def restore_warnings(backup: str | None) -> tuple[str, ...]:
     """Return a warning if a physical backup from the architecture `backup` is restored on another one."""
-    here = process_architecture()
-    if backup is None or here is None or backup == here:
+    current = process_architecture()
+    if backup is None or current is None or backup == current:
         return ()
     message = (
-        f"The backup was made on {backup} and restored on {here}. Indexes such as those of pg_trgm can then miss "
+        f"The backup was made on {backup} and restored on {current}. Indexes such as those of pg_trgm can then miss "
         f"rows: run REINDEX DATABASE in each database, or restore on {backup}."
     )
     return (message,)

@@ -46,7 +46,7 @@ async def together(*work: Coroutine[Any, Any, T]) -> list[T]:
     """Run coroutines concurrently. The first error cancels the others and is raised as it is."""
     try:
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(each) for each in work]
+            tasks = [group.create_task(coroutine) for coroutine in work]
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
     return [task.result() for task in tasks]

@@ -62,25 +62,25 @@ def _after_three_slashes(text: str) -> Path:
 
 
 def _in_project(text: str, migrations: Path | None) -> Path:
-    here = _locate(Path(), text)
+    path = _locate(Path(), text)
     project = _find_project(migrations)
     if project is not None:
         project_path = Path(os.path.normpath(_locate(project.url_base, text)))
         is_declared = Path(text) in project.declared_paths
-        if existing := _only_existing(here, project_path):
+        if existing := _only_existing(path, project_path):
             return existing
         # Other URLs, such as the target of a trial restore or file:./prisma/dev.db, mean what they say.
-        leads_to_base = here.parent != Path.cwd() and here.is_relative_to(project.url_base)
+        leads_to_base = path.parent != Path.cwd() and path.is_relative_to(project.url_base)
         if is_declared or (_is_project_url(text, project, migrations) and not leads_to_base):
-            here = project_path
+            path = project_path
     older = _locate(project.schema_folder if project else Path.cwd() / "prisma", text)
-    if _is_file(older) and not _is_file(here):
+    if _is_file(older) and not _is_file(path):
         raise Refused(
-            f"{here} does not exist, but {os.path.relpath(older)} does. Prisma before version 7 resolves a relative "
+            f"{path} does not exist, but {os.path.relpath(older)} does. Prisma before version 7 resolves a relative "
             f"path against the schema's directory. Use file:./{os.path.relpath(older)}, or an absolute path.",
             reason=Reason.DATABASE_NOT_FOUND,
         )
-    return here
+    return path
 
 
 def _find_project(migrations: Path | None) -> PrismaProject | None:

@@ -20,7 +20,9 @@ def camel_case(name: str) -> str:
 def to_document(value: Any) -> Any:
     """Return `value` as JSON data. The keys of dictionaries stay as they are."""
     if dataclasses.is_dataclass(value):
-        return {camel_case(each.name): to_document(getattr(value, each.name)) for each in dataclasses.fields(value)}
+        return {
+            camel_case(member.name): to_document(getattr(value, member.name)) for member in dataclasses.fields(value)
+        }
     if isinstance(value, list | tuple):
         return [to_document(item) for item in value]
     if isinstance(value, dict):

@@ -55,11 +55,12 @@ class Metrics:
 
 
 def _render_labels(labels: Mapping[str, object]) -> str:
-    pairs = ",".join(f'{name}="{_escape("" if value is None else str(value))}"' for name, value in labels.items())
+    pairs = ",".join(f'{name}="{_label_value(value)}"' for name, value in labels.items())
     return f"{{{pairs}}}" if pairs else ""
 
 
-def _escape(text: str) -> str:
+def _label_value(value: object) -> str:
+    text = "" if value is None else str(value)
     return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 

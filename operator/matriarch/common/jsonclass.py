@@ -102,13 +102,13 @@ def _decode_dataclass(kind: type, value: Any, path: str) -> Any:
     if unknown := sorted(value.keys() - fields.keys()):
         raise ValueError(f"{path}.{unknown[0]}: unknown field")
     hints = _hints(kind)
-    given = {name: _decode(hints[name], item, f"{path}.{name}") for name, item in value.items()}
+    arguments = {name: _decode(hints[name], item, f"{path}.{name}") for name, item in value.items()}
     for name, required in fields.items():
-        if required and name not in given:
+        if required and name not in arguments:
             raise ValueError(f"{path}.{name}: is missing")
-        if given.get(name, 0) is None and not _optional(hints[name]):
+        if arguments.get(name, 0) is None and not _optional(hints[name]):
             raise ValueError(f"{path}.{name}: must not be null")
-    return kind(**given)
+    return kind(**arguments)
 
 
 def _optional(kind: Any) -> bool:

@@ -9,11 +9,17 @@ from __future__ import annotations
 import json
 import os
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 _DATASOURCE = re.compile(r"^\s*datasource\s+\w+\s*\{([^}]*)\}", re.MULTILINE)
 _FILE_URL = re.compile(r"""^(?![ \t]*(?:#|//)).*?[=:"'`][ \t]*file:([^"'`?#\r\n]+)""", re.MULTILINE)
+_COMMENT_LINE = re.compile(r"(?m)^\s*//.*")
+_URL_SETTING = re.compile(r"\burl\s*=")  # in a datasource
+_SCHEMA_OPTION = re.compile(r"""\bschema:\s*["'](.+?)["']""")  # in the configuration
+_ADAPTER_OPTION = re.compile(r"\badapter\s*[(:]")
+_MAJOR_VERSION = re.compile(r"[\^~>=v ]*(\d+)")  # of a version or a range, such as ^6.1.0
 _ENV_FILES = (".env", ".env.local", ".env.development", ".env.test", ".env.production", ".env.example")
 
 
@@ -36,28 +42,39 @@ def prisma_major(package: Path) -> int | None:
         or _json_value(package / "package.json", "devDependencies", "prisma")
         or _json_value(package / "package.json", "dependencies", "prisma")
     )
-    return int(match[1]) if (match := re.match(r"[\^~>=v ]*(\d+)", version)) else None
+    match = _MAJOR_VERSION.match(version)
+    return int(match[1]) if match else None
 
 
 def find_project(start: Path) -> PrismaProject | None:
     """Return the project that the absolute path `start` belongs to, or None if it has no Prisma schema."""
     package = package_folder(start) or (start.parent if start.name == "prisma" else start)
     config = "\n".join(_read(package / f"prisma.config.{suffix}") for suffix in ("ts", "mts", "js", "mjs"))
-    named = [
-        *re.findall(r"""\bschema:\s*["'](.+?)["']""", config),
-        _json_value(package / "package.json", "prisma", "schema"),
-    ]
-    places = [start / "prisma", start, *(package / name for name in named if name), package / "prisma"]
-    for place in (*places, package / "prisma" / "schema"):
-        for path in [place] if place.suffix == ".prisma" else sorted(place.glob("*.prisma")):
-            if datasource := _DATASOURCE.search(re.sub(r"(?m)^\s*//.*", "", _read(path))):
-                folder = Path(os.path.normpath(path.parent))
-                texts = [datasource[1], config, _read(folder / ".env"), *(_read(package / name) for name in _ENV_FILES)]
-                declared = frozenset(Path(url.strip()) for url in _FILE_URL.findall("\n".join(texts)))
-                # A driver adapter in the configuration opens the file itself.
-                uses_schema = re.search(r"\burl\s*=", datasource[1]) and not re.search(r"\badapter\s*[(:]", config)
-                return PrismaProject(folder, folder if uses_schema else package, declared)
+    for path in _schema_files(start, package, config):
+        schema = _COMMENT_LINE.sub("", _read(path))
+        if datasource := _DATASOURCE.search(schema):
+            return _describe_project(package, path, datasource[1], config)
     return None
+
+
+def _schema_files(start: Path, package: Path, config: str) -> Iterator[Path]:
+    """Yield the files that may declare the datasource, in order of preference."""
+    names = [*_SCHEMA_OPTION.findall(config), _json_value(package / "package.json", "prisma", "schema")]
+    configured = [package / name for name in names if name]
+    for candidate in (start / "prisma", start, *configured, package / "prisma", package / "prisma" / "schema"):
+        if candidate.suffix == ".prisma":
+            yield candidate
+        else:
+            yield from sorted(candidate.glob("*.prisma"))
+
+
+def _describe_project(package: Path, schema_file: Path, datasource: str, config: str) -> PrismaProject:
+    folder = Path(os.path.normpath(schema_file.parent))
+    texts = [datasource, config, _read(folder / ".env"), *(_read(package / name) for name in _ENV_FILES)]
+    declared = frozenset(Path(url.strip()) for url in _FILE_URL.findall("\n".join(texts)))
+    # A driver adapter in the configuration opens the file itself.
+    uses_schema = _URL_SETTING.search(datasource) and not _ADAPTER_OPTION.search(config)
+    return PrismaProject(folder, folder if uses_schema else package, declared)
 
 
 def _read(path: Path) -> str:

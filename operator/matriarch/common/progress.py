@@ -104,10 +104,10 @@ class ProgressTracker:
         self._samples.append((now, self.bytes_done))
         while now - self._samples[0][0] > _RATE_WINDOW:
             self._samples.popleft()
-        then, done = self._samples[0]
-        rate = max(0, int((self.bytes_done - done) / (now - then))) if now > then else 0
-        left = self.bytes_total - self.bytes_done if self.bytes_total is not None else None
-        eta = left // rate if left is not None and left >= 0 and rate > 0 else None
+        sample_time, sample_bytes = self._samples[0]
+        rate = max(0, int((self.bytes_done - sample_bytes) / (now - sample_time))) if now > sample_time else 0
+        remaining = self.bytes_total - self.bytes_done if self.bytes_total is not None else None
+        eta = remaining // rate if remaining is not None and remaining >= 0 and rate > 0 else None
         return Progress(
             step=self.current,
             message=self._sentence(rate, eta),
@@ -124,8 +124,8 @@ class ProgressTracker:
         if self.bytes_done:
             parts.append(size(self.bytes_done))
         if rate:
-            most = f" (limit {size(self.throttle.rate)}/s)" if self.throttle is not None else ""
-            parts.append(f"{size(rate)}/s{most}")
+            limit = f" (limit {size(self.throttle.rate)}/s)" if self.throttle is not None else ""
+            parts.append(f"{size(rate)}/s{limit}")
         if self.tables_total:
             parts.append(f"{self.tables_done} of {self.tables_total} tables")
         if eta is not None and eta > 1:
@@ -145,8 +145,8 @@ def size(count: int) -> str:
 
 def duration(seconds: float) -> str:
     """Format a duration, such as `3 s`, `2 min` or `1 h 35 min`."""
-    whole = round(seconds)
-    if whole < 90:
-        return f"{whole} s"
-    minutes = round(whole / 60)
+    rounded = round(seconds)
+    if rounded < 90:
+        return f"{rounded} s"
+    minutes = round(rounded / 60)
     return f"{minutes} min" if minutes < 90 else f"{minutes // 60} h {minutes % 60} min"

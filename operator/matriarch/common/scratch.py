@@ -16,17 +16,17 @@ LIMIT_VARIABLE = "MATRIARCH_SCRATCH_BYTES"  # an emptyDir's size limit, which it
 _COMPRESSING = ("zfs", "btrfs", "bcachefs")
 
 
-def require_scratch(folder: Path, least: int) -> None:
-    """Raise Refused (NoRoom) if `least` bytes do not fit into the existing `folder`."""
+def require_scratch(folder: Path, min_bytes: int) -> None:
+    """Raise Refused (NoRoom) if `min_bytes` do not fit into the existing `folder`."""
     usage = shutil.disk_usage(folder)
     free = min(usage.free, int(os.environ.get(LIMIT_VARIABLE) or usage.free))
-    if least <= free or not usage.total or _may_compress(folder):  # Some network file systems report no size.
+    if min_bytes <= free or not usage.total or _may_compress(folder):  # Some network file systems report no size.
         return
     advice = "Choose a larger directory with --scratch."
     if field := os.environ.get(FIELD_VARIABLE):
         advice = f"Raise {field}.size, or set {field}.storageClassName if the node's disk is too small."
     raise Refused(
-        f"The temporary copy needs at least {size(least)}, but {folder} has {size(free)} free. {advice}",
+        f"The temporary copy needs at least {size(min_bytes)}, but {folder} has {size(free)} free. {advice}",
         reason=Reason.NO_ROOM,
     )
 

@@ -56,8 +56,8 @@ class VolumeMeter:
             return None
         free = disk.f_bavail * disk.f_frsize
         if not self.is_directory(disk.f_blocks * disk.f_frsize, claim_bytes):
-            taken = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
-            return taken, taken + free
+            used_bytes = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
+            return used_bytes, used_bytes + free
         if (used := self.directory_bytes()) is None:
             return None
         return used, max(used, min(claim_bytes, used + free)) if claim_bytes else used + free

@@ -41,8 +41,8 @@ def work(items: Iterable[T], workers: int, make: Callable[[], Callable[[int, T],
 
     with ThreadPoolExecutor(max_workers=workers, thread_name_prefix="pack") as pool:
         running = [pool.submit(run) for _ in range(workers)]
-    for done in running:
-        done.result()
+    for future in running:
+        future.result()
     return [results[n] for n in sorted(results)]
 
 

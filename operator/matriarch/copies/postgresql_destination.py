@@ -57,23 +57,23 @@ class Destination:
 
     def check(self, source: Provenance, address: str, *, scrubs: bool, confirmed: bool) -> None:
         """Raise Refused or NeedsConfirmation."""
-        where = f"Database {self.identity.name} at {address}"
+        subject = f"Database {self.identity.name} at {address}"
         copied = self.copied_schemas
         if self.identity == source.identity:
-            raise source_error(where)
+            raise source_error(subject)
         if self.objects and not confirmed and (objection := self.provenance.objection_to(source)):
-            raise NeedsConfirmation(f"{where} {objection}")
+            raise NeedsConfirmation(f"{subject} {objection}")
         if _SCRUBBED in self.comment and not scrubs and not confirmed:
-            raise NeedsConfirmation(f"{where} {WAS_SCRUBBED}")
-        others = sorted({each.schema for each in self.objects}.difference(copied or ()))
+            raise NeedsConfirmation(f"{subject} {WAS_SCRUBBED}")
+        others = sorted({schema_object.schema for schema_object in self.objects}.difference(copied or ()))
         if self.has_large_objects and copied is None:
             others.append("large objects")
         if others and not confirmed:
-            raise NeedsConfirmation(f"{where} has data in {', '.join(others)}, {NOT_COPIED}")
+            raise NeedsConfirmation(f"{subject} has data in {', '.join(others)}, {NOT_COPIED}")
 
     def mark_sql(self, source: Provenance, *, scrubbed: bool) -> str:
         lines = [line for line in self.comment if not line.startswith(_MARK)]
-        schemas = sorted({"public", *(each.schema for each in self.objects)})
+        schemas = sorted({"public", *(schema_object.schema for schema_object in self.objects)})
         lines.append(self._prefix + json.dumps(schemas))
         lines.append(_SOURCES + self.provenance.refreshed_from(source).record())
         if scrubbed:
@@ -95,6 +95,6 @@ async def read_provenance(session: Session) -> Provenance:
 async def read_destination(session: Session) -> Destination:
     ((system, name, oid, comment),) = await session.fetch(_DATABASE)
     schemas = {schema.name for schema in await read_schemas(session) if schema.own} - OPERATOR_SCHEMAS
-    objects = [each for each in await read_objects(session, schemas) if each.own]
+    objects = [schema_object for schema_object in await read_objects(session, schemas) if schema_object.own]
     has_large_objects = await session.fetchval(f"SELECT EXISTS (SELECT FROM {OWN_LARGE_OBJECTS})")  # noqa: S608
     return Destination(DatabaseIdentity(system, name), oid, comment.splitlines(), objects, has_large_objects)

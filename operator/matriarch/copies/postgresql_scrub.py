@@ -67,6 +67,8 @@ _GUARDED = """BEGIN EXECUTE {};
 EXCEPTION WHEN OTHERS OR assert_failure THEN
     PERFORM pg_catalog.set_config('matriarch.scrub_error', SQLSTATE || SQLERRM, true);
 END"""
+_CLASSES_WITHOUT_VALUES = ("42", "0A")  # SQLSTATE classes: syntax or access rule, and unsupported feature
+_HISTORY_TABLE = re.compile(r"\w*(?:audit|histor)\w*")
 _OWN_SETTINGS = "RESET ROLE; SET LOCAL search_path = ''; SET LOCAL statement_timeout = 0"
 
 
@@ -96,11 +98,11 @@ class Scrub:
         tables = await self._oids(_OWN_TABLES)
         unlogged = await self._oids("SELECT to_regclass(unnest($1::text[]))::oid", stay_unlogged)
         triggers = [
-            each
-            for each in await session.fetch(_TRIGGERS_AND_RULES, tables)
-            if not (each["may_derive"] and only_derives_values(_code(each)))
+            trigger
+            for trigger in await session.fetch(_TRIGGERS_AND_RULES, tables)
+            if not (trigger["may_derive"] and only_derives_values(_code(trigger)))
         ]
-        disabled = {each["oid"]: _ENABLE[each["state"]] for each in triggers if each["state"] in _ENABLE}
+        disabled = {trigger["oid"]: _ENABLE[trigger["state"]] for trigger in triggers if trigger["state"] in _ENABLE}
         await self._switch_triggers(tables, dict.fromkeys(disabled, "DISABLE"))
         async with all_rows_visible(session, tables):
             before = await take_sample(session, self._tracker)
@@ -127,20 +129,20 @@ class Scrub:
         """The script may have enabled a trigger."""
         tables = {table.oid: table for table in await read_tables(self._session, "c.relkind IN ('r', 'p')")}
         triggers = []
-        for each in await self._session.fetch(_TRIGGERS_AND_RULES, oids):
-            if each["oid"] in disabled and each["state"] not in _ENABLE:
-                root = tables[tables[each["table"]].root]
-                words = words_in(_code(each)) | words_in(each["arguments"].decode())
-                triggers.append(DisabledTrigger(each["name"], root.label, words))
+        for trigger in await self._session.fetch(_TRIGGERS_AND_RULES, oids):
+            if trigger["oid"] in disabled and trigger["state"] not in _ENABLE:
+                root = tables[tables[trigger["table"]].root]
+                words = words_in(_code(trigger)) | words_in(trigger["arguments"].decode())
+                triggers.append(DisabledTrigger(trigger["name"], root.label, words))
         return triggers
 
     async def _oids(self, query: str, *arguments: object) -> list[int]:
         return [oid for (oid,) in await self._session.fetch(query, *arguments)]
 
     async def _switch_triggers(self, tables: Sequence[int], actions: Mapping[int, str]) -> None:
-        for each in await self._session.fetch(_TRIGGERS_AND_RULES, tables):
-            if action := actions.get(each["oid"]):
-                await self._session.execute(f"ALTER TABLE ONLY {each['identifier']} {action} {each['name']}")
+        for trigger in await self._session.fetch(_TRIGGERS_AND_RULES, tables):
+            if action := actions.get(trigger["oid"]):
+                await self._session.execute(f"ALTER TABLE ONLY {trigger['identifier']} {action} {trigger['name']}")
 
     async def _run_script(self, tables: Sequence[int]) -> None:
         empty_views = await self._oids("SELECT oid FROM pg_class WHERE NOT relispopulated")
@@ -159,7 +161,7 @@ class Scrub:
         if error := await self._session.fetchval("SELECT pg_catalog.current_setting('matriarch.scrub_error', true)"):
             state = error[:5]
             message = error[5:]
-            if not state.startswith(("42", "0A")) and without_row_values(message) != message:
+            if not state.startswith(_CLASSES_WITHOUT_VALUES) and without_row_values(message) != message:
                 kind = type(asyncpg.PostgresError.new({"C": state, "M": ""})).__name__
                 message = f"{kind} ({state}). The message is withheld, since it can quote a row"
             raise self._script.failure(message, line)
@@ -168,22 +170,23 @@ class Scrub:
         """Return the names of all logs of the scrubbed tables, and warnings."""
         named = self._script.names()
         tables = await self._session.fetch(_TABLES, oids)
-        untouched = {each["oid"]: each for each in tables if not each["changed"] and each["name"].lower() not in named}
+        untouched = {row["oid"]: row for row in tables if not row["changed"] and row["name"].lower() not in named}
         logs = set[str]()
         for trigger in triggers:
             if trigger["sees_old_rows"] and trigger["table"] not in untouched:
                 logs |= appended_tables(_code(trigger))
                 # A generic trigger gets the name of its history table as an argument.
-                logs.update(re.findall(r"\w*(?:audit|histor)\w*", trigger["arguments"].decode().lower()))
-        emptied = [each for each in tables if each["name"].lower() in logs - named and not each["referenced"]]
+                logs.update(_HISTORY_TABLE.findall(trigger["arguments"].decode().lower()))
+        unnamed_logs = logs - named
+        emptied = [row for row in tables if row["name"].lower() in unnamed_logs and not row["referenced"]]
         for table in emptied:
             await self._execute(f"DELETE FROM {table['identifier']}")
         filled = [
-            each["name"]
-            for each in untouched.values()
-            if not each["is_partition"] and await self._session.fetchval(f"SELECT EXISTS (TABLE {each['identifier']})")
+            row["name"]
+            for row in untouched.values()
+            if not row["is_partition"] and await self._session.fetchval(f"SELECT EXISTS (TABLE {row['identifier']})")
         ]
-        return logs, log_warnings([each["name"] for each in emptied], filled)
+        return logs, log_warnings([row["name"] for row in emptied], filled)
 
     async def _rewrite(self, oids: Sequence[int], stay_unlogged: Collection[int], stand_ins: Mapping[str, str]) -> None:
         # A logged table cannot refer to an unlogged one, and keys can form a cycle.

@@ -35,8 +35,8 @@ class Provenance:
         try:
             fields = json.loads(record)
             sources = tuple(
-                Ancestor(DatabaseIdentity(each["server"], each["name"]), int(each["generation"]))
-                for each in fields["sources"]
+                Ancestor(DatabaseIdentity(ancestor["server"], ancestor["name"]), int(ancestor["generation"]))
+                for ancestor in fields["sources"]
             )
             return cls(identity, sources, int(fields["generation"]))
         except (ValueError, TypeError, KeyError):
@@ -59,5 +59,5 @@ class Provenance:
 
     def refreshed_from(self, source: Provenance) -> Provenance:
         sources = (Ancestor(source.identity, source.generation), *source.sources)
-        later = [each.generation + 1 for each in source.sources if each.identity == self.identity]
+        later = [ancestor.generation + 1 for ancestor in source.sources if ancestor.identity == self.identity]
         return Provenance(self.identity, sources[:_MAX_SOURCES], max([self.generation, *later]))

@@ -63,14 +63,17 @@ def _largest_databases(opened: OpenedManifest) -> tuple[DatabaseResult, ...]:
 
 
 def _lineage(physical: Physical) -> dict[str, Any]:
-    own = physical.lineage
-    if own is None:
+    lineage = physical.lineage
+    if lineage is None:
         return {}
-    because = own.because if own.because is None or len(own.because) <= 300 else own.because[:299] + "…"
+    cause = lineage.because
+    max_length = 300  # The result must fit in a termination message.
+    if cause is not None and len(cause) > max_length:
+        cause = cause[: max_length - 1] + "…"
     return {
-        "type": own.type,
-        "parent": own.parent,
-        "increments": own.increments,
-        "full_because": because,
-        "whole_size": own.whole_size,
+        "type": lineage.type,
+        "parent": lineage.parent,
+        "increments": lineage.increments,
+        "full_because": cause,
+        "whole_size": lineage.whole_size,
     }

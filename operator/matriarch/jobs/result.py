@@ -240,12 +240,12 @@ class Result:
                 result = dataclasses.replace(result, going=result.going[: len(result.going) // 2])
             elif result.deleted:
                 result = dataclasses.replace(result, deleted=result.deleted[: len(result.deleted) // 2])
-            elif (kept := result.backup) is not None and kept.databases:
-                result = dataclasses.replace(result, backup=dataclasses.replace(kept, databases=()))
+            elif (backup := result.backup) is not None and backup.databases:
+                result = dataclasses.replace(result, backup=dataclasses.replace(backup, databases=()))
             elif (seen := result.tend) is not None and len(seen.lost) > 1:
                 result = dataclasses.replace(result, tend=dataclasses.replace(seen, lost=seen.lost[:-1]))
-            elif (done := result.restore) is not None and (done.databases or done.kept):
-                result = dataclasses.replace(result, restore=dataclasses.replace(done, databases=(), kept=()))
+            elif (restore := result.restore) is not None and (restore.databases or restore.kept):
+                result = dataclasses.replace(result, restore=dataclasses.replace(restore, databases=(), kept=()))
             else:
                 return dataclasses.replace(result, message=result.message[:100]).to_json()
 

@@ -78,9 +78,11 @@ async def read_capabilities(server: Server) -> Capabilities:
 
 def require_upgradable(contents: Contents, target: Capabilities) -> None:
     """Raise Refused unless everything can move to the `target`."""
-    missing = {name: where for name, where in sorted(contents.extensions.items()) if name not in target.extensions}
+    missing = {
+        name: databases for name, databases in sorted(contents.extensions.items()) if name not in target.extensions
+    }
     if missing:
-        listed = "; ".join(f"{name} in {', '.join(where)}" for name, where in missing.items())
+        listed = "; ".join(f"{name} in {', '.join(databases)}" for name, databases in missing.items())
         raise Refused(
             f"The image lacks these extensions for PostgreSQL {target.version}: {listed}. Drop them, or set spec.image "
             "to an image that has them.",

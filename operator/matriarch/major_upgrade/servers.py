@@ -26,15 +26,15 @@ async def private_server(version: int, data: Path | None = None) -> AsyncIterato
             "Matriarch's image of the new version.",
             reason=Reason.VERSION_UNSUPPORTED,
         )
-    async with temporary_server(data=data) as place:
-        place.bin_dir = bin_dir
-        place.overrides = {
-            "config_file": str(place.data / "postgresql.conf"),  # Indexes are rebuilt under initdb's defaults.
+    async with temporary_server(data=data) as temporary:
+        temporary.bin_dir = bin_dir
+        temporary.overrides = {
+            "config_file": str(temporary.data / "postgresql.conf"),  # Indexes are rebuilt under initdb's defaults.
             "wal_level": "logical",  # The server does not start with a lower level while it has a logical slot.
             "fsync": "off",
         }
         try:
-            yield place
+            yield temporary
         except (ProgramFailedError, ServerExitedError, TimeoutError) as error:
             raise Refused(str(error) or "PostgreSQL did not respond in time.", reason=Reason.UPGRADE_FAILED) from None
 

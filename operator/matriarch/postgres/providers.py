@@ -22,12 +22,20 @@ class LeftOut:
         return any(astuple(self))
 
     def __or__(self, other: LeftOut) -> LeftOut:
-        return LeftOut(*(tuple(sorted({*a, *b})) for a, b in zip(astuple(self), astuple(other), strict=True)))
+        return LeftOut(
+            schemas=tuple(sorted({*self.schemas, *other.schemas})),
+            tables=tuple(sorted({*self.tables, *other.tables})),
+            extensions=tuple(sorted({*self.extensions, *other.extensions})),
+        )
 
     def __str__(self) -> str:
         return shlex.join(self.arguments)
 
     @property
     def arguments(self) -> tuple[str, ...]:
-        kinds = zip(("schema", "table", "extension"), astuple(self), strict=True)
-        return tuple(word for kind, names in kinds for name in sorted({*names}) for word in (f"--exclude-{kind}", name))
+        names_by_kind = {"schema": self.schemas, "table": self.tables, "extension": self.extensions}
+        arguments: list[str] = []
+        for kind, names in names_by_kind.items():
+            for name in sorted(set(names)):
+                arguments += [f"--exclude-{kind}", name]
+        return tuple(arguments)

@@ -31,15 +31,15 @@ def render_names(k: int, names: Iterable[str]) -> str:
     Names are quoted because they contain hyphens, and sorted so that equal quorums have equal text. Raise Refused if
     `k` is out of range.
     """
-    wanted = sorted(set(names))
+    voters = sorted(set(names))
     if k == 0:
         return ""
-    if not wanted:
+    if not voters:
         return UNSATISFIABLE
-    if not 0 < k <= len(wanted):
-        msg = f"{k} of {len(wanted)} voters can never acknowledge a commit; choose a number from 1 to {len(wanted)}"
+    if not 0 < k <= len(voters):
+        msg = f"{k} of {len(voters)} voters can never acknowledge a commit; choose a number from 1 to {len(voters)}"
         raise Refused(msg, reason="InvalidQuorum")
-    name_list = ", ".join(quote(name) for name in wanted)
+    name_list = ", ".join(quote(name) for name in voters)
     return f"ANY {k} ({name_list})"
 
 

@@ -99,8 +99,8 @@ def follows(position: WalPosition, timeline: int, line_of: Iterable[Switch]) -> 
     """
     if position.timeline == timeline:
         return True
-    left = next((s for s in line_of if s.parent == position.timeline), None)
-    return left is not None and position.lsn <= left.lsn
+    switch = next((s for s in line_of if s.parent == position.timeline), None)
+    return switch is not None and position.lsn <= switch.lsn
 
 
 def tombstones_needed(own: int, claim: int, present: Iterable[int]) -> tuple[int, ...]:
@@ -133,5 +133,5 @@ def dead_branches(histories: Mapping[int, bool], position: WalPosition, line_of:
     in its own history, with a switch point that goes backwards. If pointed at another timeline, it would reject that
     one as "not a child".
     """
-    known = {s.timeline for s in line_of}
-    return tuple(sorted(n for n, real in histories.items() if real and n > position.timeline and n not in known))
+    ancestors = {s.timeline for s in line_of}
+    return tuple(sorted(n for n, real in histories.items() if real and n > position.timeline and n not in ancestors))

@@ -58,10 +58,10 @@ def complete(
         except ObjectExists:
             continue
         if store.get(manifest.key) == manifest.raw and is_whole(body):
-            again = FullManifest.parse(manifest.raw, where=manifest.key)
+            reparsed = FullManifest.parse(manifest.raw, where=manifest.key)
             if dek is not None and not any(key.opens for key in keys):
-                return again.open_with(dek)  # the last chance to open it without the private key
-            return manifest_reader.open_manifest(store, again, keys)
+                return reparsed.open_with(dek)  # the last chance to open it without the private key
+            return manifest_reader.open_manifest(store, reparsed, keys)
         # Another attempt took over, so this attempt's manifest must not count as a backup. If these credentials cannot
         # delete it, its digests will not match the data.
         with contextlib.suppress(Refused):

@@ -99,15 +99,17 @@ class Inspector:
         self._complete: set[str] = set()
 
     def inspect(self, manifest: Manifest) -> StoredBackup:
-        own = self._inspect_link(manifest)
-        defects = list(own.defects)
-        opens = own.opens
-        passed = {own.id}
+        link = self._inspect_link(manifest)
+        defects = list(link.defects)
+        opens = link.opens
+        passed = {link.id}
         parent_id = manifest.body.parent
         while parent_id is not None:
             if parent_id in passed or (parent := self._manifests.get(parent_id)) is None:
-                gone = Defect(DefectKind.INCOMPLETE, f"it builds on {parent_id}, which is gone", is_inherited=True)
-                return StoredBackup(manifest, (gone, *own.defects), opens=False)
+                missing_parent = Defect(
+                    DefectKind.INCOMPLETE, f"it builds on {parent_id}, which is gone", is_inherited=True
+                )
+                return StoredBackup(manifest, (missing_parent, *link.defects), opens=False)
             ancestor = self._inspect_link(parent)
             defects += [
                 replace(defect, text=f"it builds on {parent_id}: {defect.text}", is_inherited=True)
@@ -127,11 +129,11 @@ class Inspector:
             pass
         return map(self.inspect, manifests)
 
-    def inspect_all(self, known: Catalog, authentic: Mapping[str, bool | None]) -> Iterator[StoredBackup]:
+    def inspect_all(self, store_catalog: Catalog, authentic: Mapping[str, bool | None]) -> Iterator[StoredBackup]:
         """Inspect a whole catalog with fewer requests. `authentic` has the known results of `is_authentic`."""
         self._authentic = authentic
-        self._complete = catalog.complete_backups(self._store, known) if known.manifests else set()
-        return self.inspect_many(known.manifests)
+        self._complete = catalog.complete_backups(self._store, store_catalog) if store_catalog.manifests else set()
+        return self.inspect_many(store_catalog.manifests)
 
     def _inspect_link(self, manifest: Manifest) -> StoredBackup:
         """Inspect a backup without its ancestors."""
@@ -171,13 +173,13 @@ def read_inventory(store: Store, keys: Iterable[Kek]) -> Inventory:
         authentic[manifest.key] = manifest_reader.is_authentic(store, manifest, keys)
 
     index = ManifestIndex(store, authenticate)
-    known = Catalog.of(index, index.keys)
-    return Inventory(known, tuple(Inspector(store, known, keys).inspect_all(known, authentic)))
+    store_catalog = Catalog.of(index, index.keys)
+    return Inventory(store_catalog, tuple(Inspector(store, store_catalog, keys).inspect_all(store_catalog, authentic)))
 
 
-def inspect_backups(store: Store, known: Catalog, keys: Iterable[Kek]) -> Iterator[StoredBackup]:
+def inspect_backups(store: Store, store_catalog: Catalog, keys: Iterable[Kek]) -> Iterator[StoredBackup]:
     """Inspect every backup of a catalog that was already read, newest first."""
-    return Inspector(store, known, keys).inspect_all(known, {})
+    return Inspector(store, store_catalog, keys).inspect_all(store_catalog, {})
 
 
 def check_before_restore(store: Store, manifest: Manifest, *, is_latest: bool) -> None:

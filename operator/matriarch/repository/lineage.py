@@ -24,40 +24,42 @@ from matriarch.repository.stores.base import Store
 
 
 def links(
-    store: Store, opened: OpenedManifest, keys: Iterable[Kek], known: catalog.Catalog | None = None
+    store: Store, opened: OpenedManifest, keys: Iterable[Kek], backups: catalog.Catalog | None = None
 ) -> Iterator[OpenedManifest]:
     """Yield the backup and then its ancestors down to the full backup, verifying each link.
 
     Raises Corrupt (ObjectMissing, ManifestCorrupt), naming the bad link, and Refused (WrongKey).
     """
     yield opened
-    own = _lineage(opened.body)
-    if own is None or own.parent is None:
+    ancestry = _lineage(opened.body)
+    if ancestry is None or ancestry.parent is None:
         return
     keys = tuple(keys)
-    manifests = known or ManifestIndex(store)
+    manifests = backups or ManifestIndex(store)
     passed = {opened.body.id}
-    while own is not None and own.parent is not None:
+    while ancestry is not None and ancestry.parent is not None:
         name = opened.body.name
-        parent = manifests.get(own.parent)
+        parent = manifests.get(ancestry.parent)
         broken = {b.id: b for b in manifests.broken}
-        if own.parent in broken:
-            raise Corrupt(f"{name} depends on {own.parent}: {broken[own.parent].error}", reason=Reason.MANIFEST_CORRUPT)
-        if parent is None or own.parent in passed:
+        if ancestry.parent in broken:
             raise Corrupt(
-                f"{name} cannot be restored: it depends on {own.parent}, which is missing from "
+                f"{name} depends on {ancestry.parent}: {broken[ancestry.parent].error}", reason=Reason.MANIFEST_CORRUPT
+            )
+        if parent is None or ancestry.parent in passed:
+            raise Corrupt(
+                f"{name} cannot be restored: it depends on {ancestry.parent}, which is missing from "
                 f"{store.address}. Choose a backup from another chain.",
                 reason=Reason.OBJECT_MISSING,
             )
-        if parent.sha256 != own.parent_sha256:
+        if parent.sha256 != ancestry.parent_sha256:
             raise Corrupt(
-                f"{name} depends on {own.parent}, whose manifest has been replaced.",
+                f"{name} depends on {ancestry.parent}, whose manifest has been replaced.",
                 reason=Reason.MANIFEST_CORRUPT,
             )
         opened = manifest_reader.open_manifest(store, parent, keys)
-        passed.add(own.parent)
+        passed.add(ancestry.parent)
         yield opened
-        own = _lineage(opened.body)
+        ancestry = _lineage(opened.body)
 
 
 def _lineage(body: Body) -> Lineage | None:
@@ -115,6 +117,6 @@ def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
     catalog.delete_backup(store, manifest, recheck if manifest.body.kind == "physical" else None)
 
 
-def deletion_order(ids: Iterable[str], known: Catalog) -> tuple[str, ...]:
+def deletion_order(ids: Iterable[str], backups: Catalog) -> tuple[str, ...]:
     """Sort backups for deletion, children before their parents."""
-    return children_first(tuple(ids), known.parents)
+    return children_first(tuple(ids), backups.parents)

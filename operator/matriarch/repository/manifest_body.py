@@ -312,8 +312,8 @@ class Body:
     @property
     def restored_size(self) -> int:
         """Bytes that a restore writes, including data that an incremental backup inherits."""
-        own = self.physical.lineage if self.physical is not None else None
-        return self.size if own is None or own.parent is None else own.whole_size
+        lineage = self.physical.lineage if self.physical is not None else None
+        return self.size if lineage is None or lineage.parent is None else lineage.whole_size
 
     @property
     def stored_size(self) -> int:

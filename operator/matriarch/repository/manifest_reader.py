@@ -92,23 +92,23 @@ def open_own(store: Store, manifest: Manifest, key: Kek | None) -> OpenedManifes
 
 def added_slots(
     dek_id: str,
-    own: Iterable[Mapping[str, Any]],
+    embedded_slots: Iterable[Mapping[str, Any]],
     keys: Iterable[Kek],
     read: Callable[[str], bytes | None],
     list_folder: Callable[[str], Iterable[Entry]],
 ) -> list[dict[str, Any]]:
-    """Fetch with `read` the added key slots of those `keys` that have no slot in `own`.
+    """Fetch with `read` the added key slots of those `keys` that have no slot in `embedded_slots`.
 
     The name of a passphrase's slot depends on its salt, so all added slots are listed and fetched for a passphrase.
     Raises Corrupt (ManifestCorrupt).
     """
-    own = tuple(own)
+    embedded_slots = tuple(embedded_slots)
     keys = tuple(keys)
     if not uses_passphrase(keys):
-        known = {slot.get("kek") for slot in own}
-        names = [slot_key(dek_id, key.id) for key in keys if key.id not in known]
+        embedded_ids = {slot.get("kek") for slot in embedded_slots}
+        names = [slot_key(dek_id, key.id) for key in keys if key.id not in embedded_ids]
     else:
-        opened = has_slot((key for key in keys if key.opens), own)
+        opened = has_slot((key for key in keys if key.opens), embedded_slots)
         names = [] if opened else [entry.key for entry in list_folder(f"keys/{dek_id}")]
     slots: list[dict[str, Any]] = []
     damaged = None
@@ -153,7 +153,7 @@ def wrap_for_store(store: Store, key: Kek, dek: Dek) -> dict[str, str]:
     return with_store_salt(store, key).wrap(dek)
 
 
-def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dict[str, int]:
+def count_missing_keys(store: Store, backups: Catalog, keys: Iterable[Kek]) -> dict[str, int]:
     """Count, by the key ID they need, the backups that none of `keys` has a slot for. Return the top five.
 
     Only IDs are compared, so this also works with a public key.
@@ -164,10 +164,10 @@ def count_missing_keys(store: Store, known: Catalog, keys: Iterable[Kek]) -> dic
         encryption = manifest.body.encryption
         if encryption is None or has_slot(keys, encryption.slots) or has_added_slot(store, encryption.dek, keys):
             return None
-        own = [slot.get("kek", "") for slot in encryption.slots]
-        return own[0] if own and _KEK_ID.fullmatch(own[0]) else "unknown"
+        embedded_ids = [slot.get("kek", "") for slot in encryption.slots]
+        return embedded_ids[0] if embedded_ids and _KEK_ID.fullmatch(embedded_ids[0]) else "unknown"
 
-    counts = Counter(filter(None, map_ahead(missing_key, known.manifests if keys else (), PARALLEL_REQUESTS)))
+    counts = Counter(filter(None, map_ahead(missing_key, backups.manifests if keys else (), PARALLEL_REQUESTS)))
     return dict(counts.most_common(5))
 
 
@@ -176,11 +176,11 @@ def slot_key(dek_id: str, kek_id: str) -> str:
 
 
 def find_trusted(
-    store: Store, wanted: str, keys: tuple[Kek, ...], allow_unencrypted: bool, kind: catalog.Kind | None = "logical"
+    store: Store, selector: str, keys: tuple[Kek, ...], allow_unencrypted: bool, kind: catalog.Kind | None = "logical"
 ) -> OpenedManifest:
-    """Find the backup that `wanted` names and open it with `open_trusted`."""
+    """Find the backup that `selector` names and open it with `open_trusted`."""
     store.check()
-    return open_trusted(store, catalog.find(store, wanted, kind), keys, allow_unencrypted)
+    return open_trusted(store, catalog.find(store, selector, kind), keys, allow_unencrypted)
 
 
 def require_engine(opened: OpenedManifest, *, sqlite: bool) -> None:

@@ -86,10 +86,10 @@ def require_cluster(store: Store) -> None:
     Without this check, an operation on the wrong folder would find nothing and report success.
     """
     if store.get(OWNER) is None:
-        below = ", ".join(folders(store)[:5])
+        subfolders = ", ".join(folders(store)[:5])
         raise Refused(
             f"{store.address} is not a cluster's directory: it has no {OWNER}."
-            + (f" Specify one of its subdirectories: {below}." if below else ""),
+            + (f" Specify one of its subdirectories: {subfolders}." if subfolders else ""),
             reason=Reason.BACKUP_NOT_FOUND,
         )
 

@@ -64,9 +64,9 @@ class CheckpointedSha256:
 
 def _split(data: bytes, offset: int) -> Iterator[memoryview]:
     """Cut the data, which starts at `offset`, at the borders of segments."""
-    left = memoryview(data)
+    remaining = memoryview(data)
     length = SEGMENT - offset % SEGMENT
-    while left:
-        yield left[:length]
-        left = left[length:]
+    while remaining:
+        yield remaining[:length]
+        remaining = remaining[length:]
         length = SEGMENT

@@ -41,12 +41,12 @@ class TextDigest:
         self._sum = self._filled = 0
 
     def update(self, text: bytes | memoryview) -> None:
-        left = memoryview(text)
-        while left:
-            part = left[: CHUNK - self._filled]
+        remaining = memoryview(text)
+        while remaining:
+            part = remaining[: CHUNK - self._filled]
             self._sum = isal_zlib.crc32(part, self._sum)
             self._filled += len(part)
-            left = left[len(part) :]
+            remaining = remaining[len(part) :]
             if self._filled == CHUNK:
                 self._digest.update(self._sum.to_bytes(4, "big"))
                 self._sum = self._filled = 0

@@ -212,6 +212,9 @@ async def read_foreign_keys(session: Session, oids: list[int]) -> list[ForeignKe
         parent = await read_relation(session, key.parent.oid)
         if key.is_temporal:
             raise cannot_undo(f"Undo cannot check the temporal foreign key {key.name} of {child.name}.")
-        own, referenced = [await session.fetchval(_QUOTED, names) for names in (key.columns, key.parent_columns)]
-        foreign_keys.append(ForeignKey(key.name, child, parent, own, referenced, key.comparisons, key.is_indexed))
+        referencing = await session.fetchval(_QUOTED, key.columns)
+        referenced = await session.fetchval(_QUOTED, key.parent_columns)
+        foreign_keys.append(
+            ForeignKey(key.name, child, parent, referencing, referenced, key.comparisons, key.is_indexed)
+        )
     return foreign_keys

@@ -34,9 +34,8 @@ class BlockSet:
     def multirange(self) -> str:
         """Return an int8multirange that contains the blocks, and some of their neighbours."""
         runs = re.finditer(b"\x01+", self._groups)
-        return (
-            "{" + ",".join(f"[{run.start() * _BLOCKS_PER_BYTE},{run.end() * _BLOCKS_PER_BYTE})" for run in runs) + "}"
-        )
+        ranges = (f"[{run.start() * _BLOCKS_PER_BYTE},{run.end() * _BLOCKS_PER_BYTE})" for run in runs)
+        return "{" + ",".join(ranges) + "}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +66,14 @@ def find_footprint(wal: ArchivedWal, xid: int, folder: Path) -> Footprint:
     horizon = horizon_of(wal, xid)
     commit = _find_commit(wal, xid, horizon.lsn)
 
+    def distance(other: int) -> int:
+        return (other - xid) % XID_WRAP
+
     @lru_cache(maxsize=1024)
     def is_own(other: int) -> bool:
-        own = commit.subtransactions  # in the order of their assignment, which may wrap around
-        index = bisect_left(own, (other - xid) % XID_WRAP, key=lambda each: (each - xid) % XID_WRAP)
-        return other == commit.xid or (index < len(own) and own[index] == other)
+        subtransactions = commit.subtransactions  # in the order of their assignment, which may wrap around
+        index = bisect_left(subtransactions, distance(other), key=distance)
+        return other == commit.xid or (index < len(subtransactions) and subtransactions[index] == other)
 
     blocks: dict[tuple[int, int], BlockSet] = defaultdict(BlockSet)
     has_moves = False
@@ -102,9 +104,9 @@ def _find_commit(wal: ArchivedWal, xid: int, start: int) -> TransactionEnd:
         if record.xid == xid % XID_WRAP:
             return record
         if xid % XID_WRAP in record.subtransactions:
-            whole = wal.full_xid(record.xid)
+            full_id = wal.full_xid(record.xid)
             raise Refused(
-                f"{xid} is a subtransaction. To undo the whole transaction, use --transaction {whole}.",
+                f"{xid} is a subtransaction. To undo the whole transaction, use --transaction {full_id}.",
                 reason=Reason.BAD_SPEC,
             )
     missing = wal.first_missing(start // SEGMENT_SIZE)

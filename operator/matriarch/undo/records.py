@@ -14,7 +14,9 @@ from matriarch.postgres.lsn import parse_lsn
 
 XID_WRAP = 1 << 32
 
-_HEADER = re.compile(rb"rmgr: [^,]+, tx: +(\d+), lsn: ([^,]+), prev ([^,]+), desc: (\w+)")
+# Every line begins like this:
+#   rmgr: Heap        len (rec/tot):     54/    54, tx:        745, lsn: 0/03000060, prev 0/03000028, desc: DELETE
+_HEADER = re.compile(rb"rmgr: [^,]+, tx: +(?P<xid>\d+), lsn: (?P<lsn>[^,]+), prev (?P<prev>[^,]+), desc: (?P<name>\w+)")
 _BLOCK = rb", blkref #0: rel \d+/(?P<database>\d+)/(?P<file>\d+) blk (?P<block>\d+)"
 _UPDATE = re.compile(
     rb"old_off: (?P<old_item>\d+).*?new_off: (?P<item>\d+)"
@@ -29,7 +31,7 @@ _ROW_CHANGES = {
     b"HOT_UPDATE": ("update", _UPDATE),
 }
 _ENDS = (b"COMMIT", b"COMMIT_PREPARED", b"ABORT", b"ABORT_PREPARED")
-_END = re.compile(rb" (?:(\d+): )?(\S+ \S+) UTC")
+_END = re.compile(rb" (?:(?P<prepared_xid>\d+): )?(?P<time>\S+ \S+) UTC")
 _SUBTRANSACTIONS = re.compile(rb"; subxacts:([ \d]+)")
 _NEXT_XID = {b"RUNNING_XACTS": re.compile(rb"nextXid (\d+)"), b"CHECKPOINT_SHUTDOWN": re.compile(rb"; xid \d+:(\d+)")}
 _DROPPED = re.compile(rb"; dropped stats:([ \d/]+)")
@@ -38,6 +40,9 @@ _RELATION_EVENTS = {  # Other records of the same names, such as VACUUM's TRUNCA
     b"CREATE": ("create", re.compile(rb" \S+/(\d+)/(\d+)$")),
     b"TRUNCATE": ("truncate", re.compile(rb"().* relids: \[([\d, ]+)\]")),
 }
+_PG_DATABASE = b" rel 1664/0/1262 "  # its tablespace, database and file number
+_DATABASE_STATISTICS = b"1"  # PGSTAT_KIND_DATABASE
+_RELATION_STATISTICS = b"2"  # PGSTAT_KIND_RELATION
 _ON_TOAST = 0x10  # XLH_INSERT_ON_TOAST_RELATION, which needs wal_level = logical
 _PARTITION_MOVE = 0x10  # XLH_DELETE_IS_PARTITION_MOVE
 
@@ -71,8 +76,8 @@ class RowChange:
     def link(self) -> bytes:
         """Return COPY text for an update or a delete: the kind, the file number, the old TID and the new one."""
         fields = self.fields
-        at = b"(%b,%b)" % self.fields.group("block", "item")
-        tids = (b"(%d,%b)" % (self.old_block, fields["old_item"]), at) if self.kind == "update" else (at, b"\\N")
+        tid = b"(%b,%b)" % self.fields.group("block", "item")
+        tids = (b"(%d,%b)" % (self.old_block, fields["old_item"]), tid) if self.kind == "update" else (tid, b"\\N")
         return b"\t".join((self.kind.encode(), fields["file"], *tids))
 
 
@@ -129,54 +134,60 @@ def parse_record(line: bytes) -> Record | None:
     """Return None for a record that undo does not need. Raises Refused for an unknown format."""
     if (header := _HEADER.match(line)) is None:
         return None  # the continuation of a name with a line break
-    name = header[4]
-    at = header.end()
+    name = header["name"]
+    start = header.end()
     if name in _ROW_CHANGES:
         kind, pattern = _ROW_CHANGES[name]
-        if fields := pattern.search(line, at):
+        if fields := pattern.search(line, start):
             is_move = kind == "delete" and int(fields["flags"], 16) & _PARTITION_MOVE
-            return RowChange(int(header[1]), "move" if is_move else kind, fields)
+            return RowChange(int(header["xid"]), "move" if is_move else kind, fields)
     elif name in _ENDS:
-        if end := _END.match(line, at):
-            listed = _SUBTRANSACTIONS.search(line, at)
-            statistics = _DROPPED.search(line, at)
-            dropped = [each.split(b"/") for each in statistics[1].split()] if statistics else []
-            return TransactionEnd(
-                xid=int(end[1] or header[1]),
-                is_commit=name.startswith(b"COMMIT"),
-                time=datetime.fromisoformat(f"{end[2].decode()}+00:00"),
-                lsn=parse_lsn(header[2].decode()),
-                previous_lsn=parse_lsn(header[3].decode()),
-                subtransactions=array("I", (int(xid[0]) for xid in re.finditer(rb"\d+", listed[1])) if listed else ()),
-                drops_files=b"; rels:" in line,
-                dropped_relations=[int(oid) for kind, _, oid in dropped if kind == b"2"],
-                dropped_databases=[int(oid) for kind, oid, _ in dropped if kind == b"1"],
-            )
+        if end := _END.match(line, start):
+            return _parse_end(header, end, line)
     elif name not in _NEXT_XID:
         return _parse_ddl(header, line)
-    elif horizon := _NEXT_XID[name].search(line, at):
-        return XidHorizon(parse_lsn(header[2].decode()), int(horizon[1]))
+    elif horizon := _NEXT_XID[name].search(line, start):
+        return XidHorizon(parse_lsn(header["lsn"].decode()), int(horizon[1]))
     raise Refused(
-        f"pg_waldump prints the {name.decode()} record at {header[2].decode()} in an unknown format.",
+        f"pg_waldump prints the {name.decode()} record at {header['lsn'].decode()} in an unknown format.",
         reason=Reason.VERSION_UNSUPPORTED,
     )
 
 
+def _parse_end(header: re.Match[bytes], end: re.Match[bytes], line: bytes) -> TransactionEnd:
+    subtransactions = array("I")
+    if listed := _SUBTRANSACTIONS.search(line, header.end()):
+        subtransactions.extend(int(xid[0]) for xid in re.finditer(rb"\d+", listed[1]))
+    statistics = _DROPPED.search(line, header.end())
+    dropped = [entry.split(b"/") for entry in statistics[1].split()] if statistics else []  # kind/database/object
+    return TransactionEnd(
+        xid=int(end["prepared_xid"] or header["xid"]),
+        is_commit=header["name"].startswith(b"COMMIT"),
+        time=datetime.fromisoformat(end["time"].decode() + "+00:00"),
+        lsn=parse_lsn(header["lsn"].decode()),
+        previous_lsn=parse_lsn(header["prev"].decode()),
+        subtransactions=subtransactions,
+        drops_files=b"; rels:" in line,
+        dropped_relations=[int(oid) for kind, _, oid in dropped if kind == _RELATION_STATISTICS],
+        dropped_databases=[int(oid) for kind, oid, _ in dropped if kind == _DATABASE_STATISTICS],
+    )
+
+
 def _parse_ddl(header: re.Match[bytes], line: bytes) -> RelationEvent | DatabaseUpdate | None:
-    if header[4] == b"INPLACE" and b" rel 1664/0/1262 " in line:
-        return DatabaseUpdate(parse_lsn(header[2].decode()))
-    if header[4] not in _RELATION_EVENTS or header[1] == b"0":  # A checkpoint repeats the locks that are held.
+    if header["name"] == b"INPLACE" and _PG_DATABASE in line:
+        return DatabaseUpdate(parse_lsn(header["lsn"].decode()))
+    if header["name"] not in _RELATION_EVENTS or header["xid"] == b"0":  # A checkpoint repeats the locks that are held.
         return None
-    kind, pattern = _RELATION_EVENTS[header[4]]
+    kind, pattern = _RELATION_EVENTS[header["name"]]
     if (match := pattern.match(line, header.end())) is None:
         return None
-    position = RecordPosition(parse_lsn(header[2].decode()), parse_lsn(header[3].decode()))
-    return RelationEvent(int(header[1]), kind, int(match[1] or 0), tuple(map(int, match[2].split(b","))), position)
+    position = RecordPosition(parse_lsn(header["lsn"].decode()), parse_lsn(header["prev"].decode()))
+    return RelationEvent(int(header["xid"]), kind, int(match[1] or 0), tuple(map(int, match[2].split(b","))), position)
 
 
 def record_lsn(line: bytes) -> int | None:
     header = _HEADER.match(line)
-    return parse_lsn(header[2].decode()) if header else None
+    return parse_lsn(header["lsn"].decode()) if header else None
 
 
 def full_xid(xid: int, near: int) -> int:

@@ -91,9 +91,9 @@ class _WithholdingFetcher(PlanFetcher):
             self.newest = text
             self.repeats = 0
         self.repeats += text == self.newest
-        kept = SEGMENT_SIZE if self.withheld_from is None else self.withheld_from - segment_start(text)
-        if result.word == "ok" and 0 < kept < SEGMENT_SIZE:
-            os.truncate(result.text, kept)
+        served_bytes = SEGMENT_SIZE if self.withheld_from is None else self.withheld_from - segment_start(text)
+        if result.word == "ok" and 0 < served_bytes < SEGMENT_SIZE:
+            os.truncate(result.text, served_bytes)
             os.truncate(result.text, SEGMENT_SIZE)
         return result
 
@@ -104,19 +104,19 @@ class _NoSnapshotError(Corrupt):
 
 @dataclass(slots=True)
 class Standby:
-    _place: TemporaryServer
+    _temporary: TemporaryServer
     _fetcher: _WithholdingFetcher
     omitted: frozenset[str]
     position: RecordPosition  # of the first record that is not replayed
 
     @asynccontextmanager
     async def session(self, database: int) -> AsyncIterator[Session]:
-        async with self._place.server.session("postgres", name="matriarch undo") as session:
+        async with self._temporary.server.session("postgres", name="matriarch undo") as session:
             name = await session.fetchval("SELECT datname FROM pg_database WHERE oid = $1", database)
         if name is None:
             message = "The database was created later. A dropped database needs a point-in-time recovery."
             raise Refused(message, reason=Reason.CANNOT_UNDO)
-        async with superuser_session(self._place.server, name) as session:
+        async with superuser_session(self._temporary.server, name) as session:
             await session.execute("SET lock_timeout = '10s'")  # A paused replay never releases a lock.
             yield session
 
@@ -136,7 +136,7 @@ class Standby:
         await explaining_wal_failures(partial(self._wait_until, is_done), self._fetcher.failures)
 
     async def _wait_until(self, is_done: str) -> None:
-        place = self._place
+        temporary = self._temporary
         fetcher = self._fetcher
         query = f"SELECT {is_done}, pg_last_wal_replay_lsn()"
         while True:
@@ -144,16 +144,16 @@ class Standby:
             is_stuck = fetcher.repeats > _STUCK_AFTER
             is_open = False
             try:
-                place.check_running()
-                async with place.server.session("postgres", name="matriarch undo") as session:
+                temporary.check_running()
+                async with temporary.server.session("postgres", name="matriarch undo") as session:
                     ((has_arrived, replayed),) = await session.fetch(query)
                     if has_arrived:
                         break
                     is_open = True
                     if await session.fetchval("SELECT pg_is_wal_replay_paused()"):
-                        await _launch_with_limits(place)
+                        await _launch_with_limits(temporary)
             except Corrupt:
-                if not await _launch_with_limits(place):
+                if not await _launch_with_limits(temporary):
                     raise
             except _WHILE_REPLAYING:
                 pass
@@ -175,14 +175,14 @@ async def paused_standby(
     ended_by = first.lsn
     while True:
         plan = await in_thread(partial(_plan, source, wal, first.lsn, last, ended_by))
-        async with restored_files(source, plan, omitted) as place:
-            fetcher = _WithholdingFetcher(source, plan, place)
-            standby = Standby(place, fetcher, omitted, first)
+        async with restored_files(source, plan, omitted) as temporary:
+            fetcher = _WithholdingFetcher(source, plan, temporary)
+            standby = Standby(temporary, fetcher, omitted, first)
             fetcher.withheld_from = first.lsn
-            (place.data / "recovery.signal").rename(place.data / "standby.signal")
-            place.overrides |= _STANDBY
+            (temporary.data / "recovery.signal").rename(temporary.data / "standby.signal")
+            temporary.overrides |= _STANDBY
             async with fetcher.serving():
-                await _launch_with_limits(place)
+                await _launch_with_limits(temporary)
                 try:
                     await standby.pause_before(first)
                 except _NoSnapshotError:
@@ -191,7 +191,7 @@ async def paused_standby(
                 try:
                     yield standby
                 finally:
-                    await in_thread(place.stop)
+                    await in_thread(temporary.stop)
                     fetcher.is_closed = True
                     fetcher.resume()
                 return

@@ -76,13 +76,13 @@ class ArchivedWal:
         self._cached: dict[int, Path] = {}
 
     def archive_since(self, position: WalPosition) -> Archive:
-        whole = self._reader.since(position)
+        full_archive = self._reader.since(position)
         timelines = dict(self._begins)
         return replace(
-            whole,
-            histories={t: history for t, history in whole.histories.items() if t in timelines},
-            unread={t: error for t, error in whole.unread.items() if t in timelines},
-            segments=whole.stored.select(whole.stored.along(self._begins, 0, self._end)),
+            full_archive,
+            histories={t: history for t, history in full_archive.histories.items() if t in timelines},
+            unread={t: error for t, error in full_archive.unread.items() if t in timelines},
+            segments=full_archive.stored.select(full_archive.stored.along(self._begins, 0, self._end)),
         )
 
     def _list_from(self, first: int) -> None:

@@ -52,17 +52,19 @@ class DatabaseInfo:
     size: int
 
 
-async def application_databases(server: Server, session: Session, wanted: tuple[str, ...] = ()) -> list[DatabaseInfo]:
-    """Return the databases in `wanted`. Raises Refused (BadSpec).
+async def application_databases(
+    server: Server, session: Session, requested: tuple[str, ...] = ()
+) -> list[DatabaseInfo]:
+    """Return the databases in `requested`. Raises Refused (BadSpec).
 
     The default is all but the built-in templates, and `postgres` only if users have tables in it.
     """
     rows = await _databases(session)
     databases = {r["name"]: DatabaseInfo(r["name"], r["size"]) for r in rows}
-    if wanted:
-        if missing := [name for name in wanted if name not in databases]:
+    if requested:
+        if missing := [name for name in requested if name not in databases]:
             raise Refused(f"There is no database {missing[0]} on this server.", reason=Reason.BAD_SPEC)
-        return [_require_loadable(databases[name]) for name in wanted]
+        return [_require_loadable(databases[name]) for name in requested]
     if POSTGRES in databases:
         async with server.session(POSTGRES, name="matriarch") as inside:
             if not await has_user_tables(inside):

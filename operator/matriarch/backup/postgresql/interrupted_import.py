@@ -17,7 +17,9 @@ CLOSED_DATABASES = """
 
 
 def in_backup(databases: Iterable[Database]) -> str:
-    return ", ".join(each.name for each in databases if any(t.schema == "matriarch_import" for t in each.tables))
+    return ", ".join(
+        database.name for database in databases if any(table.schema == "matriarch_import" for table in database.tables)
+    )
 
 
 def warnings(names: str) -> tuple[str, ...]:

@@ -155,15 +155,15 @@ async def run_restore(job: Job, task: RestoreTask) -> Result:
         gate_closed=spec.report is not None and task.mode == "in-place",
         is_managed=True,
     )
-    done = await restore.restore(request)
-    message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
+    result = await restore.restore(request)
+    message = f"{result.backup_name} was restored: {result.tables} tables with {result.rows} rows match the backup."
     return job.completed(
         message,
-        restore=replace(done, superusers=(), roles_without_password=()),  # The full lists may not fit in a result.
+        restore=replace(result, superusers=(), roles_without_password=()),  # The full lists may not fit in a result.
         warnings=(
-            *unsaved_objects.warnings(done.unsaved),
-            *subscriptions.warnings(done.subscriptions, own=done.own, left=done.left),
-            *created_roles.warnings(done, limit=10),
+            *unsaved_objects.warnings(result.unsaved),
+            *subscriptions.warnings(result.subscriptions, own=result.own, left=result.left),
+            *created_roles.warnings(result, limit=10),
             *job.tracker.warnings,
         ),
     )
@@ -180,8 +180,8 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
     else:
         from matriarch.backup.postgresql.recovery import unpacking
 
-        below = unpacking.verify(store, opened, job.tracker, job.stop, keys=job.keys)
-        subject += f" and of the {len(below)} backups that it builds on" if below else ""
+        parent_names = unpacking.verify(store, opened, job.tracker, job.stop, keys=job.keys)
+        subject += f" and of the {len(parent_names)} backups that it builds on" if parent_names else ""
     message = f"Every byte of {subject} was verified."
     backup = replace(describe(store, opened), folder=folder)
     missing = later_writes.after_backup(store, opened.body) if task.backup == "latest" else ""
@@ -200,19 +200,19 @@ def apply_retention(job: Job, rules: Retention) -> Result:
     before = integrity.deleted(store, rules.expected)
     deleted: list[str] = []
     try:
-        done = expire.retain(store, keys, rules, cluster.system_identifier, cluster.uid, deleted=deleted)
+        expired = expire.retain(store, keys, rules, cluster.system_identifier, cluster.uid, deleted=deleted)
     except MatriarchError as error:
         if not deleted:
             raise
         # A retry of this Job could not report these deletions. The next retention run deletes the rest.
         return replace(failure(job.spec, error), deleted=tuple(deleted), retryable=False)
-    message = done.frozen or f"Deleted {len(done.deleted)} backups and kept {done.kept}."
-    soonest = sorted(done.waiting.items(), key=lambda named: (named[1], named[0]))
+    message = expired.frozen or f"Deleted {len(expired.deleted)} backups and kept {expired.kept}."
+    soonest = sorted(expired.waiting.items(), key=lambda named: (named[1], named[0]))
     return job.completed(
         message,
-        deleted=(*done.deleted, *before),
-        backups=done.kept,
-        warnings=(done.frozen,) if done.frozen else (),
+        deleted=(*expired.deleted, *before),
+        backups=expired.kept,
+        warnings=(expired.frozen,) if expired.frozen else (),
         going=tuple(ExpiringBackup(name=name, after=timestamp(after)) for name, after in soonest[:MAX_LISTED_EXPIRING]),
-        going_count=len(done.waiting),
+        going_count=len(expired.waiting),
     )

@@ -12,10 +12,10 @@ from matriarch.sql.server import ServerFacts
 
 def require_system(cluster: ClusterIdentity | None, facts: ServerFacts) -> None:
     """Raise Refused (BadSpec) if the server's system identifier is not the cluster's."""
-    wanted = cluster.system_identifier if cluster else None
-    if wanted is not None and wanted != facts.system_identifier:
+    expected = cluster.system_identifier if cluster else None
+    if expected is not None and expected != facts.system_identifier:
         raise Refused(
-            f"The server has system identifier {facts.system_identifier}, but the cluster has {wanted}; check "
+            f"The server has system identifier {facts.system_identifier}, but the cluster has {expected}; check "
             "the connection.",
             reason=Reason.BAD_SPEC,
         )

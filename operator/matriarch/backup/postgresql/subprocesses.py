@@ -109,10 +109,12 @@ class Subprocess:
 
     def output(self, stop: StopFlag, *, limit: int = sys.maxsize, may_be_silent: bool = True) -> tuple[int, bytes]:
         """Run the tool to its end. Return its exit code and up to `limit` bytes of stdout. Any error kills it."""
-        kept = bytearray()
+        captured = bytearray()
         try:
-            self.copy_out(lambda text: kept.extend(text[: limit - len(kept)]), stop.check, may_be_silent=may_be_silent)
-            return self.wait(stop), bytes(kept)
+            self.copy_out(
+                lambda text: captured.extend(text[: limit - len(captured)]), stop.check, may_be_silent=may_be_silent
+            )
+            return self.wait(stop), bytes(captured)
         finally:
             self.kill()
 

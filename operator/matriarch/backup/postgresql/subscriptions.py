@@ -107,7 +107,12 @@ def warnings(names: str, *, own: bool, left: str = "") -> tuple[str, ...]:
         "pg_subscription, run DROP SUBSCRIPTION in the kept database to drop the slot, recreate them and "
         "copy their tables, then drop the kept database."
     )
-    return (*((replaced if own else copied,) if names else ()), *((kept,) if left else ()))
+    messages: list[str] = []
+    if names:
+        messages.append(replaced if own else copied)
+    if left:
+        messages.append(kept)
+    return tuple(messages)
 
 
 async def drop(session: asyncpg.Connection, server: Server, database: str) -> None:

@@ -109,10 +109,10 @@ def _check_task(request: BackupRequest) -> None:
 
 
 def _earlier_attempt(request: BackupRequest, name: BackupName) -> OpenedManifest | None:
-    known = catalog.read_catalog(request.store, lambda backup_id: backup_id == name.id)
-    for broken in known.broken:
+    attempts = catalog.read_catalog(request.store, lambda backup_id: backup_id == name.id)
+    for broken in attempts.broken:
         raise broken.error
-    for manifest in known.manifests:
+    for manifest in attempts.manifests:
         opened = manifest_reader.open_own(request.store, manifest, request.key)
         if catalog.is_complete(request.store, manifest):
             return opened

@@ -49,10 +49,10 @@ def drill(
         timer.cancel()
 
 
-def summarize_drill(done: DrillResult) -> str:
-    queries = counted(done.queries, "query", plural="queries")
+def summarize_drill(result: DrillResult) -> str:
+    queries = counted(result.queries, "query", plural="queries")
     return (
-        f"{done.backup_name} was restored in {duration(done.recovery)}. It has {counted(done.tables, 'table')}; "
+        f"{result.backup_name} was restored in {duration(result.recovery)}. It has {counted(result.tables, 'table')}; "
         f"the integrity check, the row counts and {queries} found no fault."
     )
 

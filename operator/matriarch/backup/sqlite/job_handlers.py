@@ -94,10 +94,11 @@ def _restore(job: Job, task: RestoreTask) -> Result:
         path.parent.mkdir(exist_ok=True)
     with pod_volume.maintenance_lock(path, job.stop, LOCK_TIMEOUT), shipping_paused(path):
         if task.shipped is None:
-            done = restore(request)
-            message = f"{done.backup_name} was restored: {done.tables} tables with {done.rows} rows match the backup."
-            result = job.completed(message, restore=done)
-            kept = done.kept
+            outcome = restore(request)
+            contents = f"{outcome.tables} tables with {outcome.rows} rows"
+            message = f"{outcome.backup_name} was restored: {contents} match the backup."
+            result = job.completed(message, restore=outcome)
+            kept = outcome.kept
         else:
             shipped, old = litestream_jobs.restore(job, task, path)
             message = f"The database as of {shipped.time} was restored."
@@ -113,9 +114,9 @@ def _restore(job: Job, task: RestoreTask) -> Result:
 
 def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary file and check it."""
-    done = drill(task, job.store, job.keys, job.tracker, job.stop)
+    outcome = drill(task, job.store, job.keys, job.tracker, job.stop)
     require_restore_fits()
-    return job.completed(summarize_drill(done), drill=done, warnings=tuple(job.tracker.warnings))
+    return job.completed(summarize_drill(outcome), drill=outcome, warnings=tuple(job.tracker.warnings))
 
 
 def _database_path(job: Job) -> Path:
@@ -124,8 +125,8 @@ def _database_path(job: Job) -> Path:
 
 
 async def run_tables(job: Job, task: TablesTask) -> Result:
-    done = await in_thread(lambda: _restore_tables(job, task))  # after SIGTERM, this waits for the cleanup
-    return job.completed(done.summary)
+    outcome = await in_thread(lambda: _restore_tables(job, task))  # after SIGTERM, this waits for the cleanup
+    return job.completed(outcome.summary)
 
 
 def _restore_tables(job: Job, task: TablesTask) -> TablesResult:

@@ -32,10 +32,10 @@ def replace_database(path: Path, checked: Path, *, keep_old: bool = True) -> Pat
     The new file gets the old one's mode and owner. Raises Refused (DatabaseInUse, PermissionDenied).
     """
     path = path.resolve()  # a symbolic link keeps pointing at the database
-    kept = _unused_name(path) if keep_old else None
+    kept_path = _unused_name(path) if keep_old else None
     with translate_errors(path):
         if not path.exists():
-            _switch(path, checked, kept)
+            _switch(path, checked, kept_path)
             return None
         in_use.require_unused(path)
         _copy_permissions(path.stat(), checked)
@@ -43,10 +43,10 @@ def replace_database(path: Path, checked: Path, *, keep_old: bool = True) -> Pat
         with in_use.locked(path):
             if self_contained and _has_content(Path(f"{path}-wal")):  # written since `_apply_logs`
                 raise in_use.in_use(path)
-            if kept is not None:
-                _keep(path, kept)
-            _switch(path, checked, kept)
-    return kept
+            if kept_path is not None:
+                _keep(path, kept_path)
+            _switch(path, checked, kept_path)
+    return kept_path
 
 
 def _unused_name(path: Path) -> Path:
@@ -89,25 +89,25 @@ def _apply_logs(path: Path) -> bool:
     return True
 
 
-def _keep(path: Path, kept: Path) -> None:
+def _keep(path: Path, kept_path: Path) -> None:
     try:
-        os.link(path, kept)
+        os.link(path, kept_path)
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS):
             raise
         # The file system has no hard links. Another process copies, because closing the file here would unlock it.
-        if subprocess.run(["cp", "-p", path, kept], capture_output=True, timeout=3600, check=False).returncode:
-            kept.unlink(missing_ok=True)
-            raise OSError(f"it cannot be copied to {kept}") from None
-        fsync(kept)
+        if subprocess.run(["cp", "-p", path, kept_path], capture_output=True, timeout=3600, check=False).returncode:
+            kept_path.unlink(missing_ok=True)
+            raise OSError(f"it cannot be copied to {kept_path}") from None
+        fsync(kept_path)
 
 
-def _switch(path: Path, checked: Path, kept: Path | None) -> None:
+def _switch(path: Path, checked: Path, kept_path: Path | None) -> None:
     fsync(checked)
     for suffix in _LOGS:
         log = Path(f"{path}{suffix}")
-        if kept is not None and _has_content(log):  # of a damaged or deleted database; it may help to salvage rows
-            log.rename(f"{kept}{suffix}")
+        if kept_path is not None and _has_content(log):  # of a damaged or deleted database; it may help to salvage rows
+            log.rename(f"{kept_path}{suffix}")
         log.unlink(missing_ok=True)
     Path(f"{path}-shm").unlink(missing_ok=True)
     fsync(path.parent)

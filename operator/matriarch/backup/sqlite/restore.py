@@ -57,7 +57,7 @@ def restore(request: RestoreRequest) -> RestoreResult:
         request.stop.check()
         request.tracker.step("Switching")
         check_target(path, task)
-        kept = replace_database(path, staged, keep_old=task.keep_old)
+        kept_path = replace_database(path, staged, keep_old=task.keep_old)
     return RestoreResult(
         backup_id=opened.body.id,
         backup_name=opened.body.file,
@@ -66,15 +66,15 @@ def restore(request: RestoreRequest) -> RestoreResult:
         rows=opened.body.rows,
         sequences=0,
         amcheck=False,
-        kept=() if kept is None else (str(kept),),
+        kept=() if kept_path is None else (str(kept_path),),
     )
 
 
 def find_backup(
-    store: Store, wanted: str, keys: tuple[Kek, ...], allow_unencrypted: bool = False, sha256: str | None = None
+    store: Store, selector: str, keys: tuple[Kek, ...], allow_unencrypted: bool = False, sha256: str | None = None
 ) -> OpenedManifest:
     """Find and authenticate a SQLite backup. `sha256` is the digest that its manifest must have."""
-    opened = manifest_reader.find_trusted(store, wanted, keys, allow_unencrypted, None)
+    opened = manifest_reader.find_trusted(store, selector, keys, allow_unencrypted, None)
     manifest_reader.require_engine(opened, sqlite=True)
     if sha256 is not None and opened.manifest.sha256 != sha256:
         raise Corrupt(

@@ -51,7 +51,7 @@ class _Remainder:
 
     def describe(self, column: ColumnName) -> str:
         # A value from another column of the same table is the likeliest explanation.
-        origin = min(self.origins, key=lambda each: (each.table != column.table, each))
+        origin = min(self.origins, key=lambda candidate: (candidate.table != column.table, candidate))
         disabled = f"; disabled: {', '.join(sorted(self.triggers))}" if self.triggers else ""
         return f"{column} (from {origin}{disabled})"
 
@@ -91,25 +91,25 @@ class Evidence:
         scrubbed = set(filter(self._is_named, rewritten))
         values = set()
         is_certain: defaultdict[tuple[ColumnName, ColumnName], bool] = defaultdict(bool)
-        for origin, value, places in removed:
+        for origin, value, locations in removed:
             if origin in rewritten:
                 # The script may spare a row on purpose in one column, and replace the same value in another.
-                is_personal = not value.is_plain_word and scrubbed.isdisjoint(places - {origin})
-            elif value.is_whole_field and not self._was_duplicate(origin, places, rewritten):
+                is_personal = not value.is_plain_word and scrubbed.isdisjoint(locations - {origin})
+            elif value.is_whole_field and not self._was_duplicate(origin, locations, rewritten):
                 is_personal = value.address is not None
             else:
                 continue
             values.add(value)
-            for place in places:
-                is_certain[origin, place] |= is_personal and not self._may_be_same_column(origin, place)
+            for location in locations:
+                is_certain[origin, location] |= is_personal and not self._may_be_same_column(origin, location)
 
         remainders: defaultdict[ColumnName, _Remainder] = defaultdict(_Remainder)
-        for (origin, place), certain in is_certain.items():
-            remainders[place].origins.add(origin)
+        for (origin, location), certain in is_certain.items():
+            remainders[location].origins.add(origin)
             if certain:
-                for trigger in self._triggers_for(place):
+                for trigger in self._triggers_for(location):
                     if origin in rewritten or trigger.table == origin.table:
-                        remainders[place].triggers.add(f"{trigger.name} on {trigger.table}")
+                        remainders[location].triggers.add(f"{trigger.name} on {trigger.table}")
         return len(values), remainders
 
     def _was_rewritten(self, origin: ColumnName) -> bool:
@@ -121,21 +121,21 @@ class Evidence:
     def _is_named(self, origin: ColumnName) -> bool:
         return self.script.may_rewrite(self.search.before.tables[origin.table].name, origin.column)
 
-    def _was_duplicate(self, origin: ColumnName, places: set[ColumnName], rewritten: set[ColumnName]) -> bool:
+    def _was_duplicate(self, origin: ColumnName, locations: set[ColumnName], rewritten: set[ColumnName]) -> bool:
         """Return whether a deleted row only repeated a value that is meant to stay, as an order repeats a product."""
         table = self.search.before.tables[origin.table]
         if table.name in self.logs or looks_like_log(table.name):
             return True
-        return any(place in rewritten or place.table in table.parents for place in places)
+        return any(location in rewritten or location.table in table.parents for location in locations)
 
-    def _may_be_same_column(self, origin: ColumnName, place: ColumnName) -> bool:
+    def _may_be_same_column(self, origin: ColumnName, location: ColumnName) -> bool:
         before = self.search.before.values
         after = self.search.after.values
-        is_renamed = origin not in after and place in after and place not in before
-        return origin == place or is_renamed
+        is_renamed = origin not in after and location in after and location not in before
+        return origin == location or is_renamed
 
-    def _triggers_for(self, place: ColumnName) -> list[DisabledTrigger]:
-        table = self.search.after.tables.get(place.table)
+    def _triggers_for(self, location: ColumnName) -> list[DisabledTrigger]:
+        table = self.search.after.tables.get(location.table)
         if table is None:  # a materialized view
             return []
         return [trigger for trigger in self.triggers if trigger.table == table.label or table.name in trigger.words]

@@ -136,14 +136,15 @@ def with_databases(settings: str, entries: Mapping[str, Destination], socket_dir
     if read_only and "relay" in entries.values():
         settings = settings.replace(_RESET, _RESET.replace("RESET ALL;", f"RESET ALL; {SET_READ_ONLY};"))
     default = next(line for line in settings.splitlines() if line.startswith("* = "))
-    own = default.removeprefix("* = ")
+    default_server = default.removeprefix("* = ")
     # PgBouncer would keep starting logins for the minimum while the database is paused, and count each as failed.
     servers = {
-        "default": own,
-        "local": f"{own} min_pool_size=0",
+        "default": default_server,
+        "local": f"{default_server} min_pool_size=0",
         "relay": f"host={socket_dir} port={RELAY_PORT} dbname={_RELAY_DATABASE} min_pool_size=0",
     }
-    return settings.replace(default, "\n".join([*(f"{name} = {servers[to]}" for name, to in entries.items()), default]))
+    database_lines = [f"{name} = {servers[target]}" for name, target in entries.items()]
+    return settings.replace(default, "\n".join([*database_lines, default]))
 
 
 def render_relay(server: Mapping[str, str], socket_dir: str, users_file: str, sslmode: str, ca_file: str) -> str:

@@ -88,14 +88,14 @@ Other prefixes belong to applications, or to libraries that are always loaded or
 """
 
 
-def split_by_presence(wanted: Iterable[str], existing: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def split_by_presence(requested: Iterable[str], existing: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Split the libraries that Matriarch wants to preload into those that the image has and those that it lacks.
 
     `existing` lists the files in PostgreSQL's library directory, and is empty if that could not be read.
     """
     installed = {PurePath(name).stem for name in existing}
-    wanted = tuple(wanted)
-    return tuple(w for w in wanted if w in installed), tuple(w for w in wanted if w not in installed)
+    requested = tuple(requested)
+    return tuple(w for w in requested if w in installed), tuple(w for w in requested if w not in installed)
 
 
 def libraries(value: str) -> tuple[str, ...]:
@@ -114,8 +114,8 @@ def custom_libraries(parameters: Mapping[str, str]) -> tuple[str, ...]:
 
     Known libraries are left out: the server chooses those by the extensions in its data.
     """
-    known = {*LIBRARIES, *AT_START, *EXTENSION_LIBRARIES.values(), "age", "citus"}
-    custom = [entry for entry in _listed(parameters, "shared_preload_libraries") if library_name(entry) not in known]
+    standard = {*LIBRARIES, *AT_START, *EXTENSION_LIBRARIES.values(), "age", "citus"}
+    custom = [entry for entry in _listed(parameters, "shared_preload_libraries") if library_name(entry) not in standard]
     # Instances load pg_stat_statements first, and libraries such as pg_stat_kcache depend on that.
     return ("pg_stat_statements", *custom) if custom else ()
 

@@ -249,9 +249,9 @@ def setting_line(main: str, name: str) -> str | None:
     return next((line for line in main.splitlines() if line.startswith(f"{name.lower()} = ")), None)
 
 
-def differing(one: str, other: str) -> list[str]:
+def differing(first: str, second: str) -> list[str]:
     """Return the names of the parameters that differ between two outputs of `render_main()`."""
-    lines = set(one.splitlines()) ^ set(other.splitlines())
+    lines = set(first.splitlines()) ^ set(second.splitlines())
     return sorted({line.partition(" = ")[0] for line in lines})
 
 
@@ -288,8 +288,8 @@ def include_main(postgresql_conf: str) -> str:
     All other lines are dropped. A clone of an externally managed server can refer to files that do not exist here,
     which would keep PostgreSQL from starting, and can have settings that do not appear in the spec.
     """
-    kept = [line for line in postgresql_conf.splitlines() if _INITDB.match(line)]
-    return "\n".join([*kept, f"include '{MAIN_FILE}'"]) + "\n"
+    initdb_lines = [line for line in postgresql_conf.splitlines() if _INITDB.match(line)]
+    return "\n".join([*initdb_lines, f"include '{MAIN_FILE}'"]) + "\n"
 
 
 def computed_sizes(settings: ServerSettings) -> dict[str, str]:

@@ -63,15 +63,15 @@ class BundleInfo:
     decryptor: str
 
 
-def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
+def make(info: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
     """Return the bundle's text. `sealed` comes from `with_passphrase` or `for_public_key`; None for a public key."""
     algorithm = PASSPHRASE if isinstance(key, PassphraseKey) else key.algorithm
     value = {
         "format": FORMAT,
-        "created": known.created,
+        "created": info.created,
         "instructions": INSTRUCTIONS,
-        "store": {"address": known.address, "endpoint": known.endpoint},
-        "owner": dict(known.owner),
+        "store": {"address": info.address, "endpoint": info.endpoint},
+        "owner": dict(info.owner),
         "newest": [
             {
                 "manifest": m.key,
@@ -80,10 +80,10 @@ def make(known: BundleInfo, key: Kek, sealed: Mapping[str, Any] | None) -> str:
                 "kind": m.body.kind,
                 "finished": m.body.finished,
             }
-            for m in known.manifests[:MAX_LISTED_MANIFESTS]
+            for m in info.manifests[:MAX_LISTED_MANIFESTS]
         ],
         "key": {"id": key.label, "alg": algorithm, "sealed": None if sealed is None else dict(sealed)},
-        "decryptor": known.decryptor,
+        "decryptor": info.decryptor,
     }
     return json.dumps(value, indent=1, ensure_ascii=False) + "\n"
 

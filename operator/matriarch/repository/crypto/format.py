@@ -175,20 +175,20 @@ class Sealer:
     def __init__(self, header: Header, dek: Dek, slots: Iterable[Mapping[str, str]]) -> None:
         self._chunks = header.cipher(dek)
         self._size = 1 << header.chunk_log2
-        self._held = bytearray()
+        self._pending = bytearray()
         text = canonical({"slots": list(slots)})
         self.prologue = header.raw + struct.pack(">I", len(text)) + text
 
     def update(self, data: bytes | memoryview) -> Iterator[bytes]:
         # Hold a full chunk back until more data arrives, because it could be the last one.
-        self._held += data
-        while len(self._held) > self._size:
-            chunk = bytes(memoryview(self._held)[: self._size])
-            del self._held[: self._size]
+        self._pending += data
+        while len(self._pending) > self._size:
+            chunk = bytes(memoryview(self._pending)[: self._size])
+            del self._pending[: self._size]
             yield self._seal(chunk, last=False)
 
     def finish(self) -> bytes:
-        return self._seal(bytes(self._held), last=True)
+        return self._seal(bytes(self._pending), last=True)
 
     def _seal(self, chunk: bytes, *, last: bool) -> bytes:
         return self._chunks.aead.encrypt(self._chunks.nonce(last=last), chunk, self._chunks.aad)
@@ -205,29 +205,29 @@ class Opener:
         self._dek = dek
         self._keys = tuple(keys)
         self._context = context
-        self._held = bytearray()
+        self._pending = bytearray()
         self._chunks: _Chunks | None = None
         self._sealed = 0
         self._opened = 0
         self.header: Header | None = None
 
     def update(self, data: bytes | memoryview) -> Iterator[bytes]:
-        self._held += data
+        self._pending += data
         if self._chunks is None and not self._begin():
             return
-        while len(self._held) > self._sealed:
-            sealed = bytes(memoryview(self._held)[: self._sealed])
-            del self._held[: self._sealed]
+        while len(self._pending) > self._sealed:
+            sealed = bytes(memoryview(self._pending)[: self._sealed])
+            del self._pending[: self._sealed]
             yield self._open(sealed, last=False)
 
     def finish(self) -> bytes:
         if self._chunks is None:
             raise _corrupt("it ends inside its header")
-        if len(self._held) < TAG:
+        if len(self._pending) < TAG:
             raise _corrupt(f"it ends after chunk {self._chunks.counter} without a last chunk")
-        if len(self._held) == TAG and self._chunks.counter > 0:
+        if len(self._pending) == TAG and self._chunks.counter > 0:
             raise _corrupt("its last chunk is empty")
-        return self._open(bytes(self._held), last=True)
+        return self._open(bytes(self._pending), last=True)
 
     def _open(self, sealed: bytes, *, last: bool) -> bytes:
         assert self._chunks is not None
@@ -240,26 +240,26 @@ class Opener:
             ) from None
 
     def _begin(self) -> bool:
-        held = self._held
-        if len(held) >= len(MAGIC) and not held.startswith(MAGIC):
+        pending = self._pending
+        if len(pending) >= len(MAGIC) and not pending.startswith(MAGIC):
             raise _corrupt("it does not start with the magic bytes of an encrypted backup")
-        if len(held) < _FIXED.size:
+        if len(pending) < _FIXED.size:
             return False
-        (length,) = struct.unpack_from(">I", held, 16)
+        (length,) = struct.unpack_from(">I", pending, 16)
         if not _FIXED.size + _COMMITMENT <= length <= _LIMIT:
             # Check the version first, because a newer format may have another layout.
-            Header.parse(bytes(held[: _FIXED.size]))
+            Header.parse(bytes(pending[: _FIXED.size]))
             raise _corrupt("its header has an invalid length")
-        if len(held) < length + 4:
+        if len(pending) < length + 4:
             return False
-        (slots_length,) = struct.unpack_from(">I", held, length)
+        (slots_length,) = struct.unpack_from(">I", pending, length)
         if slots_length > _LIMIT:
             raise _corrupt("its key slots have an invalid length")
-        if len(held) < length + 4 + slots_length:
+        if len(pending) < length + 4 + slots_length:
             return False
-        header = Header.parse(bytes(held[:length]))
-        slots = bytes(held[length + 4 : length + 4 + slots_length])
-        del held[: length + 4 + slots_length]
+        header = Header.parse(bytes(pending[:length]))
+        slots = bytes(pending[length + 4 : length + 4 + slots_length])
+        del pending[: length + 4 + slots_length]
         if self._context is not None and canonical(self._context) != canonical(header.context):
             raise Corrupt(
                 f"The object's header does not match its name: the header is for {header.context.get('path')} "

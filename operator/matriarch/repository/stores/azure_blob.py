@@ -159,11 +159,11 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
         return self._unless_missing(lambda: self.blob(key).get_blob_properties())
 
     def list(self, folder: str, *, after: str = "") -> Iterator[Entry]:
-        below = f"{self._prefix}{folder}/" if folder else self._prefix
-        start = self._prefix + after if self._prefix + after > below else None  # inclusive
+        prefix = f"{self._prefix}{folder}/" if folder else self._prefix
+        start = self._prefix + after if self._prefix + after > prefix else None  # inclusive
 
         def page(marker: str | None) -> tuple[tuple[BlobProperties, ...], str | None]:
-            blobs = self.client.list_blobs(below, ["metadata"], results_per_page=_PAGE_SIZE, start_from=start)
+            blobs = self.client.list_blobs(prefix, ["metadata"], results_per_page=_PAGE_SIZE, start_from=start)
             pages: Any = blobs.by_page(marker)
             return tuple(next(pages)), pages.continuation_token
 

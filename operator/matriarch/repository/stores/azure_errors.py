@@ -19,6 +19,7 @@ T = TypeVar("T")
 
 _RETRYABLE = {404, 408, 429}  # as is every status from 500 up; a missing blob or container has its own code
 _RETRYABLE_CODES = {"Md5Mismatch", "InvalidMd5", "Crc64Mismatch"}
+_SAS_SIGNATURE = re.compile(r"(?i)\bsig(=|%3D)[^&\s'\"]*")
 _TOKEN_REFUSED = re.compile(r"AADSTS\d+")  # an error code of Microsoft Entra ID
 
 
@@ -33,7 +34,7 @@ class RequestFailed(Exception):  # noqa: N818 - named for the outcome
 
 def redact(text: str) -> str:
     """Remove the signature of any SAS token, without which the token is useless."""
-    return re.sub(r"(?i)\bsig(=|%3D)[^&\s'\"]*", "sig=REDACTED", text)
+    return _SAS_SIGNATURE.sub("sig=REDACTED", text)
 
 
 def attempt(request: Callable[[], T]) -> T:

@@ -148,13 +148,13 @@ def clock_warnings(store: Store) -> list[str]:
 
     Raises Refused (ClockSkewed) beyond CLOCK_REFUSED.
     """
-    apart = abs(store.now() - datetime.now(UTC))
-    if apart <= CLOCK_WARNED:
+    skew = abs(store.now() - datetime.now(UTC))
+    if skew <= CLOCK_WARNED:
         return []
     message = (
-        f"The clock of this machine differs by {apart // timedelta(minutes=1)} minutes from that of {store.address}"
+        f"The clock of this machine differs by {skew // timedelta(minutes=1)} minutes from that of {store.address}"
     )
-    if apart > CLOCK_REFUSED:
+    if skew > CLOCK_REFUSED:
         raise Refused(f"{message}; synchronize the clock.", reason=Reason.CLOCK_SKEWED)
     return [f"{message}; synchronize it. Backups fail beyond {CLOCK_REFUSED // timedelta(minutes=1)} minutes."]
 

@@ -36,9 +36,9 @@ def is_precondition_failed(error: BaseException) -> bool:
     return status_of(error) == 412
 
 
-def require_status(response: Any, *wanted: int) -> None:
-    """Raise unless the response has one of the `wanted` statuses. HTTP errors raise the library's exception."""
-    if response.status_code in wanted:
+def require_status(response: Any, *accepted: int) -> None:
+    """Raise unless the response has one of the `accepted` statuses. HTTP errors raise the library's exception."""
+    if response.status_code in accepted:
         return
     if response.status_code < 400:
         raise ConnectionError(f"unexpected response status {response.status_code}")

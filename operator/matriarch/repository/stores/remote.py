@@ -24,7 +24,7 @@ Client = TypeVar("Client")
 OUTAGE = 180.0  # seconds that a store may be unavailable before an operation fails
 PIECE = 1 << 20  # bytes that a read yields at once
 UPLOAD_MARK = "upload"  # metadata key that identifies the upload which created an object
-_FIRST, _LONGEST = 0.5, 10.0  # seconds between attempts
+_FIRST_DELAY, _MAX_DELAY = 0.5, 10.0  # seconds between attempts
 _CREDENTIAL_REASONS = (Reason.CREDENTIALS_MISSING, Reason.CREDENTIALS_REFUSED)
 
 
@@ -123,7 +123,7 @@ def with_retries(
     seconds, and the rest are raised immediately. `stop` interrupts the wait.
     """
     began = time.monotonic()
-    pauses = backoffs(_FIRST, _LONGEST)
+    pauses = backoffs(_FIRST_DELAY, _MAX_DELAY)
     while True:
         try:
             return once()

@@ -126,25 +126,25 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
 
         return self.unless_missing(once, key)
 
-    def pieces(self, key: str, **of: Any) -> Iterator[bytes]:
-        """Yield the object's bytes. `of` holds GetObject arguments that select a version."""
-        done = 0
+    def pieces(self, key: str, **arguments: Any) -> Iterator[bytes]:
+        """Yield the object's bytes. `arguments` holds GetObject arguments that select a version."""
+        received = 0
         etag = ""
         total = -1
         failing_since = 0.0
-        while total < 0 or done < total:
+        while total < 0 or received < total:
             try:
-                more: dict[str, Any] = {"Range": f"bytes={done}-", "IfMatch": etag} if done else {}
-                answer = self.client.get_object(**self.locate(key), **of, **more)
+                more: dict[str, Any] = {"Range": f"bytes={received}-", "IfMatch": etag} if received else {}
+                answer = self.client.get_object(**self.locate(key), **arguments, **more)
                 etag = required_field(answer, "ETag")
-                total = done + required_field(answer, "ContentLength")
+                total = received + required_field(answer, "ContentLength")
                 with answer["Body"] as body:
                     while piece := body.read(PIECE):
-                        done += len(piece)
+                        received += len(piece)
                         failing_since = 0.0
                         yield piece
-                if done < total:
-                    raise ConnectionError(f"the response ended at byte {done} of {total}")
+                if received < total:
+                    raise ConnectionError(f"the response ended at byte {received} of {total}")
                 return
             except Exception as error:  # noqa: BLE001 - `_wait_to_resume` raises all but an outage
                 if self._is_gone(error, key):
@@ -422,6 +422,9 @@ def _client(spec: S3Store, connections: int) -> S3Client:
 PART = 16 << 20  # bytes; the memory limit depends on it, see docs/backup/backups.md
 MAX_PARTS = 10_000
 ROOM = 144 << 20  # total bytes of parts in memory; the larger parts of large backups are sent one at a time
+_PLANNED_PARTS = 7000
+_PART_GROWTH = ((_PLANNED_PARTS, 1), (8500, 2), (9250, 4))  # up to each part number, the factor of the size
+_FINAL_PART_GROWTH = 16
 
 
 def part_size(estimate: int, number: int, least: int | None = None) -> int:
@@ -430,9 +433,11 @@ def part_size(estimate: int, number: int, least: int | None = None) -> int:
     With a correct estimate, all parts are equal. Later parts grow, so that more than three times the estimate fits in
     the limit of 10,000 parts.
     """
-    return max(least or PART, -(-estimate // 7000)) * (
-        1 if number <= 7000 else 2 if number <= 8500 else 4 if number <= 9250 else 16
-    )
+    size = max(least or PART, -(-estimate // _PLANNED_PARTS))
+    for last_number, factor in _PART_GROWTH:
+        if number <= last_number:
+            return size * factor
+    return size * _FINAL_PART_GROWTH
 
 
 class MultipartUpload:
@@ -452,12 +457,12 @@ class MultipartUpload:
         self._pool = ThreadPoolExecutor(max_workers=IN_FLIGHT, thread_name_prefix="upload")
 
     def write(self, data: bytes) -> None:
-        left = memoryview(data)
-        while left:
+        remaining = memoryview(data)
+        while remaining:
             size = self._size(self._begun + 1)
             lacks = size - len(self._buffer)
-            self._buffer += left[:lacks]
-            left = left[lacks:]
+            self._buffer += remaining[:lacks]
+            remaining = remaining[lacks:]
             if len(self._buffer) == size:
                 self._send()
 
@@ -470,9 +475,9 @@ class MultipartUpload:
         client = self._store.client
         if self._id is None:
             # A retry may leave an empty upload behind, which `catalog.sweep` removes.
-            kept = self._store.protection(self._key)
+            protection = self._store.protection(self._key)
             mark = {UPLOAD_MARK: self._token}
-            create = partial(client.create_multipart_upload, **self._target, Metadata=mark, **kept)
+            create = partial(client.create_multipart_upload, **self._target, Metadata=mark, **protection)
             self._id = str(call(lambda: required_field(create(), "UploadId")))
         while len(self._flying) >= IN_FLIGHT:
             self._land()

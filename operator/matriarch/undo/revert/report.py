@@ -81,6 +81,8 @@ async def read_samples(session: Session, tables: Sequence[LiveTable], limit: int
 
 
 async def _samples(session: Session, table: LiveTable, condition: str, limit: int) -> list[RowSample]:
+    names = table.names
+
     def texts(row: str) -> str:
         values = ", ".join(
             f"CASE WHEN num_nulls({value}) = 0 THEN left(format('%s', {value}), {_MAX_VALUE_LENGTH}) END"
@@ -88,15 +90,22 @@ async def _samples(session: Session, table: LiveTable, condition: str, limit: in
         )
         return f"CASE WHEN num_nulls({row}) = 0 THEN ARRAY[{values}] END"
 
+    def by_column(row: Sequence[str | None] | None, indexes: Sequence[int]) -> dict[str, str | None] | None:
+        return {names[index]: row[index] for index in indexes} if row else None
+
     rows = await session.fetch(f"""
         SELECT {texts("old")}, {texts("new")}, {texts("live")}, reverts || edited, kind, subject
         FROM {table.plan} LEFT JOIN undo_conflicts USING (id) WHERE {condition} LIMIT {limit:d}""")
     samples = []
-    names = table.names
     for old, new, live, changed, kind, subject in rows:
         shown = sorted(position - 1 for position in changed) if old and new else range(len(names))
-        before, after, now = ({names[n]: row[n] for n in shown} if row else None for row in (old, new, live))
         key = {name: (old or new)[names.index(name)] for name in table.leaves[0].key_columns}
-        sample = RowSample(table=table.root.name, key=key, before=before, after=after, now=now)
+        sample = RowSample(
+            table=table.root.name,
+            key=key,
+            before=by_column(old, shown),
+            after=by_column(new, shown),
+            now=by_column(live, shown),
+        )
         samples.append(replace(sample, conflict=kind, subject=subject) if kind else sample)
     return samples

@@ -49,8 +49,9 @@ def find_span(
         if end.is_commit and since <= end.time <= until:
             first = first or end
             last = end
-            for each in (*pending, end):
-                (committed if each.is_commit else aborted).update((each.xid, *each.subtransactions))
+            for transaction in (*pending, end):
+                xids = committed if transaction.is_commit else aborted
+                xids.update((transaction.xid, *transaction.subtransactions))
             pending.clear()
         elif first:
             pending.append(end)

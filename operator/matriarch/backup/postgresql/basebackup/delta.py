@@ -66,7 +66,7 @@ def _digest(file: File) -> str | None:
 
 
 def plan_relation_delta(
-    found: DataFile, known: Mapping[str, ParentFile], changes: Changes, segment_blocks: int
+    file: DataFile, parent_files: Mapping[str, ParentFile], changes: Changes, segment_blocks: int
 ) -> Delta | None:
     """Return the pages to read from a relation file. Pure.
 
@@ -74,37 +74,37 @@ def plan_relation_delta(
     relation's smallest size since the parent, or beyond the end of the parent's file, are read even if no summary names
     them. The parent's page with the same number, if any, is a different page.
     """
-    part = relation(found.path)
-    before = known.get(found.path)
-    if part is None or not is_logged(found.path) or before is None or found.size % PAGE or before.size % PAGE:
+    part = relation(file.path)
+    before = parent_files.get(file.path)
+    if part is None or not is_logged(file.path) or before is None or file.size % PAGE or before.size % PAGE:
         return None
-    folder = found.path.split("/")
+    folder = file.path.split("/")
     database = 0 if folder[0] == "global" else int(folder[1])
     if changes.is_new(database):
         return None
     first = part.segment * segment_blocks
-    total = found.size // PAGE
+    total = file.size // PAGE
     if total > segment_blocks:
         return None
-    kept = min(total, before.size // PAGE)
+    inherited_pages = min(total, before.size // PAGE)
     touched: Pages = np.empty(0, np.uint32)
     if (fork := changes.of(database, int(part.node))) is not None:
-        kept = min(kept, max(0, fork.limit - first))
-        touched = fork.pages(first, first + kept) - np.uint32(first)
-    pages = np.concatenate((touched, np.arange(kept, total, dtype=np.uint32)))
-    if not kept or len(pages) > _WHOLE_FILE_THRESHOLD * total:
+        inherited_pages = min(inherited_pages, max(0, fork.limit - first))
+        touched = fork.pages(first, first + inherited_pages) - np.uint32(first)
+    pages = np.concatenate((touched, np.arange(inherited_pages, total, dtype=np.uint32)))
+    if not inherited_pages or len(pages) > _WHOLE_FILE_THRESHOLD * total:
         return None
-    return Delta(found, pages, kept * PAGE)
+    return Delta(file, pages, inherited_pages * PAGE)
 
 
 def find_unchanged(
-    root: Path, files: Iterable[DataFile], known: Mapping[str, ParentFile], check: Callable[[], None]
+    root: Path, files: Iterable[DataFile], parent_files: Mapping[str, ParentFile], check: Callable[[], None]
 ) -> dict[str, ParentFile]:
     """Read `files` and return those whose content is the same as in the parent."""
     same = {}
     for file in files:
         check()
-        before = known.get(file.path)
+        before = parent_files.get(file.path)
         if before is None or before.sha256 is None or before.size != file.size or not file.size:
             continue
         if _sha256(root, file.path, file.size) == before.sha256:
@@ -115,17 +115,17 @@ def find_unchanged(
 def _sha256(root: Path, path: str, size: int) -> str | None:
     digest = hashlib.sha256()
     buffer = memoryview(bytearray(min(FRAME_BYTES, size)))
-    done = 0
+    bytes_read = 0
     try:
         with os.fdopen(open_inside(root, path), "rb", buffering=0) as file:
             while count := file.readinto(buffer):
                 digest.update(buffer[:count])
-                done += count
-                if done > size:
+                bytes_read += count
+                if bytes_read > size:
                     return None
     except FileNotFoundError:
         return None
-    return digest.hexdigest() if done == size else None
+    return digest.hexdigest() if bytes_read == size else None
 
 
 def balanced_pack_size(deltas: Iterable[Delta], workers: int) -> int:
@@ -137,18 +137,18 @@ def balanced_pack_size(deltas: Iterable[Delta], workers: int) -> int:
 
 def split_into_packs(deltas: Iterable[Delta], limit: int = PACK_BYTES) -> Iterator[tuple[FileRange, ...]]:
     """Divide the pages of the deltas into packs of at most `limit` bytes, a multiple of the page size. Pure."""
-    held: list[FileRange] = []
+    pending: list[FileRange] = []
     remaining = limit // PAGE
     for delta in deltas:
         pages = delta.pages
         while len(pages):
-            some = pages[:remaining]
+            batch = pages[:remaining]
             pages = pages[remaining:]
-            held.append(FileRange(delta.file, int(some[0]) * PAGE, len(some) * PAGE, some))
-            remaining -= len(some)
+            pending.append(FileRange(delta.file, int(batch[0]) * PAGE, len(batch) * PAGE, batch))
+            remaining -= len(batch)
             if not remaining:
-                yield tuple(held)
-                held = []
+                yield tuple(pending)
+                pending = []
                 remaining = limit // PAGE
-    if held:
-        yield tuple(held)
+    if pending:
+        yield tuple(pending)

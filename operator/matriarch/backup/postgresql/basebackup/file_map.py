@@ -196,4 +196,6 @@ class FileMap:
         for file in self.files:
             for piece in file.pieces:
                 pieces.setdefault(piece.pack, []).append((file, piece))
-        return {number: tuple(sorted(some, key=lambda fp: fp[1].at)) for number, some in pieces.items()}
+        return {
+            number: tuple(sorted(pack_pieces, key=lambda entry: entry[1].at)) for number, pack_pieces in pieces.items()
+        }

@@ -44,26 +44,26 @@ def packs(files: Iterable[DataFile], limit: int = PACK_BYTES) -> Iterator[tuple[
 
     `limit` must be a multiple of the page size, so that no page is split.
     """
-    held: list[FileRange] = []
+    pending: list[FileRange] = []
     remaining = limit
     for file in files:
         if file.size <= limit:
             if file.size > remaining:
-                yield tuple(held)
-                held = []
+                yield tuple(pending)
+                pending = []
                 remaining = limit
-            held.append(FileRange(file, 0, None))
+            pending.append(FileRange(file, 0, None))
             remaining -= file.size
             continue
-        if held:
-            yield tuple(held)
-            held = []
+        if pending:
+            yield tuple(pending)
+            pending = []
             remaining = limit
-        whole = file.size // limit * limit
-        for offset in range(0, whole, limit):
+        full_packs_size = file.size // limit * limit
+        for offset in range(0, full_packs_size, limit):
             yield (FileRange(file, offset, limit),)
-        if file.size > whole:
-            held = [FileRange(file, whole, file.size - whole)]
-            remaining = limit - (file.size - whole)
-    if held:
-        yield tuple(held)
+        if file.size > full_packs_size:
+            pending = [FileRange(file, full_packs_size, file.size - full_packs_size)]
+            remaining = limit - (file.size - full_packs_size)
+    if pending:
+        yield tuple(pending)

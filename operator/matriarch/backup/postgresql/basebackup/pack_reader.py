@@ -180,11 +180,11 @@ class PackReader:
         total = 0
         for begin, length in _runs(fd, stretch):
             position = begin
-            left = length
-            while left:
+            remaining = length
+            while remaining:
                 if self._fill == FRAME_BYTES:
                     self._flush(sink)
-                buffer = self._frame[self._fill : self._fill + min(left, FRAME_BYTES - self._fill)]
+                buffer = self._frame[self._fill : self._fill + min(remaining, FRAME_BYTES - self._fill)]
                 count = os.preadv(fd, [buffer], position)
                 if not count:
                     return total  # The file was truncated.
@@ -193,7 +193,7 @@ class PackReader:
                 self._fill += count
                 position += count
                 total += count
-                left -= count
+                remaining -= count
         return total
 
     def _flush(self, sink: ObjectWriter) -> None:

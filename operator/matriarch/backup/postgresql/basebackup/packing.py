@@ -133,9 +133,8 @@ class PackWorkers:
 
     def _check(self) -> None:
         self._request.stop.check()
-        if (
-            self._is_session_closed()
-        ):  # Backup mode ends with the session, and the volume may be needed on another node.
+        # Backup mode ends with the session, and the volume may be needed on another node.
+        if self._is_session_closed():
             raise Unavailable(
                 "The server closed the backup session while its files were being read.", reason=Reason.SOURCE_CHANGED
             )

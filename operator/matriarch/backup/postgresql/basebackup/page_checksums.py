@@ -82,13 +82,14 @@ def check(data: bytes | bytearray | memoryview, blocks: Sequence[int], start_lsn
     """
     words = np.frombuffer(data, dtype="<u4").reshape(-1, PAGE // 4)
     numbers = np.array(blocks, dtype=np.int64)
-    ours = numbers >= 0
+    in_relation = numbers >= 0
+    # A page begins with pd_lsn (two words), pd_checksum and pd_flags, then pd_lower and pd_upper.
     lsn = (words[:, 0].astype(np.uint64) << np.uint64(32)) | words[:, 1]
     stored = (words[:, 2] & np.uint32(0xFFFF)).astype(np.uint16)
     unused = (words[:, 3] >> np.uint32(16)) == 0
-    exempt = ours & ~unused & (lsn >= np.uint64(start_lsn))
-    wrong = ours & ~unused & ~exempt & (checksums(data, numbers.astype(np.uint32)) != stored)
-    for index in np.flatnonzero(ours & unused):
+    exempt = in_relation & ~unused & (lsn >= np.uint64(start_lsn))
+    wrong = in_relation & ~unused & ~exempt & (checksums(data, numbers.astype(np.uint32)) != stored)
+    for index in np.flatnonzero(in_relation & unused):
         wrong[index] = bool(words[index].any())
     newest = int(lsn[exempt].max()) if exempt.any() else 0
-    return PageCheckResult(int(ours.sum()), tuple(int(i) for i in np.flatnonzero(wrong)), newest)
+    return PageCheckResult(int(in_relation.sum()), tuple(int(i) for i in np.flatnonzero(wrong)), newest)

@@ -21,15 +21,15 @@ MAY_BE_LINK = "pg_wal"
 def open_inside(root: Path, path: str) -> int:
     """Open a file under `root`, following no symbolic link except pg_wal. Any other raises FileNotFoundError."""
     *folders, name = path.split("/")
-    with contextlib.ExitStack() as held:
-        here = os.open(root, _FOLDER & ~os.O_NOFOLLOW)
-        held.callback(os.close, here)
+    with contextlib.ExitStack() as open_folders:
+        folder_fd = os.open(root, _FOLDER & ~os.O_NOFOLLOW)
+        open_folders.callback(os.close, folder_fd)
         try:
             for depth, folder in enumerate(folders):
                 flags = _FOLDER & ~os.O_NOFOLLOW if (depth, folder) == (0, MAY_BE_LINK) else _FOLDER
-                here = os.open(folder, flags, dir_fd=here)
-                held.callback(os.close, here)
-            return os.open(name, _FILE, dir_fd=here)
+                folder_fd = os.open(folder, flags, dir_fd=folder_fd)
+                open_folders.callback(os.close, folder_fd)
+            return os.open(name, _FILE, dir_fd=folder_fd)
         except OSError as error:
             if error.errno in _LINKS:
                 raise FileNotFoundError(errno.ENOENT, "the path contains a symbolic link", str(root / path)) from error

@@ -15,6 +15,7 @@ _INITIAL = (0x6A09E667, 0xBB67AE85, 0x3C6EF372, 0xA54FF53A, 0x510E527F, 0x9B0568
 
 class VectorSha256:
     def __init__(self) -> None:
+        # The states are interleaved: the first word of every stream, then the second, and so on.
         words = [word for word in _INITIAL for _ in range(STREAMS)]
         self._state = (ctypes.c_uint32 * len(words))(*words)
         self._size = 0
@@ -30,6 +31,7 @@ class VectorSha256:
 
     def finish(self) -> list[str]:
         """End the streams, and return their digests in hex."""
+        # SHA-256's last block is a one bit, zeros, and the length in bits.
         padding = b"\x80" + (self._size * 8).to_bytes(_BLOCK - 1, "big")
         self.update(bytearray(padding * STREAMS))
         return ["".join(f"{word:08x}" for word in self._state[stream::STREAMS]) for stream in range(STREAMS)]

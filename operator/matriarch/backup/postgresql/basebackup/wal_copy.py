@@ -41,15 +41,15 @@ class WalCopier:
     @contextlib.asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
         """Copy complete segments during the block, which must end before backup mode does."""
-        done = asyncio.Event()
-        task = asyncio.create_task(self._follow(done))
+        finished = asyncio.Event()
+        task = asyncio.create_task(self._follow(finished))
         try:
             yield
         except BaseException:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
             raise
-        done.set()
+        finished.set()
         await task
 
     async def finish(self, stop_lsn: int) -> tuple[str, ...]:
@@ -63,10 +63,10 @@ class WalCopier:
         segments = wal.segments(begun.facts.timeline, begun.start_lsn, stop_lsn, begun.segment_size)
         return (*(file.path.rpartition("/")[2] for file in history), *segments)
 
-    async def _follow(self, done: asyncio.Event) -> None:
+    async def _follow(self, finished: asyncio.Event) -> None:
         threads = (self._request.workers + 1) // 2  # With a backlog, WAL gets at least a third of the bandwidth.
         try:
-            while not done.is_set():
+            while not finished.is_set():
                 end = await self._slot.end_of_wal()
                 complete = end - end % self._begun.segment_size
                 if self._next_lsn < complete:
@@ -74,7 +74,7 @@ class WalCopier:
                     continue
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(_POLL_SECONDS):
-                        await done.wait()
+                        await finished.wait()
         except Exception as error:
             self._workers.abort(error)
             raise

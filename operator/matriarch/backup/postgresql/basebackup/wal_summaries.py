@@ -33,7 +33,7 @@ _ENTRY = struct.Struct("<IIIiII")  # tablespace, database, relation, fork, limit
 _CHUNK_PAGES = 1 << 16  # Pages per chunk.
 _BITMAP = _CHUNK_PAGES // 16  # A chunk with this many 16-bit entries is a bitmap.
 _MAX_SPARSE_PAGES = 4096  # Up to this many pages of a chunk are held as numbers. More are held as an 8 KiB bitmap.
-_SHARED, _DEFAULT = 1664, 1663  # pg_global and pg_default. A backup has no other tablespaces.
+_TABLESPACES = (1664, 1663)  # pg_global and pg_default. A backup has no others.
 _MAIN_FORK = 0
 _RECORDED_DIGESTS = 8  # Number of summary digests that a manifest records.
 NO_LIMIT = 0xFFFFFFFF
@@ -81,34 +81,34 @@ class Fork:
 
     def mark(self, chunk: int, words: npt.NDArray[np.uint16]) -> None:
         """Add the modified pages of one chunk, given in the summary's encoding."""
-        held = self._chunks.get(chunk)
+        chunk_data = self._chunks.get(chunk)
         bitmap = len(words) >= _BITMAP  # Only the entry count distinguishes a bitmap from page numbers.
-        if not bitmap and (held is None or held.dtype == np.uint16):
-            both = np.unique(words) if held is None else np.union1d(held, words)
+        if not bitmap and (chunk_data is None or chunk_data.dtype == np.uint16):
+            both = np.unique(words) if chunk_data is None else np.union1d(chunk_data, words)
             if len(both) <= _MAX_SPARSE_PAGES:
                 self._chunks[chunk] = both.astype(np.uint16)
                 return
         bits = _bits(words) if bitmap else _bits_of(words)
-        if held is not None:
-            bits |= held if held.dtype == np.uint8 else _bits_of(held)
+        if chunk_data is not None:
+            bits |= chunk_data if chunk_data.dtype == np.uint8 else _bits_of(chunk_data)
         self._chunks[chunk] = bits
 
     def pages(self, first: int, stop: int) -> Pages:
         """Return the modified pages in [first, stop), in ascending order."""
         parts = []
         for chunk in range(first // _CHUNK_PAGES, (stop + _CHUNK_PAGES - 1) // _CHUNK_PAGES):
-            held = self._chunks.get(chunk)
-            if held is None:
+            chunk_data = self._chunks.get(chunk)
+            if chunk_data is None:
                 continue
-            parts.append(_numbers(held) + np.uint32(chunk * _CHUNK_PAGES))
-        needs_every_commit = np.concatenate(parts) if parts else np.empty(0, np.uint32)
-        return needs_every_commit[(needs_every_commit >= first) & (needs_every_commit < stop)]
+            parts.append(_numbers(chunk_data) + np.uint32(chunk * _CHUNK_PAGES))
+        modified = np.concatenate(parts) if parts else np.empty(0, np.uint32)
+        return modified[(modified >= first) & (modified < stop)]
 
 
-def _numbers(held: npt.NDArray[np.uint16] | npt.NDArray[np.uint8]) -> Pages:
-    if held.dtype == np.uint16:
-        return held.astype(np.uint32)
-    return np.flatnonzero(np.unpackbits(held.astype(np.uint8), bitorder="little")).astype(np.uint32)
+def _numbers(chunk_data: npt.NDArray[np.uint16] | npt.NDArray[np.uint8]) -> Pages:
+    if chunk_data.dtype == np.uint16:
+        return chunk_data.astype(np.uint32)
+    return np.flatnonzero(np.unpackbits(chunk_data.astype(np.uint8), bitorder="little")).astype(np.uint32)
 
 
 def _bits(words: npt.NDArray[np.uint16]) -> npt.NDArray[np.uint8]:
@@ -142,40 +142,42 @@ class Changes:
             raise ValueError("it does not begin with a WAL summary header")
         if google_crc32c.value(data[:-4]) != int.from_bytes(data[-4:], "little"):
             raise ValueError("its checksum is wrong")
-        at = 4
+        offset = 4
         end = len(data) - 4
         while True:
-            if at + _ENTRY.size > end:
+            if offset + _ENTRY.size > end:
                 raise ValueError("it is truncated")
-            tablespace, database, node, fork, limit, chunks = _ENTRY.unpack_from(data, at)
-            at += _ENTRY.size
+            tablespace, database, node, fork, limit, chunks = _ENTRY.unpack_from(data, offset)
+            offset += _ENTRY.size
             if not (tablespace or database or node or fork or limit or chunks):
                 break
-            at = self._entry(data, at, end, (tablespace, database, node, fork), limit, chunks)
-        if at != end:
+            offset = self._add_entry(data, offset, end, (tablespace, database, node, fork), limit, chunks)
+        if offset != end:
             raise ValueError("it has trailing data")
 
-    def _entry(self, data: bytes, at: int, end: int, name: tuple[int, int, int, int], limit: int, chunks: int) -> int:
+    def _add_entry(
+        self, data: bytes, offset: int, end: int, name: tuple[int, int, int, int], limit: int, chunks: int
+    ) -> int:
         """Parse one relation's entry and return the offset of the next."""
         tablespace, database, node, fork = name
-        if at + 2 * chunks > end:
+        if offset + 2 * chunks > end:
             raise ValueError("it is truncated")
-        sizes = np.frombuffer(data, "<u2", chunks, at)
-        at += 2 * chunks
-        ours = tablespace in (_SHARED, _DEFAULT) and fork == _MAIN_FORK
-        held = None
-        if ours and node == 0:
+        sizes = np.frombuffer(data, "<u2", chunks, offset)
+        offset += 2 * chunks
+        is_relevant = tablespace in _TABLESPACES and fork == _MAIN_FORK
+        changes = None
+        if is_relevant and node == 0:
             self._databases.add(database)
-        elif ours:
-            held = self._forks.setdefault((database, node), Fork())
-            held.limit = min(held.limit, limit)
+        elif is_relevant:
+            changes = self._forks.setdefault((database, node), Fork())
+            changes.limit = min(changes.limit, limit)
         for chunk, size in enumerate(sizes.tolist()):
-            if at + 2 * size > end or size > _BITMAP:
+            if offset + 2 * size > end or size > _BITMAP:
                 raise ValueError("it is truncated")
-            if held is not None and size:
-                held.mark(chunk, np.frombuffer(data, "<u2", size, at))
-            at += 2 * size
-        return at
+            if changes is not None and size:
+                changes.mark(chunk, np.frombuffer(data, "<u2", size, offset))
+            offset += 2 * size
+        return offset
 
 
 def read(files: list[Path]) -> Changes:

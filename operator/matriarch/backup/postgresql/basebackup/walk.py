@@ -43,19 +43,19 @@ def walk(root: Path, check: Callable[[], None] = lambda: None) -> Tree:
     skipped: list[str] = []
     waiting = [""]
     while waiting:
-        here = waiting.pop()
+        directory = waiting.pop()
         check()
         try:
-            entries = {e.name: e for e in os.scandir(root / here)}
+            entries = {e.name: e for e in os.scandir(root / directory)}
         except FileNotFoundError:
             continue  # A database was dropped.
         for name, entry in entries.items():
-            path = f"{here}/{name}" if here else name
+            path = f"{directory}/{name}" if directory else name
             try:
                 facts = entry.stat(follow_symlinks=False)
             except FileNotFoundError:
                 continue
-            if here == "pg_tblspc":
+            if directory == "pg_tblspc":
                 raise Refused(
                     f"The server has a tablespace ({path}), which physical backups do not support yet. Use "
                     "logical backups, or move its tables into the default tablespace and drop it.",

@@ -59,7 +59,9 @@ def _refuses_root() -> bool:
     """The program on PATH may be a wrapper that changes the user itself."""
     try:
         command = [find_tool("postgres"), "-D", os.devnull]
-        done = subprocess.run(command, env={**os.environ, "LC_ALL": "C"}, capture_output=True, timeout=60, check=False)
+        process = subprocess.run(
+            command, env={**os.environ, "LC_ALL": "C"}, capture_output=True, timeout=60, check=False
+        )
     except (Refused, OSError, subprocess.TimeoutExpired):
         return False  # The server's start reports it.
-    return b'"root" execution' in done.stderr
+    return b'"root" execution' in process.stderr

@@ -14,16 +14,16 @@ from matriarch.jobs.runner import Job
 async def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary server and check it."""
     job.tracker = clock = Clock(throttle=job.tracker.throttle)
-    done = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
+    result = await drill(job.spec, task, job.store, job.keys, clock, job.stop)
     require_restore_fits()
-    return job.completed(summarize_drill(done, task.method), drill=done, warnings=tuple(clock.warnings))
+    return job.completed(summarize_drill(result, task.method), drill=result, warnings=tuple(clock.warnings))
 
 
-def summarize_drill(done: DrillResult, method: str) -> str:
+def summarize_drill(result: DrillResult, method: str) -> str:
     activity = "replay" if method == "physical" else "load"
-    queries = counted(done.queries, "query", plural="queries")
+    queries = counted(result.queries, "query", plural="queries")
     return (
-        f"{done.backup_name} was restored in {duration(done.recovery)} ({duration(done.download)} to download "
-        f"and {duration(done.replay)} to {activity} it). It has {counted(done.tables, 'table')}; pg_amcheck and "
-        f"{queries} found no fault. Newest transaction: {done.newest_transaction}."
+        f"{result.backup_name} was restored in {duration(result.recovery)} ({duration(result.download)} to download "
+        f"and {duration(result.replay)} to {activity} it). It has {counted(result.tables, 'table')}; pg_amcheck and "
+        f"{queries} found no fault. Newest transaction: {result.newest_transaction}."
     )

@@ -91,8 +91,8 @@ async def drill(
     # Threads check only the stop flag, and the event loop waits for them.
     timer = asyncio.get_running_loop().call_later(task.timeout, stop.set)
     try:
-        async with temporary_server(source.folder) as place, asyncio.timeout(task.timeout):
-            return await _drill(place, source, task, store, clock)
+        async with temporary_server(source.folder) as temporary, asyncio.timeout(task.timeout):
+            return await _drill(temporary, source, task, store, clock)
     except (TimeoutError, MatriarchError) as error:
         if time.monotonic() < end:
             raise
@@ -127,13 +127,13 @@ async def _drill(
         await temporary.preload_installed()
         # As a restored cluster does; pg_amcheck would otherwise report damage.
         await adopt_icu_version(temporary.server)
-        held = await checks.count_contents(temporary)
+        contents = await checks.count_contents(temporary)
     else:
         newest = None
         idle = None
         lsn = None
         timeline = None
-        held = await _load(temporary, source, store, opened)
+        contents = await _load(temporary, source, store, opened)
     clock.step("Amcheck")
     depth = Depth.HEAPALLINDEXED if task.amcheck == "heapallindexed" else Depth.DRILL
     async with failed_checks.recording_failure(store, opened.manifest, depth):
@@ -159,8 +159,8 @@ async def _drill(
         replay=round(replay, 3),
         checks=round(checking, 3),
         size=opened.body.size,
-        databases=held.databases,
-        tables=held.tables,
+        databases=contents.databases,
+        tables=contents.tables,
         queries=len(task.queries),
         newest_transaction=timestamp(newest),
         age=round(max((started - complete_until).total_seconds(), 0.0), 3),
@@ -229,7 +229,7 @@ async def _load(
     stop = source.stop
     clock.step("Loading")
     await temporary.start_for(opened)
-    wanted = RestoreTask(
+    restore_task = RestoreTask(
         backup=opened.body.name,
         mode="new",
         restore_id=temporary.folder.name,
@@ -238,12 +238,12 @@ async def _load(
         locale_fallback=True,
         amcheck=False,  # The drill runs it later, on all databases.
     )
-    done = await restore.restore(
+    result = await restore.restore(
         RestoreRequest(
             store=store,
             servers=[temporary.server],
             keys=keys,
-            task=wanted,
+            task=restore_task,
             tracker=clock,
             stop=stop,
             is_managed=True,
@@ -252,4 +252,4 @@ async def _load(
     )
     clock.step("Comparing")
     await checks.count_contents(temporary)
-    return checks.ContentSummary(len(done.databases), done.tables)
+    return checks.ContentSummary(len(result.databases), result.tables)

@@ -101,8 +101,8 @@ class TemporaryServer:
         They depend on the version, so read them only once the data directory exists.
         """
         port = self.overrides.get("port", str(PORT))
-        where = {"host": str(self.sockets), "port": port, "user": self.superuser, "dbname": "postgres"}
-        return Server(where, parameters=restore_parameters(self.major * 10000))
+        address = {"host": str(self.sockets), "port": port, "user": self.superuser, "dbname": "postgres"}
+        return Server(address, parameters=restore_parameters(self.major * 10000))
 
     def program(self, name: str, major: int | None = None) -> str:
         return str(self.bin_dir / name) if self.bin_dir else find_tool(name, major or data_major(self.data))
@@ -127,7 +127,7 @@ class TemporaryServer:
     async def start_for(self, opened: OpenedManifest, database: str | None = None) -> None:
         """Start an empty server that can hold a logical backup, or one of its databases. Raises MatriarchError."""
         databases = opened.details.databases
-        on_source = sum(each.size for each in databases if database in (None, each.name))
+        on_source = sum(saved.size for saved in databases if database in (None, saved.name))
         # Only a lower bound: the source may be bloated, and PostgreSQL compresses long values.
         require_scratch(self.folder, min(opened.body.size, on_source) // 4)
         self._tables = opened.details.tables

@@ -49,9 +49,9 @@ class BackgroundWriter(Generic[T]):
             self._thread.join()
 
     def _run(self) -> None:
-        while (held := self._pieces.get()) is not None:
+        while (item := self._pieces.get()) is not None:
             if self._failed is None:  # After a failure, keep draining the queue so that `put` cannot block forever.
                 try:
-                    self._work(held[0])
+                    self._work(item[0])
                 except BaseException as error:  # noqa: BLE001 - raised in the producer's thread
                     self._failed = error

@@ -87,8 +87,10 @@ async def backup(request: BackupRequest) -> tuple[OpenedManifest, tuple[str, ...
     request.tracker.step("Connecting")
     await asyncio.to_thread(store.check)
     name = _name(task)
-    if task.name is not None and (done := await asyncio.to_thread(_find_completed_attempt, request, name)) is not None:
-        return done, done.body.warnings
+    if task.name is not None:
+        completed = await asyncio.to_thread(_find_completed_attempt, request, name)
+        if completed is not None:
+            return completed, completed.body.warnings
     try:
         opened = await _try(request, name, request.prefer)
     except Unavailable as error:
@@ -139,10 +141,10 @@ def _find_completed_attempt(request: BackupRequest, name: BackupName) -> OpenedM
     same name.
     """
     store = request.store
-    known = catalog.read_catalog(store, lambda backup: backup.startswith(name.id))
-    for broken in known.broken:
+    attempts = catalog.read_catalog(store, lambda backup: backup.startswith(name.id))
+    for broken in attempts.broken:
         raise broken.error
-    for manifest in known.manifests:
+    for manifest in attempts.manifests:
         if manifest.body.kind == "logical" and names.is_attempt_of(manifest.name, name):
             opened = manifest_reader.open_own(store, manifest, request.key)
             if all_objects_exist(store, manifest.body):
@@ -183,15 +185,17 @@ async def _check_source(request: BackupRequest, prefer: Prefer) -> _DumpSource:
                 await refuse_closed(session)
             if not task.databases and request.cluster is None:
                 await refuse_forbidden(server, session)
-            known = await application_databases(server, session, task.databases)
-            lacks = [] if task.databases else await omission_warnings(server, session, [d.name for d in known])
-            lacks += await privilege_warnings(server, [d.name for d in known])
+            source_databases = await application_databases(server, session, task.databases)
+            lacks = (
+                [] if task.databases else await omission_warnings(server, session, [d.name for d in source_databases])
+            )
+            lacks += await privilege_warnings(server, [d.name for d in source_databases])
             async with session.transaction(isolation="repeatable_read", readonly=True):
                 roles = await dump_roles(session)
     finally:
         await session.close(timeout=5)
     version = await asyncio.to_thread(require_tool, "pg_dump", facts.major)
-    return _DumpSource(server, facts, known, roles, version, lacks)
+    return _DumpSource(server, facts, source_databases, roles, version, lacks)
 
 
 async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:
@@ -201,7 +205,7 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
     source = await _check_source(request, prefer)
     server = source.server
     facts = source.facts
-    known = source.databases
+    source_databases = source.databases
     roles = source.roles
     version = source.pg_dump_version
     warnings = source.warnings + await asyncio.to_thread(clock_warnings, store)
@@ -229,7 +233,7 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
         slot = await asyncio.to_thread(wrap_for_store, store, request.key, dek)
         encryption = Encryption(suite=SUITE, dek=dek.id, slots=(slot,))
     codec: Literal["none", "gzip"] = "gzip" if task.compression else "none"
-    estimate = sum(d.size for d in known)
+    estimate = sum(d.size for d in source_databases)
     tracker.step("Dumping", bytes_total=estimate, tables_total=0)
     estimate = estimate_stored_size(estimate, compression=task.compression)
 
@@ -267,7 +271,7 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
                 packer.end_section("roles")
                 known_roles = set(roles.known)
                 dumped = []
-                for d in known:
+                for d in source_databases:
                     try:
                         dumped.append(
                             await dump_database(
@@ -295,7 +299,7 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
             role_passwords=roles.passwords,
             parts=() if parts is None else parts.done,
         )
-        warnings += _warnings(details, known)
+        warnings += _warnings(details, source_databases)
         body = Body(
             format=FORMAT,
             kind="logical",
@@ -342,7 +346,7 @@ def _preamble(name: BackupName, facts: ServerFacts, roles: str) -> str:
     )
 
 
-def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
+def _warnings(details: Details, source_databases: list[DatabaseInfo]) -> list[str]:
     warnings = [
         f"Rows of unlogged tables in {d.name} are not in the backup (it was taken from a standby): "
         f"{', '.join(d.unlogged_skipped[:5])}."
@@ -357,7 +361,7 @@ def _warnings(details: Details, known: list[DatabaseInfo]) -> list[str]:
             for d in details.databases
             if d.size >= directory_objects.LARGE_DATABASE_BYTES and d.name not in spread
         ]
-    if not known:
+    if not source_databases:
         warnings.append("The server has no application database; only roles are in the backup.")
     elif (
         details.databases and not details.application_tables and not any(d.unlogged_skipped for d in details.databases)

@@ -34,7 +34,7 @@ class Parts:
         self._pack = pack
         self.jobs = jobs
         self._numbers = itertools.count(1)
-        self._done: list[Part] = []
+        self._completed: list[Part] = []
 
     def rows(self, size: int) -> Packer:
         return self._pack(f"{next(self._numbers):06d}.copy", size)
@@ -43,15 +43,15 @@ class Parts:
         return self._pack(f"{next(self._numbers):06d}.dump", 0)
 
     def add(self, part: Part) -> None:
-        self._done.append(part)
+        self._completed.append(part)
 
     @property
     def done(self) -> tuple[Part, ...]:
-        return tuple(sorted(self._done, key=lambda part: part.object.path))
+        return tuple(sorted(self._completed, key=lambda part: part.object.path))
 
     @property
     def summary(self) -> Directory:
-        objects = [part.object for part in self._done]
+        objects = [part.object for part in self._completed]
         return Directory(
             parts=len(objects),
             text_size=sum(o.text_size for o in objects),
@@ -60,21 +60,21 @@ class Parts:
         )
 
 
-def read(store: Store, opened: OpenedManifest, wanted: DataObject) -> Iterator[bytes]:
+def read(store: Store, opened: OpenedManifest, data_object: DataObject) -> Iterator[bytes]:
     """Return the decoded content of one of the backup's objects. See `unpack`."""
     body = opened.body
-    context = object_context(origin=body.origin, backup_id=body.id, path=wanted.path, codec=wanted.codec)
-    return unpack(store, wanted, opened.dek, context)
+    context = object_context(origin=body.origin, backup_id=body.id, path=data_object.path, codec=data_object.codec)
+    return unpack(store, data_object, opened.dek, context)
 
 
-def jobs(opened: OpenedManifest, asked: int | None = None) -> int:
-    """Return the number of parallel jobs: `asked`, or by default the number that wrote the backup.
+def jobs(opened: OpenedManifest, requested: int | None = None) -> int:
+    """Return the number of parallel jobs: `requested`, or by default the number that wrote the backup.
 
     The number is clamped, because an unencrypted manifest is not authenticated. It is 1 for a plain backup.
     """
     if opened.body.directory is None:
         return 1
-    return max(1, min(asked or opened.body.directory.jobs, MAX_JOBS))
+    return max(1, min(requested or opened.body.directory.jobs, MAX_JOBS))
 
 
 def check(store: Store, opened: OpenedManifest, tracker: ProgressTracker, stop: StopFlag) -> None:

@@ -36,9 +36,9 @@ class LargeTable:
 
 
 async def find_large_tables(
-    session: Session, tables: Sequence[DumpedTable], most: int | None = None
+    session: Session, tables: Sequence[DumpedTable], limit: int | None = None
 ) -> list[LargeTable]:
-    """Return the tables to read with a direct COPY, largest first, up to `most` or MAX_TABLES of them.
+    """Return the tables to read with a direct COPY, largest first, up to `limit` or MAX_TABLES of them.
 
     The session must have locked `tables`. The result is empty in two cases where a direct COPY could do harm:
 
@@ -52,7 +52,7 @@ async def find_large_tables(
         return []
     sizes = await read_sizes(session, plain)
     large = sorted((table for table in plain if sizes[table.oid] >= LEAST), key=lambda table: -sizes[table.oid])
-    return [LargeTable(table, table.copied_columns) for table in large[: most or MAX_TABLES]]
+    return [LargeTable(table, table.copied_columns) for table in large[: limit or MAX_TABLES]]
 
 
 _HARMLESS = """

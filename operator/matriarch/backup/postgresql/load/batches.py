@@ -30,7 +30,7 @@ class PsqlBatches:
     r"""Group psql's input. psql holds back a statement that ends with `\;`, and sends it with the next one."""
 
     def __init__(self) -> None:
-        self._held = 0
+        self._pending_statements = 0
         self._has_partitions = False
 
     def add(self, outline: bytes, sql: bytes) -> bytes:
@@ -40,17 +40,17 @@ class PsqlBatches:
         may_lock_many = self._has_partitions and b" FOREIGN KEY " in outline
         if may_lock_many or not can_batch(outline.decode("latin-1"), len(sql)) or not sql.rstrip().endswith(b";"):
             return self.end() + sql
-        if self._held + 1 >= MAX_STATEMENTS:
+        if self._pending_statements + 1 >= MAX_STATEMENTS:
             return self.end_with(sql)
         return self.hold(sql)
 
     def hold(self, sql: bytes) -> bytes:
-        self._held += 1
+        self._pending_statements += 1
         return sql.rstrip().removesuffix(b";") + b"\\;\n"
 
     def end_with(self, sql: bytes) -> bytes:
-        self._held = 0
+        self._pending_statements = 0
         return sql
 
     def end(self) -> bytes:
-        return self.end_with(b";\n" if self._held else b"")
+        return self.end_with(b";\n" if self._pending_statements else b"")

@@ -12,6 +12,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.postgres.providers import LeftOut
 
+_MAX_LISTED = 5  # differences in a message
 LACKS_LOCALE = (
     r"invalid (LC_\w+ )?locale name|could not create locale|ICU is not supported|ICU locale|could not open collator"
     r'|collation ".*" for encoding ".*" does not exist|invalid value for parameter "lc_'
@@ -95,6 +96,6 @@ def blaming_locale_fallback(warnings: Sequence[str]) -> Iterator[None]:
 
 
 def difference_error(name: str, differences: list[Difference]) -> Corrupt:
-    some = "; ".join(map(str, differences[:5]))
-    more = f"; and {len(differences) - 5} more" if len(differences) > 5 else ""
-    return Corrupt(f"Database {name} differs from the backup: {some}{more}.", reason=Reason.VERIFICATION_FAILED)
+    examples = "; ".join(map(str, differences[:_MAX_LISTED]))
+    more = f"; and {len(differences) - _MAX_LISTED} more" if len(differences) > _MAX_LISTED else ""
+    return Corrupt(f"Database {name} differs from the backup: {examples}{more}.", reason=Reason.VERIFICATION_FAILED)

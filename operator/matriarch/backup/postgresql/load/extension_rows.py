@@ -121,17 +121,18 @@ def reorder(pieces: Iterator[memoryview], moved: Sequence[MovedRows]) -> Iterato
     """Yield a database's SQL with the `moved` rows at their new offsets."""
     edits = [(rows.new_offset, 0, rows.text) for rows in moved] + [(rows.offset, len(rows.text), b"") for rows in moved]
     edits.sort(key=lambda edit: edit[:2])  # Stable, so the rows keep their order.
-    position, held = 0, memoryview(b"")
+    position = 0
+    unread = memoryview(b"")
 
     def read_until(end: int) -> Iterator[memoryview]:
-        nonlocal position, held
+        nonlocal position, unread
         while position < end:
-            if not held:
+            if not unread:
                 if (piece := next(pieces, None)) is None:
                     return
-                held = piece
-            part = held[: end - position]
-            held = held[end - position :]
+                unread = piece
+            part = unread[: end - position]
+            unread = unread[end - position :]
             position += len(part)
             yield part
 
@@ -141,6 +142,6 @@ def reorder(pieces: Iterator[memoryview], moved: Sequence[MovedRows]) -> Iterato
             yield memoryview(inserted)
         for _ in read_until(offset + removed):
             pass
-    if held:
-        yield held
+    if unread:
+        yield unread
     yield from pieces

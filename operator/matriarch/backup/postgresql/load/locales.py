@@ -46,7 +46,7 @@ _DEFAULT = "SELECT datcollate FROM pg_database WHERE datname = 'template0' AND e
 _ICU_ROOT = "und-x-icu"
 
 
-def spellings(locale: str, encoding: str, known: Iterable[str]) -> list[str]:
+def spellings(locale: str, encoding: str, installed: Iterable[str]) -> list[str]:
     """Return the names that the locale may have for this database encoding, starting with its own."""
     parts = _LOCALE.fullmatch(locale)
     assert parts is not None
@@ -55,7 +55,7 @@ def spellings(locale: str, encoding: str, known: Iterable[str]) -> list[str]:
         language = parts["language"].replace("-", "_")
         names += [f"{language}{codeset}{parts['modifier'] or ''}" for codeset in (".UTF-8", ".utf8", "")]
     plain = set(map(_without_punctuation, names))
-    names += sorted(name for name in known if _without_punctuation(name) in plain)
+    names += sorted(name for name in installed if _without_punctuation(name) in plain)
     # Unlike other languages, C without a codeset is another locale, which has only ASCII letters.
     return [name for name in dict.fromkeys(names) if name != "C" or locale == "C"]
 

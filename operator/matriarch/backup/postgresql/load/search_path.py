@@ -29,13 +29,13 @@ from matriarch.common.errors import Corrupt
 from matriarch.postgres.sql import literal
 from matriarch.sql.application import ApplicationSettings, adopt_sql, with_function_paths
 
-_OWN = b"RESET search_path;\n"  # Resets to the application's path, which loader.py has made the default.
-_DUMPS = b"SET search_path = '';\n"
+_USE_APPLICATION_PATH = b"RESET search_path;\n"  # loader.py has made that path the default.
+_USE_DUMP_PATH = b"SET search_path = '';\n"
 _ROWS = re.compile(rb"COPY .* FROM stdin ;")
 # ATTACH PARTITION evaluates CHECK constraints, and all its names are schema-qualified.
 _ATTACH = re.compile(rb"ALTER TABLE .* ATTACH PARTITION ")
 _TABLE = re.compile(rb"CREATE (UNLOGGED |FOREIGN )?TABLE ")
-_CALLING = re.compile(rb"ALTER TABLE .* ADD CONSTRAINT .* (CHECK|EXCLUDE) |CREATE (UNIQUE )?INDEX ")
+_EVALUATES_ROWS = re.compile(rb"ALTER TABLE .* ADD CONSTRAINT .* (CHECK|EXCLUDE) |CREATE (UNIQUE )?INDEX ")
 """Statements that evaluate expressions for every existing row."""
 _CURRENCY = re.compile(rb"SET lc_monetary ")  # Absent from older dumps, which have money in the source's format.
 _ALL_SESSIONS = b"ALTER DATABASE :\"DBNAME\" SET lc_monetary = 'C';\n"  # This also covers pg_restore's sessions.
@@ -51,9 +51,9 @@ _SET_KIND = "UPDATE pg_catalog.pg_class SET relkind = '{}', relispopulated = tru
 # Statements that may fail with only a warning, which is better than a database that cannot be restored. A materialized
 # view may read an unreachable server, or its query may fail on rows added since its last refresh. Only superusers may
 # own event triggers and foreign-data wrappers, and the owner may no longer be a superuser.
-_TRIED = re.compile(rb"REFRESH MATERIALIZED VIEW |ALTER (EVENT TRIGGER|FOREIGN DATA WRAPPER) .* OWNER TO ")
+_MAY_FAIL = re.compile(rb"REFRESH MATERIALIZED VIEW |ALTER (EVENT TRIGGER|FOREIGN DATA WRAPPER) .* OWNER TO ")
 _EVENT_TRIGGER = re.compile(rb"(CREATE|ALTER|COMMENT ON) EVENT TRIGGER ")
-_TRYING = """DO ${tag}_$
+_WARN_ON_FAILURE = """DO ${tag}_$
 DECLARE tried text := ${tag}${statement}${tag}$;
 BEGIN
     {setup}
@@ -94,14 +94,14 @@ def rewrite_for_rows(
                 for _ in statements.rows():
                     pass
         elif _ROWS.fullmatch(statement.outline):
-            yield batches.hold(_OWN) + batches.end_with(statement.text)
+            yield batches.hold(_USE_APPLICATION_PATH) + batches.end_with(statement.text)
             yield from statements.rows()
-            yield batches.hold(_DUMPS)
+            yield batches.hold(_USE_DUMP_PATH)
         elif view := _VIEW_ROWS.fullmatch(statement.sql):
             yield batches.end()
             yield from _fill_view(view[1].decode(), statements)
         elif _ATTACH.match(statement.outline):
-            yield batches.hold(_OWN) + batches.end_with(statement.text) + batches.hold(_DUMPS)
+            yield batches.hold(_USE_APPLICATION_PATH) + batches.end_with(statement.text) + batches.hold(_USE_DUMP_PATH)
         elif "timescaledb" in extensions and (replacement := extension_steps.rewrite_foreign_key(statement)):
             yield batches.end() + replacement
         else:
@@ -116,23 +116,24 @@ def rewrite_for_rows(
 
 def _fill_view(view: str, statements: Statements) -> Iterator[bytes]:
     """Load a materialized view with the rows that the dump has for a temporary table."""
-    as_table, as_view = (_SET_KIND.format(kind, literal(view)) for kind in "rm")
+    as_table = _SET_KIND.format("r", literal(view))
+    as_view = _SET_KIND.format("m", literal(view))
     statements.next()  # COPY
-    yield f"BEGIN;\n{as_table}".encode() + _OWN + f"COPY {view} FROM stdin;\n".encode()
+    yield f"BEGIN;\n{as_table}".encode() + _USE_APPLICATION_PATH + f"COPY {view} FROM stdin;\n".encode()
     yield from statements.rows()
     statements.next()  # DROP TABLE
-    yield _DUMPS + f"{as_view}COMMIT;\n".encode()
+    yield _USE_DUMP_PATH + f"{as_view}COMMIT;\n".encode()
 
 
 def _rewrite_definition(statement: Statement, settings: ApplicationSettings, partial: bool) -> bytes:
     """The dump can have any encoding. Latin-1 passes its bytes through unchanged."""
-    if _TRIED.match(statement.outline) or (partial and _EVENT_TRIGGER.match(statement.outline)):
+    if _MAY_FAIL.match(statement.outline) or (partial and _EVENT_TRIGGER.match(statement.outline)):
         tag = f"m{secrets.token_hex(16)}"  # A random tag, so that a definition cannot contain the closing dollar quote.
         alone = statement.sql.strip(b";\n").decode("latin-1")
         setup = ""
         if statement.outline.startswith(b"REFRESH") and (owner := _OWNER.search(statement.comments)):
             setup = adopt_sql(settings.of_roles(owner[1].decode(errors="replace")))
-        return _TRYING.format(tag=tag, statement=alone, setup=setup, marker=SKIP_MARKER).encode("latin-1")
+        return _WARN_ON_FAILURE.format(tag=tag, statement=alone, setup=setup, marker=SKIP_MARKER).encode("latin-1")
     if (replacement := extension_steps.rewrite_create(statement)) is not None:
         return replacement
     if _TIMEOUT.match(statement.outline):
@@ -140,10 +141,10 @@ def _rewrite_definition(statement: Statement, settings: ApplicationSettings, par
     if _CURRENCY.match(statement.outline):
         return statement.text + _ALL_SESSIONS
     # To check that a generated column or partition key is immutable, PostgreSQL parses the bodies of SQL functions.
-    calls = _CALLING.match(statement.outline) or (
+    calls_functions = _EVALUATES_ROWS.match(statement.outline) or (
         _TABLE.match(statement.outline)
         and any(words in statement.text for words in (b" GENERATED ALWAYS AS (", b"\nPARTITION BY "))
     )
-    if not calls:
+    if not calls_functions:
         return statement.text
     return with_function_paths(statement.text.decode("latin-1"), settings.for_rows()["search_path"]).encode("latin-1")

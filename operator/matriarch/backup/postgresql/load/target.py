@@ -50,15 +50,15 @@ _UNFINISHED = rf"^{TEMPORARY}[0-9a-f]{{10}}_[0-9]+$"
 
 def names_for(restore_id: str, name: str, index: int) -> tuple[str, str]:
     """Return the temporary name and the name for the replaced database. They are the same in every attempt."""
-    short = short_digest(restore_id, length=10)
-    max_length = 63 - len(BEFORE) - len(short)
-    kept = name
-    own = short
+    restore_digest = short_digest(restore_id, length=10)
+    max_length = 63 - len(BEFORE) - len(restore_digest)
+    stem = name
+    suffix = restore_digest
     # Hash the name to distinguish truncated names. Shorter names keep the form that older releases used.
     if len(name.encode()) > max_length:
-        kept = name.encode()[:max_length].decode(errors="ignore")
-        own = short_digest(f"{restore_id} {name}", length=10)
-    return f"{TEMPORARY}{short}_{index}", f"{kept}{BEFORE}{own}"
+        stem = name.encode()[:max_length].decode(errors="ignore")
+        suffix = short_digest(f"{restore_id} {name}", length=10)
+    return f"{TEMPORARY}{restore_digest}_{index}", f"{stem}{BEFORE}{suffix}"
 
 
 async def lock(session: Session) -> None:
@@ -115,7 +115,7 @@ async def drop_unfinished(session: Session, server: Server, own: Sequence[str]) 
 async def switch(
     session: Session,
     server: Server,
-    places: Sequence[TargetDatabase],
+    destinations: Sequence[TargetDatabase],
     restore_id: str,
     result: RestoreResult,
     *,
@@ -137,8 +137,8 @@ async def switch(
             await _require_closed_gate(session)
         try:
             async with session.transaction():
-                async with _terminating_sessions(server, [n for p in places for n in (p.name, p.temporary)]):
-                    await _rename(session, places, restore_id)
+                async with _terminating_sessions(server, [n for p in destinations for n in (p.name, p.temporary)]):
+                    await _rename(session, destinations, restore_id)
                 await session.execute(
                     "INSERT INTO matriarch.restores (id, result) VALUES ($1, $2::jsonb)",
                     restore_id,
@@ -157,21 +157,21 @@ async def switch(
                 ) from error
 
 
-async def _rename(session: Session, places: Sequence[TargetDatabase], restore_id: str) -> None:
+async def _rename(session: Session, destinations: Sequence[TargetDatabase], restore_id: str) -> None:
     """Rename the databases inside the caller's transaction.
 
     PostgreSQL locks a database before it checks for sessions. A client that connects afterwards waits for the
     transaction to end, so it never reaches the replaced database under the original name.
     """
-    for p in places:
-        if p.replaces:
-            old = quote(p.old)
-            await subscriptions.disable_replaced(session, p.name, p.temporary)
-            await session.execute(f"ALTER DATABASE {quote(p.name)} RENAME TO {old}")
+    for destination in destinations:
+        if destination.replaces:
+            old = quote(destination.old)
+            await subscriptions.disable_replaced(session, destination.name, destination.temporary)
+            await session.execute(f"ALTER DATABASE {quote(destination.name)} RENAME TO {old}")
             await session.execute(f"COMMENT ON DATABASE {old} IS {literal(REPLACED + restore_id)}")
             await session.execute(f"ALTER DATABASE {old} CONNECTION LIMIT 0 IS_TEMPLATE false")
-        await session.execute(f"ALTER DATABASE {quote(p.temporary)} RENAME TO {quote(p.name)}")
-        await session.execute(f"ALTER DATABASE {quote(p.name)} {p.last}")
+        await session.execute(f"ALTER DATABASE {quote(destination.temporary)} RENAME TO {quote(destination.name)}")
+        await session.execute(f"ALTER DATABASE {quote(destination.name)} {destination.last}")
 
 
 @contextlib.asynccontextmanager
@@ -224,24 +224,24 @@ async def reopen_interrupted(session: Session, names: Sequence[str]) -> None:
 
 
 async def drop_replaced(
-    session: Session, server: Server, places: Sequence[TargetDatabase], *, keep: Collection[str]
+    session: Session, server: Server, destinations: Sequence[TargetDatabase], *, keep: Collection[str]
 ) -> tuple[str, ...]:
     """Drop the replaced databases after the switch, and return the names of those that remain.
 
     A database remains if it is in `keep`, names a slot on a publisher, or cannot be dropped.
     """
     remaining: list[str] = []
-    for place in places:
-        if not await session.fetchval("SELECT true FROM pg_catalog.pg_database WHERE datname = $1", place.old):
+    for destination in destinations:
+        if not await session.fetchval("SELECT true FROM pg_catalog.pg_database WHERE datname = $1", destination.old):
             continue
-        if place.old not in keep and not await subscriptions.with_slots(session, [place.old]):
+        if destination.old not in keep and not await subscriptions.with_slots(session, [destination.old]):
             try:
-                await drop(session, server, [place.old])
+                await drop(session, server, [destination.old])
                 continue
             # A replication slot may be in use, or a publisher may be unreachable. The restore has still succeeded.
             except (asyncpg.PostgresError, MatriarchError, TimeoutError):
                 pass
-        remaining.append(place.old)
+        remaining.append(destination.old)
     return tuple(remaining)
 
 
@@ -260,9 +260,10 @@ async def drop_roles(session: Session, names: set[str]) -> None:
                 await session.execute(f"DROP ROLE {quote(name)}")
 
 
-def not_empty_error(name: str, thing: str) -> Refused:
+def not_empty_error(name: str, existing_object: str) -> Refused:
     return Refused(
-        f"Database {name} on the target is not empty (it contains {thing}); restore into a new cluster, or in place.",
+        f"Database {name} on the target is not empty (it contains {existing_object}); restore into a new cluster, "
+        "or in place.",
         reason=Reason.TARGET_NOT_EMPTY,
     )
 

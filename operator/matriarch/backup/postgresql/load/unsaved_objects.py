@@ -55,11 +55,11 @@ def warnings(names: str) -> tuple[str, ...]:
     """Return the warning about kept databases and what to do with them. `names` comes from `format_unsaved`."""
     if not names:
         return ()
-    kept = (
+    warning = (
         f"Replaced databases were kept because a logical backup does not include all their content: {names}. "
         "Copy what is missing as a superuser, then run DROP DATABASE: they use space on every volume."
     )
-    return (kept,)
+    return (warning,)
 
 
 def _abbreviate(names: Sequence[str]) -> str:

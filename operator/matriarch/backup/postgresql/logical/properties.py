@@ -36,8 +36,8 @@ async def read_properties(session: Session, name: str, *, version: int) -> Prope
     )
     row = rows[0]
     privileges = tuple(
-        Grant(grantee=each.grantee, privilege=each.privilege, grantable=each.grantable)
-        for each in await grants.read_grants(session, grants.ON_DATABASES, "datname = $1", name)
+        Grant(grantee=stored.grantee, privilege=stored.privilege, grantable=stored.grantable)
+        for stored in await grants.read_grants(session, grants.ON_DATABASES, "datname = $1", name)
     )
     settings = sorted(await read_stored_settings(session, [name]))
     return Properties(
@@ -51,7 +51,7 @@ async def read_properties(session: Session, name: str, *, version: int) -> Prope
         connection_limit=row["connection_limit"],
         comment=row["comment"],
         grants=privileges if row["has_grants"] else None,
-        settings=tuple(Setting(role=each.role or None, name=each.name, value=each.value) for each in settings),
+        settings=tuple(Setting(role=stored.role or None, name=stored.name, value=stored.value) for stored in settings),
         template=row["template"],
     )
 
@@ -89,10 +89,10 @@ def properties_sql(properties: Properties, name: str) -> list[str]:
     if properties.grants is not None:
         statements.append(f"REVOKE ALL ON DATABASE {database} FROM PUBLIC;")
         statements.append(f"REVOKE ALL ON DATABASE {database} FROM {quote(properties.owner)};")
-        for each in properties.grants:
-            grant = grants.Grant(f"DATABASE {database}", each.grantee, each.privilege, each.grantable)
+        for saved in properties.grants:
+            grant = grants.Grant(f"DATABASE {database}", saved.grantee, saved.privilege, saved.grantable)
             statements.append(f"{grant.grant_sql()};")
-    settings = (StoredSetting(each.role or "", name, each.name, each.value) for each in properties.settings)
+    settings = (StoredSetting(saved.role or "", name, saved.name, saved.value) for saved in properties.settings)
     return statements + [f"{setting.set_sql()};" for setting in settings]
 
 
@@ -106,7 +106,8 @@ def last_options(properties: Properties) -> str:
 
 def create_section(properties: Properties, name: str) -> str:
     """Return the `create` section of the dump, which makes psql create the database by its real name and connect."""
-    lines = [f"-- Database {name.splitlines()[0] if name else name}"]
+    title = name.splitlines()[0] if name else ""  # A line break would end the comment.
+    lines = [f"-- Database {title}"]
     if name != "postgres":  # Every server has that one.
         lines.append(create_sql(properties, name))
     lines += properties_sql(properties, name)
@@ -116,5 +117,5 @@ def create_section(properties: Properties, name: str) -> str:
     conninfo = "dbname=" + conninfo_value(name)
     quoted = quote(conninfo)
     # The database's own settings apply after connecting, so override those that would break the load.
-    freed = ("SET default_transaction_read_only = off;", "SET ROLE NONE;")
-    return "\n".join((*lines, f"\\connect -reuse-previous=on {quoted}", *freed, ""))
+    overrides = ("SET default_transaction_read_only = off;", "SET ROLE NONE;")
+    return "\n".join((*lines, f"\\connect -reuse-previous=on {quoted}", *overrides, ""))

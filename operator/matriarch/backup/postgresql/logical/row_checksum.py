@@ -34,7 +34,7 @@ class RowChecksum:
         self._library = library
         self._low = self._high = 0
         self._buffer = bytearray()  # Allocated on first use, because checksums of a thousand tables may be kept.
-        self._held = 0  # Buffered bytes of an incomplete line.
+        self._buffered = 0  # Buffered bytes of an incomplete line.
         self._long: Any = None  # SHA-256 state of an incomplete line that is longer than LONG.
 
     def update(self, text: bytes | memoryview) -> None:
@@ -44,10 +44,10 @@ class RowChecksum:
             if self._long is not None:
                 view = self._continue_long_line(view)
                 continue
-            part = view[: BLOCK - self._held]
+            part = view[: BLOCK - self._buffered]
             view = view[len(part) :]
-            end = self._held + len(part)
-            self._buffer[self._held : end] = part
+            end = self._buffered + len(part)
+            self._buffer[self._buffered : end] = part
             self._block(end)
 
     def include(self, other: RowChecksum) -> None:
@@ -59,7 +59,7 @@ class RowChecksum:
 
     @property
     def at_line_start(self) -> bool:
-        return self._held == 0 and self._long is None
+        return self._buffered == 0 and self._long is None
 
     def digest(self) -> str:
         """Return the checksum as 32 hex digits. An incomplete last line is not included."""
@@ -84,20 +84,20 @@ class RowChecksum:
         if self._library is None:
             from matriarch.backup.postgresql.logical import row_checksum_numpy
 
-            done = row_checksum_numpy.rowsum(self._buffer, end, sums, longs, count)
+            consumed = row_checksum_numpy.rowsum(self._buffer, end, sums, longs, count)
         else:
             address = ctypes.addressof(ctypes.c_char.from_buffer(self._buffer))
-            done = self._library.matriarch_rowsum(address, end, sums, longs, ctypes.byref(count))
+            consumed = self._library.matriarch_rowsum(address, end, sums, longs, ctypes.byref(count))
         self.heads += sums[3]
         self.add(sums, self._buffer, longs, count.value)
-        left = end - done
-        if left > LONG:
-            self.heads += self._buffer[done : done + 5] == _HEAD
-            self._long = hashlib.sha256(self._buffer[done:end])
-            left = 0
-        elif done:
-            self._buffer[:left] = self._buffer[done:end]
-        self._held = left
+        remaining = end - consumed
+        if remaining > LONG:
+            self.heads += self._buffer[consumed : consumed + 5] == _HEAD
+            self._long = hashlib.sha256(self._buffer[consumed:end])
+            remaining = 0
+        elif consumed:
+            self._buffer[:remaining] = self._buffer[consumed:end]
+        self._buffered = remaining
 
     def add(self, sums: Numbers, text: bytearray | memoryview, longs: Numbers, count: int) -> None:
         """Add the sums that native.c computed, and hash the `count` long lines that it skipped.
@@ -111,13 +111,13 @@ class RowChecksum:
     def _add(self, hashes: list[int]) -> None:
         """Mix line hashes and add them to the sums."""
         sums = (ctypes.c_uint64 * 4)()
-        some = (ctypes.c_uint64 * len(hashes))(*hashes)
+        hash_array = (ctypes.c_uint64 * len(hashes))(*hashes)
         if self._library is None:
             from matriarch.backup.postgresql.logical import row_checksum_numpy
 
-            row_checksum_numpy.mixed(some, sums)
+            row_checksum_numpy.mixed(hash_array, sums)
         else:
-            self._library.matriarch_mixed(some, len(hashes), sums)
+            self._library.matriarch_mixed(hash_array, len(hashes), sums)
         self._add_sums(sums)
 
     def _add_sums(self, sums: Numbers) -> None:

@@ -57,8 +57,10 @@ class Statement:
         sql = self.sql
         if _COLUMN_OPTIONS.fullmatch(self.outline):
             head, _, options = sql.rpartition(b"(")
-            kept = [option for option in options.rstrip(b");\n").split(b", ") if not option.startswith(b"pg_attver=")]
-            sql = head + b"(" + b", ".join(kept) + b");\n" if kept else b""
+            portable_options = [
+                option for option in options.rstrip(b");\n").split(b", ") if not option.startswith(b"pg_attver=")
+            ]
+            sql = head + b"(" + b", ".join(portable_options) + b");\n" if portable_options else b""
         elif _RENAMED_SETVAL in sql:
             sql = _TOKEN.sub(lambda token: b"setval" if token[0].strip(b'"') == _RENAMED_SETVAL else token[0], sql)
         return Statement(self.comments + sql, self.outline, self.start)
@@ -150,11 +152,11 @@ class Statements:
 
     def _refill(self) -> bool:
         """Read more input and move the current statement to the start of the buffer. Return False at the end."""
-        held = self._data[self._from :]
-        pieces = [held]
+        unread = self._data[self._from :]
+        pieces = [unread]
         size = 0
         # Double the buffer, so that a long statement is not rescanned too often.
-        while size <= len(held) and (piece := next(self._pieces, None)) is not None:
+        while size <= len(unread) and (piece := next(self._pieces, None)) is not None:
             pieces.append(bytes(piece))
             size += len(piece)
         self._data = b"".join(pieces)
@@ -178,5 +180,5 @@ def _opened(outline: list[bytes], bodies: int) -> int:
 
 
 def _not_understood(text: bytes) -> Corrupt:
-    some = text[:60].decode(errors="replace")
-    return Corrupt(f"The dump contains SQL that pg_dump does not generate: {some!r}.", reason=Reason.RESTORE_FAILED)
+    excerpt = text[:60].decode(errors="replace")
+    return Corrupt(f"The dump contains SQL that pg_dump does not generate: {excerpt!r}.", reason=Reason.RESTORE_FAILED)

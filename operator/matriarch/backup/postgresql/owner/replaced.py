@@ -147,29 +147,29 @@ async def keep_rows(
     tables = [table for table in objects if table.kind == "table"]
     existing = "SELECT array_agg(oid) FROM pg_largeobject_metadata WHERE oid = ANY ($1)"
     overwritten = await session.fetchval(existing, list(large_objects))
-    kept = {table.schema: names_for(restore_id, table.schema, 0)[1] for table in tables}
+    kept_schemas = {table.schema: names_for(restore_id, table.schema, 0)[1] for table in tables}
     if overwritten:
-        kept["large_objects"] = names_for(restore_id, "large_objects", 0)[1]
-    if kept:
+        kept_schemas["large_objects"] = names_for(restore_id, "large_objects", 0)[1]
+    if kept_schemas:
         await _check_can_keep(session)
-    for name in kept.values():
+    for name in kept_schemas.values():
         await session.execute(f"CREATE SCHEMA {quote(name)}")
         await session.execute(f"COMMENT ON SCHEMA {quote(name)} IS {literal(REPLACED + restore_id)}")
         await revoke_schema_grants(session, name)  # A provider's event trigger may have added some.
     oids = [table.oid for table in tables]
     statements = []
     for schema, name, protected, columns in await session.fetch(_COLUMNS, oids):
-        copy = quote(kept[schema], name)
+        copy = quote(kept_schemas[schema], name)
         statements.append(f"CREATE TABLE {copy} AS SELECT {columns} FROM ONLY {quote(schema, name)}")  # noqa: S608
         if protected:
             statements.append(_protect_sql(copy))
     async with all_rows_visible(session, oids):
         await _execute_all(session, statements)
     if overwritten:
-        copy = quote(kept["large_objects"], "large_objects")
+        copy = quote(kept_schemas["large_objects"], "large_objects")
         await session.execute(f"CREATE TABLE {copy} AS {_LARGE_OBJECTS}", overwritten)
         await session.execute(_protect_sql(copy))
-    return tuple(sorted(kept.values()))
+    return tuple(sorted(kept_schemas.values()))
 
 
 async def _check_can_keep(session: Session) -> None:

@@ -18,15 +18,15 @@ from matriarch.postgres.lsn import format_lsn
 
 async def run_recovery(job: Job, task: RecoverTask) -> Result:
     """Restore the backup onto an instance's volume and replay WAL up to the recovery target."""
-    done = await recover(job, task)
-    message = describe_recovery(done, task.moment)
+    result = await recover(job, task)
+    message = describe_recovery(result, task.moment)
     return job.completed(
         message,
-        recover=done,
+        recover=result,
         warnings=(
-            *restore_warnings(done.backup_architecture),
-            *interrupted_import.warnings(done.closed_by_import),
-            *subscriptions.warnings(done.subscriptions, own=done.own),
+            *restore_warnings(result.backup_architecture),
+            *interrupted_import.warnings(result.closed_by_import),
+            *subscriptions.warnings(result.subscriptions, own=result.own),
         ),
     )
 
@@ -42,16 +42,16 @@ def check_recovery(job: Job, task: VerifyTask) -> Result:
         # After a timeout, the check reports what is missing.
         await_archived(store, job.keys, task.written, job.stop.sleep)
         job.tracker.step("Checking")
-    way = plan_task(job, store, task)
-    message = f"{way.opened.body.name} and all of its objects are present"
-    if way.route is not None:
-        message += f", and the archived WAL reaches {format_lsn(way.route.end)} on timeline {way.route.timeline}"
+    plan = plan_task(job, store, task)
+    message = f"{plan.opened.body.name} and all of its objects are present"
+    if plan.route is not None:
+        message += f", and the archived WAL reaches {format_lsn(plan.route.end)} on timeline {plan.route.timeline}"
     # Volumes are sized from this value, so for an incremental backup it includes all inherited data.
-    backup = replace(describe(store, way.opened), size=way.opened.body.restored_size, folder=folder)
+    backup = replace(describe(store, plan.opened), size=plan.opened.body.restored_size, folder=folder)
     is_chosen = task.backup != "latest" or task.moment.kind != "backup"
     return job.completed(
         f"{message}.",
         backup=backup,
-        warnings=(way.choice,) if way.choice else (),
-        not_restored="" if is_chosen else later_writes.after_backup(store, way.opened.body),
+        warnings=(plan.choice,) if plan.choice else (),
+        not_restored="" if is_chosen else later_writes.after_backup(store, plan.opened.body),
     )

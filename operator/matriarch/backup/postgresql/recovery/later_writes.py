@@ -24,7 +24,7 @@ def find_evidence(store: Store, body: Body) -> list[Evidence]:
     Call it before the replay, since a running source keeps adding to them.
     """
     listing = read_listing(store, end_of(body))
-    wal = [listing.segment(each.timeline, each.end - 1) for each in listing.segments.ranges]
+    wal = [listing.segment(segment_range.timeline, segment_range.end - 1) for segment_range in listing.segments.ranges]
     wal += [file for file in listing.others if file.name.holds_wal]
     evidence = [Evidence(f"WAL file {f.name}", WalPosition(f.name.timeline, f.name.start + 1), f.modified) for f in wal]
     return evidence + [_evidence_of_backup(manifest.body) for manifest in ManifestIndex(store).recent()]
@@ -41,13 +41,16 @@ def after_replay(evidence: list[Evidence], body: Body, archive: Archive, route: 
     end = WalPosition(route.timeline, max(route.end, replayed))
     if route.idle is not None:
         evidence = [
-            each for each in evidence if not route.idle.covers(each.position.timeline, each.position.lsn, each.time)
+            write
+            for write in evidence
+            if not route.idle.covers(write.position.timeline, write.position.lsn, write.time)
         ]
     warning = _describe(newest_after(end, archive.histories.get(route.timeline, ()), evidence))
     if route.lacks and replayed <= route.end:
         warning = f"{warning or 'Later writes were not restored.'} The archive lacks {route.lacks}."
     was_replaced = route.until - parse_timestamp(body.finished) < _MAX_STOP_DELAY
-    return f"{warning} {_safety_warning(body) if was_replaced else ''}".strip()
+    safety_warning = _safety_warning(body) if was_replaced else ""
+    return f"{warning} {safety_warning}".strip()
 
 
 def _evidence_of_backup(body: Body) -> Evidence:

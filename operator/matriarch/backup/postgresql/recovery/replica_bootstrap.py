@@ -47,16 +47,16 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
             f"{store.address} belongs to database system {stored_system}, but this cluster is a copy of {system}: "
             "correct replica.source.archive"
         )
-    way = plan_recovery(
+    plan = plan_recovery(
         store, "latest", keys, RecoveryTarget(kind="latest"), allow_unencrypted=not keys, pause=stop.sleep
     )
-    if way.choice:
-        print(f"warning: {way.choice}", file=sys.stderr, flush=True)
+    if plan.choice:
+        print(f"warning: {plan.choice}", file=sys.stderr, flush=True)
     physical_restore.restore(
         physical_restore.PhysicalRestoreRequest(
             store=store,
             keys=keys,
-            backup=way.opened.body.file,
+            backup=plan.opened.body.file,
             directory=directory,
             target=LATEST,
             allow_unencrypted=not keys,
@@ -64,7 +64,7 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
             stop=stop,
         )
     )
-    return way.opened.body.name
+    return plan.opened.body.name
 
 
 def _watch(parent: int, tracker: ProgressTracker) -> None:

@@ -158,14 +158,14 @@ def _make_directory(directory: Path) -> bool:
     return True
 
 
-def _empty(directory: Path, made: bool) -> None:
+def _empty(directory: Path, was_created: bool) -> None:
     """Remove what the restore wrote. The directory was empty before, so that is all of its content."""
     for path in directory.iterdir():
         if path.is_dir():
             shutil.rmtree(path, ignore_errors=True)
         else:
             path.unlink(missing_ok=True)
-    if made:
+    if was_created:
         with contextlib.suppress(OSError):
             directory.rmdir()
 
@@ -174,17 +174,27 @@ def _is_omitted(request: PhysicalRestoreRequest, file: File) -> bool:
     return file.path.partition(".")[0] in request.omitted  # A relation's later segments end in .1, .2 and so on.
 
 
+def _without_omitted_files(request: PhysicalRestoreRequest, sources: Sequence[SourcePack]) -> list[SourcePack]:
+    """Return the packs that are still needed, each with only the destinations that are to be written."""
+    needed: list[SourcePack] = []
+    for source in sources:
+        destinations = {
+            offset: destination
+            for offset, destination in source.places.items()
+            if not _is_omitted(request, destination.file)
+        }
+        if destinations:
+            needed.append(replace(source, places=destinations))
+    return needed
+
+
 def _fill(
     request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack], *, hash_decrypted: bool
 ) -> None:
     root = request.directory
     tracker = request.tracker
     if request.omitted:
-        sources = [
-            replace(source, places=needed)
-            for source in sources
-            if (needed := {at: place for at, place in source.places.items() if not _is_omitted(request, place.file)})
-        ]
+        sources = _without_omitted_files(request, sources)
     tracker.step("Restoring", bytes_total=sum(s.pack.size for s in sources))
     for folder in contents.directories:
         (root / folder.path).mkdir(mode=folder.mode | 0o700)

@@ -51,7 +51,7 @@ def renew(pgdata: Path, identifier: int) -> str:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-    done = subprocess.run(
+    process = subprocess.run(
         [find_tool("pg_resetwal", data_major(pgdata)), "-D", str(pgdata)],
         env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C"},
         capture_output=True,
@@ -59,8 +59,8 @@ def renew(pgdata: Path, identifier: int) -> str:
         timeout=_LIMIT,
         check=False,
     )
-    if done.returncode != 0 or system_identifier(path.read_bytes()) != str(identifier):
-        output = " ".join((done.stderr or done.stdout).split())[:MAX_ERROR_EXCERPT]
+    if process.returncode != 0 or system_identifier(path.read_bytes()) != str(identifier):
+        output = " ".join((process.stderr or process.stdout).split())[:MAX_ERROR_EXCERPT]
         raise Corrupt(
             f"Cannot set the system identifier of the recovered data directory: {output}", reason=Reason.RESTORE_FAILED
         )

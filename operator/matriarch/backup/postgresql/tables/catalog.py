@@ -44,12 +44,12 @@ async def read_table(session: Session, name: TableName) -> TableFacts | None:
 
 async def select_tables(session: Session, typed: Sequence[str], *, has_unlogged_rows: bool) -> list[SourceTable]:
     """Return the named tables and those that inherit from them. Raises Refused if the backup lacks their rows."""
-    known = [
+    available = [
         TableName(schema, name)
         for schema, name, is_copy in await session.fetch(_RELATIONS, COPY_MARK)
         if not is_copy or f"{schema}.{name}" in typed  # an earlier copy must not make a name ambiguous
     ]
-    pending = resolve_tables(typed, known)
+    pending = resolve_tables(typed, available)
     tables = dict[TableName, SourceTable]()
     while pending:
         name = pending.pop(0)

@@ -63,13 +63,13 @@ class _TypeFacts:
 async def plan_columns(source: Session, live: Session, table: int) -> list[CopyColumn]:
     columns = []
     for name, oid, modifier, *collation in await source.fetch(_COLUMNS, table):
-        kept = await _live_type(source, live, oid, modifier)
-        if kept is None:
+        live_type = await _live_type(source, live, oid, modifier)
+        if live_type is None:
             columns.append(CopyColumn(name, "text", await source.fetchval("SELECT format_type($1, NULL)", oid)))
         elif collation[1] and await live.fetchval(_HAS_COLLATION, *collation):
-            columns.append(CopyColumn(name, f"{kept} COLLATE {quote(*collation)}"))
+            columns.append(CopyColumn(name, f"{live_type} COLLATE {quote(*collation)}"))
         else:
-            columns.append(CopyColumn(name, kept))
+            columns.append(CopyColumn(name, live_type))
     return columns
 
 

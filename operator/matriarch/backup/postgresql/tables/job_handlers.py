@@ -13,9 +13,9 @@ from matriarch.sql.server import Server
 
 async def run_tables(job: Job, task: TablesTask) -> Result:
     source = RecoverySource.of_job(job, task.folder, allow_unencrypted=task.allow_unencrypted)
-    done = await restore_tables(live_server(job), task.database, source, task)
+    result = await restore_tables(live_server(job), task.database, source, task)
     warnings = tuple(job.tracker.warnings)
-    return Result(ok=True, task="tables", reason=Reason.COMPLETED, message=done.summary, warnings=warnings)
+    return Result(ok=True, task="tables", reason=Reason.COMPLETED, message=result.summary, warnings=warnings)
 
 
 def live_server(job: Job) -> Server:

@@ -235,15 +235,15 @@ class Archiver:
             return ArchiveResponse("no", f"{text} is not a valid WAL archive file name")
         state = self._state
         until = time.monotonic() + self._patience
-        known = await self._in_thread(lambda: self._folder.identify(name))
-        if known is None or (known.device, known.inode) != (device, inode):
+        file_id = await self._in_thread(lambda: self._folder.identify(name))
+        if file_id is None or (file_id.device, file_id.inode) != (device, inode):
             return ArchiveResponse("no", f"{text} is not in the pg_wal directory that this archiver serves")
-        if state.stored.get(text, known) != known:
+        if state.stored.get(text, file_id) != file_id:
             del state.stored[text]  # The file was replaced after it was stored, so read it again.
         if name not in state.ready:
             state.looked_at = -1e9
         self._wake.set()
-        while state.stored.get(text) != known:
+        while state.stored.get(text) != file_id:
             if time.monotonic() >= until or text in state.errors:
                 return ArchiveResponse(
                     "no", state.errors.get(text) or self._error or f"{text} is not archived yet; archiving continues"
@@ -257,7 +257,7 @@ class Archiver:
         if text in state.skipped:
             return ArchiveResponse("ok")
         # PostgreSQL asks in order, and a primary writes to a segment for the last time before it flushes the next one.
-        if name.kind == "segment" and self.leads and (written := known.changed_ns / 1e9) > self._followed_until:
+        if name.kind == "segment" and self.leads and (written := file_id.changed_ns / 1e9) > self._followed_until:
             self._complete_until = max(written, self._complete_until or 0.0)
         return ArchiveResponse("ok")
 
@@ -351,14 +351,14 @@ class Archiver:
     async def _rescan(self) -> None:
         """List the ready files again, unless the last listing is recent and still has enough work."""
         state = self._state
-        left = sum(n.text not in state.stored and n.text not in state.running for n in state.ready)
-        if time.monotonic() - state.looked_at < RESCAN_AFTER and left >= self._parallel:
+        waiting = sum(n.text not in state.stored and n.text not in state.running for n in state.ready)
+        if time.monotonic() - state.looked_at < RESCAN_AFTER and waiting >= self._parallel:
             return
         state.ready = await self._in_thread(self._folder.ready)
         state.looked_at = time.monotonic()
         names = {n.text for n in state.ready}
-        for gone in state.stored.keys() - names:  # PostgreSQL has marked the file as archived.
-            del state.stored[gone]
+        for archived in state.stored.keys() - names:  # PostgreSQL has marked the file as archived.
+            del state.stored[archived]
         state.skipped &= names
         for name in tuple(state.extra):
             if await self._in_thread(lambda n=name: self._folder.identify(n)) is None:  # type: ignore[misc] # bound
@@ -415,8 +415,8 @@ class Archiver:
         if name.kind == "partial" and repository.has(name):
             return 0  # The copy that a demotion stored has different padding, and one copy is enough.
         waited = time.time() - self._state.ready.get(name, self._state.extra.get(name, time.time()))
-        if name.kind == "segment" and (left := self._folder.superseding_segment(name)) is not None:
-            after, lsn = left
+        if name.kind == "segment" and (successor := self._folder.superseding_segment(name)) is not None:
+            after, lsn = successor
             if repository.has(after):
                 return 0
             may_come = waited < NEXT_TIMELINE_TIMEOUT or self._folder.identify(after) is not None

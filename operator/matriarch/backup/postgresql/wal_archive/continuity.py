@@ -44,9 +44,9 @@ class _Run:
 class ArchiveScan:
     """The newest run of stored segments along one timeline history. All calls block."""
 
-    def __init__(self, store: Store, place: str, history: tuple[Switch, ...], newest_lsn: int = 0) -> None:
+    def __init__(self, store: Store, location: str, history: tuple[Switch, ...], newest_lsn: int = 0) -> None:
         self._store = store
-        self._place = place
+        self._location = location
         self.history = history
         first = history[0].parent if history else 1
         self._begins = [(first, 0), *((switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in history)]
@@ -75,7 +75,7 @@ class ArchiveScan:
             return None
         self.has_more = self._extend_backwards(run)
         return ContinuousWal(
-            place=self._place,
+            place=self._location,
             timeline=self._begins[-1][0],
             forks=tuple((switch.parent, switch.lsn) for switch in self.history[-MAX_SWITCHES:]),
             start=run.start * SEGMENT_SIZE,
@@ -151,7 +151,7 @@ class ContinuityWatch:
         if self._store is None or (timeline > 1 and not history):
             return None
         if (scan := self._scan) is None or scan.history != history:
-            place = self._store.address + self._suffix
-            scan = self._scan = ArchiveScan(self._store, place, history, segment_start(report.last_name))
+            location = self._store.address + self._suffix
+            scan = self._scan = ArchiveScan(self._store, location, history, segment_start(report.last_name))
         files = ((name.text, self._folder.identify(name)) for name in self._folder.ready())
         return scan.advance({name: file.changed_ns / 1e9 for name, file in files if file}, report.complete_until)

@@ -105,23 +105,24 @@ def plan_expiry(
         if now - e.modified <= catalog.STALE_AFTER
     )
     inventory = read_inventory(store, keys)
-    known = inventory.catalog
+    store_catalog = inventory.catalog
     backups = inventory.backups
-    done = {m.body.id for m in known.manifests}  # A marker can outlive its backup if the writer may not delete.
-    lost = integrity.find_losses(store, known, expected, listing.has_segment) if expected is not None else ()
+    # A marker can outlive its backup if the writer may not delete.
+    completed_ids = {manifest.body.id for manifest in store_catalog.manifests}
+    lost = integrity.find_losses(store, store_catalog, expected, listing.has_segment) if expected is not None else ()
     archive = Archive(
         now=now,
         backups=tuple(_fact(backup) for backup in backups if backup.manifest.body.physical is not None),
         files=_WalFacts(listing),
-        running=tuple(r for r in running if r not in done),
-        broken=tuple(b.key for b in known.broken),
+        running=tuple(r for r in running if r not in completed_ids),
+        broken=tuple(b.key for b in store_catalog.broken),
         elsewhere=tuple(elsewhere),
         lost=lost,
         shared=sharing.shared(store, uid, now),
         remembered=expected.wal if expected is not None else None,
     )
     plan = plan_wal(archive, window, None if name_all else MAX_DELETIONS)
-    return ArchiveSnapshot(archive, plan, _read_mark(store), listing, known, backups)
+    return ArchiveSnapshot(archive, plan, _read_mark(store), listing, store_catalog, backups)
 
 
 def _wal_fact(stored: ArchivedFile) -> WalFact:

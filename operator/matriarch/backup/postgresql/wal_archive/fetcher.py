@@ -108,12 +108,12 @@ class Fetcher:
         if task is None:
             task = asyncio.create_task(self._download(name))
             self._downloads[name.text] = task
-            task.add_done_callback(lambda done: self._on_download_done(name, done))
+            task.add_done_callback(lambda download: self._on_download_done(name, download))
         return task
 
-    def _on_download_done(self, name: WalName, done: asyncio.Task[bool]) -> None:
+    def _on_download_done(self, name: WalName, download: asyncio.Task[bool]) -> None:
         self._downloads.pop(name.text, None)
-        if not done.cancelled() and (error := done.exception()) is not None:
+        if not download.cancelled() and (error := download.exception()) is not None:
             # A waiting request gets the error too. A failed prefetch is retried on request.
             log.info("%s: %s", name, error)
 
@@ -146,15 +146,15 @@ class Fetcher:
 
     async def _start_prefetch(self, name: WalName) -> None:
         """Start prefetching the segments after `name`, and delete other spooled files, which are no longer needed."""
-        wanted = following(name, self._ahead)
-        keep = {n.text for n in (name, *wanted)}
+        upcoming = following(name, self._ahead)
+        keep = {n.text for n in (name, *upcoming)}
         for file in await self._in_thread(lambda: sorted(self._spool.iterdir())):
             if file.name not in keep and not file.name.startswith("."):
                 with contextlib.suppress(OSError):
                     file.unlink()
-        for following_one in wanted:
-            if following_one.text not in self._downloads and not (self._spool / following_one.text).exists():
-                self._begin(following_one)
+        for segment in upcoming:
+            if segment.text not in self._downloads and not (self._spool / segment.text).exists():
+                self._begin(segment)
 
     async def _prepare(self) -> None:
         if not self._ready:

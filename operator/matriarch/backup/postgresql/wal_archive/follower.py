@@ -61,7 +61,7 @@ class ArchiveFollower(Fetcher):
         self._history_read_at = -HISTORY_INTERVAL
         self._line_of: float | None = None  # When the timeline history was last read from the store.
         self._history_lock = asyncio.Lock()
-        self._given = ""
+        self._last_offered = ""
         self._absent: tuple[str, float, Backoff] | None = None  # The missing segment, since when, and when to retry.
         self._at_end: float | None = None
         self._gap = ""
@@ -98,7 +98,7 @@ class ArchiveFollower(Fetcher):
             store=self._repository.address if self._repository is not None else "",
             timeline=self._timeline,
             line=tuple((s.timeline, s.parent, s.lsn) for s in self._line),
-            given=self._given,
+            given=self._last_offered,
             ended=None if self._at_end is None else now - self._at_end,
             failing=None if error is None else now - min(since for _, since in self._errors.values()),
             gap=self._gap,
@@ -126,12 +126,12 @@ class ArchiveFollower(Fetcher):
             self._absent = None
             self._at_end = None
             self._gap = ""
-            self._given = name.text
+            self._last_offered = name.text
             self._errors.pop("file", None)
             await self._start_prefetch(name)
             return True
         if self._last != name.text and await self._deliver_partial(name):
-            self._last = self._given = name.text
+            self._last = self._last_offered = name.text
             return True
         if not await self._is_still_in_history(name):
             return False
@@ -219,16 +219,16 @@ class ArchiveFollower(Fetcher):
         return any(repository.has_wal_after(WalName(name, "segment")) for name in names)
 
     def _check_owner(self, repository: WalRepository) -> None:
-        here = str(self._system())
+        local_system = str(self._system())
         owner = repository.owner()
         if owner is None:
             raise Refused(
                 f"{repository.address} is not a cluster's folder: correct replica.source.archive", reason="NoArchive"
             )
-        if owner != here:
+        if owner != local_system:
             raise Refused(
-                f"{repository.address} belongs to database system {owner}, but this cluster is a copy of {here}: "
-                "correct replica.source.archive",
+                f"{repository.address} belongs to database system {owner}, but this cluster is a copy of "
+                f"{local_system}: correct replica.source.archive",
                 reason=ArchiveReason.OTHER_SYSTEM,
             )
 

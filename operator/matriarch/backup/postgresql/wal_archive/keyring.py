@@ -36,7 +36,7 @@ class Keyring:
         self._reread = reread
         self._now = now
         self._lock = threading.Lock()
-        self._known: dict[str, Dek] = {}
+        self._opened_keys: dict[str, Dek] = {}
         self._current: tuple[float, Dek, Slots] | None = None
 
     @property
@@ -51,7 +51,7 @@ class Keyring:
             if self._current is None or self._current[0] != day:
                 dek = Dek.generate()
                 self._current = (day, dek, (self._keys[0].wrap(dek),))
-                self._known[dek.id] = dek
+                self._opened_keys[dek.id] = dek
             return self._current[1:]
 
     def _renew(self) -> None:
@@ -78,11 +78,11 @@ class Keyring:
         Raises Refused (KeyMissing, WrongKey) or Corrupt (ManifestCorrupt).
         """
         with self._lock:
-            if (known := self._known.get(dek_id)) is not None:
-                return known
+            if (cached := self._opened_keys.get(dek_id)) is not None:
+                return cached
         all_slots = list(slots)
         all_slots += added_slots(dek_id, all_slots, self._keys, read, list_folder)
         dek = open_slots(dek_id, all_slots, self._keys, what="The WAL")
         with self._lock:
-            self._known[dek_id] = dek
+            self._opened_keys[dek_id] = dek
         return dek

@@ -73,9 +73,9 @@ class Listing:
 
     @property
     def segment_files(self) -> Iterator[ArchivedFile]:
-        for each in self.segments.ranges:
-            for position, number in enumerate(range(each.first, each.end), each.position):
-                yield self._file(each.timeline, number, position)
+        for segment_range in self.segments.ranges:
+            for position, number in enumerate(range(segment_range.first, segment_range.end), segment_range.position):
+                yield self._file(segment_range.timeline, number, position)
 
     @property
     def last_segment(self) -> ArchivedFile | None:

@@ -45,13 +45,13 @@ _compressors = threading.local()  # A compressor's tables are built once per thr
 
 
 def compress(data: bytes | bytearray, level: int = COMPRESSION_LEVEL) -> bytes:
-    known: dict[int, zstandard.ZstdCompressor] | None = getattr(_compressors, "by_level", None)
-    if known is None:
-        known = _compressors.by_level = {}
-    if level not in known:
+    by_level: dict[int, zstandard.ZstdCompressor] | None = getattr(_compressors, "by_level", None)
+    if by_level is None:
+        by_level = _compressors.by_level = {}
+    if level not in by_level:
         # In an unencrypted archive, the checksum is the only way to detect a changed byte.
-        known[level] = zstandard.ZstdCompressor(level=level, write_checksum=True)
-    return known[level].compress(data)
+        by_level[level] = zstandard.ZstdCompressor(level=level, write_checksum=True)
+    return by_level[level].compress(data)
 
 
 def expand(name: WalName, packed: bytes) -> bytes:
@@ -121,8 +121,8 @@ def authenticate_header(name: WalName, header: Header, dek: Dek, system: int) ->
     Raises Refused (WrongKey) or Corrupt (ObjectCorrupt).
     """
     header.cipher(dek)  # Checks the key commitment, which authenticates the context.
-    wanted = _encryption_context(name, system)
-    if any(header.context.get(field) != value for field, value in wanted.items()):
+    expected = _encryption_context(name, system)
+    if any(header.context.get(field) != value for field, value in expected.items()):
         raise _corrupt(
             name, f"it is {header.context.get('name')} of system {header.context.get('system')} under another name"
         )

@@ -28,11 +28,11 @@ def read_recent(store: Store, keys: tuple[Kek, ...]) -> tuple[Catalog, Restorabl
     """Inspect the newest backups and the WAL after them. If those cannot be restored, inspect everything."""
     index = ManifestIndex(store)
     if len(index.keys) > RECENT_BACKUPS:
-        known = Catalog.of(index, index.keys[:RECENT_BACKUPS])
-        backups = tuple(Inspector(store, index, keys).inspect_many(known.manifests))
+        recent = Catalog.of(index, index.keys[:RECENT_BACKUPS])
+        backups = tuple(Inspector(store, index, keys).inspect_many(recent.manifests))
         contents = restorable_now(store, (), backups)
         if any(backup.is_good for backup in backups) and not contents.archive_problem:
-            return known, contents
+            return recent, contents
     inventory = read_inventory(store, keys)
     return inventory.catalog, restorable_now(store, (), inventory.backups)
 

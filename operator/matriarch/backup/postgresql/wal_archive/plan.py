@@ -75,9 +75,9 @@ def wanted_histories(state: ArchiverState) -> tuple[int, ...]:
     PostgreSQL archives a history only once, when the timeline begins. An archive that was enabled later would never get
     it.
     """
-    asked = {n.timeline for n in state.ready if n.kind == "history"}
+    ready_timelines = {n.timeline for n in state.ready if n.kind == "history"}
     later = {n.timeline for n in state.ready if n.kind != "history" and n.timeline > 1 and n.text not in state.stored}
-    return tuple(sorted(later - asked - set(state.histories)))
+    return tuple(sorted(later - ready_timelines - set(state.histories)))
 
 
 def finished_segments(present: Iterable[WalName], flushed: WalPosition, history: Sequence[Switch]) -> list[WalName]:

@@ -63,10 +63,10 @@ def stream_records(store: Store, since: datetime | None = None) -> Iterator[tupl
             yield entry.key, RecordName(text, "record")
 
 
-def expire_records(store: Store, known: Catalog) -> None:
+def expire_records(store: Store, backups: Catalog) -> None:
     """Delete the records from before the oldest physical backup, except the last, whose spec may still apply."""
-    starts = [parse_timestamp(m.body.started) for m in known.manifests if m.body.physical is not None]
-    if not starts or known.broken:
+    starts = [parse_timestamp(m.body.started) for m in backups.manifests if m.body.physical is not None]
+    if not starts or backups.broken:
         return
     oldest = min(starts)
     earlier = takewhile(lambda record: record[1].created < oldest, stream_records(store))

@@ -76,7 +76,7 @@ class Restorable:
         """A sentence on why the newest archived WAL cannot be restored, or ""."""
         if self.open_gap is not None:
             return condition([self.open_gap]).message
-        newest = max(self.recovery.reaches, key=lambda each: (each.timeline, each.last), default=None)
+        newest = max(self.recovery.reaches, key=lambda reach: (reach.timeline, reach.last), default=None)
         if newest is not None and newest.gap:
             return f"In the archive, {newest.gap} If the cluster is running, that WAL may still arrive."
         has_base = any(backup.is_good and backup.manifest.body.physical for backup in self.backups)
@@ -223,10 +223,14 @@ def _end_at_commits(
     return tuple(replace(r, last_time=max(r.first_time, end_time(r))) for r in ranges)
 
 
-def ends_before(store: Store, keys: tuple[Kek, ...], archive: Archive, body: Body, way: Route, time: datetime) -> bool:
+def ends_before(
+    store: Store, keys: tuple[Kek, ...], archive: Archive, body: Body, replay_route: Route, time: datetime
+) -> bool:
     """Return whether the route has no commit after `time`, so that PostgreSQL would not find where to stop."""
-    if way.end <= base_of(body).stop:
+    if replay_route.end <= base_of(body).stop:
         return True
-    name = WalName(segment_name(way.timeline, way.end - 1), "segment")
+    name = WalName(segment_name(replay_route.timeline, replay_route.end - 1), "segment")
     data = open_reader(store, keys, int(body.origin.system_identifier)).get(name)
-    return ((last_commit(data) if data else None) or archive.segments[way.timeline, name.start // SEGMENT_SIZE]) <= time
+    committed = last_commit(data) if data else None
+    end = committed or archive.segments[replay_route.timeline, name.start // SEGMENT_SIZE]
+    return end <= time

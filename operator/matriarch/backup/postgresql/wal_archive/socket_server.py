@@ -37,6 +37,7 @@ from matriarch.postgres.timeline import WalPosition
 log = logging.getLogger(__name__)
 
 _MAX_LINE_BYTES = 1 << 16
+_MAX_REPLY_BYTES = 4000  # for the compiled client, which asks for no JSON reports
 
 
 async def serve(
@@ -51,8 +52,10 @@ async def serve(
         with contextlib.suppress(OSError, asyncio.IncompleteReadError, ValueError), contextlib.closing(writer):
             line = (await reader.readline()).decode("ascii", "replace").strip()
             response = " ".join((await _answer(line, archiver, fetcher, watch)).split("\n"))
-            whole = line.startswith(("status", "trail"))  # Other replies are capped for the compiled client.
-            writer.write((response.encode() if whole else response.encode()[:4000]) + b"\n")
+            reply = response.encode()
+            if not line.startswith(("status", "trail")):
+                reply = reply[:_MAX_REPLY_BYTES]
+            writer.write(reply + b"\n")
             await writer.drain()
 
     server = await asyncio.start_unix_server(handle, str(fresh), limit=_MAX_LINE_BYTES, backlog=32)

@@ -81,7 +81,7 @@ class _Reader:
         self._opened: set[str] = set()  # IDs of the data keys that were opened.
         self._damaged: dict[str, str] = {}
         self._unopened: dict[str, tuple[str, str]] = {}  # The reason, and the ID of the data key.
-        self._gone: list[str] = []
+        self._vanished: list[str] = []
         self._unproven: list[str] = []
 
     def read(self, stored: ArchivedFile, *, again: bool = True) -> None:
@@ -92,7 +92,7 @@ class _Reader:
                 self._read_plain(stored)
         except (Corrupt, Refused) as error:
             if error.reason == Reason.OBJECT_MISSING:
-                self._gone.append(stored.key)
+                self._vanished.append(stored.key)
             else:
                 self._damaged[stored.key] = str(error)
         except Unavailable as error:
@@ -107,12 +107,12 @@ class _Reader:
         altered = {key for key, (_, dek) in self._unopened.items() if dek in self._opened}
         damaged = self._damaged | dict.fromkeys(altered, "Its key slot was altered.")
         unopened = {key: reason for key, (reason, _) in self._unopened.items() if key not in altered}
-        return ArchiveVerification(listed - len(self._gone), damaged, unopened, len(self._unproven))
+        return ArchiveVerification(listed - len(self._vanished), damaged, unopened, len(self._unproven))
 
     def _read_sealed(self, stored: ArchivedFile) -> None:
         body = self._store.get(stored.key) if self._keys else read_head(self._store, stored.key, _HEADER_READ_BYTES)
         if body is None:  # Retention deleted it after it was listed.
-            self._gone.append(stored.key)
+            self._vanished.append(stored.key)
             return
         peeked = objects.peek(stored.name, body)
         if stored.size != peeked.size:
@@ -133,7 +133,7 @@ class _Reader:
     def _read_plain(self, stored: ArchivedFile) -> None:
         body = self._store.get(stored.key)
         if body is None:
-            self._gone.append(stored.key)
+            self._vanished.append(stored.key)
             return
         self._check(stored, objects.expand(stored.name, body))
         if not zstandard.get_frame_parameters(body).has_checksum:

@@ -162,12 +162,12 @@ class WalRepository:
     def retained_from(self) -> int | None:
         """Return the LSN from which expiry keeps WAL: the start of the oldest segment or physical backup, if any."""
         index = ManifestIndex(self._store)
-        known = self._backup_starts
+        cached_starts = self._backup_starts
         starts: dict[str, int | None] = {}
         physical = 0
         for key in reversed(index.keys):
-            if (backup_id := id_in_key(key)) in known:
-                starts[backup_id] = known[backup_id]
+            if (backup_id := id_in_key(key)) in cached_starts:
+                starts[backup_id] = cached_starts[backup_id]
             elif (manifest := index.download(key)) is not None:
                 starts[backup_id] = parse_lsn(manifest.body.physical.start_lsn) if manifest.body.physical else None
             physical += starts.get(backup_id) is not None

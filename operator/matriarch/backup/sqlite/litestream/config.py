@@ -57,8 +57,8 @@ def _replica(cluster_store: StoreSpec) -> dict[str, Any]:
         optional = {"region": s3.region, "endpoint": s3.endpoint, "force-path-style": s3.path_style}
         if s3.encryption is not None:
             optional["sse-kms-key-id"] = s3.encryption.kms_key_id
-        given = {key: value for key, value in optional.items() if value is not None}
-        return {"type": "s3", "bucket": s3.bucket, "path": s3.prefix, **given}
+        options = {key: value for key, value in optional.items() if value is not None}
+        return {"type": "s3", "bucket": s3.bucket, "path": s3.prefix, **options}
     if store.gcs is not None:
         return {"type": "gs", "bucket": store.gcs.bucket, "path": store.gcs.prefix}
     if store.bucket is not None:
