@@ -101,17 +101,24 @@ async def read_sequence_uses(session: Connection, oids: Iterable[int]) -> dict[i
 
 async def read_positions(session: Connection, sequences: list[SequenceFacts]) -> dict[SequenceFacts, Position]:
     """Return where the sequences are now. This needs the SELECT privilege on them."""
-    selects = [f"SELECT {i} AS i, last_value, is_called FROM {each.identifier}" for i, each in enumerate(sequences)]
-    return {
-        sequences[i]: Position(value, is_called)
-        for start in range(0, len(selects), _PER_QUERY)
-        for i, value, is_called in await session.fetch(" UNION ALL ".join(selects[start : start + _PER_QUERY]))
-    }
+    selects = [
+        f"SELECT {index} AS i, last_value, is_called FROM {sequence.identifier}"
+        for index, sequence in enumerate(sequences)
+    ]
+    positions: dict[SequenceFacts, Position] = {}
+    for start in range(0, len(selects), _PER_QUERY):
+        query = " UNION ALL ".join(selects[start : start + _PER_QUERY])
+        for index, value, is_called in await session.fetch(query):
+            positions[sequences[index]] = Position(value, is_called)
+    return positions
 
 
 def set_positions_sql(positions: Mapping[SequenceFacts, Position]) -> str:
     """Return one statement that sets the sequences of these names, in any database."""
-    rows = ", ".join(f"({literal(each.identifier)}, {at.value}, {at.is_called})" for each, at in positions.items())
+    rows = ", ".join(
+        f"({literal(sequence.identifier)}, {position.value}, {position.is_called})"
+        for sequence, position in positions.items()
+    )
     return f"SELECT setval(column1::regclass, column2, column3) FROM (VALUES {rows}) positions" if rows else "SELECT"
 
 
@@ -135,7 +142,8 @@ async def catch_up(session: Connection, sequence: SequenceFacts, used: int) -> N
 
 async def read_furthest(session: Connection, sequence: SequenceFacts, column: str, source: str) -> int | None:
     """Return the last value of `SELECT column FROM source` that the sequence would reach, if there is any."""
-    furthest = f"{'max' if sequence.increment > 0 else 'min'}({column})::bigint"
+    aggregate = "max" if sequence.increment > 0 else "min"
+    furthest = f"{aggregate}({column})::bigint"
     in_range = f"{column} BETWEEN {sequence.minimum} AND {sequence.maximum}"
     value: int | None = await session.fetchval(f"SELECT {furthest} FROM {source} WHERE {in_range}")
     return value

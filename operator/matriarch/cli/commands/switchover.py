@@ -15,7 +15,7 @@ from matriarch.kube.current_status import with_current_status
 from matriarch.resources.names import SWITCHOVER, TAKEOVER
 from matriarch.web.kubernetes.clusters import instances_in
 
-POLL_SECONDS = 0.5  # seconds
+POLL_SECONDS = 0.5
 _HANDLED = {SWITCHOVER: "switchover", TAKEOVER: "forcedTakeover"}
 """Maps each annotation to the field of `status.handled` that acknowledges it."""
 NEVER_PRIMARY = ("delayed", "cascading")
@@ -25,13 +25,13 @@ NEVER_PRIMARY = ("delayed", "cascading")
 def switchover(name: str, to: str | None, namespace: str | None, *, timeout: float, as_json: bool) -> None:
     """Request a switchover to `to`, or to the best replica, and wait for the result."""
 
-    async def work(kube: Kube, here: str) -> Object:
-        obj = await with_current_status(kube, await cluster.get_replicated_cluster(kube, here, name))
+    async def work(kube: Kube, current_namespace: str) -> Object:
+        obj = await with_current_status(kube, await cluster.get_replicated_cluster(kube, current_namespace, name))
         target = to or best_replica(obj)
         check_target(obj, target)
         # The controller handles each value once. The timestamp makes a repeated request distinct.
         request = f"{target}@{int(time.time())}"
-        result = await request_promotion(kube, here, name, SWITCHOVER, request, timeout)
+        result = await request_promotion(kube, current_namespace, name, SWITCHOVER, request, timeout)
         if result.get("state") != "done":
             raise Refused(f"The switchover failed: {result.get('message')}", reason="SwitchoverRefused")
         return result
@@ -77,12 +77,12 @@ async def request_promotion(
 
 def instance_status(obj: Object, instance: str) -> Object:
     """Raises Refused if the cluster has no such instance."""
-    known: dict[str, Object] = {i["name"]: i for i in obj.get("status", {}).get("instanceStatuses") or ()}
-    if instance not in known:
+    by_name: dict[str, Object] = {entry["name"]: entry for entry in obj.get("status", {}).get("instanceStatuses") or ()}
+    if instance not in by_name:
         name = obj["metadata"]["name"]
-        others = ", ".join(known) or "none yet"
-        raise Refused(f"{name} has no instance {instance}. Its instances are: {others}.", reason="NotFound")
-    return known[instance]
+        names = ", ".join(by_name) or "none yet"
+        raise Refused(f"{name} has no instance {instance}. Its instances are: {names}.", reason="NotFound")
+    return by_name[instance]
 
 
 def check_target(obj: Object, target: str) -> None:
@@ -104,16 +104,21 @@ def best_replica(obj: Object) -> str:
     # A replica cluster has no voters, and its designated primary has the replica role.
     follows = (status.get("leadership") or {}).get("mode") == "follow"
     leader = (status.get("replica") or {}).get("designatedPrimary")
-    replicas = [
-        i
-        for i in status.get("instanceStatuses") or ()
-        if i.get("role") == "replica" and i.get("ready") and (i.get("voter") or follows)
-        if i["name"] != leader and not any(i["name"] in instances_in(obj, part) for part in NEVER_PRIMARY)
-    ]
-    if not replicas:
+    lag: dict[str, int] = {}  # of each candidate, in bytes
+    for instance in status.get("instanceStatuses") or ():
+        is_eligible = instance.get("role") == "replica" and instance.get("ready") and (instance.get("voter") or follows)
+        if not is_eligible or instance["name"] == leader:
+            continue
+        if not any(instance["name"] in instances_in(obj, part) for part in NEVER_PRIMARY):
+            lag[instance["name"]] = instance.get("lagBytes") or 0
+    if not lag:
         raise Refused("No replica is ready to become the primary; see `matriarch status`.", reason="NoReplica")
-    priorities = (obj["spec"].get("replication") or {}).get("priorities") or ()
-    wanted = {p["instance"]: p["priority"] for p in priorities}
-    lag = {i["name"]: i.get("lagBytes") or 0 for i in replicas}
-    best = min(lag, key=lambda name: (lag[name] > REPLAYED_ALIKE, -wanted.get(name, DEFAULT_PRIORITY), lag[name], name))
-    return str(best)
+
+    replication = obj["spec"].get("replication") or {}
+    priorities = {entry["instance"]: entry["priority"] for entry in replication.get("priorities") or ()}
+
+    def rank(name: str) -> tuple[bool, int, int, str]:
+        is_lagging = lag[name] > REPLAYED_ALIKE
+        return is_lagging, -priorities.get(name, DEFAULT_PRIORITY), lag[name], name
+
+    return min(lag, key=rank)

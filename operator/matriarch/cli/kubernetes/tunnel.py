@@ -150,9 +150,10 @@ class Tunnel:
         return pods
 
     async def _pods_of(self, cluster: str) -> list[str]:
-        service = f"{cluster}-{'ro' if self._replica else 'rw'}"
-        found = await self._kube.get("EndpointSlice", self._namespace, service) or {}
-        return [each["targetRef"]["name"] for each in found.get("endpoints") or () if each.get("targetRef")]
+        service = f"{cluster}-ro" if self._replica else f"{cluster}-rw"
+        endpoint_slice = await self._kube.get("EndpointSlice", self._namespace, service) or {}
+        endpoints = endpoint_slice.get("endpoints") or ()
+        return [endpoint["targetRef"]["name"] for endpoint in endpoints if endpoint.get("targetRef")]
 
     async def _choose_pod(self) -> str:
         """Stay with the same replica while it is ready, so that a request to cancel reaches the query's server."""

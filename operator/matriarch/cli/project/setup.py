@@ -38,6 +38,7 @@ from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
 from matriarch.sql.server import NoDatabase, Server, choose_server
 
+_PLAIN_RELATIVE_SQLITE_URL = re.compile(r"sqlite:\./[-\w./]+")
 _NEXT = """
 Next:
   matriarch backup          take a backup
@@ -62,10 +63,10 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         project = Project(Path.cwd())
     with contextlib.chdir(project.root):
         additions = _Additions()
-        found = _plan_database(project, _given_database(project, url, source), additions)
-        database = DatabaseChoice(found.url)
-        project = project.with_file(str(found.file))
-        _plan_migrations(project, found, additions)
+        candidate = _plan_database(project, _given_database(project, url, source), additions)
+        database = DatabaseChoice(candidate.url)
+        project = project.with_file(str(candidate.file))
+        _plan_migrations(project, candidate, additions)
         specs = _plan_stores(project, store, additions)
         earlier = read_earlier_backups(specs, must_respond=project.is_initialized)
         key = _plan_key(project, earlier, additions)
@@ -96,12 +97,12 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
 
 def _is_another_application(project: Project) -> bool:
     """Return whether the working directory, which is below the project, needs settings of its own."""
-    here = Path.cwd()
+    cwd = Path.cwd()
     tool = detect_tool(project.root)
-    if tool is None or project.root / tool.folder != here:
-        return tool_in(here) is not None
+    if tool is None or project.root / tool.folder != cwd:
+        return tool_in(cwd) is not None
     source = project.root / (project.get("DATABASE_FROM") or "")
-    return (here / ".env").is_file() and not source.is_relative_to(here)
+    return (cwd / ".env").is_file() and not source.is_relative_to(cwd)
 
 
 def _given_database(project: Project, url: str | None, source: str | None) -> Candidate | None:
@@ -112,7 +113,7 @@ def _given_database(project: Project, url: str | None, source: str | None) -> Ca
     return Candidate(url, "--url") if url else None
 
 
-def _plan_database(project: Project, given: Candidate | None, new: _Additions) -> Candidate:
+def _plan_database(project: Project, given: Candidate | None, additions: _Additions) -> Candidate:
     url_file = project.lookup("DATABASE_URL_FILE")
     saved = project.database(None, quiet=True) if project.is_initialized or url_file else None
     if saved is not None:
@@ -128,29 +129,29 @@ def _plan_database(project: Project, given: Candidate | None, new: _Additions) -
         require_published_port(project.root, candidate)
     note(printable(f"Database:   {DatabaseChoice(candidate.url).address}, from {candidate.origin}"))
     if saved is None:
-        _plan_database_setting(project, candidate, new, is_given=given is not None)
+        _plan_database_setting(project, candidate, additions, is_given=given is not None)
     exported = os.environ.get("DATABASE_URL", "").strip()
     if exported and given is not None and exported != candidate.url:
         warn("The exported DATABASE_URL overrides the saved database. Unset it before the next command.")
     return candidate
 
 
-def _plan_database_setting(project: Project, found: Candidate, new: _Additions, *, is_given: bool) -> None:
+def _plan_database_setting(project: Project, candidate: Candidate, additions: _Additions, *, is_given: bool) -> None:
     """Refer to the application's setting. Save a copy only if later commands could not read that."""
     url_file = project.lookup("DATABASE_URL_FILE")
-    url = _portable(found.url)
-    if url_file is None and found.reference is not None:
-        new.settings["DATABASE_FROM"] = files.quote_value(str(found.reference))
-        if DatabaseChoice(resolve(project.root, found.reference)).identity != found.identity:
-            warn(f"Exported variables override {found.reference}. Unset them before the next command.")
-    elif url_file is None and not is_given and re.fullmatch(r"sqlite:\./[-\w./]+", url):
+    url = _portable(candidate.url)
+    if url_file is None and candidate.reference is not None:
+        additions.settings["DATABASE_FROM"] = files.quote_value(str(candidate.reference))
+        if DatabaseChoice(resolve(project.root, candidate.reference)).identity != candidate.identity:
+            warn(f"Exported variables override {candidate.reference}. Unset them before the next command.")
+    elif url_file is None and not is_given and _PLAIN_RELATIVE_SQLITE_URL.fullmatch(url):
         # The path is no secret, and a fresh clone needs it. A DATABASE_URL that is added later replaces it.
-        passed_over = project.lookup("DATABASE_URL")
-        new.settings["DATABASE_URL"] = url if passed_over and passed_over.file else f"${{DATABASE_URL:-{url}}}"
+        existing = project.lookup("DATABASE_URL")
+        additions.settings["DATABASE_URL"] = url if existing and existing.file else f"${{DATABASE_URL:-{url}}}"
     else:
         path = project.path(url_file) if url_file else PRIVATE_FOLDER / "database-url"
-        new.secrets[path] = url
-        new.settings["DATABASE_URL_FILE"] = files.quote_value(str(path))
+        additions.secrets[path] = url
+        additions.settings["DATABASE_URL_FILE"] = files.quote_value(str(path))
         note(printable(f"            Its URL is copied to {path}. Edit that file if the URL changes."))
 
 
@@ -188,53 +189,55 @@ def _portable(url: str) -> str:
     return f"sqlite:./{path.relative_to(Path.cwd())}" if path.is_relative_to(Path.cwd()) else f"file:{path}"
 
 
-def _plan_migrations(project: Project, database: Candidate, new: _Additions) -> None:
+def _plan_migrations(project: Project, database: Candidate, additions: _Additions) -> None:
     tools = detect_tools(project.root)
     tools = [tool for tool in tools if database.file.is_relative_to(tool.folder)] or tools
-    note(printable(f"Migrations: {', '.join(tool.label for tool in tools) or 'none found'}"))
+    labels = ", ".join(tool.label for tool in tools) or "none found"
+    note(printable(f"Migrations: {labels}"))
     if len(tools) > 1:
         note(f"            To choose one, set MATRIARCH_MIGRATIONS and MATRIARCH_TOOL in {PROJECT_FILE}.")
     elif tools and tools[0].migrations is not None and (project.root / tools[0].migrations).is_dir():
-        new.settings["MATRIARCH_TOOL"] = tools[0].tool
-        new.settings["MATRIARCH_MIGRATIONS"] = files.quote_value(str(tools[0].migrations))
+        additions.settings["MATRIARCH_TOOL"] = tools[0].tool
+        additions.settings["MATRIARCH_MIGRATIONS"] = files.quote_value(str(tools[0].migrations))
 
 
-def _plan_stores(project: Project, flag: str | None, new: _Additions) -> tuple[StoreSpec, ...]:
+def _plan_stores(project: Project, flag: str | None, additions: _Additions) -> tuple[StoreSpec, ...]:
     configured = replace(project, is_initialized=True)
     specs = stores.choose_stores(configured, None, None)
     if flag is not None:
         if "," in flag:
             usage(f"--store takes one store, without a comma. List several under BACKUP_STORE in {PROJECT_FILE}.")
         (spec,) = stores.choose_stores(configured, flag, None)
-        new.settings["BACKUP_STORE"] = files.quote_value(flag)
+        additions.settings["BACKUP_STORE"] = files.quote_value(flag)
         if stores.address(spec) not in map(stores.address, specs):
             if project.is_initialized or os.environ.get("BACKUP_STORE"):
                 usage(f"The settings are not overwritten. Set BACKUP_STORE in {PROJECT_FILE}, and do not export it.")
             specs = (spec, *stores.configured_buckets(project, None)) if spec.local else (spec,)
     note(printable(f"Backups:    {', '.join(map(stores.address, specs))}"))
-    new.private += [Path(spec.local.path) for spec in specs if spec.local]
+    additions.private += [Path(spec.local.path) for spec in specs if spec.local]
     if exported := Project(project.root, env_files=()).names("BACKUP_"):
         warn(f"Exported settings are not saved: {', '.join(exported)}. Keep them exported, or add them to .env.")
     return specs
 
 
-def _plan_key(project: Project, earlier: Sequence[EarlierBackups], new: _Additions) -> str | None:
+def _plan_key(project: Project, earlier: Sequence[EarlierBackups], additions: _Additions) -> str | None:
     """Return where the key is, or None if backups are not encrypted."""
     if not stores.is_on(project, "BACKUP_ENCRYPTION"):
         return None
     setting = project.lookup(*stores.KEY_NAMES)
     if setting is not None and setting.name != "BACKUP_KEY_FILE":
-        new.private += [Path(setting.file)] if setting.file else []
+        if setting.file:
+            additions.private.append(Path(setting.file))
         return setting.name
     if setting is None and project.is_initialized:
         usage(f"{PROJECT_FILE} names no key. Set BACKUP_ENCRYPTION_KEY, or add BACKUP_KEY_FILE=.matriarch/backup.key.")
     path = project.path(setting) if setting else PRIVATE_FOLDER / "backup.key"
     if not path.exists():
         _require_no_other_key(earlier, path)
-        new.secrets[path] = secrets.token_hex(32)
+        additions.secrets[path] = secrets.token_hex(32)
     if setting is None:
-        new.settings["BACKUP_KEY_FILE"] = str(path)
-    new.private.append(path)
+        additions.settings["BACKUP_KEY_FILE"] = str(path)
+    additions.private.append(path)
     return os.path.relpath(path)
 
 
@@ -249,17 +252,17 @@ def _require_no_other_key(earlier: Sequence[EarlierBackups], path: Path) -> None
             )
 
 
-def _write(project: Project, database: DatabaseChoice, new: _Additions) -> None:
+def _write(project: Project, database: DatabaseChoice, additions: _Additions) -> None:
     try:
-        missing = {path: text for path, text in new.secrets.items() if not path.exists()}
-        for path, text in new.secrets.items():
+        missing = {path: text for path, text in additions.secrets.items() if not path.exists()}
+        for path, text in additions.secrets.items():
             if path not in missing and path.read_text().strip() != text:
                 usage(f"{path} exists with other content, and is not overwritten. Move it away first.")
-        files.ignore(project.root, [*new.private, *missing])
+        files.ignore(project.root, [*additions.private, *missing])
         for path, text in missing.items():
             files.create(path, text + "\n")
         if not project.is_initialized:
-            files.create(project.root / PROJECT_FILE, files.settings_text(new.settings), 0o644)
+            files.create(project.root / PROJECT_FILE, files.settings_text(additions.settings), 0o644)
             record_other_databases(Project(project.root, is_initialized=True), database)
     except OSError as error:
         raise Refused(f"Cannot write {error.filename}: {error.strerror}.", reason=Reason.PERMISSION_DENIED) from None
@@ -269,15 +272,17 @@ def _verify(access: StoreAccess) -> None:
     def work() -> None:
         store = access.open()
         index = ManifestIndex(store)
-        known = catalog.Catalog.of(index, index.keys[:1])
-        if known.broken:
-            raise known.broken[0].error
-        newest = known.manifests[0]
+        listing = catalog.Catalog.of(index, index.keys[:1])
+        if listing.broken:
+            raise listing.broken[0].error
+        newest = listing.manifests[0]
         tracker = access.tracker
         stop = access.stop
-        read = verify_backup(store, known, newest, access.keys, allow_unencrypted=True, tracker=tracker, stop=stop)
-        if read.fault is not None:
+        result = verify_backup(store, listing, newest, access.keys, allow_unencrypted=True, tracker=tracker, stop=stop)
+        if result.fault is not None:
             raise Refused(f"{newest.body.name} is damaged. Run `matriarch verify`.", reason="LastBackupUnrestorable")
-        note("verified every byte of the stored backup" if read.whole else "only the private key can verify it in full")
+        note(
+            "verified every byte of the stored backup" if result.whole else "only the private key can verify it in full"
+        )
 
     access.call(work)

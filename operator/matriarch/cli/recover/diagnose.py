@@ -55,8 +55,8 @@ _QUERY_TIMEOUT = 20.0  # seconds
 
 async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnosis:
     now = datetime.now(UTC)
-    clusters = {each["metadata"]["name"]: each for each in await kube.list("DatabaseCluster", namespace)}
-    claims = {each["metadata"]["name"]: each for each in await kube.list("PersistentVolumeClaim", namespace)}
+    clusters = {obj["metadata"]["name"]: obj for obj in await kube.list("DatabaseCluster", namespace)}
+    claims = {obj["metadata"]["name"]: obj for obj in await kube.list("PersistentVolumeClaim", namespace)}
     owners = {(claim["metadata"].get("labels") or {}).get(names.CLUSTER_LABEL, "") for claim in claims.values()}
     cluster = None
     if (resource := clusters.get(request.cluster)) is not None:
@@ -69,10 +69,12 @@ async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnos
             for name in names.instances(request.cluster, resource["spec"].get("instances", 1))
         ]
         if request.scenario is Scenario.CORRUPTION and not cluster.sqlite:
-            instances = await asyncio.gather(*(_with_checksum_failures(kube, namespace, each) for each in instances))
+            instances = await asyncio.gather(
+                *(_with_checksum_failures(kube, namespace, instance) for instance in instances)
+            )
         cluster = replace(cluster, instances=tuple(instances))
     backups = [
-        _read_backup(each) for each in await backups_of(kube, namespace, request.cluster) if is_good_backup(each)
+        _read_backup(backup) for backup in await backups_of(kube, namespace, request.cluster) if is_good_backup(backup)
     ]
     return Diagnosis(
         now=now,
@@ -85,7 +87,7 @@ async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnos
 
 async def diagnose_peer(other: Kube, address: SiteAddress, kube: Kube, namespace: str, successor: str) -> Peer:
     """Read the first site through `other`. Its successor is in `namespace` of `kube`."""
-    own = await kube.get("Secret", namespace, names.replica_tls(successor))
+    successor_secret = await kube.get("Secret", namespace, names.replica_tls(successor))
     try:
         resource = await other.get("DatabaseCluster", address.namespace, address.name)
     except Unavailable as error:
@@ -93,8 +95,9 @@ async def diagnose_peer(other: Kube, address: SiteAddress, kube: Kube, namespace
         return Peer(address=address, answers=False)
     trusts = True
     if secret := (resource or {}).get("spec", {}).get("replica", {}).get("source", {}).get("secret"):
-        copy = await other.get("Secret", address.namespace, secret["name"])
-        trusts = bool(set(authorities(pki.text(copy, "ca.crt"))) & set(authorities(pki.text(own, "ca.crt"))))
+        trusted_secret = await other.get("Secret", address.namespace, secret["name"])
+        trusted = set(authorities(pki.text(trusted_secret, "ca.crt")))
+        trusts = not trusted.isdisjoint(authorities(pki.text(successor_secret, "ca.crt")))
     return Peer(
         address=address,
         cluster=read_cluster(resource) if resource is not None else None,
@@ -105,7 +108,9 @@ async def diagnose_peer(other: Kube, address: SiteAddress, kube: Kube, namespace
 
 async def _routed_services(kube: Kube, namespace: str) -> frozenset[str]:
     services = await kube.list("Service", namespace)
-    return frozenset(each["metadata"]["name"] for each in services if each["spec"].get("type") != "ExternalName")
+    return frozenset(
+        service["metadata"]["name"] for service in services if service["spec"].get("type") != "ExternalName"
+    )
 
 
 def client_access(cluster: Object) -> Object:
@@ -160,7 +165,7 @@ def read_cluster(cluster: Object) -> Cluster:
 
 async def _read_instance(kube: Kube, cluster: Object, name: str, claim: Object | None) -> Instance:
     reports = (cluster.get("status") or {}).get("instanceStatuses") or ()
-    report: Object = next((each for each in reports if each["name"] == name), {})
+    report: Object = next((entry for entry in reports if entry["name"] == name), {})
     replication = cluster["spec"].get("replication") or {}
     pod = await kube.get("Pod", cluster["metadata"]["namespace"], name)
     ready = bool(report.get("ready"))
@@ -170,7 +175,7 @@ async def _read_instance(kube: Kube, cluster: Object, name: str, claim: Object |
         ready=ready,
         timeline=report.get("timeline") or 0,
         lsn=parse_lsn(report.get("lsn") or "0/0"),
-        promotable=all(each["instance"] != name for part in NEVER_PRIMARY for each in replication.get(part) or ()),
+        promotable=all(entry["instance"] != name for part in NEVER_PRIMARY for entry in replication.get(part) or ()),
         volume_uid=claim["metadata"]["uid"] if claim else "",
         hardware_fault="" if ready else await _hardware_fault(kube, pod, claim),
     )

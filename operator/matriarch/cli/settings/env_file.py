@@ -26,10 +26,14 @@ _QUOTED = {
     "\u2018": re.compile("\u2018([^\u2019]*)\u2019" + _END, re.MULTILINE),
 }
 _JSON_START = re.compile(r"[\"]?(?=\[\s*[{\]])")
+# An escape, ${NAME}, ${NAME:-default}, or the start of a command or of a reference in an unknown form
 _SUBSTITUTION = re.compile(r"\\(?P<escaped>[\"\\$n])|\$\{(?P<name>\w+)(?::?-(?P<default>[^}]*))?\}|\$[({]")
 _BARE_REFERENCE = re.compile(r"\$\{[^}]*\}|(?<![\\$])\$(?P<name>[A-Za-z]\w*)")
 _PASSWORD = re.compile(r"://(?:\$\{[^}]*\}|[^:/])*:(.*)@|password=([^&]*)", re.IGNORECASE)
 _UNDECODABLE = re.compile("[\0\ufffd]")
+_SETTING_ON_INVALID_LINE = re.compile(r"[^#]*?\b((?:BACKUP|REPLICATION)_\w+|(?<![${])DATABASE_URL\b)")
+_WHOLE_REFERENCE = re.compile(r"\$([A-Za-z_]\w*)")
+_PASSWORD_NAME = re.compile("PASS|SECRET|_PW")
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,15 +86,18 @@ def parse_env_files(
     """Return the BACKUP_* and REPLICATION_* values, and warnings. The last value wins. Raises Refused (BadValue)."""
     values: dict[str, str] = {}
     warnings = []
-    for each in read_variables(files, environment):
-        if each.name.startswith(PREFIXES):
-            if values.get(each.name, each.value) != each.value:
-                warnings.append(f"{each.where} overrides an earlier value of {each.name}.")
-            if each.has_bare_hash:
-                warnings.append(
-                    f"{each.where}: the # in {each.name} is part of the value. A comment needs a space before it."
-                )
-            values[each.name] = each.value
+    for variable in read_variables(files, environment):
+        name = variable.name
+        if not name.startswith(PREFIXES):
+            continue
+        value = variable.value
+        if name in values and values[name] != value:
+            warnings.append(f"{variable.where} overrides an earlier value of {name}.")
+        if variable.has_bare_hash:
+            warnings.append(
+                f"{variable.where}: the # in {name} is part of the value. A comment needs a space before it."
+            )
+        values[name] = value
     return values, warnings
 
 
@@ -124,7 +131,7 @@ def _assignments(text: str) -> Iterator[_Assignment]:
         if match := _ASSIGNMENT.match(text, start):
             value, quote, end = _read_value(text, match.end(), after_space=bool(match[2]))
             yield _Assignment(line, match[1], value, quote)
-        elif setting := re.match(r"[^#]*?\b((?:BACKUP|REPLICATION)_\w+|(?<![${])DATABASE_URL\b)", text[start:end]):
+        elif setting := _SETTING_ON_INVALID_LINE.match(text[start:end]):
             yield _Assignment(line, setting[1], None)
         line += text.count("\n", start, end) + 1
         start = end + 1
@@ -166,8 +173,8 @@ def _expand(assignment: _Assignment, variables: Mapping[str, str], in_files: Con
         return variables[match["name"] or ""] if value is None else value
 
     try:
-        if whole := re.fullmatch(r"\$([A-Za-z_]\w*)", assignment.value):
-            return variables[whole[1]]
+        if reference := _WHOLE_REFERENCE.fullmatch(assignment.value):
+            return variables[reference[1]]
         return _SUBSTITUTION.sub(substitute, _add_braces(assignment.value, variables, in_files))
     except KeyError:
         return None
@@ -181,15 +188,15 @@ def _add_braces(text: str, variables: Container[str], in_files: Container[str]) 
     """
     if standard_url(text) is None:
         return text
-    passwords = [found.span(found.lastindex or 0) for found in _PASSWORD.finditer(text)]
+    password_spans = [password.span(password.lastindex or 0) for password in _PASSWORD.finditer(text)]
 
     def rewrite(match: re.Match[str]) -> str:
         name = match["name"]
         if name is None or name not in variables:
             return match[0]
-        if any(start <= match.start() < end for start, end in passwords):
-            is_meant = name in in_files or re.search("PASS|SECRET|_PW", name)
-            if match.span() not in passwords or not is_meant:
+        if any(start <= match.start() < end for start, end in password_spans):
+            is_reference = name in in_files or _PASSWORD_NAME.search(name)
+            if match.span() not in password_spans or not is_reference:
                 return match[0]
         return "${" + name + "}"
 

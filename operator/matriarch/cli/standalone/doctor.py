@@ -79,7 +79,7 @@ async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts
         checks = list(dict.fromkeys(check for facts in stores for check in check_backups(facts)))
         if url and not is_sqlite_url(url):
             checks += await _lock_checks(url)
-        return checks + [Check("settings", "warn", each, "Correct or remove it.") for each in unused]
+        return checks + [Check("settings", "warn", message, "Correct or remove it.") for message in unused]
     if url is None:
         return [Check("connectivity", "skip", "No database was given.", "Add --url, or export DATABASE_URL.")]
     if area == "performance":
@@ -88,6 +88,11 @@ async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts
         if is_sqlite_url(url):
             return [Check("nodes", "skip", "A SQLite file has no replicas.")]
         return check_replication(await read_replication(url))
+    return await _migration_checks(subject, url, store, named=named)
+
+
+async def _migration_checks(subject: Subject, url: str, store: BackupFacts | None, *, named: bool) -> list[Check]:
+    """`named` means that the user asked for this area alone."""
     directory = subject.migrations or PRISMA_MIGRATIONS
     tool = subject.tool
     if subject.migrations is None and not await asyncio.to_thread(directory.exists):
@@ -160,13 +165,15 @@ async def _migration_facts(url: str, directory: Path, tool: Tool) -> MigrationFa
 
 
 def _history(plan: Plan) -> MigrationHistory:
+    failed = [migration for migration in plan.migrations if migration.state == "Failed"]
+    destructive = [finding.migration for finding in plan.findings if finding.kind == "Destructive"]
     return MigrationHistory(
         applied=len(plan.names("Applied")),
         pending=plan.pending,
         changed=plan.names("Changed"),
         missing=plan.names("Missing"),
-        failed=tuple((each.name, each.error or "") for each in plan.migrations if each.state == "Failed"),
-        destructive=tuple({each.migration: 0 for each in plan.findings if each.kind == "Destructive"}),
+        failed=tuple((migration.name, migration.error or "") for migration in failed),
+        destructive=tuple(dict.fromkeys(destructive)),
         invalid_indexes=plan.invalid_indexes,
         needs_baseline=plan.needs_baseline,
     )
@@ -203,32 +210,37 @@ def _read_store(spec: StoreSpec, project: Project) -> BackupFacts:
         store = open_store(spec, outage=STORE_OUTAGE if project.is_initialized else None)
         store.check()
         keys = tuple(key for key in read_keys(project, []) if key.opens)
-        known, found = read_recent(store, keys)
-        if not known.manifests and not known.broken and (folders := ownership.folders(store)):
+        catalog, restorable = read_recent(store, keys)
+        if not catalog.manifests and not catalog.broken and (folders := ownership.folders(store)):
             message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
             return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
-        warnings = [*clock_warnings(store), *(str(broken.error) for broken in known.broken)]
+        warnings = [*clock_warnings(store), *(str(broken.error) for broken in catalog.broken)]
     except MatriarchError as error:
         return BackupFacts(problems=(Problem.of(error),))
+
     facts = BackupFacts(store=store.address)
     problems = list[Problem]()
-    good = next((backup.manifest.body for backup in found.backups if backup.is_good), None)
-    if found.backups and not found.backups[0].is_good:
-        instead = f" The newest good backup is {good.name}." if good is not None else ""
-        problems.append(Problem("LastBackupUnrestorable", found.backups[0].problem + instead))
-    if keys and good is not None and good.encryption and not any(b.opens for b in found.backups if b.id == good.id):
-        problems.append(Problem(Reason.WRONG_KEY, f"The configured key does not open {good.name}."))
-    if known.broken and all(m.body.sequence < known.newest_sequence for m in known.manifests):
+    good = next((backup.manifest.body for backup in restorable.backups if backup.is_good), None)
+    if restorable.backups and not restorable.backups[0].is_good:
+        alternative = f" The newest good backup is {good.name}." if good is not None else ""
+        problems.append(Problem("LastBackupUnrestorable", restorable.backups[0].problem + alternative))
+    if keys and good is not None and good.encryption:
+        opens = any(backup.opens for backup in restorable.backups if backup.id == good.id)
+        if not opens:
+            problems.append(Problem(Reason.WRONG_KEY, f"The configured key does not open {good.name}."))
+    if catalog.broken and all(manifest.body.sequence < catalog.newest_sequence for manifest in catalog.manifests):
         problems.append(Problem("LastBackupUnrestorable", "The manifest of the newest backup cannot be read."))
-    if found.open_gap is not None:
-        problems.append(Problem("WalGap", found.archive_problem))
-    elif found.archive_problem:
-        warnings.append(found.archive_problem)
-    warnings += [backup.problem for backup in found.backups[1:] if not backup.is_good]
+    if restorable.open_gap is not None:
+        problems.append(Problem("WalGap", restorable.archive_problem))
+    elif restorable.archive_problem:
+        warnings.append(restorable.archive_problem)
+
+    warnings += [backup.problem for backup in restorable.backups[1:] if not backup.is_good]
     if good is not None:
         warnings += [f"{good.name}: {warning}" for warning in good.warnings]
         age = (datetime.now(UTC) - datetime.fromisoformat(good.finished)).total_seconds()
         facts = replace(facts, latest=good.name, latest_age=max(age, 0), needed_bytes=good.stored_size)
+
     if spec.local is not None:
         writable = os.access(spec.local.path, os.W_OK | os.X_OK)
         if not writable:
@@ -246,6 +258,7 @@ async def _performance_facts(url: str) -> PerformanceFacts:
         if report.engine != "sqlite":  # PostgreSQL does not report its volume.
             return PerformanceFacts(report)
         await source.sample()
-        return PerformanceFacts(report, next(reversed((await source.history(60)).points), None))
+        history = await source.history(60)
+        return PerformanceFacts(report, history.points[-1] if history.points else None)
     except MatriarchError as error:
         return PerformanceFacts(Problem.of(error))

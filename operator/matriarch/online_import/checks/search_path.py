@@ -15,7 +15,8 @@ from matriarch.postgres.sql import quote_list
 from matriarch.sql.application import application_settings
 from matriarch.sql.catalog import resolve_table
 
-_SAMPLE_ROWS = 20  # rows
+_SAMPLE_ROWS = 20
+# Checks, indexes, generated columns and domains that call a user's function. Its OID has at least five digits.
 _EXPRESSIONS = f"""
     SELECT c.oid::regclass::text, coalesce(printed, pg_get_expr(expression, c.oid)),
            ARRAY(SELECT p.oid::regprocedure::text FROM regexp_matches(expression::text, 'funcid ([0-9]{{5,}})', 'g') id
@@ -48,7 +49,11 @@ class TableExpression(NamedTuple):
 
 async def failing_on_source(source: Side) -> list[TableExpression]:
     expressions = [TableExpression(*row) for row in await source.session.fetch(_EXPRESSIONS)]
-    return [each for each in expressions if await _fails(source, each, f"ONLY {each.table} LIMIT {_SAMPLE_ROWS}")]
+    return [
+        expression
+        for expression in expressions
+        if await _fails(source, expression, f"ONLY {expression.table} LIMIT {_SAMPLE_ROWS}")
+    ]
 
 
 async def fails_on_target(source: Side, target: Side, expression: TableExpression) -> bool:
@@ -56,9 +61,8 @@ async def fails_on_target(source: Side, target: Side, expression: TableExpressio
     table = await resolve_table(target.session, expression.table)
     columns = quote_list(column.name for column in table.columns)
     rows = await names(source.session, f"SELECT ROW({columns})::text FROM {table.own_rows} LIMIT {_SAMPLE_ROWS}")
-    return await _fails(
-        target, expression, f"unnest($1::text[]::{table.identifier}[]) {quote_list([table.name])}", rows
-    )
+    rows_as_table = f"unnest($1::text[]::{table.identifier}[]) {quote_list([table.name])}"
+    return await _fails(target, expression, rows_as_table, rows)
 
 
 async def search_path_findings(source: Side, failing: Sequence[TableExpression]) -> list[Finding]:
@@ -70,8 +74,9 @@ async def search_path_findings(source: Side, failing: Sequence[TableExpression])
     async with source.rolled_back():
         await source.session.execute("SELECT set_config('search_path', $1, true)", settings.for_rows()["search_path"])
         query = "SELECT pg_catalog.quote_ident(pg_catalog.unnest(pg_catalog.current_schemas(false)))"
-        path = ", ".join((await names(source.session, query))[1:])  # The first is pg_catalog.
-    functions = sorted({name for each in failing for name in each.functions})
+        schemas = await names(source.session, query)
+    path = ", ".join(schemas[1:])  # The first is pg_catalog.
+    functions = sorted({name for expression in failing for name in expression.functions})
     fix = "Run on the source: " + " ".join(f"ALTER FUNCTION {name} SET search_path = {path};" for name in functions)
     message = "Indexes, checks or generated columns call functions that fail with the import's empty search path"
     return about(Finding("obstacle", "FunctionSearchPath", message, fix), failing)

@@ -25,6 +25,8 @@ ANNOTATIONS: dict[NodeAction, str] = {"promote": names.SWITCHOVER, "sync": names
 PENDING_MILLISECONDS = 60_000
 """A request that the operator has not picked up within this time no longer blocks the next one."""
 _STATES = {"running": "Running", "done": "Complete"}
+_OPERATION_ID = re.compile(r"(?P<action>promote|sync)-(?P<instance>[-a-z0-9]{1,63})-(?P<milliseconds>[0-9]{1,15})")
+_ANNOTATION_VALUE = re.compile(r".*@(?P<milliseconds>[0-9]{1,15})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +45,11 @@ class NodeRequest:
 
 
 def parse_id(text: str) -> NodeRequest:
-    match = re.fullmatch(r"(promote|sync)-([-a-z0-9]{1,63})-([0-9]{1,15})", text)
+    match = _OPERATION_ID.fullmatch(text)
     if match is None:
         raise Refused(f"{text[:MAX_ECHOED_INPUT]} is not the ID of an operation.", reason="NotFound")
-    return NodeRequest("promote" if match[1] == "promote" else "sync", match[2], int(match[3]))
+    action: NodeAction = "promote" if match["action"] == "promote" else "sync"
+    return NodeRequest(action, match["instance"], int(match["milliseconds"]))
 
 
 def find_node(cluster: Object, node_id: str) -> models.Node:
@@ -56,12 +59,15 @@ def find_node(cluster: Object, node_id: str) -> models.Node:
     text = node_id.strip().lower()
     if node := by_id.get(text) or by_id.get(re.sub("^replica-", "slave-", text)):
         return node
-    known = ", ".join(node["name"] + (f" ({node['nodeId']})" if node["nodeId"] else "") for node in nodes)
+    instances = ", ".join(map(_node_label, nodes)) or "none yet"
     raise Refused(
-        f"{cluster['metadata']['name']} has no instance {node_id[:MAX_ECHOED_INPUT]}. Its instances are: "
-        f"{known or 'none yet'}.",
+        f"{cluster['metadata']['name']} has no instance {node_id[:MAX_ECHOED_INPUT]}. Its instances are: {instances}.",
         reason="NotFound",
     )
+
+
+def _node_label(node: models.Node) -> str:
+    return f"{node['name']} ({node['nodeId']})" if node["nodeId"] else node["name"]
 
 
 def find_member(cluster: Object, node_id: str) -> str:
@@ -115,8 +121,8 @@ def _annotation(cluster: Object, action: NodeAction) -> str:
 def _is_busy(cluster: Object, action: NodeAction, milliseconds: int) -> bool:
     handled, result = _result(cluster, action)
     value = _annotation(cluster, action)
-    requested = re.fullmatch(r".*@([0-9]{1,15})", value) if value != handled else None
-    is_pending = requested is not None and abs(milliseconds - int(requested[1])) < PENDING_MILLISECONDS
+    requested = _ANNOTATION_VALUE.fullmatch(value) if value != handled else None
+    is_pending = requested is not None and abs(milliseconds - int(requested["milliseconds"])) < PENDING_MILLISECONDS
     return is_pending or result.get("state") == "running"
 
 
@@ -134,6 +140,7 @@ def describe(cluster: Object, request: NodeRequest) -> models.Operation:
         raise Refused(f"Operation {request.id} is unknown, or a later one has replaced it.", reason="NotFound")
     name = cluster["metadata"]["name"]
     namespace = cluster["metadata"]["namespace"]
+    query = urlencode({"namespace": namespace, "cluster": name})
     return {
         "id": request.id,
         "action": request.action,
@@ -142,5 +149,5 @@ def describe(cluster: Object, request: NodeRequest) -> models.Operation:
         "instance": request.instance,
         "state": state,
         "message": message,
-        "watch": f"{REPLICATION}/operations/{request.id}?{urlencode({'namespace': namespace, 'cluster': name})}",
+        "watch": f"{REPLICATION}/operations/{request.id}?{query}",
     }

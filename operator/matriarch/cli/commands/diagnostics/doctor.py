@@ -56,10 +56,11 @@ def doctor(
 
         diagnosis = diagnose_cluster(name, namespace, areas)
     else:
-        is_complete = (url and areas != ("backups",)) or (store and "backups" in areas)
-        project = Project.find().beside_flags() if is_complete else Project.find()
-        url = choice.url if (choice := project.database(url)) else None
-        uses_settings = store is None and (project.is_initialized or not is_complete) and project.has_store
+        flags_suffice = (url and areas != ("backups",)) or (store and "backups" in areas)
+        project = Project.find().beside_flags() if flags_suffice else Project.find()
+        choice = project.database(url)
+        url = choice.url if choice else None
+        uses_settings = store is None and (project.is_initialized or not flags_suffice) and project.has_store
         has_store = store is not None or uses_settings
         if areas == ("backups",) and not has_store:
             terminal.usage("No backups are given. Name a cluster, or add --store.")
@@ -67,14 +68,25 @@ def doctor(
             terminal.usage(NO_DATABASE)
         from matriarch.cli.standalone.doctor import Subject, diagnose
 
-        tool = tool if modes.given(context, "tool") else project.tool or tool
+        if not modes.given(context, "tool"):
+            tool = project.tool or tool
         databases = tuple(choice.names) if choice and (choice.file or uses_settings) else ()
         is_project = uses_settings and not modes.given(context, "url")
         subject = Subject(
-            url, store, endpoint, migrations or project.migrations, tool, uses_settings, databases, is_project
+            url=url,
+            store=store,
+            endpoint=endpoint,
+            migrations=migrations or project.migrations,
+            tool=tool,
+            uses_configured_stores=uses_settings,
+            databases=databases,
+            is_project=is_project,
         )
         diagnosis = out.read(diagnose(subject, areas), "Running the checks")
-    checks = [{"area": each, **to_document(check)} for each, found in diagnosis.items() for check in found]
+
+    checks = [
+        {"area": checked_area, **to_document(check)} for checked_area, results in diagnosis.items() for check in results
+    ]
     healthy = all(check["result"] != "fail" for check in checks)
     document = {"healthy": healthy, "checks": checks}
     out.show_report(document, out.format_diagnosis(diagnosis), ok=healthy, as_json=as_json)
@@ -82,9 +94,9 @@ def doctor(
 
 def _split_arguments(first: str | None, second: str | None, *, standalone: bool) -> tuple[tuple[Area, ...], str | None]:
     """Return the areas and the cluster. Either argument may be missing, and they may come in either order."""
-    for word, other in ((first, second), (second, first)):
+    for word, cluster in ((first, second), (second, first)):
         if chosen := tuple(area for area in AREAS if area == word):
-            return chosen, other
+            return chosen, cluster
     modes.refuse_url_as_name(first, "--url")
     if first is not None and (second is not None or standalone):
         similar = "".join(f" Did you mean {area}?" for area in difflib.get_close_matches(first, AREAS, 1))
