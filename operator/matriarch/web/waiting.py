@@ -18,14 +18,17 @@ from matriarch.common.errors import MatriarchError, Unavailable
 MAX_WAIT = 86_400.0  # seconds
 MAX_PAUSE = 2.0  # seconds between polls
 POLL_TIMEOUT = 30.0  # seconds
+_FIRST_PAUSE = 0.05  # seconds
+_PAUSE_GROWTH = 1.2
+_WAIT_PREFERENCE = re.compile(r'wait(?:\s*=\s*"?(?P<seconds>[0-9]+)"?)?')
 
 
 def preferred_wait(header: str) -> float | None:
     """Return the seconds that a Prefer header (RFC 7240) asks to wait, or None if it leaves that open."""
-    preferences = [each.partition(";")[0].strip().lower() for each in header.split(",")]
-    for each in preferences:
-        if match := re.fullmatch(r'wait(?:\s*=\s*"?([0-9]+)"?)?', each):
-            return min(float(match[1] or MAX_WAIT), MAX_WAIT)
+    preferences = [preference.partition(";")[0].strip().lower() for preference in header.split(",")]
+    for preference in preferences:
+        if match := _WAIT_PREFERENCE.fullmatch(preference):
+            return min(float(match["seconds"] or MAX_WAIT), MAX_WAIT)
     return 0 if "respond-async" in preferences else None
 
 
@@ -34,11 +37,14 @@ async def final_state(
 ) -> AsyncIterator[bytes]:
     """Yield the body. After `seconds`, it has the last state that was seen."""
     deadline = time.monotonic() + seconds
-    pause = 0.05
-    while not state["completed"] and state["state"] != "Failed" and (left := deadline - time.monotonic()) > 0:
+    pause = _FIRST_PAUSE
+    while not state["completed"] and state["state"] != "Failed":
+        remaining = deadline - time.monotonic()
+        if remaining <= 0:
+            break
         yield b" "
-        await asyncio.sleep(min(pause, left))
-        pause = min(pause * 1.2, MAX_PAUSE)
+        await asyncio.sleep(min(pause, remaining))
+        pause = min(pause * _PAUSE_GROWTH, MAX_PAUSE)
         try:
             state = await asyncio.wait_for(poll(), POLL_TIMEOUT)
         except (Unavailable, TimeoutError):

@@ -65,11 +65,11 @@ class PostgresDatabase:
             raise Unavailable(f"PostgreSQL at {self.address} did not respond within {PROBE_TIMEOUT:g} s.") from None
         except (asyncpg.PostgresError, asyncpg.InterfaceError, OSError) as error:
             raise Unavailable(f"Cannot query PostgreSQL at {self.address}: {safe_error_text(error)}") from error
-        own = node(self._server.address, "master-1", "replica" if server["standby"] else "primary")
-        own["lsn"] = server["lsn"]
-        nodes = [own, *(_replica(row, number, own["name"]) for number, row in enumerate(replicas, 1))]
+        server_node = node(self._server.address, "master-1", "replica" if server["standby"] else "primary")
+        server_node["lsn"] = server["lsn"]
+        nodes = [server_node, *(_replica(row, number, server_node["name"]) for number, row in enumerate(replicas, 1))]
         mode = "async" if replicas else "alone"
-        if any(each["voter"] for each in nodes):
+        if any(instance["voter"] for instance in nodes):
             mode = "quorum"
         storage: models.Storage = {"volumeBytes": None, "databaseBytes": server["size"], "freeBytes": None}
         return Probe(server["version"], nodes, storage, "follow" if server["standby"] else mode, server["closed"])
@@ -95,18 +95,21 @@ class PostgresDatabase:
 
     async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
         task = replace(task, databases=self._databases)
-        done = await transfer.restore_server(self._server, task, into_postgres=self._is_project)
+        result = await transfer.restore_server(self._server, task, into_postgres=self._is_project)
         if self._is_project:
-            require_application_restored(task, done)
-        return done
+            require_application_restored(task, result)
+        return result
 
 
 def _replica(row: asyncpg.Record, number: int, upstream: str) -> models.Node:
     replica = node(row["name"], f"slave-{number}", "replica")
-    replica["upstream"], replica["voter"], replica["lsn"] = upstream, bool(row["synchronous"]), row["lsn"]
+    replica["upstream"] = upstream
+    replica["voter"] = bool(row["synchronous"])
+    replica["lsn"] = row["lsn"]
     if row["state"] not in (None, "streaming"):
         replica["state"] = row["state"]
         replica["ready"] = False
     if row["lag_bytes"] is not None:
-        replica["lagBytes"], replica["lagSeconds"] = max(0, row["lag_bytes"]), row["lag_seconds"] or 0.0
+        replica["lagBytes"] = max(0, row["lag_bytes"])
+        replica["lagSeconds"] = row["lag_seconds"] or 0.0
     return replica

@@ -25,9 +25,13 @@ if TYPE_CHECKING:  # It loads the backup engines.
 
 
 def choose_files(url: str, directory: Path | None, tool: Tool | None, placeholders: Sequence[str]) -> Target:
-    parts = [placeholder.partition("=") for placeholder in placeholders]
-    if not all(name and sign for name, sign, _ in parts):
-        usage("--placeholder takes NAME=VALUE.")
+    values: dict[str, str] = {}
+    for placeholder in placeholders:
+        name, separator, value = placeholder.partition("=")
+        if not name or not separator:
+            usage("--placeholder takes NAME=VALUE.")
+        values[name] = value
+
     project = Project.find()
     directory = directory or project.migrations
     tool = tool or project.tool
@@ -36,9 +40,9 @@ def choose_files(url: str, directory: Path | None, tool: Tool | None, placeholde
         if len(tools) == 1 and tools[0].migrations is not None:
             directory = Path(os.path.relpath(project.root / tools[0].migrations))
             tool = tool or ("sql" if tools[0].tool == "sql" else "prisma")
-        elif tools and tools != [PRISMA_8]:  # which has a refusal of its own
+        elif tools and tools != [PRISMA_8]:  # Prisma 8 is refused later, with its own message.
             usage(" ".join(why_no_files(tools)))
-    return Target(url, directory or PRISMA_MIGRATIONS, tool or "prisma", {name: value for name, _, value in parts})
+    return Target(url, directory or PRISMA_MIGRATIONS, tool or "prisma", values)
 
 
 def choose_command(
@@ -51,16 +55,17 @@ def choose_command(
     detected = None
     if not words:
         project = Project.find()
-        folder = project.root if directory is None else package_folder(directory.absolute()) or project.root
+        package = package_folder(directory.absolute()) if directory else None
+        folder = package or project.root
         detected = tool_in(folder) if directory or project.migrations else detect_tool(folder)
         if detected == PRISMA_8:
-            applies = (tool or project.tool) != "sql" and not (directory and any(directory.rglob("*.sql")))
+            runs_by_default = (tool or project.tool) != "sql" and not (directory and any(directory.rglob("*.sql")))
         else:
-            applies = not (tool or directory or project.tool or project.migrations)
-        if detected is None or not detected.command or not (applies or tool == "command"):
-            return (
-                usage("--tool command needs a command, as in -- alembic upgrade head.") if tool == "command" else None
-            )
+            runs_by_default = not (tool or directory or project.tool or project.migrations)
+        if detected is None or not detected.command or not (runs_by_default or tool == "command"):
+            if tool == "command":
+                usage("--tool command needs a command, as in -- alembic upgrade head.")
+            return None
         words = detected.command
         folder /= detected.folder
         note(f"using {detected.label}: {shlex.join(words)}")
@@ -76,11 +81,11 @@ def _application_settings(url: str, folder: Path) -> ApplicationSettings:
     project = Project.find()
     databases = [DatabaseChoice(url)] if url else []
     with contextlib.suppress(Refused):  # With --url or --empty, the project's own setting need not be valid.
-        own = project.database(None, quiet=True)
-        if own and own.address not in [database.address for database in databases]:
-            databases.append(own)
+        configured = project.database(None, quiet=True)
+        if configured and configured.address not in [database.address for database in databases]:
+            databases.append(configured)
     # A script such as `npm run migrate` may change to the tool's folder first.
     tool_folders = [project.root / tool.folder for tool in detect_tools(project.root)]
     folders = list(dict.fromkeys([folder, project.root, *tool_folders]))
-    files = [variables for each in folders for variables in project.application_variables(each)]
+    files = [variables for directory in folders for variables in project.application_variables(directory)]
     return ApplicationSettings([dict(os.environ), *files], [database.url for database in databases], folders)

@@ -114,8 +114,8 @@ class Safeguard:
 
     async def _back_up_in_project(self, url: str) -> str | None:
         project = Project.find()
-        own = project.database(None, quiet=True)
-        if not project.is_initialized or own is None or own.url != url:
+        configured = project.database(None, quiet=True)
+        if not project.is_initialized or configured is None or configured.url != url:
             return None
         access = StoreAccess(StoreOptions())
         directory = access.spec.local
@@ -142,7 +142,7 @@ def databases_at_risk(command: LocalCommand) -> list[str]:
         with contextlib.suppress(OSError, Refused), contextlib.chdir(command.folder):
             if url := command.settings.other_database(read_values(Path(".env"), Path(name))):
                 database = DatabaseChoice(f"file:{sqlite_path(url)}" if is_sqlite_url(url) else url)
-                if database.address not in [DatabaseChoice(known).address for known in urls]:
+                if database.address not in [DatabaseChoice(listed_url).address for listed_url in urls]:
                     urls.append(database.url)
     return urls
 

@@ -68,11 +68,16 @@ class RowComparison:
         before = self.before
         after = self.after
         label = self.old.label
-        retyped = [c for c in self.columns if self._was_converted(c) and scratch.count_missing(before, after, [c])]
+        retyped = [
+            candidate
+            for candidate in self.columns
+            if self._was_converted(candidate) and scratch.count_missing(before, after, [candidate])
+        ]
         stable = [column for column in self.columns if column not in retyped]
         key = [column for column in stable if column.old.in_key]
         if len(key) < len(self.old.key):
             key = []
+
         differing = scratch.count_missing(before, after, stable)
         lost = self._count_lost(differing, key) if differing else 0
         changed = differing - lost
@@ -83,11 +88,16 @@ class RowComparison:
             is_certain = self._pair(remaining, key, stable)
             if has_new_rows and is_certain:
                 scratch.mark_unpaired_as_new(after)
-            altered = [c for c in stable if changed and scratch.any_pair(before, after, c, equal=False)]
+            altered = [
+                candidate for candidate in stable if changed and scratch.any_pair(before, after, candidate, equal=False)
+            ]
+
         successors = self._follow_dropped(altered)
-        self.found.losses += [Loss("Rows", label, rows=lost)] * (lost > 0)
+        if lost > 0:
+            self.found.losses.append(Loss("Rows", label, rows=lost))
         if not remaining:
             return successors
+
         converted = [column for column in retyped if scratch.any_pair(before, after, column, equal=False)]
         exchanged = self._follow_overwritten([*altered, *converted])
         self.found.losses += self._quoted_names(altered)
@@ -97,15 +107,27 @@ class RowComparison:
             elif not scratch.has_values(after, column.after):
                 self._judge_cleared(column, lost)
             elif column in retyped:
-                updated = self._is_in(self.hints.updated, column)
-                narrowed, mapped = scratch.judge_conversion(before, after, column, self.hints.recoded, updated=updated)
-                self.found.losses += [Loss("Precision", label, column.old.name, narrowed)] * (narrowed > 0)
-                altered += [column] * (mapped > 0)
+                mapped = self._judge_retyped(column)
+                if mapped > 0:
+                    altered.append(column)
                 changed = max(changed, mapped)
-        self.found.dropped += self._made_constant(altered) if remaining > 1 else ()
-        names = tuple(column.new.name for column in self.columns if column in altered)
-        self.found.changed += [ChangedRows(label, changed, names)] * (changed > 0)
+
+        if remaining > 1:
+            self.found.dropped += self._made_constant(altered)
+        if changed > 0:
+            names = tuple(column.new.name for column in self.columns if column in altered)
+            self.found.changed.append(ChangedRows(label, changed, names))
         return successors
+
+    def _judge_retyped(self, column: ColumnPair) -> int:
+        """Report the rows that lost precision. Return the number of those that only got another value."""
+        updated = self._is_in(self.hints.updated, column)
+        narrowed, mapped = self.scratch.judge_conversion(
+            self.before, self.after, column, self.hints.recoded, updated=updated
+        )
+        if narrowed > 0:
+            self.found.losses.append(Loss("Precision", self.old.label, column.old.name, narrowed))
+        return mapped
 
     @property
     def _is_rebuilt(self) -> bool:
@@ -140,21 +162,23 @@ class RowComparison:
         scratch = self.scratch
         label = self.old.label
         successors = {}
-        filled = [c for c in altered if self._assignments(c) and not scratch.has_values(self.before, c.before)]
-        free = [*self._added_columns(), *filled]
+        filled = [
+            pair for pair in altered if self._assignments(pair) and not scratch.has_values(self.before, pair.before)
+        ]
+        unclaimed = [*self._added_columns(), *filled]
         for column in self.dropped:
             is_read = column.name.lower() in self.hints.copied
-            candidates = [*free, *altered]
+            candidates = [*unclaimed, *altered]
             if not is_read and scratch.is_constant(self.before, f"c{self.old.columns.index(column)}"):
                 # Equal constants may be a new column's default. Another program's SQL is unknown, so the type decides.
-                candidates = [c for c in candidates if self.hints is NO_HINTS and c.new.type == column.type]
-            target = next((c for c in candidates if self._has_arrived(column, c)), None)
+                candidates = [pair for pair in candidates if self.hints is NO_HINTS and pair.new.type == column.type]
+            target = next((pair for pair in candidates if self._has_arrived(column, pair)), None)
             if target is None and is_read:
-                target = next((c for c in free if self._has_other_notation(column, c)), None)
+                target = next((pair for pair in unclaimed if self._has_other_notation(column, pair)), None)
             if target is not None:
                 self.found.moved.append(MovedValues(label, column.name, target.new.name))
-                if target in free:
-                    free.remove(target)
+                if target in unclaimed:
+                    unclaimed.remove(target)
                     successors[column.name] = target.new.name
                     continue
             self.found.losses.append(Loss("Column", label, column.name, scratch.count(self.before)))
@@ -165,12 +189,18 @@ class RowComparison:
         exchanged: set[str] = set()
         scratch = self.scratch
         label = self.old.label
-        copied = [c for c in altered if self._is_rebuilt and not self._assignments(c)]  # An UPDATE names its column.
-        for target in (*altered, *(self._added_columns() if copied else ())):
+        # An UPDATE names its column, so only the others can have been mixed up by a rebuild.
+        copied = [column for column in altered if self._is_rebuilt and not self._assignments(column)]
+        targets = list(altered)
+        if copied:
+            targets += self._added_columns()
+        for target in targets:
             if not scratch.has_values(self.after, target.after):
                 continue
-            sources = (c for c in (*copied, *(self.columns if target in altered else ())) if c != target)
-            if (source := next((c for c in sources if self._has_arrived(c.old, target)), None)) is None:
+            candidates = [*copied, *self.columns] if target in altered else copied
+            sources = (column for column in candidates if column != target and self._has_arrived(column.old, target))
+            source = next(sources, None)
+            if source is None:
                 continue
             if source in copied and target in copied:
                 self.found.losses.append(Loss("Exchanged", label, source.old.name, target=target.new.name))
@@ -205,7 +235,9 @@ class RowComparison:
             return
         loss = Loss("Values", self.old.label, column.old.name, values)
         assignments = self._assignments(column)
-        is_targeted = assignments and all(a.value in ("null", "''") and self._is_targeted(a) for a in assignments)
+        is_targeted = assignments and all(
+            assignment.value in ("null", "''") and self._is_targeted(assignment) for assignment in assignments
+        )
         if is_targeted or not self.scratch.has_other_values(self.before, column.before, self.hints.cleared):
             self.found.warnings.append(f"Its condition matched {loss.describe()}, which were cleared.")
         else:
@@ -237,14 +269,19 @@ class RowComparison:
         return False
 
     def _assignments(self, column: ColumnPair) -> list[Assignment]:
-        return [a for a in self.hints.assignments if self._is_in(frozenset({(a.names[0], a.column)}), column)]
+        return [
+            assignment
+            for assignment in self.hints.assignments
+            if self._is_in(frozenset({(assignment.names[0], assignment.column)}), column)
+        ]
 
     def _is_targeted(self, assignment: Assignment) -> bool:
         return assignment.is_targeted([column.name for column in (*self.old.columns, *self.new.columns)])
 
     def _is_in(self, named: frozenset[tuple[str, str]], column: ColumnPair) -> bool:
-        pairs = ((self.old, column.old), (self.new, column.new))
-        return any((table.name, each.name.lower()) in named for table, each in pairs)
+        old_name = (self.old.name, column.old.name.lower())
+        new_name = (self.new.name, column.new.name.lower())
+        return old_name in named or new_name in named
 
     def _was_converted(self, column: ColumnPair) -> bool:
         old = column.old
@@ -266,14 +303,16 @@ class RowComparison:
         # was emptied and refilled, but it does not observe another program.
         is_refilled = old.id == new.id and (new.inserted or 0) - (old.inserted or 0) >= rows_after
         if not (self.hints is NO_HINTS and is_refilled):
-            for each in self._keys(key):
-                lost = lost and min(lost, scratch.count_missing(before, after, each))
+            for unique_key in self._keys(key):
+                if lost:
+                    lost = min(lost, scratch.count_missing(before, after, unique_key))
         if old.is_partitioned and self.hints.updated and not self.hints.may_delete:
             lost = 0  # An UPDATE that moves a row to another partition is counted as a delete and an insert.
         elif old.id == new.id and old.inserted is not None and new.inserted is not None:
             removed = scratch.count(before, "true") + new.inserted - old.inserted - rows_after
             # Rows that this deploy has inserted may be deleted again. Without a key, they may also have been updated.
-            lost = min(lost, removed - (scratch.count_missing(before, after, key, "NOT old") if key else 0))
+            removed_new_rows = scratch.count_missing(before, after, key, "NOT old") if key else 0
+            lost = min(lost, removed - removed_new_rows)
         elif not key:
             lost = 0  # Nothing distinguishes a replaced row from an updated one.
         return max(lost, scratch.count(before) - rows_after, 0)
@@ -282,15 +321,14 @@ class RowComparison:
         """Yield the primary key, and the unique keys that have a value in every row."""
         if primary:
             yield primary
-        for unique in (constraint for constraint in self.old.constraints if constraint.is_key):
+        for unique in self.old.constraints:
+            if not unique.is_key:
+                continue
             key = [column for column in self.columns if column.old.name in unique.columns]
+            if not key or key == primary or len(key) != len(unique.columns):
+                continue
             nulls = " OR ".join(f"{column.before} IS NULL" for column in key)
-            if (
-                key
-                and key != primary
-                and len(key) == len(unique.columns)
-                and not self.scratch.count(self.before, nulls)
-            ):
+            if not self.scratch.count(self.before, nulls):
                 yield key
 
     def _pair(self, remaining: int, key: Sequence[ColumnPair], stable: Sequence[ColumnPair]) -> bool:

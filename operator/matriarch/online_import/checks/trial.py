@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
@@ -13,13 +15,18 @@ from matriarch.online_import.dump import Definition, dump_schema
 from matriarch.online_import.logins import compare_logins
 from matriarch.online_import.model import DIFFERS, Finding, about
 from matriarch.online_import.roles import copy_roles
-from matriarch.online_import.side import LOCK_CLASS, is_transient
+from matriarch.online_import.side import LOCK_CLASS, Side, is_transient
 from matriarch.online_import.state import ImportRun
 from matriarch.postgres.providers import LeftOut
 from matriarch.sql.catalog import read_tables
 
 _MAX_ERRORS = 3  # Later ones mostly follow from the first.
 _EXTENSIONS = f"SELECT extname, extversion, extnamespace::regnamespace::text FROM pg_extension o WHERE {kept('o')}"
+
+
+class _Extension(NamedTuple):
+    version: str
+    schema: str
 
 
 def not_checked(cause: str) -> Finding:
@@ -41,12 +48,14 @@ async def try_schema(
                 await schema.empty_target(target)
             await copy_roles(run)
             await schema.prepare_schemas(run)
-            rejected = await _load(run, [*before_rows, *sorted(after_rows, key=lambda each: each.kind != "index")])
+            indexes_first = sorted(after_rows, key=lambda definition: definition.kind != "index")
+            rejected = await _load(run, [*before_rows, *indexes_first])
             findings = rejected + await _compare_extensions(run)
             if rejected:
                 return findings, expressions
             findings += await _compare(run)
-            return findings, [each for each in expressions if await fails_on_target(source, target, each)]
+            failing = [expression for expression in expressions if await fails_on_target(source, target, expression)]
+            return findings, failing
     except asyncpg.OutOfMemoryError:
         return [not_checked("one transaction cannot lock all of it (max_locks_per_transaction)")], expressions
     except (asyncpg.ObjectNotInPrerequisiteStateError, asyncpg.DeadlockDetectedError):
@@ -69,7 +78,8 @@ async def _load(run: ImportRun, definitions: list[Definition]) -> list[Finding]:
             if is_transient(error) or isinstance(error, asyncpg.OutOfMemoryError):
                 raise
             if len(batch) > 1:
-                batches[:0] = [[each] for each in batch]
+                # Retry one by one, to find the definition that fails.
+                batches = [[definition] for definition in batch] + batches
             else:
                 findings.append(_rejection(batch[0].name, error))
     return findings
@@ -97,9 +107,11 @@ async def _compare(run: ImportRun) -> list[Finding]:
     target = run.target
     state = run.state
     await scope.leave_out(target, state.left_out)
-    ours, theirs = await description.describe_both(run)
-    state.equivalent = description.changed_by_dump(ours, theirs)
-    differences = description.differences(ours, theirs, state.equivalent | description.equivalents(ours, theirs))
+    on_source, on_target = await description.describe_both(run)
+    state.equivalent = description.changed_by_dump(on_source, on_target)
+    differences = description.differences(
+        on_source, on_target, state.equivalent | description.equivalents(on_source, on_target)
+    )
     findings = about(Finding("obstacle", DIFFERS, "The copy's schema would not be the source's"), differences)
     if state.equivalent:
         findings += await _ask_about_changes(run)
@@ -116,22 +128,35 @@ async def _compare(run: ImportRun) -> list[Finding]:
 
 
 async def _ask_about_changes(run: ImportRun) -> list[Finding]:
-    sides = await description.describe_both(run, as_text=True)
+    on_source, on_target = await description.describe_both(run, as_text=True)
     changes = []
     for key in run.state.equivalent:
-        old, new = (side.get(key, "none") for side in sides)
+        old = on_source.get(key, "none")
+        new = on_target.get(key, "none")
         changes.append(f"{key.replace(':', '', 1)} (source: {old}; target: {new})")
     fix = "Continue only if the application works with the target's definitions, or else change the source."
     return about(Finding("consent", "DefinitionChanges", "pg_dump does not reproduce these exactly", fix), changes)
 
 
+async def _read_extensions(side: Side) -> dict[str, _Extension]:
+    return {name: _Extension(version, namespace) for name, version, namespace in await side.session.fetch(_EXTENSIONS)}
+
+
 async def _compare_extensions(run: ImportRun) -> list[Finding]:
-    installed = {row[0]: row for row in await run.target.session.fetch(_EXTENSIONS)}
-    pairs = [(row, installed[row[0]]) for row in await run.source.session.fetch(_EXTENSIONS) if row[0] in installed]
-    moved = Finding(
-        "obstacle", "ExtensionSchema", "The target has these extensions in another schema", "Drop them there."
-    )
-    return about(moved, [old[0] for old, new in pairs if old[2] != new[2]]) + about(
-        Finding("warning", "ExtensionVersion", "Extensions change their version"),
-        [f"{old[0]} {old[1]} to {new[1]}" for old, new in pairs if old[1] != new[1]],
-    )
+    on_target = await _read_extensions(run.target)
+    on_source = await _read_extensions(run.source)
+    moved: list[str] = []
+    version_changes: list[str] = []
+    for name, old in on_source.items():
+        new = on_target.get(name)
+        if new is None:
+            continue
+        if old.schema != new.schema:
+            moved.append(name)
+        if old.version != new.version:
+            version_changes.append(f"{name} {old.version} to {new.version}")
+
+    message = "The target has these extensions in another schema"
+    findings = about(Finding("obstacle", "ExtensionSchema", message, "Drop them there."), moved)
+    findings += about(Finding("warning", "ExtensionVersion", "Extensions change their version"), version_changes)
+    return findings

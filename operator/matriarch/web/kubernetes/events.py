@@ -12,12 +12,14 @@ from matriarch.resources import names
 from matriarch.web import models
 
 _RELATED_KINDS = frozenset(name for name, kind in KINDS.items() if kind.group == GROUP) - {"DatabaseCluster"}
+_MAX_INSTANCES = 9
 
 
 async def list_events(kube: Kube, namespace: str, cluster: str, limit: int) -> models.Events:
     """Return the newest Events. Those of a kind that the caller may not list are left out."""
     subjects = {f"DatabaseCluster/{cluster}"}
-    subjects |= {f"{kind}/{name}" for kind in ("Pod", "PersistentVolumeClaim") for name in names.instances(cluster, 9)}
+    for instance in names.instances(cluster, _MAX_INSTANCES):
+        subjects |= {f"Pod/{instance}", f"PersistentVolumeClaim/{instance}"}
 
     def keep_event(event: Object) -> Object | None:
         summary = _summarize(event)
@@ -28,13 +30,14 @@ async def list_events(kube: Kube, namespace: str, cluster: str, limit: int) -> m
         spec = resource["spec"]["target"] if kind == "Restore" else resource["spec"]
         return {"name": resource["metadata"]["name"]} if spec["cluster"] == cluster else None
 
-    events = [each["summary"] for each in await kube.list("Event", namespace, keep=keep_event)]
-    for kind in _RELATED_KINDS & {event["object"].partition("/")[0] for event in events}:
+    events = [item["summary"] for item in await kube.list("Event", namespace, keep=keep_event)]
+    mentioned_kinds = {event["object"].partition("/")[0] for event in events}
+    for kind in _RELATED_KINDS & mentioned_kinds:
         with suppress(Forbidden):
             related = await kube.list(kind, namespace, keep=partial(keep_name, kind))
-            subjects |= {f"{kind}/{each['name']}" for each in related}
-    own = [event for event in events if event["object"] in subjects]
-    return {"events": sorted(own, key=lambda event: event["time"] or "", reverse=True)[:limit]}
+            subjects |= {f"{kind}/{item['name']}" for item in related}
+    relevant = [event for event in events if event["object"] in subjects]
+    return {"events": sorted(relevant, key=lambda event: event["time"] or "", reverse=True)[:limit]}
 
 
 def _summarize(event: Object) -> models.Event:

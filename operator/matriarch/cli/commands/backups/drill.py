@@ -36,24 +36,25 @@ ANNOTATION = "matriarch.dev/drill"
 def drill(name: str, options: DrillOptions) -> None:
     """Request a drill of the schedule `name` and print the result. Exit with 1 if it failed."""
 
-    async def work(kube: Kube, here: str) -> Mapping[str, Any] | None:
-        if await kube.get("BackupSchedule", here, name) is None:
+    async def work(kube: Kube, namespace: str) -> Mapping[str, Any] | None:
+        if await kube.get("BackupSchedule", namespace, name) is None:
             raise Refused(
-                f"There is no BackupSchedule {name} in namespace {here}. A drill restores a schedule's newest backup.",
+                f"There is no BackupSchedule {name} in namespace {namespace}. "
+                "A drill restores a schedule's newest backup.",
                 reason="NotFound",
             )
         request_id = f"{time.time_ns() // 1_000_000}"  # unique for each request
-        await kube.patch("BackupSchedule", here, name, {"metadata": {"annotations": {ANNOTATION: request_id}}})
+        await kube.patch("BackupSchedule", namespace, name, {"metadata": {"annotations": {ANNOTATION: request_id}}})
         note(f"requested a drill of {name}")
-        return await _wait(kube, here, name, request_id, options.timeout) if options.wait else None
+        return await _wait(kube, namespace, name, request_id, options.timeout) if options.wait else None
 
-    found = call(work, options.namespace)
-    if found is None:
+    record = call(work, options.namespace)
+    if record is None:
         show_result({"schedule": name}, name, as_json=options.as_json)
         return
-    summary = f"{found['result']}: {found.get('message') or found['reason']}"
-    show_result(found, terminal.printable(summary), as_json=options.as_json)
-    if found["result"] != "Passed":
+    summary = f"{record['result']}: {record.get('message') or record['reason']}"
+    show_result(record, terminal.printable(summary), as_json=options.as_json)
+    if record["result"] != "Passed":
         raise SystemExit(Exit.DEGRADED)
 
 
@@ -92,9 +93,9 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     stop = access.stop
 
     async def work() -> tuple[DrillResult, str]:
-        place = await asyncio.to_thread(access.open_cluster)
-        opened = await asyncio.to_thread(find_trusted, place, options.backup_id, keys, options.allow_unencrypted, None)
-        names = [each.name for each in opened.details.databases]
+        store = await asyncio.to_thread(access.open_cluster)
+        opened = await asyncio.to_thread(find_trusted, store, options.backup_id, keys, options.allow_unencrypted, None)
+        names = [entry.name for entry in opened.details.databases]
         database = names[0] if len(names) == 1 and not modes.given(context, "database") else options.database
         task = DrillTask(
             backup=opened.body.name,  # pin the name, because another backup may become the latest
@@ -112,14 +113,14 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
         )
         if opened.body.sqlite is not None:
             modes.refuse(context, modes.DRILL_SQLITE)
-            done = await in_thread(lambda: sqlite_engine.drill(task, place, keys, clock, stop))
-            return done, sqlite_engine.summarize_drill(done)
+            result = await in_thread(lambda: sqlite_engine.drill(task, store, keys, clock, stop))
+            return result, sqlite_engine.summarize_drill(result)
         # A drill writes nothing to the store, so it needs no identity.
-        whole = JobSpec(
+        job_spec = JobSpec(
             task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=access.cluster_spec, drill=task
         )
-        done = await engine.drill(whole, task, place, keys, clock, stop)
-        return done, summarize_drill(done, task.method)
+        result = await engine.drill(job_spec, task, store, keys, clock, stop)
+        return result, summarize_drill(result, task.method)
 
     async def limited() -> tuple[DrillResult, str]:
         if options.timeout is not None:
@@ -130,6 +131,6 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
         except TimeoutError as error:
             raise Refused(f"{error}. Check the store and the disk.", reason=Reason.TIMED_OUT) from None
 
-    done, summary = terminal.run(limited(), line=lambda: format_progress(clock), stop=stop.set)
+    result, summary = terminal.run(limited(), line=lambda: format_progress(clock), stop=stop.set)
     warn(*clock.warnings)
-    show_result(encode(done), terminal.printable(summary), as_json=options.as_json)
+    show_result(encode(result), terminal.printable(summary), as_json=options.as_json)

@@ -50,38 +50,38 @@ def restore(directory: Path, options: RestoreOptions) -> None:
     restore_command = fetch if options.wal_archive else None
     directory = directory.absolute()
 
-    def fill() -> OpenedManifest:
+    def restore_files() -> OpenedManifest:
         keys = access.keys
-        place = access.open_cluster()
+        store = access.open_cluster()
         timeline = None
-        wanted = backup_id
+        backup_name = backup_id
         stop_at = target
         command = restore_command
         if restore_command is not None:
-            reader = ArchiveReader(place, keys)
-            body = _newest_good(place, keys, target, reader, options.accept_suspect) if backup_id == "latest" else None
+            reader = ArchiveReader(store, keys)
+            body = _newest_good(store, keys, target, reader, options.accept_suspect) if backup_id == "latest" else None
             # If no backup is good, use the newest: it either fails with the reason or has an accepted fault.
-            body = body or physical_restore.find(place, backup_id, keys, options.allow_unencrypted).body
+            body = body or physical_restore.find(store, backup_id, keys, options.allow_unencrypted).body
             archived = reader.since(end_of(body))
-            way = require_route(archived, body, target, torn=True)
-            if target.kind == "latest" and (early := early_end_message(way, base_of(body))):
-                note(early)
-            elif target.kind in ("time", "xid", "name") and way.lacks:
-                warn(f"Recovery fails if the target is after {format_lsn(way.end)}.{way.gap_note}")
-            timeline = way.timeline
-            wanted = body.name  # Another backup may become the latest.
+            route = require_route(archived, body, target, torn=True)
+            if target.kind == "latest" and (warning := early_end_message(route, base_of(body))):
+                note(warning)
+            elif target.kind in ("time", "xid", "name") and route.lacks:
+                warn(f"Recovery fails if the target is after {format_lsn(route.end)}.{route.gap_note}")
+            timeline = route.timeline
+            backup_name = body.name  # Another backup may become the latest.
             if (
-                way.idle
-                and way.is_complete_at(target)
-                and ends_before(place, keys, archived, body, way, datetime.fromisoformat(target.value))
+                route.idle
+                and route.is_complete_at(target)
+                and ends_before(store, keys, archived, body, route, datetime.fromisoformat(target.value))
             ):
                 # Replay all but the open segment, which may be archived with later writes before the server starts.
                 stop_at = LATEST
-                command = f"test %f != {way.idle.segment} || exit 1; {restore_command}"
+                command = f"test %f != {route.idle.segment} || exit 1; {restore_command}"
         request = physical_restore.PhysicalRestoreRequest(
-            store=place,
+            store=store,
             keys=keys,
-            backup=wanted,
+            backup=backup_name,
             directory=directory,
             target=stop_at,
             restore_command=command,
@@ -96,19 +96,18 @@ def restore(directory: Path, options: RestoreOptions) -> None:
         )
         return physical_restore.restore(request)
 
-    opened = access.call(fill)
+    opened = access.call(restore_files)
     warn(*restore_warnings(opened.manifest.architecture))
     if options.as_json:
-        taken = {} if reuse is None else {"bytesTaken": tracker.reused}
-        show_json(describe(opened.manifest) | taken)
+        reused = {} if reuse is None else {"bytesTaken": tracker.reused}
+        show_json(describe(opened.manifest) | reused)
         return
     show(f"{opened.body.name} is restored into {directory}: {size(opened.body.size)}; all digests match the backup.")
     if reuse is not None:
         note(f"{tracker.reused:,} bytes ({size(tracker.reused)}) were copied from {reuse}; the rest was downloaded")
-    wal_source = (
-        "the backup's own WAL" if restore_command is None else f"WAL from `{restore_command}` up to the recovery target"
-    )
+    wal_source = "the backup's own WAL"
     if restore_command is not None:
+        wal_source = f"WAL from `{restore_command}` up to the recovery target"
         note(f"first, run this in another terminal: matriarch wal --store {options.store} --directory {directory}")
     note(f"start PostgreSQL (postgres -D {directory}): it replays {wal_source} and starts a new timeline")
     note(f"only your user can connect, through the Unix socket: psql -h {directory} -U postgres")
@@ -123,11 +122,12 @@ def _newest_good(
     Raises Refused if all of them ended after the target.
     """
     try:
-        found, choice = choose_backup(store, keys, target, reader.since, accept_suspect=accept_suspect)
+        backup, explanation = choose_backup(store, keys, target, reader.since, accept_suspect=accept_suspect)
     except Refused as error:
         if error.reason != Reason.BACKUP_NOT_FOUND:
             raise
-        if {m.body.kind for m in catalog.read_catalog(store).manifests} == {"logical"} and not holds_sqlite(store):
+        kinds = {manifest.body.kind for manifest in catalog.read_catalog(store).manifests}
+        if kinds == {"logical"} and not holds_sqlite(store):
             raise Refused(
                 "The store has only logical backups, and point-in-time recovery needs a physical one from before the "
                 "target. Choose a backup from before the target with `matriarch backups`, and restore it with "
@@ -135,11 +135,11 @@ def _newest_good(
                 reason=Reason.BACKUP_NOT_FOUND,
             ) from None
         return None
-    if choice:
-        note(choice)
-    if found.body.suspect:
-        note(f"{found.body.name} is Suspect and accepted: pages failed their checksums during the backup")
-    return found.body
+    if explanation:
+        note(explanation)
+    if backup.body.suspect:
+        note(f"{backup.body.name} is Suspect and accepted: pages failed their checksums during the backup")
+    return backup.body
 
 
 def serve_wal(options: StoreOptions, directory: Path, socket: Path | None) -> None:

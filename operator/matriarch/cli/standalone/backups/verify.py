@@ -32,39 +32,45 @@ class _Verifier:
     allow_unencrypted: bool
     tracker: ProgressTracker
     stop: StopFlag
-    doing: str = "looking for clusters"
-    found: list[StoreVerification] = field(default_factory=list)
+    progress_prefix: str = "looking for clusters"
+    results: list[StoreVerification] = field(default_factory=list)
 
-    def cluster(self, store: Store) -> StoreVerification:
-        known = catalog.read_catalog(store)
-        system, fault = system_of(store, known)
-        small = verify_metadata(store, self.keys, self.stop) | ({} if fault is None else {ownership.OWNER: fault})
-        backups = tuple(self._backups(store, known))
-        self.doing = f"{store.address}: "
-        wal = self._wal(store, system)
+    def verify_cluster(self, store: Store) -> StoreVerification:
+        contents = catalog.read_catalog(store)
+        system, fault = system_of(store, contents)
+        damaged_metadata = dict(verify_metadata(store, self.keys, self.stop))
+        if fault is not None:
+            damaged_metadata[ownership.OWNER] = fault
+        backups = tuple(self._verify_backups(store, contents))
+        self.progress_prefix = f"{store.address}: "
+        wal = self._verify_wal(store, system)
         self.tracker.step("Checking the WAL")
         damaged_ids = {backup.manifest.body.id for backup in backups if backup.fault is not None}
-        reach = restorable(store, self.keys, damaged=wal.damaged.keys(), spoilt=damaged_ids, system=system or 0)
-        failures = {b.id: b.failure for b in reach.backups if b.failure and b.failure.depth is not Depth.READ}
+        recovery = restorable(store, self.keys, damaged=wal.damaged.keys(), spoilt=damaged_ids, system=system or 0)
+        failures = {
+            backup.id: backup.failure
+            for backup in recovery.backups
+            if backup.failure and backup.failure.depth is not Depth.READ
+        }
         return StoreVerification(
             address=store.address,
             backups=backups[::-1],
-            broken=known.broken,
-            small=small,
+            broken=contents.broken,
+            damaged_metadata=damaged_metadata,
             wal=wal,
-            reach=reach,
+            restorable=recovery,
             failures=failures,
         )
 
-    def _backups(self, store: Store, known: catalog.Catalog) -> Iterator[BackupVerification]:
-        total = len(known.manifests)
-        self.doing = f"{store.address}: backup 1 of {total}: "
-        reading = read_all(store, known, self.keys, self.allow_unencrypted, self.tracker, self.stop)
-        for number, one in enumerate(reading, 2):
-            self.doing = f"{store.address}: backup {min(number, total)} of {total}: "
-            yield one
+    def _verify_backups(self, store: Store, contents: catalog.Catalog) -> Iterator[BackupVerification]:
+        total = len(contents.manifests)
+        self.progress_prefix = f"{store.address}: backup 1 of {total}: "
+        results = read_all(store, contents, self.keys, self.allow_unencrypted, self.tracker, self.stop)
+        for number, result in enumerate(results, 2):
+            self.progress_prefix = f"{store.address}: backup {min(number, total)} of {total}: "
+            yield result
 
-    def _wal(self, store: Store, system: int | None) -> ArchiveVerification:
+    def _verify_wal(self, store: Store, system: int | None) -> ArchiveVerification:
         listing = read_listing(store)
         if system is None:
             return ArchiveVerification(
@@ -75,7 +81,7 @@ class _Verifier:
         )
 
     def progress(self) -> str:
-        return f"{self.doing}{format_progress(self.tracker)}"
+        return f"{self.progress_prefix}{format_progress(self.tracker)}"
 
 
 def verify_all(options: VerifyOptions) -> None:
@@ -83,35 +89,35 @@ def verify_all(options: VerifyOptions) -> None:
 
 
 def _verify_store(access: StoreAccess, options: VerifyOptions) -> None:
-    reading = _Verifier(access.keys, not access.encrypts, access.tracker, access.stop)
+    verifier = _Verifier(access.keys, not access.encrypts, access.tracker, access.stop)
 
     async def work() -> list[str]:
-        top = await asyncio.to_thread(access.open_checked)
-        folders = await asyncio.to_thread(ownership.clusters, top)
+        root = await asyncio.to_thread(access.open_checked)
+        folders = await asyncio.to_thread(ownership.clusters, root)
         if not folders:
-            raise Refused(f"{top.address} holds no complete backup and no WAL.", reason=Reason.BACKUP_NOT_FOUND)
+            raise Refused(f"{root.address} holds no complete backup and no WAL.", reason=Reason.BACKUP_NOT_FOUND)
         for folder in folders:
-            where = open_store(access.spec.below(folder), access.stop) if folder else top
-            reading.found.append(await asyncio.to_thread(reading.cluster, where))
+            store = open_store(access.spec.below(folder), access.stop) if folder else root
+            verifier.results.append(await asyncio.to_thread(verifier.verify_cluster, store))
         return folders
 
     async def verify_until_error() -> tuple[list[str], MatriarchError | None]:
         try:
             return await work(), None
         except MatriarchError as error:
-            if not reading.found:
+            if not verifier.results:
                 raise
             # Report the partial results before the error, because they may have taken hours.
-            return [one.address for one in reading.found], error
+            return [result.address for result in verifier.results], error
 
-    folders, broken_off = terminal.run(verify_until_error(), line=reading.progress, stop=access.stop.set)
+    folders, interruption = terminal.run(verify_until_error(), line=verifier.progress, stop=access.stop.set)
     if options.as_json:
-        values = [report_json(one) for one in reading.found]
-        show_json(values[0] if folders == [""] else {"clusters": values})
+        documents = [report_json(result) for result in verifier.results]
+        show_json(documents[0] if folders == [""] else {"clusters": documents})
     else:
-        for one in reading.found:
-            print_report(one, named=folders != [""])
-    if broken_off is not None:
-        terminal.fail(broken_off)
-    if not all(one.is_intact for one in reading.found):
+        for result in verifier.results:
+            print_report(result, named=folders != [""])
+    if interruption is not None:
+        terminal.fail(interruption)
+    if not all(result.is_intact for result in verifier.results):
         raise SystemExit(Exit.DEGRADED)

@@ -24,22 +24,30 @@ from matriarch.repository.ownership import OWNER
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoreVerification:
-    """The result for one cluster's folder. `small` maps the keys of faulty metadata objects to their errors."""
+    """The result for one cluster's folder."""
 
     address: str
     backups: tuple[BackupVerification, ...]
     broken: tuple[BrokenManifest, ...]
-    small: Mapping[str, str]
+    damaged_metadata: Mapping[str, str]  # errors, by the key of the object
     wal: ArchiveVerification
-    reach: Restorable
+    restorable: Restorable
     failures: Mapping[str, FailedCheck]
     """By backup ID, the failed restores and drills, which reading a backup cannot refute."""
 
     @property
     def is_intact(self) -> bool:
-        if self.broken or self.small or self.wal.damaged or self.wal.unopened or self.reach.recovery.gaps:
+        if (
+            self.broken
+            or self.damaged_metadata
+            or self.wal.damaged
+            or self.wal.unopened
+            or self.restorable.recovery.gaps
+        ):
             return False
-        return all(result.whole for result in self.backups) and all(backup.is_good for backup in self.reach.backups)
+        return all(result.whole for result in self.backups) and all(
+            backup.is_good for backup in self.restorable.backups
+        )
 
 
 def print_report(verification: StoreVerification, *, named: bool) -> None:
@@ -60,7 +68,7 @@ def print_report(verification: StoreVerification, *, named: bool) -> None:
     _print_unchecked(verification)
     for key, reason, impact in _damaged(verification):
         note(f"damaged: {key}: {reason} {_capitalized(impact)}.")
-    print_recovery(verification.reach)
+    print_recovery(verification.restorable)
 
 
 def _backup_row(result: BackupVerification, verification: StoreVerification) -> tuple[str, ...]:
@@ -97,10 +105,12 @@ def _print_unchecked(verification: StoreVerification) -> None:
 def _damaged(verification: StoreVerification) -> list[tuple[str, str, str]]:
     """Return the key, error and impact of each damaged object, except the backups already in the table."""
     objects = [(broken.key, str(broken.error), "its backup cannot be restored") for broken in verification.broken]
-    objects += [(key, _sentence(reason), _describe_impact(key)) for key, reason in sorted(verification.small.items())]
+    objects += [
+        (key, _sentence(reason), _describe_impact(key)) for key, reason in sorted(verification.damaged_metadata.items())
+    ]
     for key, reason in sorted(verification.wal.damaged.items()):
         name = _wal_name(key)
-        objects.append((key, _sentence(reason), describe_loss(name, verification.reach)))
+        objects.append((key, _sentence(reason), describe_loss(name, verification.restorable)))
     return objects
 
 
@@ -149,5 +159,5 @@ def report_json(verification: StoreVerification) -> dict[str, Any]:
             "notRead": len(verification.wal.unopened),
             "withoutChecksum": verification.wal.unproven,
         },
-        "recovery": recovery_json(verification.reach),
+        "recovery": recovery_json(verification.restorable),
     }
