@@ -35,8 +35,11 @@ from matriarch.sql.replication import drop_subscription
 from matriarch.sql.server import Session
 
 _JOBS = 3
+_MAX_SYNC_ERRORS = 10
 _UNFINISHED = "SELECT name FROM matriarch_import.tables WHERE NOT copied"
 _FREE_SLOTS = "SELECT current_setting('max_replication_slots')::int - count(*) FROM pg_replication_slots"
+_COUNT_UNSYNCHRONIZED = "SELECT count(*) FROM pg_subscription_rel WHERE srsubid = $1 AND srsubstate <> 'r'"
+_SYNC_WORKERS = "SELECT pid FROM pg_stat_subscription WHERE subid = $1 AND relid IS NOT NULL"
 
 
 async def can_resume(run: ImportRun) -> bool:
@@ -69,21 +72,18 @@ async def copy_from_start(run: ImportRun) -> None:
     state = run.state
     link = ReplicationLink(run, "source")
     run.tracker.step("schema")
-    state.schema_digest = state.verified_at = None
+    state.schema_digest = None
+    state.verified_at = None
     state.pending_identities = []
     await run.save()
     await link.drop()
     await schema.empty_target(target)
+
     await copy_roles(run)
     tables = await read_tables(source.session)
     if not state.offline:
-        await link.publish([])
-        await link.subscribe()  # This fails now, and not after the copy, if the target cannot reach the source.
-        await drop_subscription(target.session, link.name)
-        state.paused_tables = [t.identifier for t in tables if await paused_tables.reason_to_pause(source, t)]
-        await identities.set_identities(run, source)
-        await link.publish(table.identifier for table in tables if state.replicates(table))
-        await identities.watch_keys(source)
+        await _publish_tables(run, link, tables)
+
     digest = description.digest(await description.describe(source, state.renamed_roles))
     async with _snapshot(run, link.name) as snapshot:
         await schema.create_tables(run, *await dump_schema(run, f"--snapshot={snapshot}"))
@@ -99,11 +99,26 @@ async def copy_from_start(run: ImportRun) -> None:
             state.schema_digest = digest
             state.copy_started = time.time()
             await write_state(target, state)
+
         run.tracker.step("copy", bytes_total=sum(table.size for table in tables), tables_total=len(tables))
         pending = iter(sorted(tables, key=state.replicates))  # An interrupted copy can finish only replicated tables.
         # The search path stays empty, as it is for the apply worker.
         setup = adopt_sql((await application_settings(target.session)).for_rows() | {"search_path": ""})
         await together(*(_copy_tables(run, pending, snapshot, setup) for _ in tables[:_JOBS]))
+
+
+async def _publish_tables(run: ImportRun, link: ReplicationLink, tables: Sequence[ImportedTable]) -> None:
+    """Publish the tables that can be replicated, and record the others for the pause."""
+    source = run.source
+    state = run.state
+    await link.publish([])
+    await link.subscribe()  # This fails now, and not after the copy, if the target cannot reach the source.
+    await drop_subscription(run.target.session, link.name)
+
+    state.paused_tables = [table.identifier for table in tables if await paused_tables.reason_to_pause(source, table)]
+    await identities.set_identities(run, source)
+    await link.publish(table.identifier for table in tables if state.replicates(table))
+    await identities.watch_keys(source)
 
 
 async def complete_copy(run: ImportRun) -> None:
@@ -118,17 +133,19 @@ async def complete_copy(run: ImportRun) -> None:
         await _synchronize(run, link, unfinished)
     run.tracker.step("constraints")
     await schema.run_pending(run, "other")
-    ours, theirs = await description.describe_both(run)
-    if description.digest(ours) != state.schema_digest:
+
+    on_source, on_target = await description.describe_both(run)
+    if description.digest(on_source) != state.schema_digest:
         raise Unavailable(
             "The source's schema changed during the copy. Hold migrations, and run `start` again.",
             reason=Reason.SOURCE_CHANGED,
         )
-    state.equivalent |= description.equivalents(ours, theirs)
-    if differences := description.differences(ours, theirs, state.equivalent):
+    state.equivalent |= description.equivalents(on_source, on_target)
+    if differences := description.differences(on_source, on_target, state.equivalent):
         raise Refused(f"The copy's schema is not the source's: {format_names(differences)}.", reason=DIFFERS)
-    state.agreed = description.fingerprints(ours, theirs) if run.source.major != run.target.major else None
+    state.agreed = description.fingerprints(on_source, on_target) if run.source.major != run.target.major else None
     state.warnings += map(str, await compare_logins(run))
+
     run.tracker.step("materialized views")
     await schema.refresh_views(run)
     if not state.offline:
@@ -141,7 +158,8 @@ async def complete_copy(run: ImportRun) -> None:
 async def _snapshot(run: ImportRun, slot: str) -> AsyncIterator[str]:
     """Create the slot, and yield a snapshot that has exactly the transactions that the slot will not send."""
     source = run.source
-    async with source.worker(**({} if run.state.offline else {"replication": "database"})) as session:
+    settings: dict[str, str] = {} if run.state.offline else {"replication": "database"}
+    async with source.worker(**settings) as session:
         await session.execute(BEGIN_SNAPSHOT)
         if not run.state.offline:
             options = "(SNAPSHOT 'use', FAILOVER)" if source.major >= 17 else "USE_SNAPSHOT"
@@ -177,16 +195,17 @@ async def _copy_tables(run: ImportRun, pending: Iterator[ImportedTable], snapsho
 
 
 async def _copy_rows(run: ImportRun, reader: Session, writer: Session, table: ImportedTable) -> None:
-    left = table.size  # Progress counts bytes on disk.
+    remaining_bytes = table.size  # Progress counts bytes on disk.
 
     async def count(chunk: bytes) -> None:
-        nonlocal left
-        run.tracker.count(counted := min(len(chunk), left))
-        left -= counted
+        nonlocal remaining_bytes
+        counted = min(len(chunk), remaining_bytes)
+        run.tracker.count(counted)
+        remaining_bytes -= counted
 
     name = table.schema, table.name
     await copy_rows(reader, writer, name, table.copied_columns, binary=table.binary, freeze=True, on_chunk=count)
-    run.tracker.count(left)
+    run.tracker.count(remaining_bytes)
 
 
 async def _synchronize(run: ImportRun, link: ReplicationLink, unfinished: Sequence[str]) -> None:
@@ -198,28 +217,31 @@ async def _synchronize(run: ImportRun, link: ReplicationLink, unfinished: Sequen
         await link.publish(tables.difference(unfinished))
         await link.subscribe()
     oid = await link.subscription_oid()
-    run.state.sync_slots = f"pg_{oid}_sync_%_{run.target.identity.partition('/')[0]}"
+    system_identifier, _, _ = run.target.identity.partition("/")
+    run.state.sync_slots = f"pg_{oid}_sync_%_{system_identifier}"
     await run.save()
     await link.publish(tables)
     await link.enable()
     await link.alter("REFRESH PUBLICATION WITH (copy_data = true)")
-    waiting = "SELECT count(*) FROM pg_subscription_rel WHERE srsubid = $1 AND srsubstate <> 'r'"
-    working = "SELECT pid FROM pg_stat_subscription WHERE subid = $1 AND relid IS NOT NULL"
-    progressed = time.monotonic()
+
+    progressed_at = time.monotonic()
     workers = set[str]()
-    errors = await link.errors()
-    while left := await session.fetchval(waiting, oid):
-        before = workers
-        workers = set(await names(session, working, oid))
-        if before & workers or run.tracker.tables_done != len(tables) - left:
-            progressed = time.monotonic()
-        run.tracker.tables_done = len(tables) - left
+    max_errors = await link.errors() + _MAX_SYNC_ERRORS
+    while remaining := await session.fetchval(_COUNT_UNSYNCHRONIZED, oid):
+        previous_workers = workers
+        workers = set(await names(session, _SYNC_WORKERS, oid))
+        is_copying = not workers.isdisjoint(previous_workers)  # A worker that fails is replaced by a new process.
+        tables_done = len(tables) - remaining
+        if is_copying or tables_done != run.tracker.tables_done:
+            progressed_at = time.monotonic()
+        run.tracker.tables_done = tables_done
         if await slot_usage(run.source, link.name) is None:
             raise slot_lost("source")
-        if time.monotonic() - progressed > run.options.timeout or await link.errors() > errors + 10:
+        if time.monotonic() - progressed_at > run.options.timeout or await link.errors() > max_errors:
             raise link.stalled()
         await link.send_marker()  # An idle apply worker starts the next table only once a second.
         await asyncio.sleep(0.1)
+
     await link.drain()
     await link.alter("DISABLE")  # Adding foreign keys could deadlock with the apply worker.
     await session.execute("UPDATE matriarch_import.tables SET copied = true")

@@ -35,6 +35,7 @@ from matriarch.sql.sequences import (
 _SHORT_LAG = 0.25  # seconds
 _IDENTITY_WAIT = 2.0  # Seconds. After a switch, the application may be waiting for the command to end.
 _MAX_CLOSURE = 15.0  # Seconds after which an online switch gives up. A paused pooler resumes after 30.
+_COPY_TIME_MARGIN = 10  # The tables of the pause may take this many times their estimate.
 
 
 async def switch(run: ImportRun) -> None:
@@ -48,7 +49,8 @@ async def switch(run: ImportRun) -> None:
         if state.offline:
             await _copy_offline(run)
             paused = await paused_tables.read_paused(run)
-        async with asyncio.timeout(None if state.offline else _MAX_CLOSURE + 10 * copy_seconds):
+        time_limit = None if state.offline else _MAX_CLOSURE + _COPY_TIME_MARGIN * copy_seconds
+        async with asyncio.timeout(time_limit):
             if not state.offline:
                 await _drain(run, *versions)
             await paused_tables.copy_paused(run, paused, is_final=True)
@@ -113,7 +115,9 @@ async def _prepare(run: ImportRun) -> tuple[list[str], list[str]]:
 async def _prepare_for_queries(run: ImportRun) -> None:
     run.tracker.step("statistics")
     tables = await relations(run.follower.session, "relkind IN ('r', 'p', 'm') AND NOT relispartition")
-    await run.follower.in_parallel(tables, lambda s, table: s.execute(f"ANALYZE {table}"), 2, synchronous_commit="off")
+    await run.follower.in_parallel(
+        tables, lambda session, table: session.execute(f"ANALYZE {table}"), 2, synchronous_commit="off"
+    )
     run.tracker.step("materialized views")
     await schema.refresh_views(run)
 
@@ -122,7 +126,9 @@ async def _prepare_reverse_replication(run: ImportRun) -> None:
     run.tracker.step("reverse replication")
     reverse_link = ReplicationLink(run, "target")
     await identities.set_identities(run, run.target)
-    await reverse_link.publish(t.identifier for t in await read_tables(run.target.session) if run.state.replicates(t))
+    await reverse_link.publish(
+        table.identifier for table in await read_tables(run.target.session) if run.state.replicates(table)
+    )
     await identities.watch_keys(run.target)
     await reverse_link.subscribe()
     failover = ", failover => true" if run.target.major >= 17 else ""
@@ -141,7 +147,7 @@ async def _catch_up(run: ImportRun, link: ReplicationLink) -> None:
         await link.drain()
         if (lag := time.monotonic() - started) < _SHORT_LAG:
             return
-        if lag < 0.9 * shortest:
+        if lag < 0.9 * shortest:  # Keep waiting while the lag clearly shrinks.
             shortest = lag
             deadline = time.monotonic() + run.options.timeout
     raise Refused(
@@ -153,15 +159,15 @@ async def _catch_up(run: ImportRun, link: ReplicationLink) -> None:
 async def _close_live_side(run: ImportRun) -> float:
     """Return the time at which the pause began."""
     run.tracker.step("switch")
-    paused = None
+    paused_at = None
     timeout = run.options.timeout
     if run.router and not run.state.offline:
-        paused = time.monotonic()
+        paused_at = time.monotonic()
         timeout = min(timeout, 5.0)
         await run.router.pause()
-    async with guard.writes_held(run.live, timeout) as held:
+    async with guard.writes_held(run.live, timeout) as held_at:
         await guard.close(run.live)
-    return paused or held
+    return paused_at or held_at
 
 
 async def _drain(run: ImportRun, tables: list[str], catalogs: list[str]) -> None:
@@ -196,13 +202,15 @@ async def _copy_sequences(run: ImportRun) -> None:
         read_sequences(old.session, f"{copied} AND {READABLE}"),
         read_sequences(new.session, f"{copied} AND has_table_privilege(c.oid, 'UPDATE')"),
     )
-    known = {each.identifier for each in readable}
-    settable = {each.identifier for each in writable}
-    if behind := sorted(known - settable):
-        run.state.warnings.append(f"The {new.name}'s login could not set these sequences: {', '.join(behind)}.")
-    if settable - known:
-        await _advance_past_rows(new, settable - known)
-    positions = await read_positions(old.session, [each for each in readable if each.identifier in settable])
+    readable_names = {sequence.identifier for sequence in readable}
+    writable_names = {sequence.identifier for sequence in writable}
+    if unwritable := sorted(readable_names - writable_names):
+        run.state.warnings.append(f"The {new.name}'s login could not set these sequences: {', '.join(unwritable)}.")
+    if unreadable := writable_names - readable_names:
+        await _advance_past_rows(new, unreadable)
+    positions = await read_positions(
+        old.session, [sequence for sequence in readable if sequence.identifier in writable_names]
+    )
     # The update makes this a synchronous commit even without sequences, which also flushes the applied changes.
     await new.session.execute(f"{set_positions_sql(positions)}; UPDATE matriarch_import.state SET side = side")
 

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 GCS_KEY_PLACEHOLDER = "REPLACE WITH THE CONTENT OF THE SERVICE ACCOUNT KEY FILE"
 HIDDEN = "<hidden>"
+_CLUSTER_NAME = re.compile(r"[a-z]([-a-z0-9]{0,38}[a-z0-9])?")
+_QUANTITY = re.compile(r"\+?[\d.]+([KMGTPE]i|[kMGTPE]|[eE]\+?\d+)?")
 
 
 def import_settings(
@@ -56,12 +58,12 @@ def import_settings(
     """
     from matriarch.cli.settings_import.translation import translate
 
-    if not re.fullmatch(r"[a-z]([-a-z0-9]{0,38}[a-z0-9])?", name):
+    if not _CLUSTER_NAME.fullmatch(name):
         usage("NAME must have at most 40 characters of a-z, 0-9 and -, and start with a letter.")
     if storage is not None and not printed:
         usage("--storage needs --dry-run. Apply the printed manifests to create the cluster.")
     for option, size in (("--volume", volume), ("--storage", storage)):
-        if size is not None and not re.fullmatch(r"\+?[\d.]+([KMGTPE]i|[kMGTPE]|[eE]\+?\d+)?", size):
+        if size is not None and not _QUANTITY.fullmatch(size):
             usage(f"{option} must be a size such as 50Gi, not {size}.")
     files = env_file or []
     variables = _read_variables(files)
@@ -146,17 +148,17 @@ def _apply(translation: Translation, namespace: str | None) -> None:
     from matriarch.cli.kubernetes.cluster import call, get_cluster
     from matriarch.cli.settings_import.replication import fit_to_cluster
 
-    async def apply(kube: Kube, here: str) -> list[Object]:
-        cluster = await get_cluster(kube, here, translation.cluster)
+    async def apply(kube: Kube, current_namespace: str) -> list[Object]:
+        cluster = await get_cluster(kube, current_namespace, translation.cluster)
         replication, left_out = fit_to_cluster(translation.replication, cluster["spec"])
         translation.notes.untranslated += left_out
         manifests = translation.manifests({})
-        await _refuse_key_change(kube, here, manifests)
+        await _refuse_key_change(kube, current_namespace, manifests)
         if replication:
             # With server-side apply, a later import without REPLICATION_* would remove these fields.
-            await kube.patch("DatabaseCluster", here, translation.cluster, {"spec": replication})
+            await kube.patch("DatabaseCluster", current_namespace, translation.cluster, {"spec": replication})
         for obj in manifests:
-            obj["metadata"]["namespace"] = here
+            obj["metadata"]["namespace"] = current_namespace
             # Server-side apply leaves the cluster's other stores and fields to their own managers.
             await kube.apply(obj, manager="matriarch-import")
         return translation.manifests(replication)
@@ -174,7 +176,8 @@ async def _refuse_key_change(kube: Kube, namespace: str, manifests: list[Object]
         if obj["kind"] != "Secret" or KEY not in obj["stringData"]:
             continue
         name = obj["metadata"]["name"]
-        stored = ((await kube.get("Secret", namespace, name)) or {}).get("data", {}).get(KEY)
+        secret = await kube.get("Secret", namespace, name) or {}
+        stored = secret.get("data", {}).get(KEY)
         if stored is None:
             continue
         old = base64.b64decode(stored)

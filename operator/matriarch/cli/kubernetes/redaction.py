@@ -71,10 +71,21 @@ _TRACE_FRAME = re.compile(r'^  File ("[^"\n]+\.py", line \d+, in \S+)$', re.MULT
 _KEPT_FIELDS = ("logger", "severity", "pid", "process", "sqlstate", "queryId")
 
 _FREE_TEXT = frozenset({"message", "note", "why", "error", "warnings", "amcheck", "notes", "jobFailure", "corrections"})
-_ALWAYS_HIDDEN = frozenset({
-    "command", "args", "sql", "query", "plan", "expect", "promotionToken", "demotionToken", "initSql", "using",
-    "withCheck",
-})  # fmt: skip
+_ALWAYS_HIDDEN = frozenset(
+    {
+        "command",
+        "args",
+        "sql",
+        "query",
+        "plan",
+        "expect",
+        "promotionToken",
+        "demotionToken",
+        "initSql",
+        "using",
+        "withCheck",
+    }
+)
 _HIDDEN_VALUES = frozenset({"env", "httpHeaders", "volumeAttributes", "options"})
 _ENV_REFERENCES = frozenset({"name", "valueFrom", "secretKeyRef"})
 _SQL_JOBS = frozenset({"migrate", "rehearse", "drill", "maintain"})
@@ -104,10 +115,10 @@ def _harmless_start(message: str) -> str:
 
 def runs_users_sql(obj: Object) -> bool:
     """Return whether an object's messages and logs can quote the errors and results of a user's SQL."""
-    about = obj.get("involvedObject") or {}
+    subject = obj.get("involvedObject") or {}
     labels = obj["metadata"].get("labels") or {}
     is_worker = labels.get("matriarch.dev/job") in _SQL_JOBS or SEARCH_OF in labels
-    return is_worker or not _SQL_KINDS.isdisjoint((obj.get("kind"), about.get("kind")))
+    return is_worker or not _SQL_KINDS.isdisjoint((obj.get("kind"), subject.get("kind")))
 
 
 def redact_entry(entry: Entry, *, users_sql: bool) -> dict[str, Any]:
@@ -125,7 +136,8 @@ def redact_entry(entry: Entry, *, users_sql: bool) -> dict[str, Any]:
     elif logger.startswith(_OWN_LOGGERS):
         message = redact_text(message)
     elif old := _OLD_OWN_LINE.fullmatch(message):
-        document["logger"], message = old[1], redact_text(old[2])
+        document["logger"] = old[1]
+        message = redact_text(old[2])
     elif (old := _OLD_POSTGRES_LINE.fullmatch(message)) and old["severity"] in ("LOG", "ERROR", "FATAL", "PANIC"):
         message = _harmless_start(old["message"])
     else:
@@ -148,9 +160,11 @@ def redact_value(value: Any, key: str = "", *, hide_messages: bool = False) -> A
     if isinstance(value, list):
         return [redact_value(item, key, hide_messages=hide_messages) for item in value]
     if isinstance(value, dict):
-        # A failed drill quotes what its query returned, and a container's last words can be any part of its log.
-        hide_messages |= "drill" in f"{key} {value.get('type')} {value.get('reason')}".lower() or key == "terminated"
-        hide_messages |= value.get("type") == "TablesProtected"  # a cluster repeats its Databases' messages
+        # A failed drill quotes what its query returned, and a termination message can be any part of a log.
+        is_drill = "drill" in f"{key} {value.get('type')} {value.get('reason')}".lower()
+        repeats_database_messages = value.get("type") == "TablesProtected"
+        if is_drill or key == "terminated" or repeats_database_messages:
+            hide_messages = True
         return {
             name: HIDDEN if _is_hidden(key, name) else redact_value(item, name, hide_messages=hide_messages)
             for name, item in value.items()

@@ -44,9 +44,9 @@ class Target:
         """The URL, with the absolute path of a SQLite file. Raises Refused."""
         if not is_sqlite_url(self.given_url):
             return self.given_url
-        return (
-            f"file:{sqlite_path(self.given_url, prisma_migrations=self.directory if self.tool == 'prisma' else None)}"
-        )
+        prisma_migrations = self.directory if self.tool == "prisma" else None
+        path = sqlite_path(self.given_url, prisma_migrations=prisma_migrations)
+        return f"file:{path}"
 
     def read_source(self) -> MigrationSource:
         return read_migrations(
@@ -105,7 +105,10 @@ class DeployDisplay:
         return self.line()
 
     def print(self, text: str) -> None:
-        (note if self.as_json else show)(text)
+        if self.as_json:
+            note(text)
+        else:
+            show(text)
 
     async def back_up(self, backup: MigrationBackup, url: str) -> str:
         self.line = lambda: f"Backup: {backup.access.progress()}"
@@ -198,7 +201,8 @@ def deploy(
                     suggest_rehearsal=not rehearse,
                 )
         except MatriarchError as error:
-            display.result = error.result if isinstance(error, DeployFailed) else display.result
+            if isinstance(error, DeployFailed):
+                display.result = error.result
             return error
         return None
 
@@ -283,7 +287,8 @@ def reset(target: Target, *, yes: bool, as_json: bool) -> None:
                 on_plan=lambda plan: warn(*plan.warnings),
             )
 
-    terminal.confirm(f"Erase all data in {terminal.run(check())}?", yes=yes)
+    description = terminal.run(check())
+    terminal.confirm(f"Erase all data in {description}?", yes=yes)
     terminal.run(work(), line=display.current_line, interrupted=_INTERRUPTED)
     display.finish()
 

@@ -25,6 +25,7 @@ from matriarch.online_import.model import (
 from matriarch.online_import.replication import conninfo_of
 from matriarch.sql.server import Server
 
+_SEVERITY_ORDER = ("obstacle", "consent", "warning")
 _NEXT_STEP = {
     Phase.FOLLOWING: "Hold migrations, and run `matriarch import cutover` when you are ready.",
     Phase.COPIED: "`matriarch import cutover` closes the source, and copies again if it has changed.",
@@ -90,10 +91,11 @@ def show_check(report: CheckReport, *, as_json: bool = False) -> None:
         return
     versions = f"PostgreSQL {report.source_version} to {report.target_version}"
     terminal.show(f"{versions}: {counted(report.tables, 'table')}, {size(report.size_bytes)}.")
-    for finding in sorted(report.findings, key=lambda f: ("obstacle", "consent", "warning").index(f.severity)):
+    for finding in sorted(report.findings, key=lambda finding: _SEVERITY_ORDER.index(finding.severity)):
         _show_finding(finding)
     terminal.show(f"The cut-over closes the source. {report.closing}")
-    terminal.show(f"Rollback: {'available' if report.rollback_available else 'not available'}.")
+    rollback = "available" if report.rollback_available else "not available"
+    terminal.show(f"Rollback: {rollback}.")
     terminal.show(f"Obstacles: {len(report.obstacles) or 'none'}.")
 
 
@@ -116,9 +118,10 @@ def show_status(status: ImportStatus, *, as_json: bool = False, tables: bool = T
         terminal.show_json(asdict(status))
         return
     if tables and status.tables:
-        rows = ((t.name, size(t.size_bytes), t.state, f"{t.percent}%") for t in status.tables)
+        rows = ((table.name, size(table.size_bytes), table.state, f"{table.percent}%") for table in status.tables)
         terminal.show(terminal.table(("TABLE", "SIZE", "STATE", "DONE"), rows) + "\n")
     copied = sum(table.state == "Copied" for table in status.tables)
+    rollback = "available" if status.rollback_available else "not available"
     facts = {
         "Phase": status.phase,
         "Writable": status.writable or "neither side",
@@ -128,7 +131,7 @@ def show_status(status: ImportStatus, *, as_json: bool = False, tables: bool = T
         "Retained WAL": None if status.retained_bytes is None else size(status.retained_bytes),
         "Verified": status.verified_at,
         "Pause": None if status.pause_seconds is None else f"{status.pause_seconds:.2f} s",
-        "Rollback": ("available" if status.rollback_available else "not available") if status.tables else None,
+        "Rollback": rollback if status.tables else None,
         "Roles without a password": ", ".join(status.roles_without_password),
     }
     for label, value in facts.items():

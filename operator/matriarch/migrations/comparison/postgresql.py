@@ -141,9 +141,15 @@ class PostgresValueReader:
             sql_name=table.identifier,
             id=table.oid,
             columns=tuple(
-                ColumnState(c.name, c.number, c.type, c.name in key_columns, f"{c.type_oid} {dropped[c.type_oid]}")
-                for c in table.columns
-                if not c.generated
+                ColumnState(
+                    column.name,
+                    column.number,
+                    column.type,
+                    column.name in key_columns,
+                    f"{column.type_oid} {dropped[column.type_oid]}",
+                )
+                for column in table.columns
+                if not column.generated
             ),
             version=writes["version"] and f"{writes['version']} {state['labels']}",
             inserted=writes["inserted"],
@@ -166,13 +172,10 @@ class PostgresValueReader:
 
     async def export(self, table: TableState, scratch: apsw.Connection, into: str) -> bool:
         texts = ", ".join(f"{quote(column.name)}::text AS c{index}" for index, column in enumerate(table.columns))
-        values = [
-            f"CASE WHEN length(c{n}) <= {2 * PREFIX_LENGTH} THEN c{n} ELSE left(c{n}, {PREFIX_LENGTH}) "
-            f"|| '{DIGEST_MARK}' || length(c{n}) || ':' || {text_hash(f'c{n}')} END"
-            for n in range(len(table.columns))
-        ]
+        values = [_abbreviated(f"c{index}") for index in range(len(table.columns))]
         query = f"SELECT {', '.join(values)} FROM (SELECT {texts} FROM {table.sql_name} OFFSET 0) texts"
-        insert = f"INSERT INTO {into} VALUES ({', '.join('?' * len(values))})"
+        placeholders = ", ".join("?" * len(values))
+        insert = f"INSERT INTO {into} VALUES ({placeholders})"
         complete = False
         with self._translate_errors(), scratch:
             async with self._reading(table.id):
@@ -190,3 +193,9 @@ class PostgresValueReader:
             async with self._session.transaction(), all_rows_visible(self._session, [oid or 0]):
                 await self._session.execute(_SETTINGS)
                 yield
+
+
+def _abbreviated(text: str) -> str:
+    """Return SQL that replaces a long text with its prefix, its length and its hash."""
+    digest = f"left({text}, {PREFIX_LENGTH}) || '{DIGEST_MARK}' || length({text}) || ':' || {text_hash(text)}"
+    return f"CASE WHEN length({text}) <= {2 * PREFIX_LENGTH} THEN {text} ELSE {digest} END"

@@ -16,8 +16,10 @@ from matriarch.common.database_variables import Piece, postgresql_url
 
 _FILE = re.compile(r"(docker-)?compose([.-].+)?\.ya?ml")
 _IMAGE = re.compile(r"(.*/)?(postgres(ql)?|postgis|pgvector|timescaledb(-ha)?|paradedb|pgautoupgrade)([:@].*)?")
+# $$, $NAME, ${NAME}, ${NAME:-default}, ${NAME:+replacement} and ${NAME:?error}
 _REFERENCE = re.compile(r"\$(?:\$|(?P<bare>\w+)|\{(?P<name>\w+)(?::?(?P<sign>[-?+])(?P<text>(?:\$\{.*?\}|[^}])*))?\})")
 _PORT = re.compile(r"(?:(?P<host>.*):)?(?P<published>\d+):(?P<target>\d+)(?:/tcp)?")
+_ONE_INTERFACE = re.compile(r"[1-9][\d.]+")  # an IPv4 address other than 0.0.0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +52,14 @@ def read_services(path: Path) -> list[PostgresService]:
     return [
         PostgresService(name, _published_address(service, variables), _login(service["environment"]))
         for name, service in merged.items()
-        if _IMAGE.fullmatch(_interpolate(service.get("image", ""), variables))
-        or ("build" in service and "/var/lib/postgresql" in str(service.get("volumes")))
+        if _runs_postgresql(service, variables)
     ]
+
+
+def _runs_postgresql(service: Mapping[str, Any], variables: Mapping[str, str]) -> bool:
+    if _IMAGE.fullmatch(_interpolate(service.get("image", ""), variables)):
+        return True
+    return "build" in service and "/var/lib/postgresql" in str(service.get("volumes"))
 
 
 def _interpolate(value: object, variables: Mapping[str, str]) -> str:
@@ -72,7 +79,8 @@ def _environment(service: Mapping[str, Any], folder: Path, variables: Mapping[st
     environment = read_values(*(folder / _interpolate(file, variables) for file in files))
     entries = service.get("environment")
     if not isinstance(entries, dict):
-        entries = {name: value for name, _, value in (str(entry).partition("=") for entry in as_list(entries))}
+        assignments = [str(entry).partition("=") for entry in as_list(entries)]
+        entries = {name: value for name, _, value in assignments}
     for name, value in entries.items():
         environment[name] = _interpolate(value, variables) if value else variables.get(name, "")
     return environment
@@ -82,7 +90,8 @@ def _from_secrets(environment: Mapping[str, str], secrets: Mapping[str, Any], fo
     """Follow a variable such as POSTGRES_PASSWORD_FILE=/run/secrets/NAME to that secret's file."""
     values = {}
     for name in ("POSTGRES_USER", "POSTGRES_PASSWORD", "POSTGRES_DB"):
-        secret = as_mapping(secrets.get(environment.get(f"{name}_FILE", "").removeprefix("/run/secrets/")))
+        secret_name = environment.get(f"{name}_FILE", "").removeprefix("/run/secrets/")
+        secret = as_mapping(secrets.get(secret_name))
         if "file" in secret:
             values[name] = decode(read_content(folder / str(secret["file"]))).rstrip("\n")
     return values
@@ -108,7 +117,7 @@ def _published_address(service: Mapping[str, Any], variables: Mapping[str, str])
         if isinstance(entry, dict):
             text = ":".join(str(entry.get(key, "")) for key in ("host_ip", "published", "target"))
         if port := _PORT.fullmatch(_interpolate(text, variables)):
-            is_one_interface = re.fullmatch(r"[1-9][\d.]+", port["host"] or "")
+            is_one_interface = _ONE_INTERFACE.fullmatch(port["host"] or "")
             host = port["host"] if is_one_interface else "localhost"
             addresses[port["target"]] = f"{host}:{port['published']}"
     return addresses.get(inner_port) or next(iter(addresses.values()), None)
