@@ -86,7 +86,10 @@ class ExistingData:
     def __init__(self, tables: Sequence[Table], engine: Engine) -> None:
         fold = str.lower if engine == "sqlite" else str
         self._engine = engine
-        self._tables = [_Tracked(t.label, t.schema, fold(t.name), {fold(c.name) for c in t.columns}) for t in tables]
+        self._tables = [
+            _Tracked(table.label, table.schema, fold(table.name), {fold(column.name) for column in table.columns})
+            for table in tables
+        ]
         self._new_types: set[str] = set()
 
     def contains(self, name: str) -> bool:
@@ -98,7 +101,8 @@ class ExistingData:
         if not statement.match(r"(DO|WITH)\b"):
             yield from self._apply(statement, file, certain=True)
             return
-        for code in block_code(statement).split(";") if statement.match("DO") else [statement.code]:
+        inner_codes = block_code(statement).split(";") if statement.match("DO") else [statement.code]
+        for code in inner_codes:
             for start in _INNER.finditer(code):
                 yield from self._apply(Statement(statement.line, "", code[start.end() :]), file, certain=False)
 

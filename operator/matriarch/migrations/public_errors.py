@@ -12,7 +12,7 @@ from matriarch.migrations.restored_copy import NO_FOREIGN_SERVERS
 from matriarch.migrations.runner import Failure
 
 _NAME = r'"[^"\n]{1,63}"'
-_CATALOG_NAMES_ONLY = re.compile("|".join((
+_MESSAGES_WITHOUT_VALUES = (
     rf"column {_NAME} of (relation|table) {_NAME} contains null values",
     rf"null value in column {_NAME} of relation {_NAME} violates not-null constraint",
     rf"(duplicate|conflicting) key value violates (unique|exclusion) constraint {_NAME}",
@@ -30,17 +30,21 @@ _CATALOG_NAMES_ONLY = re.compile("|".join((
     r"Cannot add a (NOT NULL column with default value NULL|column with non-constant default|UNIQUE column)",
     r"rows would violate a foreign key: \d+ in \w+|datatype mismatch|malformed JSON",
     r"table \w+ has \d+ columns but \d+ values were supplied",
-)))  # fmt: skip
+)
+_CATALOG_NAMES_ONLY = re.compile("|".join(_MESSAGES_WITHOUT_VALUES))
 # These quote the statement, which dynamic SQL may have built from a row.
 _QUOTES_STATEMENT = re.compile(
-    rf"(?:column|relation|table|type|index|constraint|schema|role|function) (?P<a>{_NAME}|[\w.]+)(?:\([\w ,]*\))?"
+    r"(?:column|relation|table|type|index|constraint|schema|role|function) "
+    rf"(?P<object>{_NAME}|[\w.]+)(?:\([\w ,]*\))?"
     rf"(?: of relation {_NAME})? (?:does not exist|already exists)"
-    rf"|syntax error at or near (?P<b>{_NAME})|near (?P<c>{_NAME}): syntax error"
-    r"|(?:no such \w+:|duplicate column name:|has no column named) (?P<d>\"?[\w.]+\"?)"
+    rf"|syntax error at or near (?P<token>{_NAME})"
+    rf"|near (?P<sqlite_token>{_NAME}): syntax error"
+    r"|(?:no such \w+:|duplicate column name:|has no column named) (?P<sqlite_object>\"?[\w.]+\"?)"
 )
 _FOREIGN_SERVER = re.compile(
     rf"{NO_FOREIGN_SERVERS}|could not connect to server {_NAME}|could not establish connection|has no handler"
 )
+_SQLSTATE = re.compile(r" \(SQLSTATE \w{5}\)")
 
 
 def public_error(failure: Failure, sql: str = "") -> str:
@@ -49,10 +53,11 @@ def public_error(failure: Failure, sql: str = "") -> str:
         output = failure.message.replace('\\"', '"')  # It may be JSON.
         return f"{failure.error}: {_known_part(output, sql)}"
     place = f"Line {failure.line}: " if failure.line else ""
-    state = re.search(r" \(SQLSTATE \w{5}\)", failure.error)
     is_timeout = failure.reason == MigrationReason.STATEMENT_TIMEOUT
     cause = "a statement timed out" if is_timeout else _known_part(failure.error, sql)
-    return f"{place}{cause}{state[0] if state else ''}"
+    if sqlstate := _SQLSTATE.search(failure.error):
+        cause += sqlstate[0]
+    return place + cause
 
 
 def _known_part(text: str, sql: str) -> str:
@@ -61,7 +66,8 @@ def _known_part(text: str, sql: str) -> str:
     if _FOREIGN_SERVER.search(text):
         return "it uses a foreign server, which a copy cannot reach"
     if match := _QUOTES_STATEMENT.search(text):
-        name = match[match.lastgroup or 0]
-        is_public = all(part in sql.lower() for part in name.strip('"').lower().removeprefix("main.").split("."))
+        name = match[match.lastgroup or 0]  # Each alternative has one group.
+        parts = name.strip('"').lower().removeprefix("main.").split(".")
+        is_public = all(part in sql.lower() for part in parts)
         return match[0] if is_public else match[0].replace(name, "…")
     return "its message may quote a row, so only --show-errors prints it"

@@ -10,7 +10,7 @@ from matriarch.common.errors import Refused
 from matriarch.migrations.allowances import ALLOW_ALL, Allowance, allow_advice
 from matriarch.migrations.comparison.hints import read_hints
 from matriarch.migrations.comparison.rows import ChangedRows, Differences, MovedValues
-from matriarch.migrations.comparison.tables import open_comparison
+from matriarch.migrations.comparison.tables import Comparison, open_comparison
 from matriarch.migrations.deploy import (
     DEFAULT_TIMEOUTS,
     DeployProgress,
@@ -20,9 +20,9 @@ from matriarch.migrations.deploy import (
 from matriarch.migrations.drivers.base import Database, Lock, Timeouts
 from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.history import HISTORY_TABLES
-from matriarch.migrations.plan import check_plan, pending_files, read_plan
+from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.migrations.runner import Failure, apply_migration
+from matriarch.migrations.runner import AppliedMigration, Failure, apply_migration
 from matriarch.migrations.source import MigrationSource
 
 __all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehearse"]
@@ -46,18 +46,18 @@ class RehearsedMigration:
     dropped_empty: tuple[Loss, ...] = ()  # tables and columns that were absent or empty when the copy was made
 
     @classmethod
-    def of(cls, name: str, seconds: float, lock: Lock | None, found: Differences) -> RehearsedMigration:
+    def of(cls, name: str, seconds: float, lock: Lock | None, differences: Differences) -> RehearsedMigration:
         return cls(
             name,
             seconds,
             lock,
-            losses=tuple(found.losses),
-            changed=tuple(found.changed),
-            not_compared=tuple(found.not_compared),
-            dropped=tuple(found.dropped),
-            moved=tuple(found.moved),
-            warnings=tuple(found.warnings),
-            dropped_empty=tuple(found.dropped_empty),
+            losses=tuple(differences.losses),
+            changed=tuple(differences.changed),
+            not_compared=tuple(differences.not_compared),
+            dropped=tuple(differences.dropped),
+            moved=tuple(differences.moved),
+            warnings=tuple(differences.warnings),
+            dropped_empty=tuple(differences.dropped_empty),
         )
 
     def describe_lost(self) -> list[str]:
@@ -76,12 +76,14 @@ class Rehearsal:
 
     def unallowed(self, allow_destructive: Collection[str], *, strict: bool = False) -> list[tuple[str, Loss]]:
         """Return the losses that are not allowed, each with its migration. `strict` is for `migrate check`."""
-        return [
-            (migration.name, loss)
-            for migration in self.migrations
-            for loss in (*migration.losses, *(x for x in migration.dropped if strict and x.kind in _FAIL_ONLY_A_CHECK))
-            if not Allowance.of(migration.name, allow_destructive).covers(loss.object_name)
-        ]
+        refused: list[tuple[str, Loss]] = []
+        for migration in self.migrations:
+            losses = list(migration.losses)
+            if strict:
+                losses += [loss for loss in migration.dropped if loss.kind in _FAIL_ONLY_A_CHECK]
+            allowance = Allowance.of(migration.name, allow_destructive)
+            refused += [(migration.name, loss) for loss in losses if not allowance.covers(loss.object_name)]
+        return refused
 
 
 async def rehearse(
@@ -119,23 +121,45 @@ async def rehearse(
                 await copy.reset_session()
                 differences = await comparison.compare(copy, read_hints(file.sql, copy.engine), outcome.losses)
                 cascaded[file.name] = [loss for loss in outcome.side_effects if loss.kind != "Rows"]
-                suspected = {f"{file.name}:{loss.object_name}" for loss in outcome.losses}
-                suspected.update(() if outcome.atomic else plan.unallowed(file.name, ()))
-                verified += sorted(
-                    suspected - {file.name, *(f"{file.name}:{x.object_name}" for x in differences.losses)}
-                )
+                verified += _disproved_losses(file.name, outcome, plan, differences)
                 rehearsed.append(RehearsedMigration.of(file.name, outcome.seconds, outcome.lock, differences))
                 progress(DeployProgress("Applied", file.name, len(rehearsed), len(pending), outcome.seconds))
+
             # A later migration may have restored what an earlier one lost. A failure may have closed the connection.
             remaining = await copy.read_side_effects() if failure is None else None
-            for index, migration in enumerate(rehearsed):
-                losses, dropped = map(comparison.unrepaired, (migration.losses, migration.dropped))
-                named = {loss.object_name for loss in migration.dropped}
-                for loss in cascaded[migration.name]:
-                    if (remaining is None or loss in remaining) and loss.object_name not in named:
-                        (losses if loss.kind in _GUARD_DATA else dropped).append(loss)
-                rehearsed[index] = replace(migration, losses=tuple(losses), dropped=tuple(dropped))
-            return Rehearsal(tuple(rehearsed), failure, tuple(verified))
+            migrations = tuple(
+                _with_final_losses(migration, comparison, cascaded[migration.name], remaining)
+                for migration in rehearsed
+            )
+            return Rehearsal(migrations, failure, tuple(verified))
+
+
+def _disproved_losses(name: str, outcome: AppliedMigration, plan: Plan, differences: Differences) -> list[str]:
+    """Return the allowances for suspected losses that the comparison of the values has not confirmed."""
+    suspected = {f"{name}:{loss.object_name}" for loss in outcome.losses}
+    if not outcome.atomic:
+        suspected.update(plan.unallowed(name, ()))
+    suspected.discard(name)  # This would allow every loss of the migration.
+    confirmed = {f"{name}:{loss.object_name}" for loss in differences.losses}
+    return sorted(suspected - confirmed)
+
+
+def _with_final_losses(
+    migration: RehearsedMigration, comparison: Comparison, cascaded: list[Loss], still_missing: Collection[Loss] | None
+) -> RehearsedMigration:
+    """Add what CASCADE dropped, and leave out what was restored later. `still_missing` is None if that is unknown."""
+    losses = comparison.unrepaired(migration.losses)
+    dropped = comparison.unrepaired(migration.dropped)
+    reported = {loss.object_name for loss in migration.dropped}
+    for loss in cascaded:
+        is_restored = still_missing is not None and loss not in still_missing
+        if is_restored or loss.object_name in reported:
+            continue
+        if loss.kind in _GUARD_DATA:
+            losses.append(loss)
+        else:
+            dropped.append(loss)
+    return replace(migration, losses=tuple(losses), dropped=tuple(dropped))
 
 
 def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (), *, strict: bool = False) -> None:

@@ -76,7 +76,7 @@ async def apply_migration(
     results = []
     try:
         await database.reset_session()
-        earlier = await database.read_side_effects()
+        earlier_effects = await database.read_side_effects()
         procedures = await database.read_procedures() if "call" in file.sql.lower() else ()
         steps = plan_steps(file, database.engine, separately=separately, procedures=procedures)
         if suspected and not is_atomic(steps):
@@ -87,7 +87,9 @@ async def apply_migration(
     except MatriarchError as error:
         message = f"{error} The migration was not started."
         return Failure(file.name, getattr(error, "reason", ""), "RolledBack", str(error), message, needs_resolve=False)
-    for index, step in enumerate(replace(step, allowance=allowance) for step in steps):
+
+    for index, planned_step in enumerate(steps):
+        step = replace(planned_step, allowance=allowance)
         try:
             make_row = partial(_row_before, row, steps, index + 1)
             results.append(await database.run_step(step, table, make_row, observe_locks=observe_locks))
@@ -105,17 +107,26 @@ async def apply_migration(
                     await database.reset_session()
                     await database.save_history(table, [replace(row, logs=failure.message)])
             return failure
+
     strongest = max((result.lock for result in results if result.lock), key=Lock.strength, default=None)
     warnings = [warning for result in results for warning in result.warnings]
     effects: tuple[Loss, ...] = ()
     try:
-        effects = tuple(loss for loss in await database.read_side_effects() if loss not in earlier)
+        effects = tuple(loss for loss in await database.read_side_effects() if loss not in earlier_effects)
     except MatriarchError as error:  # The migration is committed, so this must not fail it.
         warnings.append(f"What CASCADE dropped is unknown. {error}")
     warnings += map(side_effect_warning, effects)
     seconds = round(time.monotonic() - started, 3)
     losses = tuple(dict.fromkeys(loss for result in results for loss in result.losses))
-    return AppliedMigration(file.name, seconds, is_atomic(steps), strongest, tuple(warnings), effects, losses)
+    return AppliedMigration(
+        name=file.name,
+        seconds=seconds,
+        atomic=is_atomic(steps),
+        lock=strongest,
+        warnings=tuple(warnings),
+        side_effects=effects,
+        losses=losses,
+    )
 
 
 def _row_before(row: HistoryRow, steps: Sequence[StatementGroup], index: int) -> HistoryRow:
@@ -159,4 +170,13 @@ def describe_failure(name: str, steps: Sequence[StatementGroup], index: int, err
     place = f"Line {error.line}: " if error.line else ""
     text = f"{place}{cause}{error.message.rstrip('.')}"
     unallowed = tuple(f"{name}:{loss.object_name}" for loss in error.losses)
-    return Failure(name, error.reason, outcome, text, f"{text}. {remains}", needs_resolve, error.line, unallowed)
+    return Failure(
+        migration=name,
+        reason=error.reason,
+        outcome=outcome,
+        error=text,
+        message=f"{text}. {remains}",
+        needs_resolve=needs_resolve,
+        line=error.line,
+        unallowed=unallowed,
+    )

@@ -32,6 +32,7 @@ _FOREIGN_KEYS = r"PRAGMA (?:\S+ ?\. ?)?\W?foreign_keys\W? ?[=(]"
 _SWITCHED_ON = re.compile(r"[=(]\s*['\"]?(on|true|yes|0*[1-9])", re.IGNORECASE)
 _BODY = re.compile(r"(\$\w*\$)(.*)\1|'((?:[^']|'')*;(?:[^']|'')*)'", re.DOTALL)
 _INNER_COMMIT = re.compile(r"(?:^|;|\b(?:BEGIN|THEN|ELSE|LOOP) )COMMIT(?:;| AND\b)", re.IGNORECASE)
+_CALL = re.compile(rf"(?i)\bCALL ({QUALIFIED})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,9 +49,11 @@ class StatementGroup:
 
     def batches(self) -> Iterator[tuple[Statement, ...]]:
         """Yield the statements one by one, but consecutive INSERTs and UPDATEs together, to save round trips."""
-        for together, run in groupby(self.statements, lambda statement: bool(statement.match(r"(INSERT|UPDATE)\b"))):
-            batch = tuple(run)
-            yield from [batch] if together else ((statement,) for statement in batch)
+        for is_write, run in groupby(self.statements, lambda statement: bool(statement.match(r"(INSERT|UPDATE)\b"))):
+            if is_write:
+                yield tuple(run)
+            else:
+                yield from ((statement,) for statement in run)
 
 
 def is_atomic(steps: Sequence[StatementGroup]) -> bool:
@@ -130,7 +133,8 @@ def block_code(statement: Statement) -> str:
     body = _BODY.search(statement.text)
     if body is None:
         return ""
-    return _code(body[2] if body[1] else body[3].replace("''", "'"))
+    dollar_tag, dollar_quoted, single_quoted = body.groups()
+    return _code(dollar_quoted if dollar_tag else single_quoted.replace("''", "'"))
 
 
 def _code(body: str) -> str:
@@ -141,9 +145,11 @@ def _committing_blocks(statements: Sequence[Statement], procedures: Sequence[tup
     """Return the indexes of the DO and CALL statements that commit, directly or in a procedure."""
     bodies = {name: _code(body) for name, body in procedures}
 
-    def commits(code: str, seen: set[str]) -> bool:
-        calls = {parse_name(name, "postgresql")[-1] for name in re.findall(rf"(?i)\bCALL ({QUALIFIED})", code)} - seen
-        return bool(_INNER_COMMIT.search(code)) or any(commits(bodies.get(c, ""), seen | calls) for c in calls)
+    def commits(code: str, visited: set[str]) -> bool:
+        if _INNER_COMMIT.search(code):
+            return True
+        called = {parse_name(name, "postgresql")[-1] for name in _CALL.findall(code)}
+        return any(commits(bodies.get(name, ""), visited | called) for name in called - visited)
 
     blocks = set()
     for index, statement in enumerate(statements):
@@ -157,13 +163,19 @@ def _committing_blocks(statements: Sequence[Statement], procedures: Sequence[tup
 def _enum_commit_points(statements: Sequence[Statement]) -> set[int]:
     """Return the indexes of the statements after which a commit is needed, because the next uses a new enum value."""
     points: set[int] = set()
-    values: list[str] = []  # patterns for a string or an element of an array literal
+    patterns: list[str] = []
     last_added = 0
     for index, statement in enumerate(statements):
         if statement.match(r"(ALTER TYPE|DO)\b") and (added := _NEW_ENUM_VALUE.findall(statement.text)):
-            values += (rf"""'{name}'|[{{,] ?"?{name}"?[,}}][^\n]*'""" for name in (re.escape(a[1:-1]) for a in added))
+            patterns += map(_enum_value_pattern, added)
             last_added = index
-        elif any(re.search(value, statement.text) for value in values):
+        elif any(re.search(pattern, statement.text) for pattern in patterns):
             points.add(last_added)
-            values.clear()
+            patterns.clear()
     return points
+
+
+def _enum_value_pattern(literal: str) -> str:
+    """Return a pattern that finds the value as a string, or as an element of an array literal."""
+    value = re.escape(literal[1:-1])
+    return rf"""'{value}'|[{{,] ?"?{value}"?[,}}][^\n]*'"""

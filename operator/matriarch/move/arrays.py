@@ -13,6 +13,7 @@ from matriarch.move.values import ConversionError, Value, to_text
 _BOUNDS = re.compile(r"\s*(\[[-+\d:]+\])+\s*=")
 _ELEMENT = re.compile(r'"((?>[^"\\]|\\.)*+)"|((?:[^\s{},"\\]|\\.)(?>[^{},"\\]|\\.)*+)', re.DOTALL)
 _SEPARATOR = re.compile(r"\s*[\[,\]]\s*")
+_ESCAPED_CHARACTER = re.compile(r"\\(.)", re.DOTALL)
 _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)  # Numbers keep their digits.
 
 
@@ -58,7 +59,11 @@ def _json_elements(text: str, count: int) -> list[str]:
 def split_literal(text: str) -> list[str | None]:
     """Return the elements of a valid array literal, of all dimensions."""
     bounds = _BOUNDS.match(text)
-    return [
-        None if bare.strip().upper() == "NULL" else re.sub(r"(?s)\\(.)", r"\1", quoted or bare.rstrip(" \t\r\n"))
-        for quoted, bare in _ELEMENT.findall(text, bounds.end() if bounds else 0)
-    ]
+    elements: list[str | None] = []
+    for quoted, bare in _ELEMENT.findall(text, bounds.end() if bounds else 0):
+        if bare.strip().upper() == "NULL":
+            elements.append(None)
+        else:
+            escaped = quoted or bare.rstrip(" \t\r\n")
+            elements.append(_ESCAPED_CHARACTER.sub(r"\1", escaped))
+    return elements

@@ -15,6 +15,8 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 
 MAX_KEYS = 100  # per finding in memory; the report file receives all of them
+_UUID_LENGTH = 36
+_SHORTENED_LENGTH = 12
 
 Key = Mapping[str, object]
 
@@ -107,9 +109,11 @@ class Findings:
 
 def shorten_key(key: Key) -> Key:
     """Cut text that is longer than a UUID, because a long key may be a token."""
-    return {
-        name: f"{value[:12]}..." if isinstance(value, str) and len(value) > 36 else value for name, value in key.items()
-    }
+    shortened = dict(key)
+    for name, value in key.items():
+        if isinstance(value, str) and len(value) > _UUID_LENGTH:
+            shortened[name] = value[:_SHORTENED_LENGTH] + "..."
+    return shortened
 
 
 def format_key(key: Key) -> str:

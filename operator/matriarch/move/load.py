@@ -140,8 +140,11 @@ def _row_rejected(error: asyncpg.PostgresError, source: Source, plan: TablePlan)
     row = "a row"
     if line:
         rows = chain.from_iterable(plan.read_batches(source, BATCH_BYTES))
-        values = dict(zip(plan.selected_columns, next(islice(rows, int(line[1]) - 1, None), ()), strict=False))
-        row = f"the row {format_key({name: values.get(name) for name in plan.source.key})}"
+        row_index = int(line[1]) - 1
+        rejected = next(islice(rows, row_index, None), ())
+        values = dict(zip(plan.selected_columns, rejected, strict=False))
+        key = {name: values.get(name) for name in plan.source.key}
+        row = f"the row {format_key(key)}"
     cause = f"constraint {details['constraint_name']}" if "constraint_name" in details else type(error).__name__
     return Refused(
         f"PostgreSQL rejected {row} of {plan.name} ({cause}). No rows were moved. Correct it and run the move again.",

@@ -57,13 +57,16 @@ async def report_sequences(session: Session, source: Source, plans: Sequence[Tab
                 report(sequence, "it descends", column if column.is_number else None)
             elif not column.is_number:
                 report(sequence, f"{column.table.name}.{column.source_name} is not a number", None)
-    numbers = [column for column in columns if column.is_number and not column.target.sequences]
-    highest = cache(lambda index: numbers[index].highest_id(source) or 0)
+
+    # For a sequence without a column, suggest the most similar column, and among equals the one with the highest ID.
+    candidates = [column for column in columns if column.is_number and not column.target.sequences]
+    highest = cache(lambda index: candidates[index].highest_id(source) or 0)
     for sequence in await read_sequences(session, _FREE_STANDING):
-        ranks = [_likeness(sequence, column) for column in numbers]
+        ranks = [_likeness(sequence, column) for column in candidates]
         best = max(ranks, default=())
         likely = [index for index, rank in enumerate(ranks) if rank == best and any(rank)]
-        report(sequence, "no column refers to it", numbers[max(likely, key=highest)] if likely else None)
+        suggestion = candidates[max(likely, key=highest)] if likely else None
+        report(sequence, "no column refers to it", suggestion)
 
 
 def _columns(plans: Sequence[TablePlan]) -> Iterator[MovedColumn]:
@@ -78,7 +81,9 @@ def _likeness(sequence: SequenceFacts, column: MovedColumn) -> tuple[int, int, b
     is_key = [column.target.name] in map(list, table.unique_keys)
     if stem not in name:
         return 0, 0, is_key
-    return len(stem), len(set(name.replace(stem, "").split("_")) & set(column.target.name.lower().split("_"))), is_key
+    sequence_words = set(name.replace(stem, "").split("_"))
+    column_words = set(column.target.name.lower().split("_"))
+    return len(stem), len(sequence_words & column_words), is_key
 
 
 def _advice(sequence: SequenceFacts, column: MovedColumn | None) -> str:
@@ -87,5 +92,6 @@ def _advice(sequence: SequenceFacts, column: MovedColumn | None) -> str:
         return f"with the last number that it gave out as N, run: {call}, N);"
     table = column.table.target
     name = column.target.name
-    last = f"{'max' if sequence.increment > 0 else 'min'}({quote(name)})::bigint"
+    aggregate = "max" if sequence.increment > 0 else "min"
+    last = f"{aggregate}({quote(name)})::bigint"
     return f"if it numbers {table.name}.{name}, run: {call}, {last}) FROM {table.identifier};"

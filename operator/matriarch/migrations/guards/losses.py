@@ -9,9 +9,25 @@ from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.common.plural import counted
 
 LossKind = Literal[
-    "Table", "Column", "Rows", "Values", "Precision", "Counter", "QuotedName", "Exchanged", "Overwritten",
-    "Trigger", "Policy", "Default", "Constraint", "GeneratedColumn", "Index", "Unique", "Rule", "View",
-]  # fmt: skip
+    "Table",
+    "Column",
+    "Rows",
+    "Values",
+    "Precision",
+    "Counter",
+    "QuotedName",
+    "Exchanged",
+    "Overwritten",
+    "Trigger",
+    "Policy",
+    "Default",
+    "Constraint",
+    "GeneratedColumn",
+    "Index",
+    "Unique",
+    "Rule",
+    "View",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,10 +46,11 @@ class Loss:
 
     def describe(self) -> str:
         amount = "" if self.rows is None else f" ({counted(self.rows, 'row')})"
-        return {
+        rows = "all rows" if self.rows is None else counted(self.rows, "row")
+        descriptions = {
             "Table": f"table {self.table}{amount}",
             "Column": f"column {self.table}.{self.column}{amount}",
-            "Rows": f"{'all rows' if self.rows is None else counted(self.rows, 'row')} of {self.column or self.table}",
+            "Rows": f"{rows} of {self.column or self.table}",
             "Exchanged": f"values of {self.table}.{self.column}, which a rebuild put into column {self.target}",
             "Overwritten": f"values of {self.table}.{self.column}, which now has the same value in every row",
             "Unique": f"unique index {self.column} of {self.table}",
@@ -44,7 +61,8 @@ class Loss:
             "View": f"view {self.table}",
             "Counter": f"the ID counter of {self.table}",
             "QuotedName": f'values of {self.object_name}, because the unknown name "{self.column}" became a string',
-        }.get(self.kind, f"{self.kind.lower()} {self.column} of {self.table}")
+        }
+        return descriptions.get(self.kind, f"{self.kind.lower()} {self.column} of {self.table}")
 
 
 def side_effect_warning(loss: Loss) -> str:

@@ -12,9 +12,19 @@ from matriarch.migrations.statements import Engine
 
 Tool = Literal["prisma", "sql"]
 Layout = Literal[
-    "plain", "Prisma", "Drizzle", "dbmate", "goose", "golang-migrate", "Flyway", "Diesel", "node-pg-migrate",
-    "node-sqlite", "sql-migrate", "tern",
-]  # fmt: skip
+    "plain",
+    "Prisma",
+    "Drizzle",
+    "dbmate",
+    "goose",
+    "golang-migrate",
+    "Flyway",
+    "Diesel",
+    "node-pg-migrate",
+    "node-sqlite",
+    "sql-migrate",
+    "tern",
+]
 Kind = Literal[
     "versioned",  # runs once
     "baseline",  # on a new database, replaces the versioned migrations before it
@@ -62,8 +72,13 @@ class MigrationFile:
     def matches(self, checksum: str) -> bool:
         """Compare as Prisma does: line endings may differ, and its early releases left out each byte's leading zero."""
         unix = self.text.replace("\r\n", "\n")
-        digests = (hashlib.sha256(text.encode()).digest() for text in (self.text, unix, unix.replace("\n", "\r\n")))
-        return any(checksum in (digest.hex(), "".join(f"{byte:x}" for byte in digest)) for digest in digests)
+        windows = unix.replace("\n", "\r\n")
+        for text in (self.text, unix, windows):
+            digest = hashlib.sha256(text.encode()).digest()
+            unpadded = "".join(f"{byte:x}" for byte in digest)
+            if checksum in (digest.hex(), unpadded):
+                return True
+        return False
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +92,8 @@ class MigrationSource:
 
     def check_engine(self, engine: Engine) -> None:
         """Raise Refused (WrongProvider) if the migrations were written for another engine."""
-        if self.provider is not None and {"postgres": "postgresql"}.get(self.provider, self.provider) != engine:
+        provider = "postgresql" if self.provider == "postgres" else self.provider
+        if provider is not None and provider != engine:
             raise Refused(
                 f"migration_lock.toml says that these migrations are for {self.provider}, but the database is "
                 f"{engine}. Each engine needs its own migrations: change the provider in schema.prisma and create "

@@ -1,4 +1,4 @@
-"""What the name of a migration file says: its version, and whether it is a down file or code. Pure."""
+"""Read from the name of a migration file its version, and whether it is a down file or code. Pure."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ import re
 from pathlib import Path
 
 DIESEL_DATE = r"\d{4}-\d\d-\d\d-\d{6}(?:-\d+)?"
-_NUMBER = re.compile(rf"[VvB](\d+(?:[._]\d+)*)__|({DIESEL_DATE})|[Vv]?(\d+(?:\.\d+)*)")
+_NUMBER = re.compile(rf"[VvB](?P<flyway>\d+(?:[._]\d+)*)__|(?P<diesel>{DIESEL_DATE})|[Vv]?(?P<plain>\d+(?:\.\d+)*)")
 _PUNCTUATION = " _-,;:!?.'()[]{}@&#%+=~$"
 _DOWN_WORD = "(down|downs|downgrade|undo|rollback|revert)"
+_DOWN_NAME = re.compile(rf"(^|[._-]){_DOWN_WORD}$|\.{_DOWN_WORD}\.", re.IGNORECASE)
 _SET_ASIDE = re.compile(
     r"(?i)(?<![a-z])(seed|fixture|sample|example|demo|dev|test|archiv|old|legacy|backup|squash|draft|wip|manual|script"
     r"|quer|doc|template|rollback|downs?\b)"
@@ -20,7 +21,10 @@ _CODE_COMPANION = re.compile(r"_test\.go$|\.(d|test|spec)\.[cm]?[jt]s$|\$.*\.cla
 def file_number(name: str) -> tuple[int, ...]:
     """Return the number that a name such as `007_users` or `V1.2__users` begins with, or () if there is none."""
     match = _NUMBER.match(name)
-    return tuple(map(int, re.split(r"[._-]", match[1] or match[2] or match[3]))) if match else ()
+    if match is None:
+        return ()
+    version = match["flyway"] or match["diesel"] or match["plain"]
+    return tuple(int(part) for part in re.split(r"[._-]", version))
 
 
 def diesel_version(name: str) -> str:
@@ -29,7 +33,8 @@ def diesel_version(name: str) -> str:
 
 def javascript_order(name: str) -> tuple[list[int], str]:
     """Return the sort key of `localeCompare` for ASCII names: punctuation, digits, then letters in either case."""
-    return [_PUNCTUATION.index(sign) if sign in _PUNCTUATION else ord(sign) for sign in name.lower()], name.swapcase()
+    weights = [_PUNCTUATION.index(char) if char in _PUNCTUATION else ord(char) for char in name.lower()]
+    return weights, name.swapcase()
 
 
 def is_sql(path: Path) -> bool:
@@ -43,7 +48,7 @@ def is_down(path: Path) -> bool:
 
 def suggests_down(name: str) -> bool:
     """Return whether a folder, or a file that shares its number with another, is named as the down half."""
-    return bool(re.search(rf"(^|[._-]){_DOWN_WORD}$|\.{_DOWN_WORD}\.", name, re.IGNORECASE))
+    return bool(_DOWN_NAME.search(name))
 
 
 def is_set_aside(path: Path) -> bool:

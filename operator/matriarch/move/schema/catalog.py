@@ -120,7 +120,10 @@ def _read_index(source: Source, name: str, origin: str, *, unique: bool) -> Inde
 
 def _ends_with_collation(term: list[str]) -> bool:
     """Whether an index term is a function call with a collation, such as `trim(email) COLLATE NOCASE`."""
-    return term[1:2] == ["("] and parenthesized(term, 1)[1] == len(term) - 2 and term[-2].upper() == "COLLATE"
+    if term[1:2] != ["("]:
+        return False
+    _, call_end = parenthesized(term, 1)
+    return call_end == len(term) - 2 and term[-2].upper() == "COLLATE"
 
 
 def _read_foreign_keys(source: Source, table: str, tokens: list[str]) -> tuple[ForeignKeyDefinition, ...]:
@@ -131,10 +134,11 @@ def _read_foreign_keys(source: Source, table: str, tokens: list[str]) -> tuple[F
     )
     clauses = [tokens[start:end] for start, end in pairwise([*find_words(tokens, "REFERENCES"), len(tokens)])]
     keys = []
-    for ((_, parent, on_update, on_delete), group), clause in zip(
-        groupby(rows, lambda row: row[:4]), clauses, strict=True
-    ):
-        columns, referenced = zip(*(row[4:] for row in group), strict=True)
+    rows_by_key = [list(group) for _, group in groupby(rows, lambda row: row[0])]  # one row for each column
+    for key_rows, clause in zip(rows_by_key, clauses, strict=True):
+        _, parent, on_update, on_delete, _, _ = key_rows[0]
+        columns = tuple(column for *_, column, _ in key_rows)
+        referenced = tuple(parent_column for *_, parent_column in key_rows)
         deferred = bool(find_words(clause, "INITIALLY DEFERRED")) and not find_words(clause, "NOT DEFERRABLE")
         parent_columns = () if None in referenced else referenced
         keys.append(ForeignKeyDefinition(columns, parent, parent_columns, on_update, on_delete, deferred))

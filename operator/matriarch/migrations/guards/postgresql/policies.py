@@ -24,6 +24,8 @@ _FUNCTIONS = """
         SELECT FROM pg_policy p JOIN pg_depend ON (classid, objid) = (p.tableoid, p.oid)
         WHERE polrelid = $1 AND refclassid = 'pg_proc'::regclass)
 """
+_COMMANDS = ("r", "w", "d")  # pg_policy.polcmd for SELECT, UPDATE and DELETE; "*" stands for all
+_READS_CUSTOM_SETTING = re.compile(r"current_setting\s*\(\s*'(\w+\.[\w.]+)'")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,14 +38,22 @@ class Policies:
 
 async def read_policies(session: Session, oid: int) -> Policies:
     rows = await session.fetch(_POLICIES, oid)
+    # A row must pass every restrictive policy, and for each command one of the permissive ones.
     required = [[row["condition"]] for row in rows if not row["permissive"]]
     permissive = [row for row in rows if row["permissive"]]
-    required += [[row["condition"] for row in permissive if row["command"] in (command, "*")] for command in "rwd"]
-    condition = " AND ".join(f"({' OR '.join(options)})" for options in required if options)
-    code = condition + "".join(row[0] for row in await session.fetch(_FUNCTIONS, oid))
-    settings = frozenset(re.findall(r"current_setting\s*\(\s*'(\w+\.[\w.]+)'", code.lower()))
-    columns = frozenset(row[0] for row in await session.fetch(_COLUMNS, oid))
-    return Policies(condition or "false", all("true" in options for options in required), settings, columns)
+    for command in _COMMANDS:
+        alternatives = [row["condition"] for row in permissive if row["command"] in (command, "*")]
+        required.append(alternatives)
+    clauses = [" OR ".join(alternatives) for alternatives in required if alternatives]
+    condition = " AND ".join(f"({clause})" for clause in clauses)
+
+    code = condition + "".join(definition for (definition,) in await session.fetch(_FUNCTIONS, oid))
+    return Policies(
+        condition=condition or "false",
+        allow_all=all("true" in alternatives for alternatives in required),
+        settings=frozenset(_READS_CUSTOM_SETTING.findall(code.lower())),
+        columns=frozenset(name for (name,) in await session.fetch(_COLUMNS, oid)),
+    )
 
 
 async def was_set(session: Session, setting: str) -> bool:
