@@ -154,18 +154,18 @@ def _format_block(heading: str, fields: Mapping[str, str | None]) -> str:
 
 
 def _format_queries(queries: Sequence[QueryStats]) -> str:
-    texts = shorten_all([each.query or "" for each in queries], _QUERY_WIDTH)
+    texts = shorten_all([stats.query or "" for stats in queries], _QUERY_WIDTH)
     rows = [
         (
-            f"{each.share:.0%}",
-            str(each.calls),
-            f"{each.mean_ms:.2f} ms",
-            f"{each.rows_per_call:.1f}",
-            each.database,
-            each.id,
+            f"{stats.share:.0%}",
+            str(stats.calls),
+            f"{stats.mean_ms:.2f} ms",
+            f"{stats.rows_per_call:.1f}",
+            stats.database,
+            stats.id,
             text or "-",
         )
-        for each, text in zip(queries, texts, strict=True)
+        for stats, text in zip(queries, texts, strict=True)
     ]
     return table(("SHARE", "CALLS", "MEAN", "ROWS", "DATABASE", "ID", "QUERY"), rows)
 

@@ -43,6 +43,7 @@ _INDEX = re.compile(
     rb'CREATE (UNIQUE )?INDEX |ALTER TABLE ONLY "" \. "" ADD CONSTRAINT "" (PRIMARY KEY|UNIQUE|EXCLUDE) '
 )
 _NAMES_ROLES = re.compile(rb'GRANT |REVOKE |ALTER DEFAULT |CREATE POLICY |SET SESSION |ALTER .* OWNER TO "" ;')
+# Only the last alternative is a list of roles. The others consume names and policies' conditions, which must stay.
 _ROLE_LIST = re.compile(
     rf"{_NAME}| (?:USING|WITH CHECK) \(.*|( (?:TO|FROM|FOR ROLE|AUTHORIZATION) {_NAME}(?:, {_NAME})*)", re.DOTALL
 )
@@ -79,21 +80,33 @@ def definitions(dump: bytes, renamed_roles: Mapping[str, str], left_out: Collect
         sql = statement.portable().sql.decode()
         comments = statement.comments.decode()
         for number, catalog, oid, parent in _ENTRY.findall(comments):
-            is_omitted = omitted[number] = (int(catalog) << 32 | int(oid)) in left_out or omitted.get(parent, False)
+            object_id = (int(catalog) << 32) | int(oid)  # as in catalog.object_id
+            is_omitted = object_id in left_out or omitted.get(parent, False)
+            omitted[number] = is_omitted
             is_optional = catalog == "0" and bool(parent) and parent not in omitted
         for title, label, schema in _TITLE.findall(comments):
-            name = f"{'the grants on' if label == 'ACL' else label.lower()} {title}"
-            name += "" if schema == "-" else f" in {schema}"
+            name = _entry_name(title, label, schema)
         if not sql or _SKIPPED.match(sql) or (is_omitted and not sql.startswith("SET default_")):
             continue
+
         if _NAMES_ROLES.match(statement.outline):
             sql = _ROLE_LIST.sub(rename, sql)
         sql = re.sub("^CREATE SCHEMA ", "CREATE SCHEMA IF NOT EXISTS ", sql)
-        kind: Kind = "identity" if b" REPLICA IDENTITY " in statement.outline else "other"
         if result and result[-1].sql.startswith("SET SESSION ") and "\nRESET SESSION " not in result[-1].sql:
             sql = result.pop().sql + sql  # No statement of the import may run as that grantor.
-        result.append(Definition("index" if _INDEX.match(statement.outline) else kind, sql, name, is_optional))
+        result.append(Definition(_kind_of(statement.outline), sql, name, is_optional))
     return result
+
+
+def _entry_name(title: str, label: str, schema: str) -> str:
+    kind = "the grants on" if label == "ACL" else label.lower()
+    return f"{kind} {title}" if schema == "-" else f"{kind} {title} in {schema}"
+
+
+def _kind_of(outline: bytes) -> Kind:
+    if _INDEX.match(outline):
+        return "index"
+    return "identity" if b" REPLICA IDENTITY " in outline else "other"
 
 
 async def dump_schema(run: ImportRun, *options: str) -> list[list[Definition]]:
@@ -102,10 +115,8 @@ async def dump_schema(run: ImportRun, *options: str) -> list[list[Definition]]:
     # pg_dump must not lock the tables that are left out. Other objects are removed from its output.
     schemas = await names(session, f"SELECT nspname FROM pg_namespace n WHERE NOT {kept('n')}")
     tables = await read_tables(session, f"relkind IN ('r', 'p') AND {kept('n')} AND NOT {kept('c')}")
-    options += (
-        *(f"--exclude-schema={quote(s)}" for s in schemas),
-        *(f"--exclude-table={t.identifier}" for t in tables),
-    )
+    options += tuple(f"--exclude-schema={quote(schema)}" for schema in schemas)
+    options += tuple(f"--exclude-table={table.identifier}" for table in tables)
     left_out = {row[0] for row in await session.fetch(LEFT_OUT_IDS)}
     dumps = await together(*(_pg_dump(run, f"--section={name}", *options) for name in ("pre-data", "post-data")))
     before_rows, after_rows = (definitions(dump, run.state.renamed_roles, left_out) for dump in dumps)
@@ -124,11 +135,20 @@ async def _pg_dump(run: ImportRun, *options: str) -> bytes:
     server = replace(source.server, parameters={"role": "none", **DUMP_SETTINGS})
     conninfo, environment = server.libpq(source.database, name=WORKER)
     arguments = [
-        "pg_dump", "--schema-only", "--verbose", *options, "--encoding=UTF8",
-        "--quote-all-identifiers", "--exclude-schema=matriarch_import", "--no-publications", "--no-subscriptions",
-        "--no-tablespaces", "--no-password", f"--lock-wait-timeout={int(1000 * run.options.timeout)}",
+        "pg_dump",
+        "--schema-only",
+        "--verbose",
+        *options,
+        "--encoding=UTF8",
+        "--quote-all-identifiers",
+        "--exclude-schema=matriarch_import",
+        "--no-publications",
+        "--no-subscriptions",
+        "--no-tablespaces",
+        "--no-password",
+        f"--lock-wait-timeout={int(1000 * run.options.timeout)}",
         f"--dbname={conninfo}",
-    ]  # fmt: skip
+    ]
     process = Subprocess(arguments, environment, stdout=True, major=run.target.major)
     try:
         code, output = await asyncio.to_thread(process.output, stop, may_be_silent=False)

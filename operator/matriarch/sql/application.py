@@ -128,11 +128,12 @@ async def application_settings(
     with contextlib.suppress(asyncpg.TooManyConnectionsError):
         defaults = await login_defaults(session, _AFFECT_RESULTS)
         entries += [(None, name, value) for name, value, is_server_wide in defaults if is_server_wide]
-    stored = [row for query in (_OF_MEMBERS, _STORED) for row in await session.fetch(query, owners, in_this_database)]
-    stored.sort(key=lambda row: row[0] is not None)
-    return ApplicationSettings(
-        owners, entries + [(role, name, value) for role, name, value in stored if _affects_results(name)]
-    )
+
+    stored = list(await session.fetch(_OF_MEMBERS, owners, in_this_database))
+    stored += await session.fetch(_STORED, owners, in_this_database)
+    stored.sort(key=lambda row: row[0] is not None)  # A role's own settings override those for all roles.
+    entries += [(role, name, value) for role, name, value in stored if _affects_results(name)]
+    return ApplicationSettings(owners, entries)
 
 
 async def login_defaults(session: Session, names: Sequence[str]) -> list[tuple[str, str, bool]]:
@@ -149,7 +150,8 @@ async def login_defaults(session: Session, names: Sequence[str]) -> list[tuple[s
 def adopt_sql(settings: Mapping[str, str]) -> str:
     """Return a statement that applies the settings to the transaction. It skips one that needs a missing locale."""
     attempts = "".join(_TRY_SETTING.format(_ascii(name), _ascii(value)) for name, value in settings.items())
-    return f"DO {literal(f'BEGIN {attempts} END')};"
+    block = f"BEGIN {attempts} END"
+    return f"DO {literal(block)};"
 
 
 def with_function_paths(statement: str, search_path: str) -> str:

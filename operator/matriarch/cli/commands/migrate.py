@@ -219,7 +219,9 @@ def deploy(
     from matriarch.cli.settings.project import Project
 
     project = Project.find()
-    if (no_backup and options.store) or not (no_backup or options.store or project.has_store):
+    has_both = no_backup and options.store
+    has_neither = not (no_backup or options.store or project.has_store)
+    if has_both or has_neither:
         usage("Give either --store, to back up the database before it is changed, or --no-backup.")
     if rehearse and no_backup:
         usage("--rehearse restores the backup, so it needs --store instead of --no-backup.")
@@ -284,10 +286,10 @@ def resolve(
     from matriarch.cli.standalone import migrate
     from matriarch.migrations.resolve import Resolution
 
-    given: dict[Resolution, list[str] | None] = {"applied": applied, "rolled-back": rolled_back, "pending": pending}
+    requested: dict[Resolution, list[str] | None] = {"applied": applied, "rolled-back": rolled_back, "pending": pending}
     migrate.resolve(
         options.target(required_url(url)),
-        [(name, resolution) for resolution, names in given.items() for name in names or []],
+        [(name, resolution) for resolution, names in requested.items() for name in names or []],
         as_json=options.as_json,
     )
 

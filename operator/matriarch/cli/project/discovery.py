@@ -73,9 +73,9 @@ class Discovery:
     def _with_reference(self, candidate: Candidate) -> Candidate:
         """Django's answer or an exported URL often comes from a dotenv file, which every command can read."""
         if candidate.rank is Rank.CONVENTIONAL and candidate.file.name in ("", "manage.py"):
-            for each in self.candidates:
-                if is_dotenv(each.file.name) and _is_same_login(each, candidate):
-                    return replace(each, rank=candidate.rank)
+            for alternative in self.candidates:
+                if is_dotenv(alternative.file.name) and _is_same_login(alternative, candidate):
+                    return replace(alternative, rank=candidate.rank)
         return candidate
 
     def _add_sqlite_files(self) -> None:
@@ -120,9 +120,8 @@ class Discovery:
                 url = variable.value.strip()
                 if variable.file:
                     reference = Reference(Path(variable.file), variable.name)
-                    self._add_setting(
-                        reference, read_urls(self._root, reference.file).get(variable.name, url), Rank.CONVENTIONAL
-                    )
+                    url = read_urls(self._root, reference.file).get(variable.name, url)
+                    self._add_setting(reference, url, Rank.CONVENTIONAL)
                 else:
                     self._add(Candidate(url, "the environment"))
                 return
@@ -170,7 +169,7 @@ class Discovery:
         if "name" not in setting.names or "host" in setting.names or setting.url is None:
             return False
         name = DatabaseChoice(setting.url).identity.name
-        return any(each.identity.name == name and each.rank < Rank.AUXILIARY for each in self.candidates)
+        return any(candidate.identity.name == name and candidate.rank < Rank.AUXILIARY for candidate in self.candidates)
 
     def _add_setting(self, reference: Reference, url: str, rank: Rank) -> None:
         candidate = Candidate(
@@ -204,7 +203,9 @@ class Discovery:
     def _add_exported(self) -> None:
         for setting in find_settings(os.environ):
             if setting.url and not is_auxiliary(setting.variable):
-                overrides = any(each.reference and each.reference.key == setting.variable for each in self.candidates)
+                overrides = any(
+                    candidate.reference and candidate.reference.key == setting.variable for candidate in self.candidates
+                )
                 rank = Rank.CONFIGURED if overrides else Rank.POSSIBLE
                 if "path" in setting.names and not is_main_setting(setting.variable):  # such as a shell's history
                     rank = Rank.AUXILIARY

@@ -40,7 +40,7 @@ def read_earlier_backups(specs: Sequence[StoreSpec], *, must_respond: bool) -> l
         except MatriarchError:
             if must_respond:
                 raise
-    return [each for each in earlier if each.manifests]
+    return [backups for backups in earlier if backups.manifests]
 
 
 def _read_store(spec: StoreSpec) -> EarlierBackups:

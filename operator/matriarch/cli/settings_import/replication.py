@@ -11,20 +11,28 @@ from matriarch.cli.settings.variables import Settings, bad_value, quoted
 from matriarch.cli.settings_import.manifests import Object
 
 NAMES = frozenset(
-    f"REPLICATION_{name}"
-    for name in (
-        "ENABLED", "MODE", "SYNC_INTERVAL", "CONFLICT_RESOLUTION", "NODES", "HEALTH_CHECK", "HEALTH_INTERVAL",
-        "HEALTH_TIMEOUT",
-    )
-)  # fmt: skip
+    {
+        "REPLICATION_ENABLED",
+        "REPLICATION_MODE",
+        "REPLICATION_SYNC_INTERVAL",
+        "REPLICATION_CONFLICT_RESOLUTION",
+        "REPLICATION_NODES",
+        "REPLICATION_HEALTH_CHECK",
+        "REPLICATION_HEALTH_INTERVAL",
+        "REPLICATION_HEALTH_TIMEOUT",
+    }
+)
 _PRIMARY_ROLES = ("master", "primary")
 _REPLICA_ROLES = ("slave", "replica", "standby", "secondary")
 _MAX_INSTANCES = 9
 _MAX_WRITERS = 3
 _MODES = {
-    **dict.fromkeys(("primary-replica", "master-slave"), "primary-replica"),
-    **dict.fromkeys(("multi-primary", "master-master"), "multi-primary"),
-    **dict.fromkeys(("sharded", "cluster"), "sharded"),
+    "primary-replica": "primary-replica",
+    "master-slave": "primary-replica",
+    "multi-primary": "multi-primary",
+    "master-master": "multi-primary",
+    "sharded": "sharded",
+    "cluster": "sharded",
 }
 
 
@@ -32,19 +40,21 @@ def translate_replication(cluster: str, settings: Settings) -> Object:
     """Return the fields of the cluster's spec. They are empty if the replication mode has no equivalent."""
     untranslated = settings.notes.untranslated
     if not settings.is_on("REPLICATION_ENABLED"):
-        if others := [name for name in settings.names("REPLICATION_") if name in NAMES - {"REPLICATION_ENABLED"}]:
-            untranslated.append(f"{', '.join(others)}: REPLICATION_ENABLED is off.")
+        if ignored := [name for name in settings.names("REPLICATION_") if name in NAMES - {"REPLICATION_ENABLED"}]:
+            untranslated.append(f"{', '.join(ignored)}: REPLICATION_ENABLED is off.")
         return {"instances": 1}
-    given = settings.text("REPLICATION_MODE", "primary-replica")
-    if (mode := _MODES.get(_keyword(given))) is None:
+
+    text = settings.text("REPLICATION_MODE", "primary-replica")
+    if (mode := _MODES.get(_keyword(text))) is None:
         untranslated.append(
-            f"All REPLICATION_* settings: the mode must be master-slave, master-master or cluster, not {quoted(given)}."
+            f"All REPLICATION_* settings: the mode must be master-slave, master-master or cluster, not {quoted(text)}."
         )
         return {}
     if mode != "multi-primary" and "REPLICATION_CONFLICT_RESOLUTION" in settings.given:
         untranslated.append("REPLICATION_CONFLICT_RESOLUTION: only the primary accepts writes, so none conflict.")
     if not settings.is_on("REPLICATION_HEALTH_CHECK"):
         untranslated.append("REPLICATION_HEALTH_CHECK: health checks cannot be turned off.")
+
     sync = settings.number("REPLICATION_SYNC_INTERVAL", 30_000, 1000, 3_600_000, "milliseconds")
     interval = settings.number("REPLICATION_HEALTH_INTERVAL", 10_000, 1000, 600_000, "milliseconds")
     timeout = settings.number(
@@ -60,6 +70,7 @@ def translate_replication(cluster: str, settings: Settings) -> Object:
     if "REPLICATION_NODES" not in settings.given:
         settings.notes.defaulted.append("REPLICATION_NODES is not set, so it does not set the number of instances.")
         return {"replication": replication}
+
     nodes = _parse_nodes(settings.given["REPLICATION_NODES"])
     if sum(node["role"] in _PRIMARY_ROLES for node in nodes) > 1:
         raise bad_value("REPLICATION_NODES has several masters, but this mode has one. Make the others slaves.")
@@ -124,9 +135,9 @@ def _parse_nodes(text: str) -> list[Object]:
 
 def _priorities(instances: Mapping[str, Object]) -> list[Object]:
     """Reverse the order, because a higher priority wins here. All stay above 100, the default of other instances."""
-    given = {instance: node["priority"] for instance, node in instances.items() if "priority" in node}
-    worst_first = sorted(set(given.values()), reverse=True)
-    return [{"instance": name, "priority": 110 + 10 * worst_first.index(value)} for name, value in given.items()]
+    priorities = {instance: node["priority"] for instance, node in instances.items() if "priority" in node}
+    worst_first = sorted(set(priorities.values()), reverse=True)
+    return [{"instance": name, "priority": 110 + 10 * worst_first.index(value)} for name, value in priorities.items()]
 
 
 def fit_to_cluster(change: Object, existing: Mapping[str, Any]) -> tuple[Object, list[str]]:

@@ -49,15 +49,43 @@ _CATALOG = """
         ) AS functions
 """
 _FUNCTIONS = (
-    "texteq", "textne", "bpchareq", "bpcharne", "textcat", "textlike", "length", "char_length", "octet_length", "btrim",
-    "md5", "num_nonnulls", "jsonb_typeof", "jsonb_object_field", "jsonb_object_field_text",
-)  # fmt: skip
+    "texteq",
+    "textne",
+    "bpchareq",
+    "bpcharne",
+    "textcat",
+    "textlike",
+    "length",
+    "char_length",
+    "octet_length",
+    "btrim",
+    "md5",
+    "num_nonnulls",
+    "jsonb_typeof",
+    "jsonb_object_field",
+    "jsonb_object_field_text",
+)
 # These nodes call no function except the one that they name.
 _NODES = {
-    "VAR", "CONST", "OPEXPR", "FUNCEXPR", "BOOLEXPR", "NULLTEST", "BOOLEANTEST", "RELABELTYPE", "SCALARARRAYOPEXPR",
-    "ARRAYEXPR", "ARRAYCOERCEEXPR", "CASEEXPR", "CASEWHEN", "CASETESTEXPR", "COALESCEEXPR", "DISTINCTEXPR",
-    "NULLIFEXPR", "COERCETODOMAINVALUE",
-}  # fmt: skip
+    "VAR",
+    "CONST",
+    "OPEXPR",
+    "FUNCEXPR",
+    "BOOLEXPR",
+    "NULLTEST",
+    "BOOLEANTEST",
+    "RELABELTYPE",
+    "SCALARARRAYOPEXPR",
+    "ARRAYEXPR",
+    "ARRAYCOERCEEXPR",
+    "CASEEXPR",
+    "CASEWHEN",
+    "CASETESTEXPR",
+    "COALESCEEXPR",
+    "DISTINCTEXPR",
+    "NULLIFEXPR",
+    "COERCETODOMAINVALUE",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,6 +26,7 @@ from matriarch.common.prisma_project import package_folder
 from matriarch.migrations.project_tool import project_python
 
 _PLAIN_HOST = re.compile(r"(?P<login>[^/]*//(?:.*@)?)(?P<host>[\w-]+)(?::\d+)?(?P<rest>[/?][^@]*)?")
+_TOP_LEVEL_YAML_KEY = re.compile(r"(?m)^\W?(\w+)\W?:")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +55,7 @@ def resolve(root: Path, reference: Reference) -> str:
     if not reference.key and len(urls) == 1:
         (url,) = urls.values()
     # A server or a CI job often exports what a developer keeps in a file.
-    url = url or next((each.url for each in find_settings(os.environ) if each.variable == reference.key), None)
+    url = url or next((setting.url for setting in find_settings(os.environ) if setting.variable == reference.key), None)
     if url is None:
         if not (root / reference.file).exists():
             raise bad_value(f"{reference.file} does not exist.")
@@ -87,15 +88,17 @@ def read_urls(root: Path, file: Path, *, with_exported: bool = False) -> dict[st
     if file.suffix == ".ini":
         url = frameworks.alembic_url(text, path.parent)
     elif _is_prisma(file):
-        url = next((standard_url(each.literal) for each in frameworks.prisma_urls(text) if each.literal), None)
+        url = next((standard_url(setting.literal) for setting in frameworks.prisma_urls(text) if setting.literal), None)
     else:
-        return {each.variable: each.url for each in read_dotenv(path, with_exported=with_exported) if each.url}
+        return {
+            setting.variable: setting.url for setting in read_dotenv(path, with_exported=with_exported) if setting.url
+        }
     return {"": url} if url else {}
 
 
 def _rails_urls(text: str, path: Path, folder: Path) -> dict[str, str]:
     urls = {}
-    for environment in re.findall(r"(?m)^\W?(\w+)\W?:", text):
+    for environment in _TOP_LEVEL_YAML_KEY.findall(text):
         files = (".env", f".env.{environment}", ".env.local", f".env.{environment}.local")
         variables = read_values(*(folder / name for name in files)) | dict(os.environ)
         if url := frameworks.rails_urls(text, path, variables).get(environment):

@@ -21,11 +21,24 @@ def show_keys(options: StoreOptions) -> None:
     )
     if options.as_json:
         show_json(
-            [{"what": h.what, "dataKey": h.dek_id, "keys": list(h.keys), "error": h.error or None} for h in data_keys]
+            [
+                {
+                    "what": data_key.what,
+                    "dataKey": data_key.dek_id,
+                    "keys": list(data_key.keys),
+                    "error": data_key.error or None,
+                }
+                for data_key in data_keys
+            ]
         )
     else:
-        show(terminal.table(("WHAT", "DATA KEY", "KEYS"), [(h.what, h.dek_id, ", ".join(h.keys)) for h in data_keys]))
-    damaged = [h for h in data_keys if h.error]
+        show(
+            terminal.table(
+                ("WHAT", "DATA KEY", "KEYS"),
+                [(data_key.what, data_key.dek_id, ", ".join(data_key.keys)) for data_key in data_keys],
+            )
+        )
+    damaged = [data_key for data_key in data_keys if data_key.error]
     for entry in damaged:
         note(f"damaged: {entry.what}: {entry.error}")
     if damaged:
@@ -47,26 +60,25 @@ def rotate(options: StoreOptions, new_key: Path, *, retire: bool) -> None:
             key_rotation.rotate, store, () if retire else access.keys, new, progress, check_only=retire
         )
         entries += terminal.run(work, line=lambda: f"{count} data keys")
-    left = [h for h in entries if h.error]
+    unopened = [entry for entry in entries if entry.error]
     if options.as_json:
         show_json(
             {
                 "newKey": new.label,
-                "opened": [h.what for h in entries if not h.error],
-                "notOpened": [{"what": h.what, "keys": list(h.keys), "why": h.error} for h in left],
+                "opened": [entry.what for entry in entries if not entry.error],
+                "notOpened": [{"what": entry.what, "keys": list(entry.keys), "why": entry.error} for entry in unopened],
             }
         )
     else:
         name = "the new passphrase" if isinstance(new, PassphraseKey) else f"key {new.id}"
-        show(f"Verified that {name} opens {len(entries) - len(left)} of {len(entries)} data keys.")
-        for entry in left:
-            note(
-                f"the new key cannot decrypt {entry.what} (needs {' or '.join(entry.keys) or 'unknown'}): {entry.error}"
-            )
-        if not left:
+        show(f"Verified that {name} opens {len(entries) - len(unopened)} of {len(entries)} data keys.")
+        for entry in unopened:
+            needed_keys = " or ".join(entry.keys) or "unknown"
+            note(f"the new key cannot decrypt {entry.what} (needs {needed_keys}): {entry.error}")
+        if not unopened:
             note(
                 "Once all writers use the new key, this store no longer needs the old key. The old key can still "
                 "decrypt everything that it could before."
             )
-    if left:
+    if unopened:
         raise SystemExit(Exit.DEGRADED)
