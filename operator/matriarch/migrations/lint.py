@@ -19,7 +19,9 @@ from matriarch.migrations.steps import StatementGroup, is_atomic, plan_steps
 Kind = Literal["Destructive", "Locking", "NotAtomic", "MayFail"]
 
 _CREATE_INDEX = rf"CREATE (?:UNIQUE )?INDEX\b.*? ON (?:ONLY )?({QUALIFIED})"
-_COLUMN = rf"(?!(?:CONSTRAINT|CHECK|PRIMARY|UNIQUE|FOREIGN|EXCLUDE|NOT)\b)({IDENTIFIER})(.*)"
+_CREATE_TABLE = rf"CREATE TABLE (?:IF NOT EXISTS )?(?P<table>{QUALIFIED}) ?\((?P<definitions>.*)"
+_COLUMN = rf"(?!(?:CONSTRAINT|CHECK|PRIMARY|UNIQUE|FOREIGN|EXCLUDE|NOT)\b)(?P<name>{IDENTIFIER})(?P<clauses>.*)"
+_QUOTES = re.compile(r'["`\[\]]')
 _FILLS_ITSELF = r"(?<!SET )\b(DEFAULT(?! NULL)|GENERATED|AS|\w*SERIAL\d?|INTEGER( NOT NULL)? PRIMARY KEY)\b"
 # squawk has no rule for these.
 _EXCLUSIVE = (
@@ -72,6 +74,7 @@ def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine
                 finding = _finding(file, statement, "Destructive", suspicion.rule, suspicion.message)
                 objects = tuple(loss.object_name for loss in suspicion.losses)
                 findings.append(replace(finding, objects=objects, blocks=not is_atomic(steps)))
+
     locking = find_locking([statement.code for _, statement in candidates])
     for index, candidate in enumerate(candidates):
         if locking is None:
@@ -87,25 +90,36 @@ def _new_required_columns(
 ) -> Iterator[str]:
     """Yield each NOT NULL column that ADD COLUMN or a rebuild gives no value for the existing rows."""
     filled: Sequence[str] = ()
-    if (altered := statement.match(ALTER_TABLE)) and existing.contains(altered[1]):
-        table = altered[1]
-        definitions = altered[2]
+    if (altered := statement.match(ALTER_TABLE)) and existing.contains(altered["table"]):
+        table = altered["table"]
+        definitions = altered["actions"]
         prefix = "ADD (?:COLUMN )?(?:IF NOT EXISTS )?"
-    elif (copy := statement.match(COPY_ROWS)) and copy[2] and existing.contains(copy[4]):
-        table = copy[4]
-        filled = parse_name(copy[2], engine)
+    elif (copy := statement.match(COPY_ROWS)) and copy["columns"] and existing.contains(copy["source"]):
+        table = copy["source"]
+        filled = parse_name(copy["columns"], engine)
         prefix = ""
-        earlier = reversed(file[: file.index(statement)])
-        created = (each.match(rf"CREATE TABLE (?:IF NOT EXISTS )?({QUALIFIED}) ?\((.*)") for each in earlier)
-        definitions = next((c[2] for c in created if c and parse_name(c[1], engine) == parse_name(copy[1], engine)), "")
+        definitions = _column_definitions(copy["target"], file[: file.index(statement)], engine)
     else:
         return
     for definition in split_clauses(definitions, ","):
         column = re.match(prefix + _COLUMN, definition.strip(), re.IGNORECASE)
-        if column is None or parse_name(column[1], engine)[0] in filled:
+        if column is None or parse_name(column["name"], engine)[0] in filled:
             continue
-        if split_clauses(column[2], r"\bNOT NULL\b")[1:] and not split_clauses(column[2], _FILLS_ITSELF)[1:]:
-            yield re.sub(r'["`\[\]]', "", f"{table}.{column[1]}")
+        if _has_clause(column["clauses"], r"\bNOT NULL\b") and not _has_clause(column["clauses"], _FILLS_ITSELF):
+            yield _QUOTES.sub("", f"{table}.{column['name']}")
+
+
+def _column_definitions(table: str, statements: Sequence[Statement], engine: Engine) -> str:
+    """Return the text after the opening parenthesis of the table's last CREATE TABLE."""
+    for statement in reversed(statements):
+        created = statement.match(_CREATE_TABLE)
+        if created and parse_name(created["table"], engine) == parse_name(table, engine):
+            return created["definitions"]
+    return ""
+
+
+def _has_clause(code: str, pattern: str) -> bool:
+    return len(split_clauses(code, pattern)) > 1
 
 
 def _may_lock(statement: Statement, existing: ExistingData) -> bool:

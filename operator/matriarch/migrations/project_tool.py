@@ -54,7 +54,7 @@ def detect_tools(root: Path) -> list[ProjectTool]:
         return [tool]
     tools: list[ProjectTool] = []
     for folder in project_folders(root):
-        if any(folder.path.is_relative_to(each.folder) for each in tools):
+        if any(folder.path.is_relative_to(outer_tool.folder) for outer_tool in tools):
             continue
         with contextlib.suppress(OSError):
             if tool := tool_in(root, folder.path):
@@ -80,7 +80,9 @@ def tool_in(root: Path, subfolder: Path = Path()) -> ProjectTool | None:
     for name in _SQL_FOLDERS:
         if any((folder / name).rglob("*.sql")):
             is_prisma = (folder / name / "migration_lock.toml").is_file()
-            return ProjectTool("Prisma" if is_prisma else "SQL", "prisma" if is_prisma else "sql", Path(name))
+            if is_prisma:
+                return ProjectTool("Prisma", "prisma", Path(name))
+            return ProjectTool("SQL", "sql", Path(name))
     for name, pattern, suggestion in _OTHER_TOOLS:
         if any(folder.glob(pattern)):
             return ProjectTool(name, "command", suggested_command=suggestion)

@@ -43,10 +43,10 @@ def find_locking(statements: Sequence[str]) -> dict[int, str] | None:
         # The empty directory and environment keep the project's .squawk.toml and CI annotations out.
         with tempfile.TemporaryDirectory() as folder:
             command = [program, "--reporter", "json"]
-            done = subprocess.run(
+            process = subprocess.run(
                 command, input=script, capture_output=True, cwd=folder, env={}, timeout=_TIMEOUT, check=False
             )
-        violations = {(item["line"], item["rule_name"]) for item in json.loads(done.stdout)}
+        violations = {(item["line"], item["rule_name"]) for item in json.loads(process.stdout)}
     except (OSError, subprocess.TimeoutExpired, ValueError):
         return None
     if any(rule == "syntax-error" for _, rule in violations) and len(statements) > 1:
@@ -54,4 +54,9 @@ def find_locking(statements: Sequence[str]) -> dict[int, str] | None:
         middle = len(statements) // 2
         second = find_locking(statements[middle:]) or {}
         return (find_locking(statements[:middle]) or {}) | {middle + index: rule for index, rule in second.items()}
-    return {line: rule for rule in reversed(LOCKING_RULES) for line, found in violations if found == rule}
+    rules_by_line: dict[int, str] = {}
+    for rule in LOCKING_RULES:
+        for line, violated_rule in violations:
+            if violated_rule == rule:
+                rules_by_line.setdefault(line, rule)
+    return rules_by_line

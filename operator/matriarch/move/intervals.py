@@ -13,7 +13,8 @@ from matriarch.move.findings import Problem
 from matriarch.move.values import ConversionError, Value, to_decimal, to_text
 
 _DAY = 86400
-_MONTH, _YEAR = 30 * _DAY, 360 * _DAY  # as in PostgreSQL's comparison of intervals
+_MONTH = 30 * _DAY  # as in PostgreSQL's comparison of intervals
+_YEAR = 12 * _MONTH
 _UNIT_NAMES: dict[str, Fraction | int] = {
     "ns": Fraction(1, 10**9),
     "us µs usec usecond microsecond": Fraction(1, 10**6),
@@ -62,10 +63,12 @@ def _format(seconds: Fraction, rules: ValueRules, *, with_days: bool = True) -> 
     microseconds = abs(seconds) * 10**6
     if microseconds.denominator != 1 and not rules.rounding:
         raise ConversionError(Problem.LOST_PRECISION, "the duration has more than 6 fractional digits")
-    whole, fraction = divmod(int(microseconds + Fraction(1, 2)), 10**6)
-    days, rest = divmod(whole, _DAY) if with_days else (0, whole)
+    whole_seconds, fraction = divmod(int(microseconds + Fraction(1, 2)), 10**6)
+    days, rest = divmod(whole_seconds, _DAY) if with_days else (0, whole_seconds)
     sign = "-" if seconds < 0 else ""
-    return f"{sign}{days} days {sign}{rest // 3600}:{rest // 60 % 60:02}:{rest % 60:02}.{fraction:06}"
+    hours, rest = divmod(rest, 3600)
+    minutes, rest = divmod(rest, 60)
+    return f"{sign}{days} days {sign}{hours}:{minutes:02}:{rest:02}.{fraction:06}"
 
 
 def length_in_seconds(text: str) -> Fraction:

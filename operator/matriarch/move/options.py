@@ -73,8 +73,10 @@ class Options:
                 raise Refused(message, reason=Reason.BAD_SPEC)
         moved = [table for table in sources if table.columns and table.name not in self.skip]
         self._require_distinct({table.name: self.target_name(table.name) for table in moved})
-        for each in moved:
-            self._require_distinct({f"{each.name}.{name}": self.target_name(each.name, name) for name in each.columns})
+        for table in moved:
+            self._require_distinct(
+                {f"{table.name}.{name}": self.target_name(table.name, name) for name in table.columns}
+            )
 
     def _require_distinct(self, target_names: Mapping[str, str]) -> None:
         first_use: dict[str, str] = {}

@@ -15,6 +15,7 @@ _COLOR = re.compile(r"\x1b\[[\d;]*m")
 _PRISMA_LOG = re.compile(r"prisma:query +(.*)")
 _NOT_SQL = re.compile(r"^(\.[a-z]+\b.*|```.*|sqlite> | +\.\.\.> )", re.MULTILINE)  # the sqlite3 shell, and Markdown
 _STATEMENT_START = re.compile(r"\s*(select|insert|update|delete|replace|with|begin|commit|rollback|pragma)\b", re.I)
+_INCOMPLETE = re.compile(r"(insert|replace)\b(?!.*\b(values|select)\b)|with\b.*\)$|.*\b(union|all)$", re.I)
 
 
 def read_queries(path: Path) -> list[str]:
@@ -34,13 +35,26 @@ def read_queries(path: Path) -> list[str]:
     return statements
 
 
+def _normalize(text: str) -> str:
+    """Remove what terminals, editors and web pages add to the text."""
+    text = _COLOR.sub("", text)
+    text = re.sub("\r\n?", "\n", text)
+    text = text.replace("\ufeff", "")  # byte order marks
+    text = text.replace("\xa0", " ")  # no-break spaces
+    return text.rstrip("\x1a")  # the end-of-file mark of DOS
+
+
+def _split(sql: str) -> list[str]:
+    return [statement.text.strip() for statement in split_statements(sql, "sqlite")]
+
+
 def parse_queries(text: str) -> list[str]:
-    text = re.sub("\r\n?", "\n", _COLOR.sub("", text)).replace("\ufeff", "").replace("\xa0", " ").rstrip("\x1a")
+    text = _normalize(text)
     if logged := _PRISMA_LOG.findall(text):
         return list(dict.fromkeys(line.strip() for line in logged))
-    statements = [statement.text.strip() for statement in split_statements(_NOT_SQL.sub("", text), "sqlite")]
+    statements = _split(_NOT_SQL.sub("", text))
     if len(statements) == 1:
-        lines = [each.text.strip() for line in statements[0].split("\n") for each in split_statements(line, "sqlite")]
+        lines = [statement for line in statements[0].split("\n") for statement in _split(line)]
         if _is_one_per_line(lines):
             statements = lines
     return list(dict.fromkeys(statements))
@@ -48,8 +62,7 @@ def parse_queries(text: str) -> list[str]:
 
 def _is_one_per_line(lines: list[str]) -> bool:
     """`INSERT INTO t` or `WITH t AS (...)` followed by a SELECT on the next line is one statement."""
-    incomplete = re.compile(r"(insert|replace)\b(?!.*\b(values|select)\b)|with\b.*\)$|.*\b(union|all)$", re.I)
-    return all(map(_STATEMENT_START.match, lines)) and not any(map(incomplete.match, lines[:-1]))
+    return all(map(_STATEMENT_START.match, lines)) and not any(map(_INCOMPLETE.match, lines[:-1]))
 
 
 def _decode(content: bytes) -> str:

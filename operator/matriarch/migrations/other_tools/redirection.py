@@ -74,7 +74,9 @@ class ApplicationSettings:
         settings = find_settings(source)
         if any(self._addresses(setting.url) & self._real_addresses() for setting in settings):
             return None
-        return next((each.url for each in settings if each.url and self._needs_copy(each, each.url)), None)
+        return next(
+            (setting.url for setting in settings if setting.url and self._needs_copy(setting, setting.url)), None
+        )
 
     def _redirect_source(self, source: Mapping[str, str], copy_url: str) -> dict[str, str]:
         changes = {
@@ -84,7 +86,7 @@ class ApplicationSettings:
         }
         # A setting lists one variable for each piece. Further rounds find a DB_HOST beside POSTGRES_HOST.
         remaining = dict(source)
-        while settings := [each for each in find_settings(remaining) if self._needs_copy(each, copy_url)]:
+        while settings := [setting for setting in find_settings(remaining) if self._needs_copy(setting, copy_url)]:
             for setting in settings:
                 changes = format_setting(copy_url, setting, source, is_copy=True) | changes
                 for name in setting.names.values():

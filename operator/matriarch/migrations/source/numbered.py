@@ -29,6 +29,11 @@ _MARKED_UP: tuple[Layout, ...] = ("dbmate", "goose", "sql-migrate")
 _WITHOUT_FOREIGN_KEYS: tuple[Layout, ...] = (*_MARKED_UP, "Diesel", "node-sqlite")
 _UP_FILE = re.compile(r"\d+_[^/]*\.up\.(\w*sql\w*|ddl|txt)")
 _GO_TEMPLATE = re.compile(r"\{\{-?\s*(\.[A-Za-z_]|(template|env|if|range|install_snapshot)\s)")
+_WORD_SEPARATOR = re.compile(r"[._-]+")
+_UTC_TIMESTAMP = re.compile(r"\d{17}(?!\d)")  # as in 20250709035454123
+_NUMBER_OR_PUNCTUATION = re.compile(r"(?P<number>\d+)|[\W_]")
+_DELETE = rf"(?:WITH .*\b)?DELETE\sFROM ?(?P<table>{QUALIFIED})"
+_INSERT = rf"(?:WITH .*\b)?(?P<verb>INSERT(?: OR \w+)?|REPLACE) INTO ?(?P<table>{QUALIFIED})"
 
 
 def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
@@ -133,15 +138,23 @@ def _mark_possible_cascade(file: MigrationFile) -> MigrationFile:
 def _is_misplaced(path: Path, files: dict[Path, MigrationFile]) -> bool:
     """Return whether a file in a subfolder has a version that the migrations lack, so that they are incomplete."""
     version = file_number(path.name) or file_number(path.parent.name)
-    return not files or not (is_set_aside(path) or version in {(), *(file_number(f.name) for f in files.values())})
+    if not files:
+        return True
+    if not version or is_set_aside(path):
+        return False
+    return all(file_number(file.name) != version for file in files.values())
 
 
 def _is_down_half(path: Path, numbered: list[Path]) -> bool:
     """Recognise `1_a_down.sql` beside `1_a.sql` or `1_a_up.sql`, but not `1_scale_down.sql` beside `1_users.sql`."""
     if not suggests_down(path.stem):
         return False
-    words = [word for word in re.split(r"[._-]+", path.stem) if not suggests_down(word)]
-    return any([w for w in re.split(r"[._-]+", other.stem) if w not in ("up", "do")] == words for other in numbered)
+    words = [word for word in _WORD_SEPARATOR.split(path.stem) if not suggests_down(word)]
+    for sibling in numbered:
+        sibling_words = [word for word in _WORD_SEPARATOR.split(sibling.stem) if word not in ("up", "do")]
+        if sibling_words == words:
+            return True
+    return False
 
 
 def _detect_layout(files: dict[Path, MigrationFile]) -> Layout:
@@ -156,10 +169,21 @@ def _detect_layout(files: dict[Path, MigrationFile]) -> Layout:
 def _position(name: str, layout: Layout) -> tuple[tuple[int, ...], str]:
     if layout == "Diesel":
         return (), diesel_version(name)
-    if layout == "node-pg-migrate" and re.match(r"\d{17}(?!\d)", name):  # a UTC time among epoch milliseconds
+    if layout == "node-pg-migrate" and (timestamp := _UTC_TIMESTAMP.match(name)):
+        # The tool's other files are numbered in epoch milliseconds.
         with contextlib.suppress(ValueError):
-            return (round(datetime.strptime(f"{name[:17]}Z", "%Y%m%d%H%M%S%f%z").timestamp() * 1000),), name
-    return file_number(name), re.sub(r"(\d+)|[\W_]", lambda found: found[1].zfill(20) if found[1] else "", name.lower())
+            created = datetime.strptime(f"{timestamp[0]}Z", "%Y%m%d%H%M%S%f%z")
+            return (round(created.timestamp() * 1000),), name
+    return file_number(name), _natural_order(name)
+
+
+def _natural_order(name: str) -> str:
+    """Return a sort key that ignores case and punctuation, and compares numbers by their value."""
+
+    def pad_or_remove(match: re.Match[str]) -> str:
+        return match["number"].zfill(20) if match["number"] else ""
+
+    return _NUMBER_OR_PUNCTUATION.sub(pad_or_remove, name.lower())
 
 
 def _apply_directives(
@@ -191,10 +215,10 @@ def _foreign_keys(file: MigrationFile, layout: Layout) -> ForeignKeys:
     deleted: set[str] = set()
     mode: ForeignKeys = "on"
     for statement in writes:
-        if match := statement.match(rf"(?:WITH .*\b)?DELETE\sFROM ?({QUALIFIED})"):
-            deleted.add(parse_name(match[1], "sqlite")[-1])
-        elif match := statement.match(rf"(?:WITH .*\b)?(INSERT(?: OR \w+)?|REPLACE) INTO ?({QUALIFIED})"):
-            if match[1].upper().endswith("REPLACE") or parse_name(match[2], "sqlite")[-1] in deleted:
+        if match := statement.match(_DELETE):
+            deleted.add(parse_name(match["table"], "sqlite")[-1])
+        elif match := statement.match(_INSERT):
+            if match["verb"].upper().endswith("REPLACE") or parse_name(match["table"], "sqlite")[-1] in deleted:
                 return "off"
             mode = "deferred"
     # A plain INSERT replaces rows too if the table says ON CONFLICT REPLACE.
@@ -203,13 +227,14 @@ def _foreign_keys(file: MigrationFile, layout: Layout) -> ForeignKeys:
 
 def remove_duplicates(files: dict[Path, MigrationFile]) -> list[str]:
     """Keep one file of each version, the nearest to the root, and return a refusal for each other one."""
-    first: dict[object, Path] = {}
+    by_version: dict[object, Path] = {}
     refusals = []
     for path in sorted(files, key=lambda path: (files[path].unread_before_0_4, len(path.parts))):
         file = files[path]
         version = diesel_version(file.name) if path.name == "up.sql" else file_number(file.name) or file.name
-        if (other := first.setdefault((file.kind, version), path)) != path:
-            refusals.append(f"{other} and {path} have the same version. Renumber the newer one, or move it elsewhere.")
+        first = by_version.setdefault((file.kind, version), path)
+        if first != path:
+            refusals.append(f"{first} and {path} have the same version. Renumber the newer one, or move it elsewhere.")
             if not file.unread_before_0_4:
                 raise bad_source(refusals[-1])
             del files[path]

@@ -18,6 +18,7 @@ from matriarch.migrations.source.names import file_number, is_down, is_sql, java
 from matriarch.migrations.source.sections import parse_migration
 
 _LOCK_FILE = Path("migration_lock.toml")
+_FLYWAY_UNDO_NAME = re.compile(r"U\d[\d._]*__")
 _SELECT_SQL = "Select the tool `sql`: add --tool sql, or `tool: sql` in a Migration."
 
 
@@ -68,9 +69,9 @@ def _read_files(folder: Folder, paths: dict[str, Path], tool: Tool) -> Migration
 def whole_file(name: str, text: str, layout: Layout, created_at: int | None) -> MigrationFile:
     """Return the migration of a tool that has no sections. It is refused if another tool's down half would run."""
     refusal = None
-    if is_down(Path(f"{name}.sql")) or re.match(r"U\d[\d._]*__", name) or _has_down_section(text):
-        other = " For the files of another tool, select the tool `sql`." if layout == "Prisma" else ""
-        refusal = f"it contains a down migration, which {layout} would run too. Remove that.{other}"
+    if is_down(Path(f"{name}.sql")) or _FLYWAY_UNDO_NAME.match(name) or _has_down_section(text):
+        advice = " For the files of another tool, select the tool `sql`." if layout == "Prisma" else ""
+        refusal = f"it contains a down migration, which {layout} would run too. Remove that.{advice}"
     return MigrationFile(name, text, up_sql=normalize(text), refusal=refusal, created_at=created_at)
 
 
@@ -109,6 +110,7 @@ def _prisma_8_files(directory: Path, *, whole_project: bool) -> Iterator[Path]:
     if not any(directory.glob("*/migration.sql")):
         if (prisma_major(package) or 0) >= 8:
             yield package / "package.json"
-        folders = (directory, parent, package / "prisma", package / "src" / "prisma")
-        yield from (folder / "contract.prisma" for folder in folders if (folder / "contract.prisma").exists())
-        yield from (folder / "contract.json" for folder in folders[2:] if (folder / "contract.json").exists())
+        prisma_folders = (package / "prisma", package / "src" / "prisma")
+        contracts = [folder / "contract.prisma" for folder in (directory, parent, *prisma_folders)]
+        contracts += [folder / "contract.json" for folder in prisma_folders]
+        yield from (contract for contract in contracts if contract.exists())

@@ -14,6 +14,7 @@ from matriarch.sql.server import Session
 
 _HAS_BODY = r"(DO|CREATE (OR REPLACE )?(FUNCTION|PROCEDURE))\b"
 _NOT_EXECUTED = re.compile(r"^\s*--.*|\b((CREATE|ALTER)\s+POLICY|REVOKE|RAISE)\b[^;]*", re.IGNORECASE | re.MULTILINE)
+_OPERATOR = re.compile(r"[-+*/<>=~!@#%^&|`?]+")
 
 _CHILDREN = """
     SELECT inhrelid FROM pg_inherits WHERE inhparent = ANY ($1)
@@ -97,7 +98,7 @@ async def follow_code(session: Session, code: str, relations: set[int]) -> Reach
     seen: set[str] = set()
     while True:
         used = await with_children(session, reach.relations)
-        operators = " ".join(set(re.findall(r"[-+*/<>=~!@#%^&|`?]+", reach.code)))
+        operators = " ".join(set(_OPERATOR.findall(reach.code)))
         rows = await session.fetch(_REACHED_CODE, possible_names(reach.code), used, AUDIT_WRITER, operators)
         bodies = [body for (body,) in rows if body not in seen]
         if not bodies:

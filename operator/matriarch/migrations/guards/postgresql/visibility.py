@@ -30,6 +30,9 @@ _READS_NO_ROWS = (
     r"|CREATE (OR REPLACE )?(UNIQUE INDEX|INDEX|TYPE|DOMAIN|SEQUENCE|SCHEMA|VIEW|POLICY|TRIGGER)"
     r"|CREATE (OR REPLACE )?(FUNCTION|PROCEDURE) .*\bLANGUAGE (?!sql)\S+)(?!\w)"
 )
+_CHANGES_SETTING = r"SET\b|SELECT (pg_catalog\.)?set_config\b(?!.*\bFROM\b)"
+_COMPARED_COLUMN = re.compile(r'(\w+)"?\s*=')
+_MAY_WIDEN_FILTER = re.compile(r"(?i)\b(OR|SELECT)\b")
 _INSPECTS_FORCE = r"\bNO\s+FORCE\b|\brelforcerowsecurity\b"
 _SETS_FORCE = r"(?<!NO )\bFORCE\s+ROW\b"
 _ENABLES_POLICIES = r"\brow_security\W+(TO\W+)?(on|true|default)\b|\bRESET\s+(ALL|row_security)\b"
@@ -65,7 +68,7 @@ class RowVisibility:
         """
         session = self._session
         first = statements[0]
-        if first.match(r"SET\b|SELECT (pg_catalog\.)?set_config\b(?!.*\bFROM\b)"):
+        if first.match(_CHANGES_SETTING):
             self._settings += first.text.lower()
         # A block or a function may protect the database's first table, and then use it.
         if first.match(_READS_NO_ROWS) or not (first.match(r"(DO|CALL|SELECT)\b") or await self.has_row_security()):
@@ -110,6 +113,7 @@ class RowVisibility:
             selected = await self._limited_to_tenant(reach, first, self.lifted - by_tenant)
             await self._force(selected)
             by_tenant |= selected
+
         hidden = [table.name for table in tables if table.oid not in by_tenant and await self._hides_rows(reach, table)]
         if reach.has(_SETS_FORCE) and not await session.fetchval(_BYPASSES):
             hidden.append("the table that it protects")
@@ -121,7 +125,8 @@ class RowVisibility:
                 "would hide that. Remove that, or deploy as a role with BYPASSRLS",
                 first.line,
             )
-        await session.execute(f"SET row_security = {'on' if (tables or by_tenant) and not hidden else 'off'}")
+        applies_policies = (tables or by_tenant) and not hidden
+        await session.execute("SET row_security = on" if applies_policies else "SET row_security = off")
 
     async def restore(self) -> None:
         await self._force(self.lifted)
@@ -132,9 +137,10 @@ class RowVisibility:
 
     async def _hides_rows(self, reach: Reach, table: FilteredTable) -> bool:
         # An extension's policies, such as pg_cron's on its jobs, are part of its interface.
-        if table.of_extension or (
-            reach.has(r"^INSERT\b") and not reach.has(f"{_QUERIES}|{DYNAMIC_SQL}|\\bEXCEPTION\\b")
-        ):
+        if table.of_extension:
+            return False
+        only_inserts = reach.has(r"^INSERT\b") and not reach.has(rf"{_QUERIES}|{DYNAMIC_SQL}|\bEXCEPTION\b")
+        if only_inserts:
             return False
         return reach.has("SECURITY DEFINER") or not (await read_policies(self._session, table.oid)).allow_all
 
@@ -158,14 +164,13 @@ class RowVisibility:
             return set()
         if requested := await self._requested_rows():
             return set(reached) if requested == "tenant" else set()
+        if not reach.has(r"\bLOOP\b"):
+            return set()
         filtered = set()
-        if reach.has(r"\bLOOP\b"):
-            for oid, name in reached.items():
-                for setting in (await read_policies(self._session, oid)).settings:
-                    loop = rf"(?is)\bLOOP\b[^;]*{_SETS_TENANT.format(re.escape(setting))}.*?\bEND\s+LOOP\b"
-                    outside, count = re.subn(loop, "", reach.code)
-                    if count and fold(name) not in possible_names(outside):
-                        filtered.add(oid)
+        for oid, name in reached.items():
+            policies = await read_policies(self._session, oid)
+            if any(_is_used_only_in_tenant_loop(name, setting, reach.code) for setting in policies.settings):
+                filtered.add(oid)
         return filtered
 
     async def _limited_to_tenant(self, reach: Reach, statement: Statement, lifted: set[int]) -> set[int]:
@@ -184,13 +189,14 @@ class RowVisibility:
             if policies.allow_all or not _relies_on_policies(reach, name, policies.columns):
                 continue
             for setting in sorted(policies.settings):
-                sets_it = reach.has(_SETS_TENANT.format(re.escape(setting)))
-                if not (sets_it or await was_set(session, setting)):
+                sets_tenant = reach.has(_SETS_TENANT.format(re.escape(setting)))
+                if not (sets_tenant or await was_set(session, setting)):
                     continue
                 await session.execute("SET row_security = on")  # The policy may query other protected tables.
-                if not await has_rows_outside(session, oid, "false" if sets_it else policies.condition):
+                if not await has_rows_outside(session, oid, "false" if sets_tenant else policies.condition):
                     continue
-                if reach.has(r"\bLOOP\b") if sets_it else setting.lower() not in self._settings:
+                may_be_left_over = reach.has(r"\bLOOP\b") if sets_tenant else setting.lower() not in self._settings
+                if may_be_left_over:
                     raise StepError(
                         MigrationReason.FAILED,
                         f"The migration sets {setting}, but the statement would see all tenants' rows of {name}. Put "
@@ -210,14 +216,23 @@ class RowVisibility:
             self.lifted |= oids
 
 
+def _is_used_only_in_tenant_loop(table: str, setting: str, code: str) -> bool:
+    sets_tenant = _SETS_TENANT.format(re.escape(setting))
+    tenant_loop = rf"(?is)\bLOOP\b[^;]*{sets_tenant}.*?\bEND\s+LOOP\b"
+    outside_loops, loop_count = re.subn(tenant_loop, "", code)
+    return loop_count > 0 and fold(table) not in possible_names(outside_loops)
+
+
 def _relies_on_policies(reach: Reach, table: str, columns: frozenset[str]) -> bool:
     """Return False if the code only inserts values into the table, or itself filters by the policies' columns."""
     if reach.is_dynamic or fold(table) in possible_names(reach.bodies):
         return True
-    for code in (code for code in reach.code.split(";") if fold(table) in possible_names(code)):
-        where = fold(code).partition("where")[2]
-        compared = set(re.findall(r'(\w+)"?\s*=', where))
-        is_filtered = columns and columns <= compared and not re.search(r"(?i)\b(OR|SELECT)\b", code)
+    for code in reach.code.split(";"):
+        if fold(table) not in possible_names(code):
+            continue
+        _, _, condition = fold(code).partition("where")
+        compared = set(_COMPARED_COLUMN.findall(condition))
+        is_filtered = columns and columns <= compared and not _MAY_WIDEN_FILTER.search(code)
         if re.search(_QUERIES, code, re.IGNORECASE) and not is_filtered:
             return True
     return False

@@ -86,7 +86,7 @@ class Lineages:
 
     def roll_back(self, name: str | None) -> None:
         """Return to the latest savepoint of this name, which stays, or with None to the start of the step."""
-        if not any(each.name == name for each in self._savepoints):
+        if not any(savepoint.name == name for savepoint in self._savepoints):
             return
         while True:
             latest = self._savepoints.pop()
