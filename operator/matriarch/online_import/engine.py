@@ -115,9 +115,9 @@ class Importer:
 
     async def status(self) -> ImportStatus:
         async with self._open_sides(lock=False) as (source, target, state):
-            return (
-                await read_status(self._run(source, target, state)) if state else ImportStatus(phase=Phase.NOT_STARTED)
-            )
+            if state is None:
+                return ImportStatus(phase=Phase.NOT_STARTED)
+            return await read_status(self._run(source, target, state))
 
     async def verify(self) -> Verification:
         async with self._settled("verify", Phase.FOLLOWING, Phase.COPIED, Phase.CUT_OVER) as run:
@@ -140,17 +140,17 @@ class Importer:
             if state.phase != Phase.CUT_OVER:
                 self._require_same_exclusions(state)
                 findings = await check_replication(run.source, run.target, run.options, state)
-                no_way_back = [str(finding) for finding in findings if finding.reason == NO_ROLLBACK]
-                if no_way_back and state.rollback and run.options.rollback:
-                    raise Refused(f"{no_way_back[0]} To cut over anyway, pass --no-rollback.", reason=NO_ROLLBACK)
+                obstacles = [str(finding) for finding in findings if finding.reason == NO_ROLLBACK]
+                if obstacles and state.rollback and run.options.rollback:
+                    raise Refused(f"{obstacles[0]} To cut over anyway, pass --no-rollback.", reason=NO_ROLLBACK)
                 outage = ["Writes stop until the database has been copied and compared."] if state.offline else []
                 await accept_definitions(run, self._confirm_definitions)
                 await copy_roles(run)
                 state.warnings += map(str, await compare_logins(run))
                 await run.save()
-                closing = " ".join(["The source will be closed.", guard.CLOSING, *outage, *no_way_back])
+                closing = " ".join(["The source will be closed.", guard.CLOSING, *outage, *obstacles])
                 self._confirm("\n".join([*state.warnings, closing]))
-                state.rollback = not no_way_back
+                state.rollback = not obstacles
                 await switch(run)
             if state.rollback:
                 with contextlib.suppress(Refused):  # The cut-over has happened. The status reports the problem.
@@ -215,8 +215,8 @@ class Importer:
                     await write_state(target, replace(state, failure=str(error)))
 
     def _require_same_exclusions(self, state: State) -> None:
-        given = self._options.left_out
-        if given is not None and given.arguments != state.left_out.arguments:
+        requested = self._options.left_out
+        if requested is not None and requested.arguments != state.left_out.arguments:
             message = f"To change what is left out, cancel this import. It has {state.left_out or 'no exclusions'}"
             raise Refused(message, reason=WRONG_PHASE)
 
@@ -231,7 +231,8 @@ class Importer:
         else:
             self._require_same_exclusions(state)
             state.failure = ""
-            await settle(run := self._run(source, target, state))
+            run = self._run(source, target, state)
+            await settle(run)
             if state.phase != Phase.COPYING:
                 if not (problem := await _reason_to_copy_again(run)):
                     return await read_status(run)
@@ -240,6 +241,7 @@ class Importer:
                 state.phase = Phase.COPYING
                 await self._require_check(run, state)
                 await initial_copy.copy_from_start(run)
+
         await initial_copy.complete_copy(run)
         run.state.phase = Phase.COPIED if run.state.offline else Phase.FOLLOWING
         run.state.timeline = await timeline(target)
@@ -275,7 +277,9 @@ class Importer:
             if earlier.schema_digest:
                 self._confirm("The target has the copy of an earlier import, which will be dropped.")
             await ReplicationLink(self._run(source, target, earlier), "source").drop()
-        await (write_state if earlier else create_state)(target, state)
+            await write_state(target, state)
+        else:
+            await create_state(target, state)
         await guard.end_sessions(target)
         await create_state(source, state)
         return run
@@ -292,6 +296,7 @@ class Importer:
         return report
 
     async def _end(self, phase: Phase) -> ImportStatus:
+        """Finish or cancel. A side that is unreachable is reported, and the other one is still cleaned up."""
         async with contextlib.AsyncExitStack() as stack:
             sides = {}
             errors = {}
@@ -304,6 +309,7 @@ class Importer:
                 await _require_distinct(*sides.values())
             for side in sides.values():
                 await side.lock()
+
             states = {name: state for name, side in sides.items() if (state := await read_state(side))}
             if not errors and "target" in states:
                 paired_state(states.get("source"), states["target"], sides["source"].identity)
@@ -311,24 +317,27 @@ class Importer:
                 if errors or phase == Phase.FINISHED:
                     raise next(iter(errors.values()), _wrong_phase("finish", Phase.NOT_STARTED))
                 return ImportStatus(phase=Phase.NOT_STARTED)
+
             await _apply_scope(state, *sides.values())
             warnings: tuple[str, ...] = ()
-            if len(states) == 2 and state.phase not in ENDED:
-                await settle(run := self._run(sides["source"], sides["target"], state))
+            found_both = len(states) == len(_SIDES)
+            if found_both and state.phase not in ENDED:
+                run = self._run(sides["source"], sides["target"], state)
+                await settle(run)
                 warnings = await abandoned_changes(run)
-            if (
-                "target" not in states
-                and phase == Phase.CANCELLED != state.phase
-                and await guard.is_closed(sides["source"])
-            ):
+
+            is_cancelling = phase == Phase.CANCELLED and state.phase != Phase.CANCELLED
+            is_finishing = phase == Phase.FINISHED and state.phase != Phase.FINISHED
+            if is_cancelling and "target" not in states and await guard.is_closed(sides["source"]):
                 raise Refused(
                     "The source is closed, and the import's target, which may have newer writes, was not found. If it "
                     "is lost for good, reopen the source by hand as the manual describes.",
                     reason=WRONG_PHASE,
                 )
             _require_can_end(state, phase)
-            if phase == Phase.FINISHED != state.phase and state.live in errors:
-                raise errors[state.live]  # Keep the way back while the side in use is unreachable.
+            if is_finishing and state.live in errors:
+                raise errors[state.live]  # Keep a rollback possible while the side in use is unreachable.
+
             problems = [
                 Finding("obstacle", "LeftBehind", f"The {name} was not cleaned up: {error}", "Run this command again.")
                 for name, error in errors.items()
@@ -336,7 +345,10 @@ class Importer:
             if state.phase not in ENDED:
                 text = f"Replication ends for good. The {state.live} stays in use, and the other side stays closed."
                 text = " ".join((text, *warnings))
-                self._confirm(text if len(states) == 2 else f"Only the {next(iter(states))} was found. {text}")
+                if not found_both:
+                    (only_side,) = states
+                    text = f"Only the {only_side} was found. {text}"
+                self._confirm(text)
                 state.phase = phase
             await clean_up([sides[name] for name in states], state, self._options.timeout)
             return ImportStatus(phase=state.phase, writable=state.live, problems=tuple(problems), warnings=warnings)
@@ -384,7 +396,8 @@ class Importer:
                 raise _wrong_phase(action, state.phase if state else Phase.NOT_STARTED)
             if not await read_state(source):
                 raise Refused("The import was removed from the source. Run `cancel` or `finish`.", reason=WRONG_PHASE)
-            await settle(run := self._run(source, target, state))
+            run = self._run(source, target, state)
+            await settle(run)
             if state.phase not in phases:
                 raise _wrong_phase(action, state.phase)
             yield run
@@ -416,10 +429,10 @@ def _require_can_end(state: State, phase: Phase) -> None:
         raise _wrong_phase("finish", state.phase)
 
 
-async def _require_distinct(one: Side, other: Side) -> None:
+async def _require_distinct(first: Side, second: Side) -> None:
     """Use a lock to tell the databases apart. Addresses have aliases, and clones share their identifiers."""
     probe = f"SELECT pg_try_advisory_lock({secrets.randbits(62)})"
-    if not (await one.session.fetchval(probe) and await other.session.fetchval(probe)):
+    if not (await first.session.fetchval(probe) and await second.session.fetchval(probe)):
         raise Refused("The source and the target are the same database.", reason=Reason.BAD_SPEC)
 
 
@@ -431,8 +444,9 @@ async def _reason_to_copy_again(run: ImportRun) -> str | None:
         return "The import's slot or subscription is lost."
     await link.enable()
     # A promoted replica may lack changes that the slot has passed. Only a comparison of the rows shows that.
-    trusted = run.state.timeline == await timeline(run.target)
-    if differences := (await (compare_schemas if trusted else verify)(run)).differences:
+    is_same_timeline = run.state.timeline == await timeline(run.target)
+    result = await compare_schemas(run) if is_same_timeline else await verify(run)
+    if differences := result.differences:
         return f"The databases differ: {format_names(list(differences))}."
     await link.drain()
     return None

@@ -20,11 +20,24 @@ from matriarch.common.reasons import Reason
 PROXY_SCHEMES = ("prisma", "prisma+postgres")
 
 # Parameters of Prisma, of its node-postgres adapter and of hosting providers' URLs. libpq knows none of them.
-PARAMETERS = frozenset({
-    "schema", "connection_limit", "pool_timeout", "socket_timeout", "pgbouncer", "statement_cache_size",
-    "max_connection_lifetime", "max_idle_connection_lifetime", "single_use_connections", "sslaccept", "sslidentity",
-    "uselibpqcompat", "pool", "supa",
-})  # fmt: skip
+PARAMETERS = frozenset(
+    {
+        "schema",
+        "connection_limit",
+        "pool_timeout",
+        "socket_timeout",
+        "pgbouncer",
+        "statement_cache_size",
+        "max_connection_lifetime",
+        "max_idle_connection_lifetime",
+        "single_use_connections",
+        "sslaccept",
+        "sslidentity",
+        "uselibpqcompat",
+        "pool",
+        "supa",
+    }
+)
 
 
 def has_prisma_parameters(query: Mapping[str, str]) -> bool:
@@ -115,6 +128,6 @@ def _identity_as_pem(path: Path, password: str | None) -> str:
     descriptor, name = tempfile.mkstemp(prefix="matriarch-identity-", suffix=".pem")
     atexit.register(Path(name).unlink, missing_ok=True)
     with os.fdopen(descriptor, "wb") as file:
-        file.writelines(one.public_bytes(Encoding.PEM) for one in (certificate, *chain))
+        file.writelines(entry.public_bytes(Encoding.PEM) for entry in (certificate, *chain))
         file.write(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     return name

@@ -16,16 +16,62 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.sql import prisma_url
 
-_LIBPQ = frozenset({
-    "host", "hostaddr", "port", "dbname", "user", "password", "passfile", "require_auth", "channel_binding",
-    "connect_timeout", "client_encoding", "options", "application_name", "fallback_application_name", "keepalives",
-    "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout", "replication", "gssencmode",
-    "sslmode", "sslnegotiation", "sslcompression", "sslcert", "sslkey", "sslkeylogfile", "sslpassword", "sslcertmode",
-    "sslrootcert", "sslcrl", "sslcrldir", "sslsni", "requirepeer", "ssl_min_protocol_version",
-    "ssl_max_protocol_version", "min_protocol_version", "max_protocol_version", "krbsrvname", "gsslib",
-    "gssdelegation", "scram_client_key", "scram_server_key", "service", "target_session_attrs", "load_balance_hosts",
-    "oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope", "oauth_ca_file", "servicefile",
-})  # fmt: skip
+_LIBPQ = frozenset(
+    {
+        "host",
+        "hostaddr",
+        "port",
+        "dbname",
+        "user",
+        "password",
+        "passfile",
+        "require_auth",
+        "channel_binding",
+        "connect_timeout",
+        "client_encoding",
+        "options",
+        "application_name",
+        "fallback_application_name",
+        "keepalives",
+        "keepalives_idle",
+        "keepalives_interval",
+        "keepalives_count",
+        "tcp_user_timeout",
+        "replication",
+        "gssencmode",
+        "sslmode",
+        "sslnegotiation",
+        "sslcompression",
+        "sslcert",
+        "sslkey",
+        "sslkeylogfile",
+        "sslpassword",
+        "sslcertmode",
+        "sslrootcert",
+        "sslcrl",
+        "sslcrldir",
+        "sslsni",
+        "requirepeer",
+        "ssl_min_protocol_version",
+        "ssl_max_protocol_version",
+        "min_protocol_version",
+        "max_protocol_version",
+        "krbsrvname",
+        "gsslib",
+        "gssdelegation",
+        "scram_client_key",
+        "scram_server_key",
+        "service",
+        "target_session_attrs",
+        "load_balance_hosts",
+        "oauth_issuer",
+        "oauth_client_id",
+        "oauth_client_secret",
+        "oauth_scope",
+        "oauth_ca_file",
+        "servicefile",
+    }
+)
 
 # The parameters that have a meaning here, keyed by their lowercase name without underscores, so that JDBC's
 # `connectTimeout` is found too. All others configure the application's driver and are ignored.
@@ -155,11 +201,13 @@ def _parse_query(text: str) -> dict[str, str]:
         raise _invalid(f"one of its parameters is not of the form name=value. {_ESCAPE}") from None
     query = {}
     for name, value in pairs:
-        if known := _known_name(name):
-            query[known] = value
+        if parameter := _known_name(name):
+            query[parameter] = value
         elif name.lower().startswith(("ssl", "tls")):
-            which = "one of its TLS parameters" if has_password else f"the TLS parameter {name!r}"
-            raise _invalid(f"{which} is unknown. Use libpq's parameters, such as sslmode=verify-full and sslrootcert.")
+            subject = "one of its TLS parameters" if has_password else f"the TLS parameter {name!r}"
+            raise _invalid(
+                f"{subject} is unknown. Use libpq's parameters, such as sslmode=verify-full and sslrootcert."
+            )
     return query
 
 
@@ -167,8 +215,8 @@ def _libpq_settings(query: dict[str, str]) -> dict[str, str]:
     query = dict(query)
     if "ssl" in query and "sslmode" not in query:
         # JDBC and node-postgres verify the certificate with `ssl=true`. For asyncpg, the value is an sslmode.
-        on = "require" if query.get("sslfactory", "").endswith("NonValidatingFactory") else "verify-full"
-        modes = {"": on, "true": on, "1": on, "false": "disable", "0": "disable"}
+        tls_mode = "require" if query.get("sslfactory", "").endswith("NonValidatingFactory") else "verify-full"
+        modes = {"": tls_mode, "true": tls_mode, "1": tls_mode, "false": "disable", "0": "disable"}
         query["sslmode"] = modes.get(query["ssl"].lower(), query["ssl"])
         if query["sslmode"] == "verify-full" and "sslcert" not in query and "PGSSLROOTCERT" not in os.environ:
             query.setdefault("sslrootcert", "system")

@@ -10,7 +10,9 @@ from matriarch.common.progress import size
 from matriarch.reports.insights import Finding, MetricPoint, Report
 
 MAX_LISTED = 5  # findings per check
-LOW_SPACE_SHARE, LOW_SPACE_BYTES = 0.1, 10 << 30  # Free space is low if it is below both.
+# Free space is low if it is below both.
+LOW_SPACE_SHARE = 0.1
+LOW_SPACE_BYTES = 10 << 30
 
 _QUERIES = {"n-plus-one", "unbounded-result", "full-scan", "temporary-sort"}
 _LOCKS = {"blocking-chain", "idle-transaction", "prepared-transaction"}
@@ -29,15 +31,17 @@ def check_performance(facts: PerformanceFacts) -> list[Check]:
     checks: list[Check] = []
     for name in ("queries", "indexes", "locks", "resources"):
         findings = [finding for finding in report.findings if _check_for(finding.id) == name]
-        own = list(_finding_checks(name, [finding for finding in findings if finding.severity != "info"]))
+        results = list(_finding_checks(name, [finding for finding in findings if finding.severity != "info"]))
         if name == "resources" and facts.metrics is not None:
-            own += _volume_checks(facts.metrics)
-        own += [Check(name, "skip", replace(one, fix=None).note, one.fix) for one in report.skipped if one.area == name]
-        if not own and name == "queries" and not report.queries:
-            own = [Check(name, "skip", "No statement statistics are available.", "`matriarch insights` shows why.")]
+            results += _volume_checks(facts.metrics)
+        for skipped in report.skipped:
+            if skipped.area == name:
+                results.append(Check(name, "skip", replace(skipped, fix=None).note, skipped.fix))
+        if not results and name == "queries" and not report.queries:
+            results = [Check(name, "skip", "No statement statistics are available.", "`matriarch insights` shows why.")]
         if name != "locks" or report.engine != "sqlite":
             hints = f" `matriarch insights` has hints ({len(findings)})." if findings else ""
-            checks += or_pass(name, own, f"Nothing needs attention.{hints}")
+            checks += or_pass(name, results, f"Nothing needs attention.{hints}")
     return checks + [Check("notes", "skip", note) for note in report.remarks]
 
 

@@ -103,14 +103,15 @@ def _reason_to_skip(facts: ReplicationFacts) -> str:
 
 
 def _condition_checks(facts: ReplicationFacts) -> Iterator[Check]:
-    seen = set()
+    reported = set()
     for kind, problem in facts.conditions.items():
         rule = _REASONS.get(problem.reason) or _CONDITIONS.get(kind)
         if kind in _REPORTED_ELSEWHERE:
             continue
-        if rule is not None and problem not in seen and problem.reason != "ReplicaCluster":
-            seen.add(problem)
-            yield Check(rule[0], rule[1], problem.message, rule[2])
+        if rule is not None and problem not in reported and problem.reason != "ReplicaCluster":
+            reported.add(problem)
+            name, result, next_step = rule
+            yield Check(name, result, problem.message, next_step)
 
 
 def _node_checks(facts: ReplicationFacts) -> Iterator[Check]:
@@ -121,8 +122,9 @@ def _node_checks(facts: ReplicationFacts) -> Iterator[Check]:
             yield Check("network", "fail", f"{node.name} is not connected.", step)
         if node.fault is not None or not node.connected:
             yield Check("nodes", "fail", f"{node.name} is not ready: {node.fault or 'not connected'}.", logs)
-        behind = node.lag_bytes or 0
-        if not node.delayed and (behind >= MAX_LAG_BYTES or (behind and (node.lag_seconds or 0) >= MAX_LAG_SECONDS)):
+        lag_bytes = node.lag_bytes or 0
+        is_late = lag_bytes and (node.lag_seconds or 0) >= MAX_LAG_SECONDS
+        if not node.delayed and (lag_bytes >= MAX_LAG_BYTES or is_late):
             seconds = f" and {duration(node.lag_seconds)}" if node.lag_seconds else ""
             step = "Check the replica's disk, CPU and network, and look for long queries that hold up its replay."
-            yield Check("sync", "warn", f"{node.name} is {size(behind)}{seconds} behind.", step)
+            yield Check("sync", "warn", f"{node.name} is {size(lag_bytes)}{seconds} behind.", step)

@@ -13,15 +13,25 @@ def check_restores(cluster: Object, restores: Iterable[Object]) -> list[Check]:
     """Repeat the warning of `bootstrap.fromStore`, or else that of the last Restore that provided the data."""
     if message := _warning(cluster):
         return [Check("restore", "warn", message, "`matriarch verify --store STORE --recovery` shows the gaps.")]
-    own = (r for r in restores if r.get("status", {}).get("targetUid") == cluster["metadata"]["uid"])
-    whole = (r for r in own if "rtoSeconds" in r["status"])  # complete, and not of single tables
-    last = max(whole, key=lambda restore: restore["status"]["finishedAt"], default=None)
-    if last is None or is_acknowledged(cluster, name := last["metadata"]["name"]) or not (message := _warning(last)):
+
+    full_restores = (restore for restore in restores if _is_full_restore_into(cluster, restore))
+    last = max(full_restores, key=lambda restore: restore["status"]["finishedAt"], default=None)
+    if last is None:
+        return []
+    name = last["metadata"]["name"]
+    message = _warning(last)
+    if not message or is_acknowledged(cluster, name):
         return []
     return [Check("restore", "warn", f"Restore {name}: {message}", how_to_acknowledge(name))]
 
 
+def _is_full_restore_into(cluster: Object, restore: Object) -> bool:
+    status = restore.get("status", {})
+    if status.get("targetUid") != cluster["metadata"]["uid"]:
+        return False
+    return "rtoSeconds" in status  # An unfinished Restore lacks it, and so does one of single tables.
+
+
 def _warning(resource: Object) -> str:
-    return next(
-        (c["message"] for c in resource.get("status", {}).get("conditions") or () if c["type"] == CONDITION), ""
-    )
+    conditions = resource.get("status", {}).get("conditions") or ()
+    return next((condition["message"] for condition in conditions if condition["type"] == CONDITION), "")

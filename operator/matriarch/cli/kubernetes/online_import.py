@@ -52,16 +52,20 @@ class ImportArguments:
 
 def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, timeout: float | None = None) -> None:
     action = arguments.action
-    resource = call(lambda kube, here: _find(kube, here, arguments), namespace, interrupted="nothing was changed")
+    resource = call(
+        lambda kube, current_namespace: _find(kube, current_namespace, arguments),
+        namespace,
+        interrupted="nothing was changed",
+    )
     if resource is not None and action in _QUESTIONS:
         if action == "cutover":
             terminal.warn(*status_of(resource).get("warnings", ()))
         closing = status_of(resource).get("closing", "") if action in ("cutover", "rollback") else ""
         terminal.confirm(terminal.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
 
-    async def execute(kube: Kube, here: str) -> Object:
+    async def execute(kube: Kube, current_namespace: str) -> Object:
         try:
-            return await asyncio.wait_for(_execute(kube, here, arguments, resource), timeout)
+            return await asyncio.wait_for(_execute(kube, current_namespace, arguments, resource), timeout)
         except TimeoutError:
             raise Unavailable(f"`{action}` timed out, and may still complete. See `{kubectl()} get imports`.") from None
 
@@ -89,9 +93,14 @@ def render(resource: Object, action: str) -> str:
         "Roles without a password": ", ".join(status.get("rolesWithoutPassword", ())),
     }
     lines = [f"{label}: {value}" for label, value in facts.items() if value]
-    lines += [f"Copying {each['name']}: {each['percent']}%" for each in status.get("progress", {}).get("copying", ())]
+    lines += [
+        f"Copying {table['name']}: {table['percent']}%" for table in status.get("progress", {}).get("copying", ())
+    ]
     if action in ("check", "start", "status"):
-        lines += [f"{each['severity']}: {each['message']} [{each['reason']}]" for each in status.get("findings", ())]
+        lines += [
+            f"{finding['severity']}: {finding['message']} [{finding['reason']}]"
+            for finding in status.get("findings", ())
+        ]
     lines += [f"warning: {warning}" for warning in status.get("warnings", ())]
     if action == "verify":
         result = status["verification"]
@@ -111,19 +120,22 @@ async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Objec
     """Return the Import, or None if it is to be created. Refuse an action that does not fit its phase."""
     name = arguments.name
     action = arguments.action
-    named = [i for i in await kube.list("Import", namespace) if i["metadata"]["name"] == name or side_of(i, name)]
+    named = [
+        obj for obj in await kube.list("Import", namespace) if obj["metadata"]["name"] == name or side_of(obj, name)
+    ]
     if not named:
         if action in ("check", "start") and arguments.source:
             return None
         advice = f"Create one with `matriarch import start {name} --url URL`."
         raise Refused(f"{name} has no Import in namespace {namespace}. {advice}", reason="NotFound")
-    chosen = min(named, key=lambda each: (is_finished(each), each["metadata"]["name"] != name))
-    own = chosen["metadata"]["name"]
+    chosen = min(named, key=lambda candidate: (is_finished(candidate), candidate["metadata"]["name"] != name))
+    import_name = chosen["metadata"]["name"]
     phase = status_of(chosen).get("phase", "NotStarted")
     if arguments.source and arguments.source != await _source_of(kube, namespace, chosen):
-        raise Refused(f"Import {own} has another source. Leave out --url, or delete that Import.", reason="BadSpec")
+        message = f"Import {import_name} has another source. Leave out --url, or delete that Import."
+        raise Refused(message, reason="BadSpec")
     if not can_request(_STAGES.get(action, action), phase):
-        raise Refused(f"`{action}` does not apply to Import {own} in phase {phase}.", reason="WrongImportPhase")
+        raise Refused(f"`{action}` does not apply to Import {import_name} in phase {phase}.", reason="WrongImportPhase")
     return chosen
 
 
@@ -134,21 +146,24 @@ async def _source_of(kube: Kube, namespace: str, resource: Object) -> str:
     return pki.text(await kube.get("Secret", namespace, source["secretName"]), source.get("key", "uri")).strip()
 
 
-async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, found: Object | None) -> Object:
+async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, existing: Object | None) -> Object:
     action = arguments.action
     token = str(time.time_ns() // 1000)
-    name = found["metadata"]["name"] if found else arguments.name
-    if found is not None and action == "status":
-        return found
-    if found is not None and action == "cancel":
-        return await _cancel(kube, namespace, found)
+    name = existing["metadata"]["name"] if existing else arguments.name
+    if existing is not None and action == "status":
+        return existing
+    if existing is not None and action == "cancel":
+        return await _cancel(kube, namespace, existing)
     if action == "verify":
         await kube.patch("Import", namespace, name, {"metadata": {"annotations": {VERIFY: token}}})
         return await _wait(
-            kube, namespace, name, lambda i: status_of(i).get("verification", {}).get("request") == token
+            kube, namespace, name, lambda obj: status_of(obj).get("verification", {}).get("request") == token
         )
     change = {"spec": _spec(arguments), "metadata": {"annotations": {RETRY: token}}}
-    await (kube.patch("Import", namespace, name, change) if found else _create(kube, namespace, arguments, change))
+    if existing:
+        await kube.patch("Import", namespace, name, change)
+    else:
+        await _create(kube, namespace, arguments, change)
 
     def is_settled(resource: Object) -> bool:
         is_current = status_of(resource).get("observedRetry") == token
@@ -157,19 +172,22 @@ async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, found
     try:
         return await _wait(kube, namespace, name, is_settled)
     finally:
-        if found is None and action == "check":
+        if existing is None and action == "check":
             await kube.delete("Import", namespace, name)
             await _wait(kube, namespace, name, lambda resource: not resource, is_quiet=True)
 
 
 def _spec(arguments: ImportArguments) -> Object:
-    options = {
-        "consent": arguments.yes and arguments.action == "start",
-        "exclude": arguments.left_out and {kind: sorted({*each}) for kind, each in asdict(arguments.left_out).items()},
-        "offline": arguments.offline,
-        "rollback": None if arguments.rollback else {"enabled": False},
-    }
-    return {"stage": _STAGES[arguments.action], **{key: value for key, value in options.items() if value}}
+    spec: Object = {"stage": _STAGES[arguments.action]}
+    if arguments.yes and arguments.action == "start":
+        spec["consent"] = True
+    if arguments.left_out:
+        spec["exclude"] = {kind: sorted(set(objects)) for kind, objects in asdict(arguments.left_out).items()}
+    if arguments.offline:
+        spec["offline"] = True
+    if not arguments.rollback:
+        spec["rollback"] = {"enabled": False}
+    return spec
 
 
 async def _create(kube: Kube, namespace: str, arguments: ImportArguments, initial: Object) -> None:
@@ -177,8 +195,9 @@ async def _create(kube: Kube, namespace: str, arguments: ImportArguments, initia
     name = arguments.name
     source = arguments.source or ""
     secret = None if names.NAME.fullmatch(source) else f"{name}-source-{time.time_ns() // 1000:x}"
-    for cluster in (name,) if secret else (name, source):
-        await get_cluster(kube, namespace, cluster)
+    await get_cluster(kube, namespace, name)
+    if not secret:
+        await get_cluster(kube, namespace, source)
     spec = {**initial["spec"], "cluster": name, "source": {"secretName": secret} if secret else {"cluster": source}}
     metadata = {**initial["metadata"], "name": name, "namespace": namespace}
     created = await kube.create({"kind": "Import", "metadata": metadata, "spec": spec})
@@ -192,7 +211,7 @@ async def _cancel(kube: Kube, namespace: str, resource: Object) -> Object:
     name = resource["metadata"]["name"]
     uid = resource["metadata"]["uid"]
     await kube.delete("Import", namespace, name, uid=uid)
-    await _wait(kube, namespace, name, lambda each: not each)
+    await _wait(kube, namespace, name, lambda current: not current)
     for event in await kube.list("Event", namespace, fields={"involvedObject.uid": uid, "reason": "CleanupIncomplete"}):
         raise Refused(terminal.printable(event["message"]), reason="CleanupIncomplete")
     return {}

@@ -18,15 +18,15 @@ POLL_SECONDS = 1.0
 
 
 def compare(name: str, namespace: str | None, *, as_json: bool, timeout: float) -> None:
-    async def work(kube: Kube, here: str) -> Object:
-        await _get_writers(kube, here, name)
-        return await request_run(kube, here, name, COMPARE, secrets.token_hex(4), timeout)
+    async def work(kube: Kube, current_namespace: str) -> Object:
+        await _get_writers(kube, current_namespace, name)
+        return await request_run(kube, current_namespace, name, COMPARE, secrets.token_hex(4), timeout)
 
     _show(cluster.call(work, namespace), as_json=as_json)
 
 
 def repair(name: str, namespace: str | None, source: str, *, yes: bool, as_json: bool, timeout: float) -> None:
-    resource = cluster.call(lambda kube, here: _get_writers(kube, here, name), namespace)
+    resource = cluster.call(lambda kube, current_namespace: _get_writers(kube, current_namespace, name), namespace)
     writer = source.strip().lower().removeprefix(f"{name}-")
     check_repair(resource, writer)
     if result := _comparison(resource).get("result"):
@@ -34,20 +34,21 @@ def repair(name: str, namespace: str | None, source: str, *, yes: bool, as_json:
     confirm(f"Back up all writers of {name}, pause writes, and discard every row that differs from {writer}?", yes=yes)
     request = f"{writer}@{secrets.token_hex(4)}"
     interrupted = f"the operator continues a repair that was requested; see `matriarch status {name}`"
-    done = cluster.call(
-        lambda kube, here: request_run(kube, here, name, REPAIR, request, timeout), namespace, interrupted=interrupted
+    repaired = cluster.call(
+        lambda kube, current_namespace: request_run(kube, current_namespace, name, REPAIR, request, timeout),
+        namespace,
+        interrupted=interrupted,
     )
-    _show(done, as_json=as_json)
+    _show(repaired, as_json=as_json)
 
 
 def home(name: str, namespace: str | None, to: str | None, *, as_json: bool, timeout: float) -> None:
-    async def work(kube: Kube, here: str) -> Object:
-        resource = await _get_writers(kube, here, name)
-        return (
-            resource
-            if to is None
-            else await move_home(kube, resource, to.strip().lower().removeprefix(f"{name}-"), timeout)
-        )
+    async def work(kube: Kube, current_namespace: str) -> Object:
+        resource = await _get_writers(kube, current_namespace, name)
+        if to is None:
+            return resource
+        new_home = to.strip().lower().removeprefix(f"{name}-")
+        return await move_home(kube, resource, new_home, timeout)
 
     writer = cluster.call(work, namespace)["status"]["topology"].get("homeWriter")
     if as_json:
@@ -68,9 +69,10 @@ async def move_home(kube: Kube, obj: Object, writer: str, timeout: float) -> Obj
             f"{name} has no active writer {writer}. Active: {', '.join(active) or 'none'}.", reason="NotFound"
         )
     settings = obj["spec"]["replication"].get("multiPrimary", {})
-    if own := [table["name"] for table in settings.get("tables", ()) if table.get("homeWriter") not in (None, writer)]:
+    pinned = [table["name"] for table in settings.get("tables", ()) if table.get("homeWriter") not in (None, writer)]
+    if pinned:
         raise Refused(
-            printable(f"These tables have a homeWriter of their own, and would stay behind: {', '.join(own)}. ")
+            printable(f"These tables have a homeWriter of their own, and would stay behind: {', '.join(pinned)}. ")
             + "Change spec.replication.multiPrimary instead.",
             reason="InvalidSpec",
         )

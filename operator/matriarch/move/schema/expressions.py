@@ -82,8 +82,9 @@ def translate_default(sql: str, kind: ColumnType) -> str:
     tokens = tokenize(sql)
     while tokens[0] == "(" and parenthesized(tokens, 0)[1] == len(tokens):
         tokens = tokens[1:-1]
+    spelling = "".join(token if "%" in token else token.lower() for token in tokens)
     for spellings, defaults in _CLOCK_DEFAULTS.items():
-        if "".join(token if "%" in token else token.lower() for token in tokens) in spellings:
+        if spelling in spellings:
             _require(family(kind) in defaults)
             return f"({defaults[family(kind)]})"
     if len(tokens) == 1 and _constant(tokens[0]) is None and not tokens[0][0].isdigit():

@@ -31,7 +31,11 @@ def recovery(
     name = cluster["metadata"]["name"]
     finished = sorted(status_of(backup)["finishedAt"] for backup in backups if _is_good(backup))
     backup_names = {backup["metadata"]["name"] for backup in backups}
-    related = [r for r in map(responses.restore, restores) if r["cluster"] == name or r["backup"] in backup_names]
+    related = [
+        entry
+        for entry in map(responses.restore, restores)
+        if entry["cluster"] == name or entry["backup"] in backup_names
+    ]
     drills = [_drill(schedule, drill) for schedule in schedules for drill in status_of(schedule).get("drills") or ()]
     return {
         "cluster": name,
@@ -88,7 +92,7 @@ def _shipping_window(cluster: Object) -> list[models.RecoveryWindow]:
     """Return the period that SQLite's continuous shipping certainly covers: since it last became healthy."""
     status = status_of(cluster)
     shipping = (status.get("sqlite") or {}).get("shipping") or {}
-    condition = next((each for each in status.get("conditions") or () if each["type"] == "Shipping"), None)
+    condition = next((entry for entry in status.get("conditions") or () if entry["type"] == "Shipping"), None)
     if condition is None or condition["status"] != "True" or not shipping.get("shippedUntil"):
         return []
     kept_from = datetime.now(UTC) - timedelta(days=min(shipping.get("recoveryWindowDays") or 0, 36_500))
