@@ -24,6 +24,7 @@ Files = Sequence[MigrationFile]
 
 _FAILED = "records it as failed or interrupted. Any part of it may have been applied."
 _SKIPPED = "does not list it, and that tool would never run it. Check whether the database contains it."
+_SHORT_VERSION = re.compile(r"[\d.-]{1,7}|0+")  # such as 3 or 1.2, but not a timestamp
 
 
 @dataclass(slots=True)
@@ -46,7 +47,8 @@ class ForeignHistory:
         if file is None:
             self.unmatched.append(f"{entry} (failed)" if problem else str(entry))
             return
-        self.identified |= not re.fullmatch(r"[\d.-]{1,7}|0+", str(entry))
+        if not _SHORT_VERSION.fullmatch(str(entry)):
+            self.identified = True
         if problem is None:
             self.applied.add(file.name)
         else:
@@ -71,7 +73,9 @@ def _by_version(files: Files) -> dict[tuple[int, ...], MigrationFile]:
 
 def _read_versions(history: ForeignHistory, rows: Rows, files: Files) -> None:
     """One row for each migration, with its number and, for some tools, whether it succeeded."""
-    by_version = _by_version(files) | {_version(diesel_version(f.name)): f for f in files if history.tool == "Diesel"}
+    by_version = _by_version(files)
+    if history.tool == "Diesel":
+        by_version |= {_version(diesel_version(file.name)): file for file in files}
     for version, *succeeded in rows:
         history.record(version, by_version.get(_version(version)), None if all(succeeded) else _FAILED)
 
@@ -86,6 +90,10 @@ def _read_goose(history: ForeignHistory, rows: Rows, files: Files) -> None:
     """The last row of a version counts, because older releases of goose add a row when they roll back."""
     latest = {version: is_applied for _, version, is_applied in rows}
     _read_versions(history, [(version,) for version, is_applied in latest.items() if version and is_applied], files)
+
+
+def _read_node_sqlite(history: ForeignHistory, rows: Rows, files: Files) -> None:
+    _read_versions(history, [(version,) for version, _up_sql in rows], files)
 
 
 def _read_counter(history: ForeignHistory, rows: Rows, files: Files) -> None:
@@ -116,14 +124,15 @@ def _read_version_column(history: ForeignHistory, rows: Rows, files: Files) -> N
 
 def _read_drizzle(history: ForeignHistory, rows: Rows, files: Files) -> None:
     for created_at, checksum in rows:
-        left = [file for file in files if file.name not in history.applied]
+        unapplied = [file for file in files if file.name not in history.applied]
         # The folder names of Drizzle 1.0 have no milliseconds.
         second = str(created_at).partition(".")[0][:-3]
-        same_time = [file for file in left if file.created_at and str(file.created_at)[:-3] == second]
-        file = next((file for file in same_time or left if file.matches(checksum)), None)
+        same_time = [file for file in unapplied if file.created_at and str(file.created_at)[:-3] == second]
+        file = next((file for file in same_time or unapplied if file.matches(checksum)), None)
         if file is None and same_time:
             file = same_time[0]
-            history.changed += [file.name] if checksum else []  # Some of Drizzle's drivers store no hash.
+            if checksum:  # Some of Drizzle's drivers store no hash.
+                history.changed.append(file.name)
         history.record(created_at, file)
     # Drizzle before 1.0 runs only what is newer than its latest entry.
     newest = max((file.created_at or 0 for file in files if file.name in history.applied), default=0)
@@ -135,8 +144,12 @@ def _read_drizzle(history: ForeignHistory, rows: Rows, files: Files) -> None:
 def _read_flyway(history: ForeignHistory, rows: Rows, files: Files) -> None:
     by_version = _by_version(files)
     by_name = {file.name: file for file in files}
-    latest = {_version(row[1]) or row[3]: row for row in rows if row[2] != "SCHEMA"}
-    for _, version, kind, script, checksum, success in latest.values():
+    latest = {
+        _version(version) or script: (version, kind, script, checksum, success)
+        for _rank, version, kind, script, checksum, success in rows
+        if kind != "SCHEMA"
+    }
+    for version, kind, script, checksum, success in latest.values():
         if kind == "DELETE" or (str(kind).startswith("UNDO") and success):
             continue
         named = by_name.get(str(script).rpartition("/")[2].removesuffix(".sql"))
@@ -170,34 +183,43 @@ class _Format:
     other_columns: str = ""  # the table may have only these besides
     name: str = ""  # a pattern, for columns that an application's table might have too
 
+    def fits(self, column_names: set[str]) -> bool:
+        required = set(self.columns.split())
+        allowed = required.union(self.other_columns.split())
+        return required <= column_names <= allowed
+
 
 _FORMATS = (
     _Format(
         "Flyway",
         _read_flyway,
-        "installed_rank version type script checksum success",
-        "description installed_by installed_on execution_time version_rank",
+        columns="installed_rank version type script checksum success",
+        other_columns="description installed_by installed_on execution_time version_rank",
     ),
-    _Format("goose", _read_goose, "id version_id is_applied", "tstamp"),
-    _Format("golang-migrate", _read_counter, "version dirty"),
-    _Format("Diesel", _read_versions, "version", "run_on", "diesel"),
-    _Format("tern", _read_version_column, "version", "", "^schema_version$"),
-    _Format("dbmate", _read_version_column, "version", "checksum", "migrat|dbmate"),
-    _Format("Drizzle", _read_drizzle, "created_at hash", "id name applied_at", "migrat|drizzle"),
-    _Format("node-pg-migrate", _read_names, "name run_on", "id", "migrat"),
-    _Format("sql-migrate", _read_names, "id", "applied_at", "^gorp_migrations$"),
+    _Format("goose", _read_goose, columns="id version_id is_applied", other_columns="tstamp"),
+    _Format("golang-migrate", _read_counter, columns="version dirty"),
+    _Format("Diesel", _read_versions, columns="version", other_columns="run_on", name="diesel"),
+    _Format("tern", _read_version_column, columns="version", name="^schema_version$"),
+    _Format("dbmate", _read_version_column, columns="version", other_columns="checksum", name="migrat|dbmate"),
     _Format(
-        "node-sqlite", lambda h, rows, f: _read_versions(h, [r[:1] for r in rows], f), "id up", "name down", "migrat"
+        "Drizzle", _read_drizzle, columns="created_at hash", other_columns="id name applied_at", name="migrat|drizzle"
     ),
-    _Format("sqlx", _read_versions, "version success", "description installed_on checksum execution_time", "sqlx"),
+    _Format("node-pg-migrate", _read_names, columns="name run_on", other_columns="id", name="migrat"),
+    _Format("sql-migrate", _read_names, columns="id", other_columns="applied_at", name="^gorp_migrations$"),
+    _Format("node-sqlite", _read_node_sqlite, columns="id up", other_columns="name down", name="migrat"),
+    _Format(
+        "sqlx",
+        _read_versions,
+        columns="version success",
+        other_columns="description installed_on checksum execution_time",
+        name="sqlx",
+    ),
 )
 
 
 def _find_formats(columns: Iterable[str]) -> list[_Format]:
     column_names = set(columns)
-    return [
-        f for f in _FORMATS if set(f.columns.split()) <= column_names <= {*f.columns.split(), *f.other_columns.split()}
-    ]
+    return [form for form in _FORMATS if form.fits(column_names)]
 
 
 def history_tool(table_name: str, column_names: Iterable[str]) -> str | None:
@@ -215,11 +237,13 @@ async def read_foreign_histories(
         is_own = table.schema == database.schema
         tool = history_tool(table.name, columns)
         if only is not None:
-            wanted = only == f"{table.schema}.{table.name}" or (only == table.name and (is_own or tool == "Drizzle"))
+            is_relevant = only == f"{table.schema}.{table.name}" or (
+                only == table.name and (is_own or tool == "Drizzle")
+            )
             tool = tool or source.layout
         else:  # A URL that selects a schema may mean one tenant of many, each with its own history.
-            wanted = is_own or database.schema == "public"
-        if wanted and (form := next((form for form in _find_formats(columns) if form.tool == tool), None)):
+            is_relevant = is_own or database.schema == "public"
+        if is_relevant and (form := next((form for form in _find_formats(columns) if form.tool == tool), None)):
             histories.append(await _read_table(database, source, table, form))
     for name in HISTORY_TABLES.values():
         if name != HISTORY_TABLES[source.tool] and only in (None, name) and (rows := await database.read_history(name)):

@@ -158,34 +158,38 @@ def _parse_object(body: bytes, query: Mapping[str, str], example: str) -> dict[s
     return document
 
 
-def parse_query(query: Mapping[str, str], known: Mapping[str, Field]) -> dict[str, Any]:
+def parse_query(query: Mapping[str, str], allowed: Mapping[str, Field]) -> dict[str, Any]:
     """Validate a URL's parameters, and return them with numbers converted and defaults added. Raises Refused."""
-    if unknown := sorted(set(query) - set(known)):
-        valid = f"the valid parameters are {_listed(known)}" if known else "this path has none"
+    if unknown := sorted(set(query) - set(allowed)):
+        valid = f"the valid parameters are {_listed(allowed)}" if allowed else "this path has none"
         raise Refused(f"Unknown parameter {unknown[0]}: {valid}.", reason="BadRequest")
-    given: dict[str, Any] = {name: one.default for name, one in known.items() if one.default is not None}
+    parameters: dict[str, Any] = {
+        name: definition.default for name, definition in allowed.items() if definition.default is not None
+    }
     for name, text in dict(query).items():
-        maximum = known[name].maximum
+        maximum = allowed[name].maximum
         if maximum is not None and not (re.fullmatch("[0-9]{1,9}", text) and 1 <= int(text) <= maximum):
             raise Refused(f"{name} must be a number from 1 to {maximum}.", reason="BadRequest")
-        given[name] = text if maximum is None else int(text)
-    _check(given, known, "a URL")
-    return given
+        parameters[name] = text if maximum is None else int(text)
+    _check(parameters, allowed, "a URL")
+    return parameters
 
 
-def _check(given: Mapping[str, Any], known: Mapping[str, Field], of: str) -> None:
-    if unknown := sorted(set(given) - set(known)):
-        raise Refused(f"{of} has no field {unknown[0]}: the valid fields are {_listed(known)}.", reason="BadRequest")
-    for name, one in known.items():
-        if name not in given:
-            if one.needed:
-                raise Refused(f"{of} needs {name}.", reason="BadRequest")
+def _check(values: Mapping[str, Any], allowed: Mapping[str, Field], subject: str) -> None:
+    if unknown := sorted(set(values) - set(allowed)):
+        raise Refused(
+            f"{subject} has no field {unknown[0]}: the valid fields are {_listed(allowed)}.", reason="BadRequest"
+        )
+    for name, definition in allowed.items():
+        if name not in values:
+            if definition.needed:
+                raise Refused(f"{subject} needs {name}.", reason="BadRequest")
             continue
-        value = given[name]
-        if type(value) is not one.form:
-            raise Refused(f"{name} must be {_JSON[one.form]}.", reason="BadRequest")
-        if one.words and value not in one.words:
-            raise Refused(f"{name} must be {' or '.join(one.words)}.", reason="BadRequest")
+        value = values[name]
+        if type(value) is not definition.form:
+            raise Refused(f"{name} must be {_JSON[definition.form]}.", reason="BadRequest")
+        if definition.words and value not in definition.words:
+            raise Refused(f"{name} must be {' or '.join(definition.words)}.", reason="BadRequest")
         if name in ("cluster", "namespace", "target") and not names.NAME.fullmatch(str(value)):
             raise Refused(f"{name} is not a valid Kubernetes name: use a-z, 0-9 and -.", reason="BadRequest")
 
@@ -194,12 +198,12 @@ def _listed(words: Mapping[str, Any]) -> str:
     return ", ".join(words)
 
 
-def backup_for(order: ResourceRequest, cluster: str) -> Object:
+def backup_for(request: ResourceRequest, cluster: str) -> Object:
     """Return the spec of the requested Backup."""
-    return {"cluster": cluster, **{k: v for k, v in order.given.items() if k not in WHERE}}
+    return {"cluster": cluster, **{name: value for name, value in request.given.items() if name not in WHERE}}
 
 
-def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
+def restore_for(request: ResourceRequest, cluster: str, backup: str) -> Object:
     """Return the spec of a Restore of the named Backup.
 
     Without a target, the Restore runs the whole in-place procedure: it stops the application, backs up the current
@@ -207,44 +211,47 @@ def restore_for(order: ResourceRequest, cluster: str, backup: str) -> Object:
 
     Raises Refused if an in-place option is combined with a target, or if `overrides` is given without one.
     """
-    given = order.given
-    new = given.get("target")
-    wrong = ("application", "skipSafetyBackup") if new is not None else ("overrides",)
-    if misplaced := [name for name in wrong if name in given]:
+    fields = request.given
+    new_cluster = fields.get("target")
+    forbidden = ("application", "skipSafetyBackup") if new_cluster is not None else ("overrides",)
+    if misplaced := [name for name in forbidden if name in fields]:
         cause = (
-            "a new cluster replaces nothing" if new is not None else "an existing cluster is configured in its own spec"
+            "a new cluster replaces nothing"
+            if new_cluster is not None
+            else "an existing cluster is configured in its own spec"
         )
         raise Refused(f"{misplaced[0]} is not allowed here: {cause}.", reason="BadRequest")
-    target: Object = {"cluster": new or cluster}
+    target: Object = {"cluster": new_cluster or cluster}
     spec: Object = {"source": {"backup": {"name": backup}}, "target": target}
-    if "overrides" in given:
-        target["overrides"] = given["overrides"]
-    if new is None:
+    if "overrides" in fields:
+        target["overrides"] = fields["overrides"]
+    if new_cluster is None:
         spec["inPlace"] = {"confirm": cluster}
-        if "application" in given:
-            spec["inPlace"]["applicationSelector"] = {"matchLabels": given["application"]}
-        if "skipSafetyBackup" in given:
-            spec["inPlace"]["skipSafetyBackup"] = given["skipSafetyBackup"]
-    return spec | {name: given[name] for name in ("recoveryTarget", "maxRate") if name in given}
+        if "application" in fields:
+            spec["inPlace"]["applicationSelector"] = {"matchLabels": fields["application"]}
+        if "skipSafetyBackup" in fields:
+            spec["inPlace"]["skipSafetyBackup"] = fields["skipSafetyBackup"]
+    return spec | {name: fields[name] for name in ("recoveryTarget", "maxRate") if name in fields}
 
 
-def resource(order: ResourceRequest, namespace: str, name: str, spec: Object) -> Object:
+def resource(request: ResourceRequest, namespace: str, name: str, spec: Object) -> Object:
     """Return the manifest of the resource to create."""
     metadata: Object = {"name": name, "namespace": namespace}
-    if order.key is not None:
-        metadata["annotations"] = {REQUEST: order.digest}
-    return {"apiVersion": API, "kind": order.kind, "metadata": metadata, "spec": spec}
+    if request.key is not None:
+        metadata["annotations"] = {REQUEST: request.digest}
+    return {"apiVersion": API, "kind": request.kind, "metadata": metadata, "spec": spec}
 
 
-def check_same_request(found: Object, order: ResourceRequest) -> Object:
-    """Return `found` if an identical request with this Idempotency-Key created it.
+def check_same_request(existing: Object, request: ResourceRequest) -> Object:
+    """Return `existing` if an identical request with this Idempotency-Key created it.
 
     Raises Refused (KeyReused) if the key was used for a different request.
     """
-    if (found["metadata"].get("annotations") or {}).get(REQUEST) != order.digest:
-        name = found["metadata"]["name"]
+    if (existing["metadata"].get("annotations") or {}).get(REQUEST) != request.digest:
+        name = existing["metadata"]["name"]
         raise Refused(
-            f"This Idempotency-Key was used by a different request, which created {order.kind} {name}: use a new key.",
+            f"This Idempotency-Key was used by a different request, which created {request.kind} {name}: "
+            "use a new key.",
             reason="KeyReused",
         )
-    return found
+    return existing

@@ -88,8 +88,8 @@ def recover(
             usage(f"Specify either {first} or {second}.")
     arguments["--from"] = arguments.pop("--backup")  # its key in stored journals
 
-    async def plan(kube: PodClient, here: str) -> Plan:
-        return plan_recovery(request, await diagnose(kube, here, request))
+    async def plan(kube: PodClient, namespace: str) -> Plan:
+        return plan_recovery(request, await diagnose(kube, namespace, request))
 
     run_procedure(name, scenario, arguments, plan, options, timeout, evidence_directory)
 
@@ -115,7 +115,8 @@ def _read_restore_spec(file: Path) -> dict[str, Any]:
         usage(f"Cannot read {file}: {error.strerror}.")
     except (ValueError, yaml.YAMLError):  # the error would quote the file, which may also hold Secrets
         usage(f"{file} is not valid YAML.")
-    specs = [each.get("spec") for each in documents if isinstance(each, dict) and each.get("kind") == "Restore"]
+    manifests = [document for document in documents if isinstance(document, dict)]
+    specs = [manifest.get("spec") for manifest in manifests if manifest.get("kind") == "Restore"]
     spec = specs[0] if len(specs) == 1 and isinstance(specs[0], dict) else {}
     store = spec["source"].get("store") if isinstance(spec.get("source"), dict) else None
     if not all(isinstance(part, dict) for part in (store, spec.get("target", {}), spec.get("recoveryTarget", {}))):

@@ -35,7 +35,8 @@ def run(*, serve: bool, keep: bool) -> None:
         back_up(shell)
         rehearse_harmful_migration(shell, rows)
         restore_after_accident(shell, rows)
-        if is_serving := serve:
+        if serve:
+            is_serving = True
             serve_dashboard(shell)
     except KeyboardInterrupt:
         if not is_serving:
@@ -99,7 +100,9 @@ def restore_after_accident(shell: Shell, rows: shop.Rows) -> None:
 def serve_dashboard(shell: Shell) -> None:
     """Serve until a signal arrives."""
     print_line("\n5. Serve the dashboard")
-    for port in (PORT, 0) if _is_free(PORT) else (0,):  # Another program may take the port before the server does.
+    # Port 0 means any free one. It is also the fallback if another program takes PORT before the server does.
+    ports = (PORT, 0) if _is_free(PORT) else (0,)
+    for port in ports:
         with shell.start(f"serve --url {_URL} {_MIGRATIONS} {_STORE} --port {port}") as server:
             output = relay(server)
             with deadline(server):
@@ -133,7 +136,7 @@ def _require_rows(shell: Shell, expected: shop.Rows) -> None:
 
 
 def _describe(rows: shop.Rows) -> str:
-    return " and ".join(f"{len(found):,} {table}" for table, found in rows.items())
+    return " and ".join(f"{len(table_rows):,} {table}" for table, table_rows in rows.items())
 
 
 def _failed(cause: str) -> Refused:

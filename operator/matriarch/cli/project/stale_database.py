@@ -52,20 +52,20 @@ def has_saved_copy(project: Project) -> bool:
 
 
 def steps_after_move(project: Project) -> str:
-    found = project.lookup(*DATABASE_NAMES)
-    if found is None or has_saved_copy(project):
+    setting = project.lookup(*DATABASE_NAMES)
+    if setting is None or has_saved_copy(project):
         step = (
             f"Point the application at PostgreSQL. Then replace the DATABASE_ line in {PROJECT_FILE} with the "
             "application's new setting, such as DATABASE_FROM=.env:DATABASE_URL or DATABASE_FROM=.env:DB_NAME."
         )
-    elif found.name == "DATABASE_FROM":
-        setting = "Django's default database" if found.text.endswith("manage.py") else found.text
+    elif setting.name == "DATABASE_FROM":
+        origin = "Django's default database" if setting.text.endswith("manage.py") else setting.text
         step = (
-            f"Point {setting} at PostgreSQL, and Matriarch follows. If the application gets another setting instead, "
+            f"Point {origin} at PostgreSQL, and Matriarch follows. If the application gets another setting instead, "
             f"name it in {PROJECT_FILE}, as in DATABASE_FROM=.env:DB_NAME."
         )
     else:
-        step = f"Point {found.name} in {found.file or 'the environment'} at PostgreSQL."
+        step = f"Point {setting.name} in {setting.file or 'the environment'} at PostgreSQL."
     return f"{step} If the move was only a trial, delete {MOVED_FILE}."
 
 
@@ -76,10 +76,9 @@ def record_move(project: Project, source: DatabaseChoice) -> None:
 
 def record_other_databases(project: Project, chosen: DatabaseChoice) -> None:
     """Remember which databases the user has passed over. Raises OSError."""
-    named = [each.database for each in _named_databases(project)]
-    _write_lines(
-        project, OTHER_DATABASES, [_label(project, each) for each in named if each.identity != chosen.identity]
-    )
+    databases = [named.database for named in _named_databases(project)]
+    labels = [_label(project, database) for database in databases if database.identity != chosen.identity]
+    _write_lines(project, OTHER_DATABASES, labels)
 
 
 def _recorded_move(project: Project, database: DatabaseChoice) -> str | None:
@@ -97,15 +96,15 @@ def _changed_setting(project: Project, database: DatabaseChoice) -> str | None:
     if not has_saved_copy(project) and not current.file.startswith(".env:"):  # `.env.local` can override `.env`.
         return None
     named = _named_databases(project)
-    if any(each.database.identity == database.identity for each in named):
+    if any(entry.database.identity == database.identity for entry in named):
         return None
     passed_over = _read_lines(project, OTHER_DATABASES)
     if passed_over is None:
         # A clone or a project of 0.5 has no list, and its URL may differ on purpose. Only a change of engine is clear.
         if current.file != PROJECT_FILE or not is_sqlite_url(database.url):
             return None
-        named = [each for each in named if each.is_complete and not is_sqlite_url(each.database.url)]
-    for other in (each.database for each in named):
+        named = [entry for entry in named if entry.is_complete and not is_sqlite_url(entry.database.url)]
+    for other in (entry.database for entry in named):
         if (label := _label(project, other)) not in (passed_over or ()):
             return (
                 f"{other.file} names another database, {other.address}, but Matriarch still uses {database.address}. "

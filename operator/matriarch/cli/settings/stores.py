@@ -41,12 +41,13 @@ def choose_stores(project: Project, flag: str | None, endpoint: str | None) -> t
         raise Refused(NO_STORE, reason="Usage")
     buckets = configured_buckets(project, endpoint)
     stores = [_with_access(spec, buckets) for spec in _listed_stores(project, endpoint)]
-    if (not stores or project.lookup("BACKUP_LOCAL")) and is_on(project, "BACKUP_LOCAL"):
-        stores += [] if any(each.local for each in stores) else [_directory(project.local_store)]
+    wants_local = (not stores or project.lookup("BACKUP_LOCAL")) and is_on(project, "BACKUP_LOCAL")
+    if wants_local and not any(store.local for store in stores):
+        stores.append(_directory(project.local_store))
     stores += [bucket for bucket in buckets if _bucket_of(bucket) not in map(_bucket_of, stores)]
     if not stores:
         raise Refused("No backup store is configured: BACKUP_LOCAL is off and no bucket is set.", reason="NoStore")
-    return tuple(sorted(dict.fromkeys(stores), key=lambda each: each.local is None))
+    return tuple(sorted(dict.fromkeys(stores), key=lambda store: store.local is None))
 
 
 def address(spec: StoreSpec) -> str:
@@ -122,7 +123,7 @@ def _bucket_of(spec: StoreSpec) -> tuple[str, str] | None:
 
 def _with_access(spec: StoreSpec, buckets: Sequence[StoreSpec]) -> StoreSpec:
     """Give an address inside a configured bucket the endpoint and the credentials of that bucket."""
-    bucket = next((each for each in buckets if _bucket_of(each) == _bucket_of(spec)), None)
+    bucket = next((candidate for candidate in buckets if _bucket_of(candidate) == _bucket_of(spec)), None)
     if bucket and bucket.s3 and (s3 := spec.s3):
         return StoreSpec(s3=replace(bucket.s3, prefix=s3.prefix, as_of=s3.as_of, encryption=s3.encryption))
     inside = spec.bucket
@@ -158,27 +159,29 @@ def replaced_by(spec: StoreSpec, project: Project) -> list[str]:
 
 def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[str]:
     """Describe the settings that have no effect. `overridden` are those that --store replaces."""
-    given = project.names("BACKUP_")
+    configured = project.names("BACKUP_")
     unused = []
-    for name in sorted({*given, *project.saved_names} - _KNOWN):
-        similar = "".join(f" Did you mean {each}?" for each in difflib.get_close_matches(name.upper(), _KNOWN, 1, 0.8))
-        unused.append(f"{name} is not a known setting, and is not used.{similar}")
+    for name in sorted({*configured, *project.saved_names} - _KNOWN):
+        similar = difflib.get_close_matches(name.upper(), _KNOWN, n=1, cutoff=0.8)
+        hint = f" Did you mean {similar[0]}?" if similar else ""
+        unused.append(f"{name} is not a known setting, and is not used.{hint}")
     if replaced := sorted(_KNOWN.intersection(overridden)):
         unused.append(f"Because --store is given, these settings are not used: {', '.join(replaced)}.")
         if "BACKUP_S3_ACCESS_KEY" in replaced:
             unused[-1] += " The keys apply only to the bucket in BACKUP_S3_BUCKET."
-    for name, needed in (
+    for name, prerequisites in (
         ("BACKUP_S3_REGION", ("BACKUP_S3_BUCKET",)),
         ("BACKUP_S3_ENDPOINT", ("BACKUP_S3_BUCKET", "BACKUP_STORE")),
         ("BACKUP_GCS_PROJECT_ID", ("BACKUP_GCS_BUCKET",)),
         ("BACKUP_AZURE_ACCOUNT", ("BACKUP_AZURE_CONTAINER",)),
     ):
-        if name in given and name not in replaced and not project.lookup(*needed):
-            unused.append(f"{name} is not used, because {needed[0]} is not set.")
+        if name in configured and name not in replaced and not project.lookup(*prerequisites):
+            unused.append(f"{name} is not used, because {prerequisites[0]} is not set.")
     if key := project.lookup(*KEY_NAMES):
-        unused += [f"{name} is not used, because {key.name} is set." for name in {*KEY_NAMES} & {*given} - {key.name}]
+        other_keys = [name for name in KEY_NAMES if name in configured and name != key.name]
+        unused += [f"{name} is not used, because {key.name} is set." for name in other_keys]
     in_local_file = Project(project.root, env_files=(".env.local",)).names("BACKUP_")
-    if unread := sorted(_KNOWN.intersection(in_local_file).difference(given)):
+    if unread := sorted(_KNOWN.intersection(in_local_file).difference(configured)):
         unused.append(f"These settings in .env.local are not used: {', '.join(unread)}. Move them to .env.")
     if replication := project.names("REPLICATION_"):
         unused.append(f"Only `matriarch import-settings` uses {', '.join(replication)}.")

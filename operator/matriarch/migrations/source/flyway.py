@@ -18,6 +18,7 @@ from matriarch.migrations.statements import split_statements
 _VERSION = r"\d+([._]\d+)*(__|$)"
 VERSIONED = re.compile(f"V{_VERSION}")
 _UNDO = re.compile(f"U{_VERSION}")
+_TYPICAL_PREFIX = re.compile(r"([VB]\d[\d._]*|R)__")  # V1.2__, B3__ or R__
 # Each prefix or callback has a kind, and a phase that gives its place in a deploy.
 _PHASES: tuple[tuple[str, Kind, int], ...] = (
     (r"beforeMigrate(__|$)", "before", 0),
@@ -27,7 +28,7 @@ _PHASES: tuple[tuple[str, Kind, int], ...] = (
     (r"afterMigrateApplied(__|$)", "after", 3),
     (r"afterMigrate(__|$)", "after", 4),
 )
-_EACH = re.compile(r"(before|after)EachMigrate(__|$)")
+_EACH_MIGRATE_CALLBACK = re.compile(r"(before|after)EachMigrate(__|$)")
 _OTHER_CALLBACK = re.compile(
     r"((before|after)(EachMigrate(Statement)?|Validate|Connect)|beforeRepeatables|afterVersioned|beforeCreateSchema"
     r"|createSchema|afterMigrateOperationFinish)(__|$)"
@@ -39,7 +40,7 @@ _SETTING = re.compile(r"^[ \t]*(?:flyway\.)?([\w.:-]+)[ \t]*=[ \t]*(.*)$", re.MU
 def matches(folder: Folder) -> bool:
     numbered = any(file_number(path.stem) for path in folder.sql_files())
     paths = folder.sql_files() if numbered else filter(is_sql, folder.paths)
-    return any(re.match(r"([VB]\d[\d._]*|R)__", path.stem) for path in paths)
+    return any(_TYPICAL_PREFIX.match(path.stem) for path in paths)
 
 
 def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
@@ -47,7 +48,7 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
     if Path("flyway.toml") in folder.paths:
         settings.setdefault("placeholderreplacement", "true")  # It may have values, so `${name}` is not text.
     files: dict[Path, MigrationFile] = {}
-    each: list[MigrationFile] = []
+    callbacks: list[MigrationFile] = []
     warnings: list[str] = []
     refusals: list[str] = []
     scripts = [path for path in folder.paths if (is_sql(path) or is_code(path)) and not is_down(path)]
@@ -55,8 +56,8 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
         is_top_sql = len(path.parts) == 1 and is_sql(path)
         if _phase(path.stem) or (is_top_sql and file_number(path.stem)):
             files[path] = _read_script(folder, path, settings)
-        elif is_top_sql and _EACH.match(path.stem):
-            each.append(_read_script(folder, path, settings))
+        elif is_top_sql and _EACH_MIGRATE_CALLBACK.match(path.stem):
+            callbacks.append(_read_script(folder, path, settings))
         elif _OTHER_CALLBACK.match(path.stem):
             refusals.append(
                 f"The callback {path} is not run. Move its statements to beforeMigrate.sql, beforeEachMigrate.sql, "
@@ -78,7 +79,7 @@ def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
             warnings.append(f"{path} is not run, because a migration outside its folder has the same version.")
             del files[path]
     refusals += remove_duplicates(files)
-    ordered = tuple(_add_callbacks(file, each) for file in sorted(files.values(), key=_position))
+    ordered = tuple(_add_callbacks(file, callbacks) for file in sorted(files.values(), key=_position))
     return MigrationSource("sql", ordered, None, "Flyway", tuple(warnings), tuple(refusals))
 
 

@@ -33,22 +33,33 @@ class _Notation:
 _NOTATIONS = (
     _Notation(
         "goose",
-        r"--\s*\+goose\s+up\b",
-        r"--\s*\+goose\s+down\b",
-        r"--\s*\+goose\s+no transaction",
-        r"--\s*\+goose\s+statementend",
+        up=r"--\s*\+goose\s+up\b",
+        down=r"--\s*\+goose\s+down\b",
+        no_transaction=r"--\s*\+goose\s+no transaction",
+        statement_end=r"--\s*\+goose\s+statementend",
     ),
-    _Notation("dbmate", r"--\s*migrate:up\b", r"--\s*migrate:down\b", r"--\s*migrate:up\b.*\stransaction:false\b"),
+    _Notation(
+        "dbmate",
+        up=r"--\s*migrate:up\b",
+        down=r"--\s*migrate:down\b",
+        no_transaction=r"--\s*migrate:up\b.*\stransaction:false\b",
+    ),
     _Notation(
         "sql-migrate",
-        r"--\s*\+migrate\s+up\b",
-        r"--\s*\+migrate\s+down\b",
-        r"--\s*\+migrate\s+up\b.*\snotransaction\b",
-        r"--\s*\+migrate\s+statementend",
+        up=r"--\s*\+migrate\s+up\b",
+        down=r"--\s*\+migrate\s+down\b",
+        no_transaction=r"--\s*\+migrate\s+up\b.*\snotransaction\b",
+        statement_end=r"--\s*\+migrate\s+statementend",
     ),
-    _Notation("tern", _NEVER, "---- create above / drop below ----", "---- tern: disable-tx ----", needs_up=False),
-    _Notation("node-pg-migrate", r"--[\s-]*up\s+migration", r"--[\s-]*down\s+migration", is_prose=True),
-    _Notation("node-sqlite", r"--\s+up\W*$", r"--\s+down\W*$", needs_up=False, is_prose=True),
+    _Notation(
+        "tern",
+        up=_NEVER,
+        down="---- create above / drop below ----",
+        no_transaction="---- tern: disable-tx ----",
+        needs_up=False,
+    ),
+    _Notation("node-pg-migrate", up=r"--[\s-]*up\s+migration", down=r"--[\s-]*down\s+migration", is_prose=True),
+    _Notation("node-sqlite", up=r"--\s+up\W*$", down=r"--\s+down\W*$", needs_up=False, is_prose=True),
 )
 
 
@@ -59,7 +70,8 @@ def parse_migration(name: str, text: str) -> MigrationFile:
         return file
     comments = list(find_comments(sql))
     for notation in _NOTATIONS:
-        ups, downs = (_find(pattern, comments, notation) for pattern in (notation.up, notation.down))
+        ups = _find(notation.up, comments, notation)
+        downs = _find(notation.down, comments, notation)
         no_transaction = _find(notation.no_transaction, comments, notation)
         if notation.is_prose:
             downs = [down for down in downs if ups and not _is_sentence(sql, down)]
@@ -93,8 +105,9 @@ def _find(pattern: str, comments: Sequence[Comment], notation: _Notation) -> lis
 
 def _doubtful_down(sql: str, ups: Sequence[Comment], down: Comment) -> str | None:
     """Return a warning if the author may expect statements below the marker to run."""
-    is_doubtful = ups[0].start < down.start < ups[-1].start or re.search(r"(?i)\b(is|are|no|not|none)\b", down.text)
-    if is_doubtful and has_statements(sql[down.end :]):
+    is_between_ups = ups[0].start < down.start < ups[-1].start
+    reads_as_remark = re.search(r"(?i)\b(is|are|no|not|none)\b", down.text)
+    if (is_between_ups or reads_as_remark) and has_statements(sql[down.end :]):
         return f"line {line_at(sql, down.start)} starts its down section, so the statements below it do not run."
     return None
 
@@ -128,10 +141,9 @@ def _cut(
 
 
 def _refuse_divider(file: MigrationFile, line: int, text: str) -> MigrationFile:
-    return replace(
-        file,
-        refusal=f"`{' '.join(text.split())[:MAX_ECHOED_INPUT]}` at line {line} may start a down section, "
-        "which would run too. Mark "
-        "the sections with unindented `-- migrate:up` and `-- migrate:down`, or reword the comment if all statements "
-        "should run.",
+    excerpt = " ".join(text.split())[:MAX_ECHOED_INPUT]
+    refusal = (
+        f"`{excerpt}` at line {line} may start a down section, which would run too. Mark the sections with "
+        "unindented `-- migrate:up` and `-- migrate:down`, or reword the comment if all statements should run."
     )
+    return replace(file, refusal=refusal)

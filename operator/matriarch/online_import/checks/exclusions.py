@@ -53,43 +53,44 @@ async def check_exclusions(source: Side, target: Side, state: State) -> tuple[li
 
     If the import cannot start without the proposal, the source's session adopts it, so that one check shows the rest.
     """
-    given = state.left_out
+    requested = state.left_out
     triggers = state.provider_triggers
-    await scope.leave_out(source, given, triggers)
-    findings = await _describe(source, given, triggers)
+    await scope.leave_out(source, requested, triggers)
+    findings = await _describe(source, requested, triggers)
     obstacles, proposed = await _propose(source, target, state)
     if proposed:
         await scope.leave_out(source, proposed)
-        effects = await _stored_rows(source) + [each.name for each in await scope.read_dependents(source, proposed)]
+        effects = await _stored_rows(source)
+        effects += [dependent.name for dependent in await scope.read_dependents(source, proposed)]
         message = "Objects of the provider or of other roles can be left out."
         message += f" That includes: {', '.join(effects)}." if effects else " Nothing else depends on them."
         findings.append(Finding("warning", "ProviderObjects", message, f"Add {proposed}"))
-    await scope.leave_out(source, given | proposed if obstacles else given, triggers)
+    await scope.leave_out(source, requested | proposed if obstacles else requested, triggers)
     return obstacles + findings, proposed
 
 
-async def _describe(source: Side, given: LeftOut, triggers: list[str]) -> list[Finding]:
+async def _describe(source: Side, left_out: LeftOut, triggers: list[str]) -> list[Finding]:
     findings = about(Finding("consent", "LeftOut", "The provider's event triggers are left out"), triggers)
-    if not given:
+    if not left_out:
         return findings
-    dependents = await scope.read_dependents(source, given)
-    named = [*(f"schema {name}" for name in given.schemas), *(f"extension {name}" for name in given.extensions)]
+    dependents = await scope.read_dependents(source, left_out)
+    named = [*(f"schema {name}" for name in left_out.schemas), *(f"extension {name}" for name in left_out.extensions)]
     unknown = "The source has nothing to leave out by these names"
     needed = "Imported tables need what is left out"
     return [
         *findings,
         *about(
             Finding("obstacle", "UnknownExclusion", unknown, "Write a table as schema.table."),
-            await scope.unknown_names(source, given),
+            await scope.unknown_names(source, left_out),
         ),
         *about(Finding("warning", "LeftOut", "Left out"), named + await _stored_rows(source)),
         *about(
             Finding("obstacle", "ExclusionNeeded", needed, "Leave out less, or those tables too."),
-            [each.name for each in dependents if each.is_essential],
+            [dependent.name for dependent in dependents if dependent.is_essential],
         ),
         *about(
             Finding("consent", "LeftOut", "These depend on what is left out, and are left out too"),
-            [each.name for each in dependents if not each.is_essential],
+            [dependent.name for dependent in dependents if not dependent.is_essential],
         ),
     ]
 
@@ -111,7 +112,7 @@ async def _propose(source: Side, target: Side, state: State) -> tuple[list[Findi
         extension = LeftOut(extensions=(name,))
         before = await scope.read_dependents(source, state.left_out)
         after = await scope.read_dependents(source, state.left_out | extension)
-        if needed := [each.name for each in after if each.is_essential and each not in before]:
+        if needed := [dependent.name for dependent in after if dependent.is_essential and dependent not in before]:
             fix = f"Install it there. It is needed by: {', '.join(needed)}."
         else:
             fix = "Install it there, or leave it out."
@@ -131,9 +132,12 @@ async def _propose(source: Side, target: Side, state: State) -> tuple[list[Findi
     oids = [table.oid for table in tables]
     extensions = proposed.extensions
     for name in await names(session, _FOREIGN_SCHEMAS, oids, extensions, state.provider_triggers):
-        least = state.left_out | proposed | proposed_tables
+        baseline = state.left_out | proposed | proposed_tables
         schema = LeftOut(schemas=(name,))
-        more = {*await scope.read_dependents(source, least | schema)} - {*await scope.read_dependents(source, least)}
-        if all(each.is_event_trigger for each in more):
+        with_schema = await scope.read_dependents(source, baseline | schema)
+        without_schema = await scope.read_dependents(source, baseline)
+        also_lost = set(with_schema) - set(without_schema)
+        if all(dependent.is_event_trigger for dependent in also_lost):
             proposed |= schema
-    return findings, proposed | LeftOut(tables=tuple(str(t) for t in tables if t.schema not in proposed.schemas))
+    remaining_tables = tuple(str(table) for table in tables if table.schema not in proposed.schemas)
+    return findings, proposed | LeftOut(tables=remaining_tables)

@@ -181,10 +181,10 @@ class ImportSteps:
         await self._record(reports.status_fields(status) | {"phase": phase})
 
     async def _require_all_databases(self) -> None:
-        if left := [name for name in await self._source.other_databases() if name not in self.config.leave_behind]:
+        if unlisted := [name for name in await self._source.other_databases() if name not in self.config.leave_behind]:
             raise Refused(
-                f"Only the source's application database is imported, and it also has {', '.join(left)}. List them in "
-                "spec.leaveBehind, and move each afterwards with an Import that has spec.database.",
+                f"Only the source's application database is imported, and it also has {', '.join(unlisted)}. List "
+                "them in spec.leaveBehind, and move each afterwards with an Import that has spec.database.",
                 reason="OtherDatabases",
             )
 
