@@ -26,9 +26,13 @@ _FLAGS = {
 """The flags that are not spelled like their parameter."""
 
 
+def _flag(parameter: str) -> str:
+    return _FLAGS.get(parameter, "--" + parameter.replace("_", "-"))
+
+
 def rejected(reason: str, *names: str) -> dict[str, str]:
     """Return a table in which each message is the parameter's flag, followed by `reason`."""
-    return {name: f"{_FLAGS.get(name, '--' + name.replace('_', '-'))} {reason}" for name in names}
+    return {name: f"{_flag(name)} {reason}" for name in names}
 
 
 _LOAD_OPTIONS = ("exclude_schema", "exclude_extension", "locale_fallback")
@@ -78,9 +82,20 @@ RESTORE: Mapping[str, str] = {
 
 RESTORE_TABLES: Mapping[str, str] = rejected(
     "does not apply to --table, which adds copies to the running database and replaces nothing.",
-    "new", "amcheck", "in_place", "skip_safety_backup", "accept_data_loss", "application", "drop_old", "to_directory",
-    "reuse", "restore_command", "accept_suspect", "jobs", *_LOAD_OPTIONS,
-)  # fmt: skip
+    "new",
+    "amcheck",
+    "in_place",
+    "skip_safety_backup",
+    "accept_data_loss",
+    "application",
+    "drop_old",
+    "to_directory",
+    "reuse",
+    "restore_command",
+    "accept_suspect",
+    "jobs",
+    *_LOAD_OPTIONS,
+)
 """Options that `matriarch restore --table T` rejects."""
 
 _PHYSICAL_ONLY = (
@@ -102,7 +117,10 @@ RESTORE_DIRECTORY: Mapping[str, str] = {
     "database": "--database requires --to. A physical backup contains the files of all databases.",
     **rejected(
         "applies only when data is replaced. --to-directory restores into an empty directory.",
-        *("in_place", "drop_old", "skip_safety_backup", "application"),
+        "in_place",
+        "drop_old",
+        "skip_safety_backup",
+        "application",
     ),
     "amcheck": "--amcheck and --no-amcheck require --to. With --to-directory, the files are checked only against their "
     "digests.",
@@ -115,7 +133,11 @@ DRILL: Mapping[str, str] = {
     "backup_id": "--backup requires --store. In Kubernetes, a drill restores the schedule's newest good backup.",
     **rejected(
         "requires --store. In Kubernetes, the schedule's spec.drill configures the drill.",
-        *("wal_archive", "folder", "query", "database", "heapallindexed"),
+        "wal_archive",
+        "folder",
+        "query",
+        "database",
+        "heapallindexed",
     ),
     "allow_unencrypted": RESTORE["allow_unencrypted"],
 }
@@ -134,7 +156,13 @@ BACKUP_SQLITE: Mapping[str, str] = {
     **_KUBERNETES,
     **_not_for_sqlite(
         "a backup is always the whole file, as one object",
-        *("method", "form", "pgdata", "jobs", "level", "incremental", "max_increments"),
+        "method",
+        "form",
+        "pgdata",
+        "jobs",
+        "level",
+        "incremental",
+        "max_increments",
     ),
     "timeout": "--timeout requires NAME, in Kubernetes.",
 }

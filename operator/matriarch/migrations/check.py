@@ -76,7 +76,7 @@ async def check_source(copy: Copy, source: MigrationSource, options: CheckOption
         ]
         report.not_checked += await _other_schemas(database, HISTORY_TABLES[source.tool])
         # The history has the errors of earlier deploys, which may quote rows.
-        history = tuple(replace(each, error="`matriarch migrate status` shows why.") for each in plan.migrations)
+        history = tuple(replace(entry, error="`matriarch migrate status` shows why.") for entry in plan.migrations)
         check_plan(replace(plan, migrations=history), plan.pending, allow_missing=options.allow_missing)
         if not plan.pending:
             return
@@ -93,7 +93,9 @@ async def check_source(copy: Copy, source: MigrationSource, options: CheckOption
     if not is_empty:
         rehearsal = _without_values(rehearsal, "\n".join(file.sql for file in source.files))
         # The rehearsal shows what these statements really did.
-        report.findings = tuple(f for f in plan.findings if f.kind != "Destructive" or rehearsal.failure)
+        report.findings = tuple(
+            finding for finding in plan.findings if finding.kind != "Destructive" or rehearsal.failure
+        )
     _judge(rehearsal, options, report)
     if is_empty:
         refuse_findings(plan.findings, options.allow_destructive)
@@ -116,8 +118,8 @@ async def check_command(
             report.not_checked.append(_NEWER_THAN_BACKUP)
     rehearsal = await command.rehearse(copy, options.scratch, options.echo, observer, on_copy_missed)
     report.not_checked += [
-        f"The command drops or renames {each.describe()}, which is absent in the backup. It may have data by now."
-        for each in interim
+        f"The command drops or renames {loss.describe()}, which is absent in the backup. It may have data by now."
+        for loss in interim
     ]
     _judge(_without_values(rehearsal), options, report)
 

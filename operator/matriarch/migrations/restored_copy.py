@@ -199,7 +199,7 @@ async def _isolated_server(options: CopyOptions) -> AsyncIterator[TemporaryServe
 
 
 async def _load_logical(server: TemporaryServer, opened: OpenedManifest, request: RestoreRequest, database: str) -> str:
-    database = _choose_database([each.name for each in opened.details.databases], database)
+    database = _choose_database([entry.name for entry in opened.details.databases], database)
     request.tracker.step("Starting")
     await server.start_for(opened, database)
     task = replace(request.task, databases=(database,))
@@ -269,7 +269,10 @@ async def _prepare(server: TemporaryServer, database: str, options: CopyOptions)
     if options.loopback:
         host = f"127.0.0.1:{parameters['port']}"
         parameters = {"sslmode": "verify-full", "sslrootcert": str(server.folder / "ca.crt")}
-    parameters |= {name: value for name, value in (("schema", options.schema), ("options", options.options)) if value}
+    if options.schema:
+        parameters["schema"] = options.schema
+    if options.options:
+        parameters["options"] = options.options
     url = f"postgresql://{quote(role, safe='')}:{password}@{host}/{quote(database, safe='')}?{urlencode(parameters)}"
     return Copy(url, original, server.server)
 

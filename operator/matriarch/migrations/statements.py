@@ -36,7 +36,7 @@ def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
     pieces: list[str] = []
     start: int | None = None
     line = 1
-    counted = 0
+    counted_up_to = 0
     depth = 0
     for kind, begin, end in tokens.scan(sql, engine):
         token = sql[begin:end]
@@ -46,8 +46,8 @@ def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
                 pieces.append(";")
                 continue
             if start is not None:
-                line = line + sql.count("\n", counted, start)
-                counted = start
+                line = line + sql.count("\n", counted_up_to, start)
+                counted_up_to = start
                 yield Statement(line, sql[start:begin], code)
             pieces = []
             start = None
@@ -57,7 +57,9 @@ def split_statements(sql: str, engine: Engine) -> Iterator[Statement]:
             start = end - len(token.lstrip())
         depth += {"(": 1, ")": -1}.get(token, 0)
         if kind == "name":  # In `TABLE"a"ADD`, the name needs spaces to look like any other.
-            token = " " * sql[begin - 1 : begin].isalnum() + token + " " * sql[end : end + 1].isalnum()
+            space_before = " " if sql[begin - 1 : begin].isalnum() else ""
+            space_after = " " if sql[end : end + 1].isalnum() else ""
+            token = space_before + token + space_after
         pieces.append({"comment": " ", "string": "''"}.get(kind, token))
 
 

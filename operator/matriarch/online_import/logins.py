@@ -85,9 +85,8 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
             logins[name] = new.name
             changes = [*_changed_attributes(old, new)]
             if not (old.superuser or new.superuser):
-                changes += _changed_privileges(
-                    *await together(_privileges(run, source, name), _privileges(run, target, new.name))
-                )
+                before, after = await together(_privileges(run, source, name), _privileges(run, target, new.name))
+                changes += _changed_privileges(before, after)
             if changes:
                 label = name if name == new.name else f"{name}, as {new.name},"
                 differences.append(Finding("warning", "LoginRights", f"On the target, {label} {'; '.join(changes)}."))
@@ -138,18 +137,20 @@ def _changed_privileges(old: Privileges, new: Privileges) -> list[str]:
 async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[Finding]:
     source = run.source
     target = run.target
-    ours = await _stored_settings(run, source)
+    source_settings = await _stored_settings(run, source)
     target_settings = await _stored_settings(run, target)
     old_defaults, new_defaults = await together(server_defaults(source), server_defaults(target))
     restricted = await names(target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
+    shared_defaults = old_defaults.keys() & new_defaults.keys()
     changes = defaultdict(list)
     for login, counterpart in logins.items():
-        old = {each.name: each.value for each in ours if each.role in ("", login)}
-        new = {each.name: each.value for each in target_settings if each.role in ("", counterpart)}
-        for name in sorted(old.keys() | new.keys() | (old_defaults.keys() & new_defaults.keys())):
+        old = {setting.name: setting.value for setting in source_settings if setting.role in ("", login)}
+        new = {setting.name: setting.value for setting in target_settings if setting.role in ("", counterpart)}
+        for name in sorted({*old, *new, *shared_defaults}):
             before = (old_defaults | old).get(name, "the default")
             after = (new_defaults | new).get(name, "the default")
-            if not same_value(run.state.renamed_roles.get(before, before) if name == "role" else before, after):
+            expected = run.state.renamed_roles.get(before, before) if name == "role" else before
+            if not same_value(expected, after):
                 changes[name, before, after, name in old].append(counterpart)
     differences = []
     for (name, before, after, was_stored), roles in changes.items():
@@ -170,9 +171,10 @@ async def _stored_settings(run: ImportRun, side: Side) -> list[StoredSetting]:
         (role, name): value for role, name, value in reversed(run.state.copied.get(f"{side.name} defaults", []))
     }
     settings = []
-    for each in await read_stored_settings(side.session, ["", side.database]):
-        if each.database and (original := replaced.get((each.role, each.name))) is not None:
-            settings += [each._replace(value=original)] if original else []
-        elif not is_closing_setting(each):
-            settings.append(each)
-    return sorted(settings, key=lambda each: (bool(each.role), bool(each.database)))
+    for setting in await read_stored_settings(side.session, ["", side.database]):
+        if setting.database and (original := replaced.get((setting.role, setting.name))) is not None:
+            if original:
+                settings.append(setting._replace(value=original))
+        elif not is_closing_setting(setting):
+            settings.append(setting)
+    return sorted(settings, key=lambda setting: (bool(setting.role), bool(setting.database)))

@@ -27,10 +27,12 @@ class Audit:
             counts[finding.id] += 1
             if counts[finding.id] <= MAX_PER_KIND:
                 kept.append(finding)
-        cut = [
-            f"Not listed: {n - MAX_PER_KIND} more {kind} findings." for kind, n in counts.items() if n > MAX_PER_KIND
+        omissions = [
+            f"Not listed: {count - MAX_PER_KIND} more {kind} findings."
+            for kind, count in counts.items()
+            if count > MAX_PER_KIND
         ]
-        return cls(tuple(kept), (*not_checked, *cut))
+        return cls(tuple(kept), (*not_checked, *omissions))
 
     @classmethod
     def unreadable(cls, subject: str, error: Exception) -> Audit:

@@ -34,7 +34,7 @@ def audit_cluster(name: str, namespace: str | None) -> Audit:
         result = Audit() if cluster["spec"].get("engine") == "sqlite" else await audit_secret_policy(kube)
         if not members:
             return await _audit_one(kube, cluster) + result
-        for member in (each["cluster"] for each in members):
+        for member in (entry["cluster"] for entry in members):
             note(printable(f"auditing {member}"))
             try:
                 result += _label_with_member(member, await _audit_one(kube, await get_cluster(kube, here, member)))

@@ -17,10 +17,10 @@ def show_status(*, as_json: bool) -> None:
     available, backups, *problems = status["conditions"]
     rows = [
         ("Health", status["health"]),
-        *(("Database", each["message"]) for each in (available, *problems)),
+        *(("Database", condition["message"]) for condition in (available, *problems)),
         ("Backups", backups["message"]),
         *(("Store", address) for address in status["stores"]),
-        *(("Migrations", each["message"]) for each in status["migrations"]),
+        *(("Migrations", migration["message"]) for migration in status["migrations"]),
     ]
     terminal.show_result(status, terminal.table(rows[0], rows[1:]), as_json=as_json)
     if backups["reason"] in ("NoBackup", "Overdue"):

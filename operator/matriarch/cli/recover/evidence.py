@@ -29,12 +29,11 @@ async def keep_backups(context: Context, step: RecoveryStep) -> StepResult:
     """WAL expiry needs no change, because it keeps all WAL since the oldest physical backup."""
     kube = context.kube
     namespace = context.namespace
-    schedules = [
-        each for each in await kube.list("BackupSchedule", namespace) if each["spec"]["cluster"] == step.subject
-    ]
+    all_schedules = await kube.list("BackupSchedule", namespace)
+    schedules = [schedule for schedule in all_schedules if schedule["spec"]["cluster"] == step.subject]
     for schedule in schedules:
         await kube.patch("BackupSchedule", namespace, schedule["metadata"]["name"], {"spec": {"suspend": True}})
-    backups = [each for each in await backups_of(kube, namespace, step.subject) if is_true(each, "Complete")]
+    backups = [backup for backup in await backups_of(kube, namespace, step.subject) if is_true(backup, "Complete")]
     for backup in backups:
         await kube.patch("Backup", namespace, backup["metadata"]["name"], _PINNED)
     return done(f"Suspended BackupSchedules: {len(schedules)}. Pinned Backups: {len(backups)}.")

@@ -10,6 +10,8 @@ from matriarch.common.errors import Refused
 
 PREFIXES = ("BACKUP_", "REPLICATION_")
 BOOLEANS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
+_MAX_QUOTED_LENGTH = 80
+_MAY_HOLD_SECRET = re.compile(r"[=\n{]|.@")  # another assignment or line, JSON, or user@host
 
 
 @dataclass(slots=True)
@@ -25,7 +27,9 @@ class Settings:
     """The variables. An empty one counts as unset. The accessors raise Refused (BadValue) for an invalid value."""
 
     def __init__(self, variables: Mapping[str, str]) -> None:
-        self.given = {name: v.strip() for name, v in variables.items() if name.startswith(PREFIXES) and v.strip()}
+        self.given = {
+            name: value.strip() for name, value in variables.items() if name.startswith(PREFIXES) and value.strip()
+        }
         self.notes = Notes()
 
     def names(self, prefix: str) -> list[str]:
@@ -57,7 +61,9 @@ class Settings:
 
 def quoted(value: str) -> str:
     """Quote a value for a message, unless it may contain another setting or the credentials of a URL."""
-    return repr(value) if len(value) <= 80 and not re.search(r"[=\n{]|.@", value) else "the given value"
+    if len(value) > _MAX_QUOTED_LENGTH or _MAY_HOLD_SECRET.search(value):
+        return "the given value"
+    return repr(value)
 
 
 def bad_value(message: str) -> Refused:

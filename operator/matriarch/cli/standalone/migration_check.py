@@ -68,21 +68,21 @@ def check(
 
     async def work() -> MatriarchError | None:
         try:
-            place = copy_options(data.url, options.scratch, loopback=isinstance(migrations, LocalCommand))
-            place = replace(place, database=data.database or place.database)
+            copy_settings = copy_options(data.url, options.scratch, loopback=isinstance(migrations, LocalCommand))
+            copy_settings = replace(copy_settings, database=data.database or copy_settings.database)
             if isinstance(migrations, LocalCommand):
-                async with _make_copy(data, place, report, tracker, stop) as copy:
+                async with _make_copy(data, copy_settings, report, tracker, stop) as copy:
                     await run_command(migrations, copy)
                 return None
             source = migrations.read_source()
             allowed = [allowance_entry(source, entry) for entry in options.allow_destructive]
-            named = replace(
+            resolved_options = replace(
                 options, allow_destructive=allowed, new=list(_new_names(source, options.new)), progress=on_progress
             )
             engine = data.engine or ("sqlite" if source.provider == "sqlite" else None)
             url = migrations.url if data.url and not data.access else data.url
-            async with _make_copy(replace(data, url=url, engine=engine), place, report, tracker, stop) as copy:
-                await check_source(copy, source, named, report)
+            async with _make_copy(replace(data, url=url, engine=engine), copy_settings, report, tracker, stop) as copy:
+                await check_source(copy, source, resolved_options, report)
         except MatriarchError as error:
             return error
         return None
@@ -93,15 +93,16 @@ def check(
         failed = None if error is None else {"reason": getattr(error, "reason", ""), "message": str(error)}
         terminal.show_json({"safe": error is None, **encode(report), "error": failed})
     else:
-        terminal.show((format_markdown if output == "markdown" else format_text)(report, error))
+        format_report = format_markdown if output == "markdown" else format_text
+        terminal.show(format_report(report, error))
     if error is not None:
         terminal.fail(error)
 
 
-def _new_names(source: MigrationSource, given: Collection[str]) -> Iterator[str]:
+def _new_names(source: MigrationSource, arguments: Collection[str]) -> Iterator[str]:
     """A list from `git diff` may also have other files of the folder, such as down migrations and snapshots."""
     names = {file.name for file in source.files}
-    for text in given:
+    for text in arguments:
         if (name := migration_name(source, text)) in names:
             yield name
         elif not Path(text).is_file():
@@ -110,7 +111,7 @@ def _new_names(source: MigrationSource, given: Collection[str]) -> Iterator[str]
 
 @contextlib.asynccontextmanager
 async def _make_copy(
-    data: CheckedData, place: CopyOptions, report: CheckReport, tracker: ProgressTracker, stop: StopFlag
+    data: CheckedData, options: CopyOptions, report: CheckReport, tracker: ProgressTracker, stop: StopFlag
 ) -> AsyncIterator[Copy]:
     if (access := data.access) is not None:
         store = await in_thread(access.open_cluster)
@@ -127,7 +128,7 @@ async def _make_copy(
             store,
             access.keys,
             backup.name,
-            place,
+            options,
             allow_unencrypted=not access.encrypts,
             record_failure=False,
             tracker=tracker,
@@ -140,14 +141,15 @@ async def _make_copy(
             yield copy
     elif data.url is not None:
         await require_programs_for(data.url)
-        async with temporary_folder(place.scratch) as folder:
+        async with temporary_folder(options.scratch) as folder:
             store = open_store(StoreSpec(local=LocalStore(path=str(folder))), stop)
             task = BackupTask(encryption=False)
-            name, _ = await back_up(Transfer(store, (), tracker, stop), data.url, task, place.scratch, prefer="any")
-            async with restored_copy(store, (), name, place, tracker=tracker, stop=stop) as copy:
+            name, _ = await back_up(Transfer(store, (), tracker, stop), data.url, task, options.scratch, prefer="any")
+            async with restored_copy(store, (), name, options, tracker=tracker, stop=stop) as copy:
                 report.checked_on = "a new copy of the database"
                 yield copy
     else:
-        async with empty_copy(data.engine or "postgresql", place) as copy:
-            report.checked_on = f"an empty {'SQLite' if data.engine == 'sqlite' else 'PostgreSQL'} database"
+        async with empty_copy(data.engine or "postgresql", options) as copy:
+            engine_name = "SQLite" if data.engine == "sqlite" else "PostgreSQL"
+            report.checked_on = f"an empty {engine_name} database"
             yield copy

@@ -43,12 +43,12 @@ def parse_assignments(option: str, arguments: list[str], form: str) -> dict[str,
 
 
 def parse_units(arguments: list[str]) -> dict[str, Unit]:
-    known = {unit.value: unit for unit in Unit}
-    known |= {"s": Unit.SECONDS, "ms": Unit.MILLISECONDS, "us": Unit.MICROSECONDS, "ns": Unit.NANOSECONDS}
-    stated = parse_assignments("--unit", arguments, "TABLE.COLUMN=UNIT")
-    if unknown := set(stated.values()) - known.keys():
+    units_by_name = {unit.value: unit for unit in Unit}
+    units_by_name |= {"s": Unit.SECONDS, "ms": Unit.MILLISECONDS, "us": Unit.MICROSECONDS, "ns": Unit.NANOSECONDS}
+    assignments = parse_assignments("--unit", arguments, "TABLE.COLUMN=UNIT")
+    if unknown := set(assignments.values()) - units_by_name.keys():
         usage(f"{min(unknown)!r} is not a unit. Use one of {', '.join(Unit)}.")
-    return {name: known[unit] for name, unit in stated.items()}
+    return {name: units_by_name[unit] for name, unit in assignments.items()}
 
 
 def parse_zone(name: str | None) -> ZoneInfo | None:

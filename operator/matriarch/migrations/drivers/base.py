@@ -19,8 +19,17 @@ from matriarch.migrations.steps import StatementGroup
 if TYPE_CHECKING:
     from matriarch.migrations.comparison.state import ValueReader
 
-LOCK_MODES = ("AccessShareLock", "RowShareLock", "RowExclusiveLock", "ShareUpdateExclusiveLock", "ShareLock",
-              "ShareRowExclusiveLock", "ExclusiveLock", "AccessExclusiveLock", "DatabaseWriteLock")  # fmt: skip
+LOCK_MODES = (
+    "AccessShareLock",
+    "RowShareLock",
+    "RowExclusiveLock",
+    "ShareUpdateExclusiveLock",
+    "ShareLock",
+    "ShareRowExclusiveLock",
+    "ExclusiveLock",
+    "AccessExclusiveLock",
+    "DatabaseWriteLock",
+)
 """From the weakest to the strongest. The last is SQLite's only lock."""
 
 

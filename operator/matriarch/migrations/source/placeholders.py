@@ -9,7 +9,11 @@ from dataclasses import dataclass, field, replace
 from matriarch.migrations.source.comments import tokens
 from matriarch.migrations.source.model import MigrationFile
 
-_GOOSE = re.compile(r"[$\\]\$|\$(?P<bare>[A-Za-z_]\w*)|\$\{(?P<name>\w+)(?P<operator>:?-|\?)?(?P<rest>[^}]*)\}")
+_GOOSE = re.compile(
+    r"[$\\]\$"  # an escaped dollar sign
+    r"|\$(?P<bare>[A-Za-z_]\w*)"  # $NAME
+    r"|\$\{(?P<name>\w+)(?P<operator>:?-|\?)?(?P<rest>[^}]*)\}"  # ${NAME} or ${NAME:-default}
+)
 _GOOSE_REGION = re.compile(
     r"^--\s*\+goose\s+envsub on\b.*?(?=^--\s*\+goose\s+envsub off\b|\Z)", re.IGNORECASE | re.MULTILINE | re.DOTALL
 )
@@ -26,7 +30,7 @@ def replace_flyway(file: MigrationFile, values: Mapping[str, str], prefix: str, 
     escaped = r"(?<!\$)" if prefix == "${" else ""  # Flyway leaves `$${name}` alone, as in the array `$${admin}$$`.
     pattern = re.compile(rf"{escaped}{re.escape(prefix)}(?P<name>[A-Za-z_][\w.:-]*?){re.escape(suffix)}")
     try:
-        return replace(file, up_sql=_substitute(file.sql, pattern, lambda found: values.get(found["name"].lower())))
+        return replace(file, up_sql=_substitute(file.sql, pattern, lambda match: values.get(match["name"].lower())))
     except KeyError as missing:
         hint = f" If it is ordinary text, put placeholderReplacement=false into {file.name}.sql.conf."
         return replace(file, refusal=_no_value(missing) + hint)
@@ -49,7 +53,8 @@ def replace_goose(file: MigrationFile, placeholders: Placeholders) -> MigrationF
         if match["rest"] and (operator is None or "$" in match["rest"]):
             raise ValueError(match[0])
         value = placeholders.given.get(name, placeholders.environment.get(name))
-        return match["rest"] if (operator == "-" and value is None) or (operator == ":-" and not value) else value
+        uses_default = (operator == "-" and value is None) or (operator == ":-" and not value)
+        return match["rest"] if uses_default else value
 
     try:
         return replace(file, up_sql=_GOOSE_REGION.sub(lambda part: _substitute(part[0], _GOOSE, value_of), file.sql))

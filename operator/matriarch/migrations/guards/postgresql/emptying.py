@@ -150,7 +150,7 @@ class EmptyingCheck:
         return await has_rows(self._session, oid, more_than=self._inserted[oid], may_lock=True)
 
     def _deletes_without_condition(self, oid: int) -> bool:
-        data = ExistingData([each.table for each in self._with_root(oid)], "postgresql")
+        data = ExistingData([definition.table for definition in self._with_root(oid)], "postgresql")
         return any(suspicion.rule == "delete-without-where" for suspicion in data.apply(self._statements[0], ()))
 
     def _with_root(self, oid: int) -> list[TableDefinition]:

@@ -9,6 +9,10 @@ from matriarch.sql.server import Session
 DYNAMIC_SQL = r"\b(EXECUTE(?!\s+(FUNCTION|PROCEDURE|ON)\b)|\w+_to_xml\w*|crosstab\d?|ts_stat)\b"
 
 _AFTER_QUALIFIER = re.compile(r'(?<=[\w"])\.(\w+|"\w+")')
+# A lookahead, so that every quote is tried as an opening one. Names have at most 63 characters.
+_QUOTED_NAME = re.compile(r'(?="((?:[^"]|""){1,63})")')
+_WORD = re.compile(r"[^\W\d]\w{0,62}")
+_WORD_WITH_DOLLARS = re.compile(r"[^\W\d][\w$]{0,62}")  # `$` may be part of a name, or start a dollar quote
 _RELATIONS = """
     SELECT oid FROM (
         SELECT oid, relname, relnamespace FROM pg_class WHERE relname = ANY (ARRAY(SELECT unnest($1::text[])::name))
@@ -24,15 +28,15 @@ _RELATIONS = """
 
 
 def fold(text: str) -> str:
-    """PostgreSQL changes the case of ASCII letters only, in names."""
+    """Convert only ASCII letters to lower case, as PostgreSQL does with names."""
     return text.encode().lower().decode()
 
 
 def possible_names(code: str) -> set[str]:
     """Return everything that could be a name, also inside strings and comments, both as written and in lower case."""
-    names = {name.replace('""', '"') for name in re.findall(r'(?="((?:[^"]|""){1,63})")', code)}
-    names.update(re.findall(r"[^\W\d]\w{0,62}", code))
-    names.update(re.findall(r"[^\W\d][\w$]{0,62}", code))
+    names = {name.replace('""', '"') for name in _QUOTED_NAME.findall(code)}
+    names.update(_WORD.findall(code))
+    names.update(_WORD_WITH_DOLLARS.findall(code))
     return names | {fold(name) for name in names}
 
 
