@@ -10,6 +10,9 @@ import re
 SEGMENT_SIZE = 16 * 1024 * 1024  # initdb's default, which the agent always uses
 PAGE_SIZE = 8192  # XLOG_BLCKSZ in every distribution's build
 
+_PAGE_HEADER_SIZE = 24  # XLogPageHeaderData
+_SEGMENT_HEADER_SIZE = 40  # XLogLongPageHeaderData, on the first page of a segment
+
 _TEXT = re.compile(r"([0-9A-Fa-f]{1,8})/([0-9A-Fa-f]{1,8})")
 
 
@@ -28,6 +31,15 @@ def format_lsn(lsn: int) -> str:
         msg = f"not an LSN: {lsn}"
         raise ValueError(msg)
     return f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}"
+
+
+def skip_page_header(lsn: int) -> int:
+    """Return where the next record starts, if the previous one ends at `lsn`."""
+    if lsn % SEGMENT_SIZE == 0:
+        return lsn + _SEGMENT_HEADER_SIZE
+    if lsn % PAGE_SIZE == 0:
+        return lsn + _PAGE_HEADER_SIZE
+    return lsn
 
 
 def segment_name(timeline: int, lsn: int, segment_size: int = SEGMENT_SIZE) -> str:

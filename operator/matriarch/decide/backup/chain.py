@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from matriarch.postgres.lsn import format_lsn
+from matriarch.postgres.lsn import format_lsn, skip_page_header
 from matriarch.postgres.timeline import Switch, WalPosition, follows
 
 MAX_INCREMENTS = 6
@@ -131,7 +131,9 @@ def covering_summaries(wanted: Iterable[WalRange], summaries: Iterable[WalRange]
     known = sorted(summaries)
     used: list[WalRange] = []
     for piece in wanted:
-        at = piece.start
+        # A timeline starts at a page boundary if the promotion follows a segment switch, as on an idle server.
+        # PostgreSQL then summarizes from the first record, and no summary covers the page header.
+        at = skip_page_header(piece.start)
         for summary in known:
             if summary.timeline != piece.timeline or summary.end <= at or at >= piece.end:
                 continue

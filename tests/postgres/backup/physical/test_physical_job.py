@@ -151,8 +151,9 @@ async def test_a_member_without_a_dns_record_is_reached_at_the_address_on_its_vo
     assert (await backup_job(box, one, tmp_path, system).run()).reason == Reason.COMPLETED
 
 
+@pytest.mark.parametrize("at_segment_boundary", [False, True])
 async def test_incremental_only_job_never_takes_a_full_backup_and_survives_a_failover(
-    box: Box, tools: Path, tmp_path: Path, resolved: None
+    box: Box, tools: Path, tmp_path: Path, resolved: None, at_segment_boundary: bool
 ) -> None:
     one = await box.primary()
     two = await box.standby(2, one)
@@ -169,8 +170,12 @@ async def test_incremental_only_job_never_takes_a_full_backup_and_survives_a_fai
     assert not catalog.read_catalog(local_store(tmp_path / "store")).manifests
 
     full = await back_up(one)
-    replayed = f"SELECT pg_last_wal_replay_lsn() >= '{full.backup.snapshot_lsn}'"
-    await eventually(lambda: two.value(replayed), "the replay of the backup")
+    await one.sql("DELETE FROM t WHERE i = 1")
+    if at_segment_boundary:
+        await one.sql("SELECT pg_switch_wal()")
+    end_of_wal = await one.value("SELECT pg_current_wal_flush_lsn()::text")
+    replayed = f"SELECT pg_last_wal_replay_lsn() >= '{end_of_wal}'"
+    await eventually(lambda: two.value(replayed), "the replay of all WAL")
     await two.sql("SELECT pg_promote()")
     await two.sql("CREATE TABLE notes ()", database="postgres", synchronous_commit="local")
     result = await back_up(two, incremental_only=True)

@@ -100,6 +100,22 @@ def test_summaries_have_to_cover_everything() -> None:
     assert covering_summaries((), []) == ()
 
 
+@pytest.mark.parametrize(
+    ("timeline_start", "summary_start", "is_covered"),
+    [
+        pytest.param(0x6000000, 0x6000028, True, id="segment header"),
+        pytest.param(0x6002000, 0x6002018, True, id="page header"),
+        pytest.param(0x6000000, 0x6000000, True, id="summary includes the header"),
+        pytest.param(0x6000000, 0x6000040, False, id="header and a record"),
+        pytest.param(0x6000100, 0x6000118, False, id="record as long as a header"),
+    ],
+)
+def test_page_header_at_the_start_of_a_timeline_needs_no_summary(timeline_start, summary_start, is_covered):
+    required = WalRange(2, timeline_start, 0x7000028)
+    summary = WalRange(2, summary_start, 0x7000028)
+    assert (covering_summaries([required], [summary]) == (summary,)) == is_covered
+
+
 def summaries(*ends: int, digest: str = "a") -> dict[WalRange, str]:
     """Return consecutive WAL summaries. `digest` applies to the last one."""
     pieces = [WalRange(1, start, end) for start, end in pairwise(ends)]
@@ -125,7 +141,7 @@ def test_divergence_is_detected_from_wal_summaries(
     assert find_divergence(before, now) == expected
 
 
-@given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 20)), max_size=8), st.integers(0, 20), st.integers(1, 20))
+@given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 20)), max_size=8), st.integers(1, 20), st.integers(1, 20))
 def test_covering_summaries_returns_full_coverage_or_a_gap(
     pieces: list[tuple[int, int]], start: int, length: int
 ) -> None:
