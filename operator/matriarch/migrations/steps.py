@@ -49,8 +49,10 @@ class StatementGroup:
 
     def batches(self) -> Iterator[tuple[Statement, ...]]:
         """Yield the statements one by one, but consecutive INSERTs and UPDATEs together, to save round trips."""
-        for is_write, run in groupby(self.statements, lambda statement: bool(statement.match(r"(INSERT|UPDATE)\b"))):
-            if is_write:
+        for is_batchable, run in groupby(
+            self.statements, lambda statement: bool(statement.match(r"(INSERT|UPDATE)\b"))
+        ):
+            if is_batchable:
                 yield tuple(run)
             else:
                 yield from ((statement,) for statement in run)

@@ -62,8 +62,8 @@ async def reason_to_pause(source: Side, table: ImportedTable) -> str | None:
         return "OtherOwner"
     if table.unlogged:
         return "UnloggedTables"
-    can_get_key = table.unique_index if table.needs_identity else table.has_primary_key
-    if table.has_key or can_get_key:
+    has_usable_index = table.unique_index if table.needs_identity else table.has_primary_key
+    if table.has_key or has_usable_index:
         return None
     try:
         # This fails if a column's type has no equality operator.

@@ -133,5 +133,7 @@ def dead_branches(histories: Mapping[int, bool], position: WalPosition, line_of:
     in its own history, with a switch point that goes backwards. If pointed at another timeline, it would reject that
     one as "not a child".
     """
-    ancestors = {s.timeline for s in line_of}
-    return tuple(sorted(n for n, real in histories.items() if real and n > position.timeline and n not in ancestors))
+    followed_timelines = {s.timeline for s in line_of}
+    return tuple(
+        sorted(n for n, real in histories.items() if real and n > position.timeline and n not in followed_timelines)
+    )

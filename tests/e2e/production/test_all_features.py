@@ -160,7 +160,7 @@ def backup_and_drill(shop):
     wait("a scheduled backup", lambda: schedule().get("lastSuccess"), timeout=TIMEOUT, show=lambda: str(schedule()))
     shop.kubectl.patch("backupschedule", "shop", shop.namespace, {"spec": shop.spec("BackupSchedule")})
     shop.kubectl.run("annotate", "-n", shop.namespace, "backupschedule/shop", "matriarch.dev/drill=1")
-    shop.wait_until("backupschedule", "shop", "Restorable")
+    shop.until("backupschedule", "shop", "Restorable")
 
 
 def backfill(shop):

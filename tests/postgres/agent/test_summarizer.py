@@ -72,10 +72,10 @@ async def test_status_includes_lag_for_controller_but_not_for_peers(
     served = api.Api(
         _instance(one),
         Tls(one.paths.secret),
-        elect=_write_segments,
-        won=_write_segments,
-        switchover=_write_segments,
-        restart=_write_segments,
+        elect=_noop,
+        won=_noop,
+        switchover=_noop,
+        restart=_noop,
     )
     await served.start()
     try:
@@ -100,7 +100,7 @@ async def test_status_includes_lag_for_controller_but_not_for_peers(
 def _instance(member: Member) -> Instance:
     """Build an `Instance` with only the parts that the status route needs."""
     unused: Any = None
-    leases = Leases(unused, "orders", "n", {}, keep=_write_segments)
+    leases = Leases(unused, "orders", "n", {}, keep=_noop)
     env = Environment("orders", "n", member.instance, member.address, "pod", "node", "claim")
     files = MemberFiles(member.paths.volume / "member")
     instance = Instance(env, files, unused, leases, unused, unused, member.server, unused, unused)
@@ -108,7 +108,7 @@ def _instance(member: Member) -> Instance:
     return instance
 
 
-def _write_segments(*_: object) -> None: ...
+def _noop(*_: object) -> None: ...
 
 
 async def _write(member: Member) -> None:

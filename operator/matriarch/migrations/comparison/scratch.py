@@ -189,8 +189,9 @@ class Scratch:
         """
         is_listed = False
 
-        def judge_blobs(old_blob: Any, new_blob: Any) -> int:
+        def judge_blobs(*blobs: Any) -> int:
             nonlocal is_listed
+            old_blob, new_blob = blobs
             old = self._decode(old_blob)
             new = self._decode(new_blob)
             verdict = judge(old, new, column.old.type, column.new.type)

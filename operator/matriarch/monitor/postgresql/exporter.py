@@ -43,7 +43,7 @@ _TABLE_DATABASES = f"""SELECT datname FROM pg_database
       AND datname <> '{STATISTICS_DATABASE}' ORDER BY datname <> $1, oid LIMIT {MAX_TABLE_DATABASES}"""  # noqa: S608
 
 
-class _CollectorRun(NamedTuple):
+class _CollectorStep(NamedTuple):
     collector: str
     database: str = ""
 
@@ -60,7 +60,7 @@ class Exporter:
         self._sizes = Cached(self._collect_sizes, SIZES_MAX_AGE)
         self._custom = Cached(self._collect_custom, CUSTOM_MAX_AGE)
         self._last_settings = Metrics()  # alerts divide by these, so they stay when a scrape times out
-        self._failures: dict[_CollectorRun, _Failure] = {}
+        self._failures: dict[_CollectorStep, _Failure] = {}
         """The error of each step that failed at its last attempt."""
 
     async def collect(self) -> Metrics:
@@ -162,7 +162,7 @@ class Exporter:
     @contextlib.contextmanager
     def _attempt(self, collector: str, database: str = "") -> Iterator[None]:
         """Continue after a step that fails, and log its error unless it is the same as last time."""
-        step = _CollectorRun(collector, database)
+        step = _CollectorStep(collector, database)
         try:
             yield
         except (*DATABASE_ERRORS, ValueError, OverflowError) as error:

@@ -131,7 +131,7 @@ class _Source:
         self.digest = hashlib.sha256()
         self.size = 0
         self._pieces = self._opened(store, wanted, sealing, role)
-        self._unread = b""
+        self._current_piece = b""
         self._at = 0
 
     def _opened(self, store: Store, pack: Pack, sealing: Sealing, role: str) -> Iterator[bytes]:
@@ -151,13 +151,13 @@ class _Source:
                 raise damaged_object_error(pack.path, "its object ID does not match the backup")
 
     def read(self, size: int = -1) -> bytes:
-        while self._at >= len(self._unread):
+        while self._at >= len(self._current_piece):
             piece = next(self._pieces, None)
             if piece is None:
                 return b""
-            self._unread = piece
+            self._current_piece = piece
             self._at = 0
-        part = self._unread[self._at :] if size < 0 else self._unread[self._at : self._at + size]
+        part = self._current_piece[self._at :] if size < 0 else self._current_piece[self._at : self._at + size]
         self._at += len(part)
         return part
 

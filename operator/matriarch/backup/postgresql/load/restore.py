@@ -370,7 +370,7 @@ async def _fill_and_switch(
             sequences=sum(len(d.sequences) for d in selected),
             amcheck=task.amcheck,
             subscriptions=subscriptions.format_subscriptions(
-                [(names[destination], name) for destination, name in disabled]
+                [(names[temporary_name], name) for temporary_name, name in disabled]
             ),
             own=own,
         )

@@ -195,8 +195,8 @@ class RowVisibility:
                 await session.execute("SET row_security = on")  # The policy may query other protected tables.
                 if not await has_rows_outside(session, oid, "false" if sets_tenant else policies.condition):
                     continue
-                may_be_left_over = reach.has(r"\bLOOP\b") if sets_tenant else setting.lower() not in self._settings
-                if may_be_left_over:
+                is_ambiguous = reach.has(r"\bLOOP\b") if sets_tenant else setting.lower() not in self._settings
+                if is_ambiguous:
                     raise StepError(
                         MigrationReason.FAILED,
                         f"The migration sets {setting}, but the statement would see all tenants' rows of {name}. Put "
