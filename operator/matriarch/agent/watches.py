@@ -54,14 +54,17 @@ async def watch_slices(instance: Instance) -> None:
         "EndpointSlice", env.namespace, labels={"matriarch.dev/cluster": env.cluster}
     ):
         name = obj["metadata"]["name"]
-        (deleted.add if kind == "DELETED" else deleted.discard)(name)
+        if kind == "DELETED":
+            deleted.add(name)
+        else:
+            deleted.discard(name)
         # A member's deleted slice is recreated, and its address stays valid. Keep the address, or its stream would be
         # terminated as coming from an unknown host.
         members = instance.config.instances if instance.config is not None else ()
-        for gone in deleted.difference(members):
-            deleted.remove(gone)
-            instance.addresses.pop(gone, None)
-            instance.poolers.pop(gone, None)
+        for obsolete_slice in deleted.difference(members):
+            deleted.remove(obsolete_slice)
+            instance.addresses.pop(obsolete_slice, None)
+            instance.poolers.pop(obsolete_slice, None)
         if kind == "DELETED":
             continue
         labels = obj["metadata"].get("labels") or {}
@@ -102,9 +105,11 @@ async def poll_lease(instance: Instance, *, every: float = 5.0, retry_after: flo
     """
     checked_epoch = 0
     while True:
-        due = boottime() + int((retry_after if "api" in instance.report.warnings else every) * SECOND)
-        while (left := due - boottime()) > 0:
-            await instance.heartbeat.next_view(left / SECOND, when=partial(_reads_now, instance, checked_epoch, due))
+        delay = retry_after if "api" in instance.report.warnings else every
+        due = boottime() + int(delay * SECOND)
+        is_read_due = partial(_reads_now, instance, checked_epoch, due)
+        while (remaining := due - boottime()) > 0:
+            await instance.heartbeat.next_view(remaining / SECOND, when=is_read_due)
             if _is_behind(instance, checked_epoch):
                 await next_tick(2)  # the watch usually delivers it first, and a read now would slow clients down
                 if _is_behind(instance, checked_epoch):
@@ -128,8 +133,8 @@ def _reads_now(instance: Instance, checked_epoch: int, due: int) -> bool:
 
 
 def _is_behind(instance: Instance, checked_epoch: int) -> bool:
-    known = instance.lease.epoch if instance.lease else 0
-    return any(p.epoch > max(known, checked_epoch) for p in instance.view.peers)
+    lease_epoch = instance.lease.epoch if instance.lease else 0
+    return any(p.epoch > max(lease_epoch, checked_epoch) for p in instance.view.peers)
 
 
 async def keep_running(name: str, work: Callable[[], asyncio.Future[None]], *, longest: float = 5.0) -> None:

@@ -59,7 +59,10 @@ _GATHERED = ("ready", "api_away", "architecture", "config_generation", "pending_
 
 
 def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: Env) -> float | None:
-    """Start health checks after a full reconcile, if they can replace the next ones. Return the seconds until that."""
+    """Start health checks after a full reconcile, if they can replace the next ones.
+
+    Return the seconds until the next full reconcile.
+    """
     if requeue is None or len(env.settled) <= requeue * FULL_RECONCILES_PER_SECOND:
         return requeue
     interval = min(len(env.settled) * SECONDS_PER_CLUSTER, MAX_INTERVAL)
@@ -106,7 +109,8 @@ def _trimmed_view(view: ClusterView, own_status: Object) -> ClusterView:
 
 def _seconds_until_slot(key: Key, interval: float) -> float:
     """Return the seconds until the key's fixed point in each interval, which spreads out work that began in a burst."""
-    return interval - (time.monotonic() + zlib.crc32(str(key).encode()) * _BATCH) % interval
+    offset = zlib.crc32(str(key).encode()) * _BATCH
+    return interval - (time.monotonic() + offset) % interval
 
 
 def _needs_polling(view: ClusterView) -> bool:
@@ -198,7 +202,8 @@ def _is_decision_due(settled: SettledCluster, now: datetime) -> bool:
 
 def _progress_gauges(view: ClusterView, current: Object) -> dict[str, float]:
     replication = view.blueprint.cluster.spec.replication
-    delayed = {d.instance for d in (replication.delayed if replication is not None else None) or ()}
+    delays = replication.delayed if replication is not None else None
+    delayed = {delay.instance for delay in delays or ()}
     return lag_gauges(current, delayed) | archive_gauges(current)
 
 
@@ -237,5 +242,10 @@ def _gathered(answers: Mapping[str, Mapping[str, Any]]) -> dict[str, list[Any]]:
 def _with_status(resource: Object, own_status: Object) -> str:
     """Return the parts of the resource that are needed to compute and write its status."""
     metadata = {name: resource["metadata"][name] for name in ("namespace", "name", "generation", "resourceVersion")}
-    kept = {"apiVersion": resource["apiVersion"], "kind": resource["kind"], "metadata": metadata, "status": own_status}
-    return json.dumps(kept, separators=(",", ":"))
+    trimmed = {
+        "apiVersion": resource["apiVersion"],
+        "kind": resource["kind"],
+        "metadata": metadata,
+        "status": own_status,
+    }
+    return json.dumps(trimmed, separators=(",", ":"))

@@ -6,7 +6,7 @@ The members of a sharded cluster then get a common restore point, to which a Res
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -41,6 +41,7 @@ from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, SCHEDULE_LAB
 from matriarch.resources.members import members
 
 POLL = 3.0  # seconds; the members' Backups are not watched
+_MAX_STEM = 59  # A label has 63 characters, which leaves four for a suffix such as `-s12`.
 PINNED_FOR = "matriarch.dev/pinned-for"
 """The label on a member's Backup that the operator pinned, with the name of the parent."""
 
@@ -77,7 +78,7 @@ def part_of(resource: Object | None, name: str) -> Part:
 
 def child_name(parent: str, member: str) -> str:
     """Return the name of a member's Backup or Restore. It fits a label."""
-    stem = parent if len(parent) <= 59 else f"{parent[:50]}{short_digest(parent, length=8)}"
+    stem = parent if len(parent) <= _MAX_STEM else f"{parent[:50]}{short_digest(parent, length=8)}"
     return f"{stem}-{member}"
 
 
@@ -107,16 +108,7 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
     assert context.cluster_object is not None
     sharded = _is_sharded(context)
     current = [m for m in members(context.cluster_object) if m["state"] != "Joining"]
-    listed = {entry["name"]: entry["backup"] for entry in status.get("members") or ()}
-    if sharded and "restorePoint" not in status:  # shards may have come or gone since the Backup began
-        listed = {member["name"]: listed[member["name"]] for member in current if member["name"] in listed}
-        desired = [m for m in current if m["name"] not in listed]
-    else:
-        desired = [] if listed else [m for m in current if m["state"] == "Active" and "primary" in m]
-    for member in desired:
-        manifest = _member_backup(backup, member)
-        await create_if_absent(env, manifest)
-        listed[member["name"]] = manifest["metadata"]["name"]
+    listed = await _create_member_backups(backup, status, current, env, sharded=sharded)
     if not listed:
         return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {context.name}.")
     if "backupName" not in status:
@@ -124,30 +116,55 @@ async def _back_up_members(backup: Object, status: Object, context: BackupContex
         status |= {"id": name.id, "backupName": str(name), "startedAt": rfc3339(context.now)}
     if "restorePoint" not in status:
         status["clusterSpec"] = spec_to_restore(context.cluster_object, listed)
+
     member_backups = {member: await env.kube.get("Backup", context.namespace, name) for member, name in listed.items()}
     parts = {member: part_of(member_backups[member], name) for member, name in listed.items()}
-    for name in (m["name"] for m in current if sharded and m["state"] == "Leaving" and m.get("buckets") == 0):
-        if name in parts and parts[name].phase is Phase.FAILED:  # its deletion has interrupted its backup
-            parts[name] = Part(listed[name], Phase.PENDING, "its shard is being removed.")
+    emptied_shards = [m["name"] for m in current if sharded and m["state"] == "Leaving" and m.get("buckets") == 0]
+    for shard in emptied_shards:
+        if shard in parts and parts[shard].phase is Phase.FAILED:  # its deletion has interrupted its backup
+            parts[shard] = Part(listed[shard], Phase.PENDING, "its shard is being removed.")
+
     verdict = combine("Backup", list(parts.values()), needs_all=sharded)
-    kept = [member for member in listed if verdict is not None or parts[member].phase is Phase.COMPLETE]
-    status["members"] = [{"name": member, "backup": listed[member]} for member in kept]
+    included = [member for member in listed if verdict is not None or parts[member].phase is Phase.COMPLETE]
+    status["members"] = [{"name": member, "backup": listed[member]} for member in included]
     if verdict is None:
-        status |= _totals([(member_backups[member] or {})["status"] for member in kept])
+        status |= _totals([(member_backups[member] or {})["status"] for member in included])
     return verdict
 
 
+async def _create_member_backups(
+    backup: Object, status: Object, current: Sequence[Mapping[str, Any]], env: Env, *, sharded: bool
+) -> dict[str, str]:
+    """Create the missing Backups of the current members. Return the names of all parts, by member."""
+    listed = {entry["name"]: entry["backup"] for entry in status.get("members") or ()}
+    if sharded and "restorePoint" not in status:  # shards may have joined or left since the Backup began
+        listed = {member["name"]: listed[member["name"]] for member in current if member["name"] in listed}
+        missing = [member for member in current if member["name"] not in listed]
+    elif listed:
+        return listed
+    else:
+        missing = [member for member in current if member["state"] == "Active" and "primary" in member]
+
+    for member in missing:
+        manifest = _member_backup(backup, member)
+        await create_if_absent(env, manifest)
+        listed[member["name"]] = manifest["metadata"]["name"]
+    return listed
+
+
 def _member_backup(backup: Object, member: Mapping[str, Any]) -> Object:
-    """A scheduled one has the name that the member's own schedule gives it, so that it is taken only once."""
-    own = backup["metadata"]
+    """Build a member's Backup. A scheduled one is named as by the member's own schedule, so that it runs only once."""
+    metadata = backup["metadata"]
+    namespace = metadata["namespace"]
     inherited = (MIGRATION, INCREMENTAL_ONLY, SCHEDULED_FOR)
-    annotations = {k: v for k, v in (own.get("annotations") or {}).items() if k in inherited}
+    annotations = {k: v for k, v in (metadata.get("annotations") or {}).items() if k in inherited}
     spec = {**backup["spec"], "cluster": member["cluster"], "method": "physical"}
-    schedule = f"{parent}-{member['name']}" if (parent := labels_of(backup).get(SCHEDULE_LABEL)) else None
+    parent_schedule = labels_of(backup).get(SCHEDULE_LABEL)
+    schedule = f"{parent_schedule}-{member['name']}" if parent_schedule else None
     scheduled = parse_time(annotations.get(SCHEDULED_FOR))
     if schedule and scheduled:
-        return backup_resource(own["namespace"], run_name(schedule, scheduled), spec, annotations, schedule)
-    part = backup_resource(own["namespace"], child_name(own["name"], member["name"]), spec, annotations, schedule)
+        return backup_resource(namespace, run_name(schedule, scheduled), spec, annotations, schedule)
+    part = backup_resource(namespace, child_name(metadata["name"], member["name"]), spec, annotations, schedule)
     part["metadata"]["ownerReferences"] = owner_references(backup, controller=False)
     return part
 
@@ -161,9 +178,9 @@ def _totals(statuses: list[Object]) -> Object:
 async def _record(backup: Object, status: Object, verdict: Verdict | None, env: Env) -> None:
     phase = Phase.RUNNING if "backupName" in status else Phase.PENDING
     if verdict is None:
-        taken = ", ".join(entry["backup"] for entry in status["members"])
+        part_names = ", ".join(entry["backup"] for entry in status["members"])
         phase = Phase.COMPLETE
-        verdict = Verdict.ready("Complete", f"The members' Backups are {taken}.")
+        verdict = Verdict.ready("Complete", f"The members' Backups are {part_names}.")
     elif verdict.readiness is Readiness.STALLED:
         phase = Phase.FAILED
     status |= one_shot_status(backup, phase, verdict, env.now())
@@ -200,11 +217,11 @@ async def _pin_members_backups(context: BackupContext, env: Env) -> None:
     parts of the last backup that can be restored.
     """
     complete = [b for b in context.backups if status_of(b).get("phase") == Phase.COMPLETE]
-    kept = [*complete[-1:], *context.open, *(b for b in complete if is_pinned(b) or b["status"]["id"] in context.read)]
-    needed = {entry["backup"] for backup in kept for entry in status_of(backup).get("members") or ()}
-    pinned = {
-        b["metadata"]["name"] for b in await env.kube.list("Backup", context.namespace, {PINNED_FOR: context.name})
-    }
+    pinned_or_read = [b for b in complete if is_pinned(b) or b["status"]["id"] in context.read]
+    protected = [*complete[-1:], *context.open, *pinned_or_read]
+    needed = {entry["backup"] for backup in protected for entry in status_of(backup).get("members") or ()}
+    pinned_parts = await env.kube.list("Backup", context.namespace, {PINNED_FOR: context.name})
+    pinned = {part["metadata"]["name"] for part in pinned_parts}
     for name in sorted(needed - pinned):
         member_backup = await env.kube.get("Backup", context.namespace, name)
         if member_backup is not None and not is_pinned(member_backup):

@@ -64,13 +64,13 @@ def _outage(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdic
 
 
 def _scaling_down(facts: ClusterSnapshot, lease: LeaseState) -> Verdict | None:
-    left = []
+    leaving = []
     keeping = []
     silent = []
     for instance in facts.instances:
         if instance.name in facts.desired.instances or not (instance.pod or instance.claim):
             continue
-        left.append(instance.name)
+        leaving.append(instance.name)
         if instance.pod and terminating_pvcs.keeps_replaced(lease, instance):
             keeping.append(instance.name)
             if instance.agent is None:
@@ -89,19 +89,18 @@ def _scaling_down(facts: ClusterSnapshot, lease: LeaseState) -> Verdict | None:
             f"the annotation {terminating_pvcs.FORGET_REPLACED} when that data is no longer needed."
         )
         return Verdict.working(OperationState.SCALING, message)
-    if left:
-        return Verdict.working(
-            OperationState.SCALING, f"Removing {', '.join(left)}.{_explain_delayed_removal(facts, lease, left)}"
-        )
+    if leaving:
+        explanation = _explain_delayed_removal(facts, lease, leaving)
+        return Verdict.working(OperationState.SCALING, f"Removing {', '.join(leaving)}.{explanation}")
     return None
 
 
 def _readiness(facts: ClusterSnapshot) -> Verdict:
     """Return the verdict for a cluster that serves, and on which no operation is under way."""
     desired = facts.desired
-    behind = [i for i in facts.instances if i.name in desired.instances and not is_instance_ready(i)]
-    if behind:
-        details = "; ".join(f"{i.name}: {describe(i)}" for i in behind)
+    unready = [i for i in facts.instances if i.name in desired.instances and not is_instance_ready(i)]
+    if unready:
+        details = "; ".join(f"{i.name}: {describe(i)}" for i in unready)
         return Verdict.working("InstancesNotReady", details)
     unaware = [i.name for i in facts.instances if i.agent and i.agent.config_generation < facts.config_generation]
     if unaware:
@@ -110,24 +109,24 @@ def _readiness(facts: ClusterSnapshot) -> Verdict:
     if facts.follows:  # the write pooler of a replica cluster admits no clients before a promotion
         details = f"{facts.holder} follows {desired.source}, {_replicas(facts)}."
         return Verdict.ready("AllInstancesReady", details)
-    if short := describe_unready_poolers(facts):
-        return Verdict.working("PoolerNotReady", short)
+    if pooler_message := describe_unready_poolers(facts):
+        return Verdict.working("PoolerNotReady", pooler_message)
     return Verdict.ready("AllInstancesReady", f"{facts.holder} is primary, {_replicas(facts)}.")
 
 
-def _explain_delayed_removal(facts: ClusterSnapshot, lease: LeaseState, left: list[str]) -> str:
+def _explain_delayed_removal(facts: ClusterSnapshot, lease: LeaseState, leaving: list[str]) -> str:
     """Return a sentence that explains why the leaving instances have not been removed yet."""
     if facts.short_of_copies:
         electable = [
             i for i in facts.instances if i.name in facts.desired.instances and i.name not in facts.desired.nonvoting
         ]
         awaited = "; ".join(f"{i.name}: {describe(i)}" for i in electable if i.name != facts.holder)
-        stays = "stay" if len(left) > 1 else "stays"
+        stays = "stay" if len(leaving) > 1 else "stays"
         return (
-            f" {facts.holder} acknowledges writes alone, so {', '.join(left)} {stays} until another replica has caught "
-            f"up ({awaited})."
+            f" {facts.holder} acknowledges writes alone, so {', '.join(leaving)} {stays} until another replica has "
+            f"caught up ({awaited})."
         )
-    held = [i for i in left if lease.names_instance(i)]
+    held = [i for i in leaving if lease.names_instance(i)]
     if not held:
         return ""
     return f" The primary releases {', '.join(held)} when {max(lease.k, 1)} of the remaining replicas have caught up."
@@ -228,50 +227,60 @@ def _describe_creation(facts: ClusterSnapshot) -> str:
 def _not_serving(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict:
     lease = facts.lease
     assert lease is not None
-    holder = facts.primary
-    if holder is not None and holder.pod is not None and holder.pod.ready and not any(i.agent for i in facts.instances):
+    primary = facts.primary
+    pod = primary.pod if primary is not None else None
+    if pod is not None and pod.ready and not any(i.agent for i in facts.instances):
         return _unreachable(facts)
-    since = now - memory.down_since if memory.down_since is not None else timedelta(0)
-    state = describe(holder) if holder is not None else "it does not exist"
-    gone = holder is not None and holder.pod is None and holder.claim is None
-    if gone:
+
+    downtime = now - memory.down_since if memory.down_since is not None else timedelta(0)
+    state = describe(primary) if primary is not None else "it does not exist"
+    is_volume_lost = primary is not None and pod is None and primary.claim is None
+    if is_volume_lost:
         state = "its volume is gone"
-    if holder is not None and holder.agent is not None and holder.agent.role == "primary":
-        return _gate_closed_verdict(facts, lease, holder.agent.gate_reason or state, since)
+    if primary is not None and primary.agent is not None and primary.agent.role == "primary":
+        return _gate_closed_verdict(facts, lease, primary.agent.gate_reason or state, downtime)
     if lease.mode == "async":
-        return _no_async_primary(facts, state, since)
-    voters = [i for i in facts.instances if i.agent is not None and i.name in {v.instance for v in lease.voters}]
+        return _no_async_primary(facts, state, downtime)
+
+    voter_names = {voter.instance for voter in lease.voters}
+    voters = [i for i in facts.instances if i.agent is not None and i.name in voter_names]
     if lease.mode == "quorum" and len(voters) < lease.election_quorum:
         message = (
             f"The primary {facts.holder} is gone ({state}), and only {len(voters)} of {lease.election_quorum} "
             "voters needed for an election answer. Bring their nodes or volumes back; data is never "
             f"discarded automatically. {_takeover_instructions(facts)}{_election_refusals(facts)}"
         )
-        if holder is not None and holder.pod is not None and holder.pod.running and since < STARTUP_GRACE:
+        if pod is not None and pod.running and downtime < STARTUP_GRACE:
             return Verdict.working("Starting", f"{facts.holder}: {state}")
-        long = since >= STALLED_AFTER
-        return Verdict(Readiness.STALLED if long else Readiness.WORKING, "QuorumLost", message)
+        is_stalled = downtime >= STALLED_AFTER
+        return Verdict(Readiness.STALLED if is_stalled else Readiness.WORKING, "QuorumLost", message)
+
     if len(facts.desired.instances) == 1 or lease.mode == "alone":
-        if (last := terminating_pvcs.verdict(facts)) is not None:
-            return last
-        if facts.returned is not None:
-            return _changed_volume_verdict(facts, facts.returned)
-        if len(facts.desired.instances) == 1 or (since < STARTUP_GRACE and not gone):
-            return Verdict.working("Starting", f"{facts.holder}: {state}")
-        message = (
-            f"{facts.holder} acknowledged writes alone before it was lost ({state}). The replicas may lack "
-            "some of them, so none is elected. Bring its node or volume back, or restore a backup. "
-            f"{_takeover_instructions(facts)}"
-        )
-        is_stalled = gone or since >= STALLED_AFTER
-        return Verdict(Readiness.STALLED if is_stalled else Readiness.WORKING, "PrimaryMissing", message)
+        return _no_lone_primary(facts, state, downtime, is_volume_lost=is_volume_lost)
     message = (
         f"{facts.holder} is unavailable ({state}); the replicas are electing a new primary.{_election_refusals(facts)}"
     )
     return Verdict.working("FailingOver", message)
 
 
-def _gate_closed_verdict(facts: ClusterSnapshot, lease: LeaseState, cause: str, since: timedelta) -> Verdict:
+def _no_lone_primary(facts: ClusterSnapshot, state: str, downtime: timedelta, *, is_volume_lost: bool) -> Verdict:
+    """Return the verdict for an unavailable primary that acknowledged writes without a replica."""
+    if (pvc_verdict := terminating_pvcs.verdict(facts)) is not None:
+        return pvc_verdict
+    if facts.returned is not None:
+        return _changed_volume_verdict(facts, facts.returned)
+    if len(facts.desired.instances) == 1 or (downtime < STARTUP_GRACE and not is_volume_lost):
+        return Verdict.working("Starting", f"{facts.holder}: {state}")
+    message = (
+        f"{facts.holder} acknowledged writes alone before it was lost ({state}). The replicas may lack "
+        "some of them, so none is elected. Bring its node or volume back, or restore a backup. "
+        f"{_takeover_instructions(facts)}"
+    )
+    is_stalled = is_volume_lost or downtime >= STALLED_AFTER
+    return Verdict(Readiness.STALLED if is_stalled else Readiness.WORKING, "PrimaryMissing", message)
+
+
+def _gate_closed_verdict(facts: ClusterSnapshot, lease: LeaseState, cause: str, downtime: timedelta) -> Verdict:
     """Return the verdict for a primary whose connection gate is still closed.
 
     The primary has all data that was not given up, so any lost replica can safely be re-cloned.
@@ -281,11 +290,12 @@ def _gate_closed_verdict(facts: ClusterSnapshot, lease: LeaseState, cause: str, 
     others = [i for i in facts.instances if i.name in electable]
     lost = [i.name for i in others if i.agent is None]
     needed = max(lease.k if lease.mode == "quorum" else facts.desired.number, 1)
-    if since < LOST_AFTER or not lost or len(others) - len(lost) >= needed:
+    if downtime < LOST_AFTER or not lost or len(others) - len(lost) >= needed:
         return Verdict.working("DoorClosed", message)
     objects = " ".join(f"pvc/{name} pod/{name}" for name in lost)
+    verb = "do" if len(lost) > 1 else "does"
     message += (
-        f". {' and '.join(lost)} {'do' if len(lost) > 1 else 'does'} not answer: bring the nodes back or, if "
+        f". {' and '.join(lost)} {verb} not answer: bring the nodes back or, if "
         f"they are permanently lost, re-clone with `kubectl delete {objects}`."
     )
     return Verdict.stalled("DoorClosed", message)
@@ -322,10 +332,10 @@ def _takeover_instructions(facts: ClusterSnapshot) -> str:
     replicas = [i.name for i in facts.instances if i.agent is not None and i.agent.role == "replica"]
     if not replicas:
         return "No replica is running that could be promoted by force."
-    which = replicas[0] if len(replicas) == 1 else "INSTANCE"
+    target = replicas[0] if len(replicas) == 1 else "INSTANCE"
     return (
         f"To continue with the data on {' or '.join(replicas)} and lose any later writes, run `matriarch "
-        f"promote {facts.desired.cluster} {which} --force`."
+        f"promote {facts.desired.cluster} {target} --force`."
     )
 
 
@@ -337,11 +347,11 @@ def _election_refusals(facts: ClusterSnapshot) -> str:
     return " " + " ".join(messages) if messages else ""
 
 
-def _no_async_primary(facts: ClusterSnapshot, state: str, since: timedelta) -> Verdict:
+def _no_async_primary(facts: ClusterSnapshot, state: str, downtime: timedelta) -> Verdict:
     """Return the verdict in mode `async`, where a replica with little lag takes over after the Lease expires."""
     message = f"{facts.holder} is unavailable ({state}). If it restarts in place, nothing is lost;"
     message += f" otherwise a replica takes over after 15 s.{_election_refusals(facts)}"
-    if since >= STARTUP_GRACE:  # no replica was close enough to be elected
+    if downtime >= STARTUP_GRACE:  # no replica was close enough to be elected
         message += f" {_takeover_instructions(facts)}"
     return Verdict.working("FailingOver", message)
 
@@ -364,11 +374,13 @@ def without_stream(facts: ClusterSnapshot, instance: Instance, now: datetime) ->
         return ""
     if instance.pod is None and instance.name in facts.memory.placed:
         return ""  # the Pod was deleted since the last reconcile, and is being recreated
-    own = instance.pod.ready_changed if instance.pod is not None else None
-    unready = own or facts.memory.not_ready_since  # a missing or unscheduled Pod has no readiness timestamp
-    if own is None and unready is not None and instance.pod is not None and instance.pod.created is not None:
-        unready = max(unready, instance.pod.created)  # the Pod may be new in a rollout that started long ago
-    if unready is None or now - unready < STREAMING_GRACE:
+
+    pod = instance.pod
+    ready_changed = pod.ready_changed if pod is not None else None  # None for a missing or unscheduled Pod
+    unready_since = ready_changed or facts.memory.not_ready_since
+    if ready_changed is None and unready_since is not None and pod is not None and pod.created is not None:
+        unready_since = max(unready_since, pod.created)  # the Pod may be new in a rollout that started long ago
+    if unready_since is None or now - unready_since < STREAMING_GRACE:
         return ""
-    since = f" since {rfc3339(own)}" if own is not None else ""
+    since = f" since {rfc3339(ready_changed)}" if ready_changed is not None else ""
     return f"{instance.name} has not streamed from {facts.holder}{since}: {describe(instance)}"

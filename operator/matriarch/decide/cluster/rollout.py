@@ -213,72 +213,80 @@ def step(facts: ClusterSnapshot, now: datetime) -> tuple[Sequence[Action], Verdi
     if not due or is_held(facts):
         return (), None
     actions, verdict = _next_restart(facts, instances, due, now)
-    if verdict is not None and (gone := [i.name for i in due if terminating_pvcs.has_terminating_pvc(i)]):
-        message = f"{verdict.message} This replaces the volumes whose PVCs were deleted: {', '.join(gone)}."
+    deleted_pvcs = [i.name for i in due if terminating_pvcs.has_terminating_pvc(i)]
+    if verdict is not None and deleted_pvcs:
+        message = f"{verdict.message} This replaces the volumes whose PVCs were deleted: {', '.join(deleted_pvcs)}."
         verdict = replace(verdict, message=message)
     return actions, terminating_pvcs.verdict(facts) or verdict
 
 
 def _next_restart(
-    facts: ClusterSnapshot, mine: list[Instance], due: list[Instance], now: datetime
+    facts: ClusterSnapshot, instances: list[Instance], due: list[Instance], now: datetime
 ) -> tuple[Sequence[Action], Verdict | None]:
     if facts.tried_by and any(outdated(facts, i) for i in due):
-        message = (
-            f"Restart pending for {', '.join(i.name for i in due)}; waiting until {facts.tried_by} has shown "
-            "that Pods start with the new image."
+        return (), _restart_pending(
+            due, f"waiting until {facts.tried_by} has shown that Pods start with the new image."
         )
-        return (), Verdict.working("RollingUpdate", message)
-    waiting = _waits_for(facts, mine)
-    if waiting is not None:
-        names = ", ".join(i.name for i in due)
-        return (), Verdict.working("RollingUpdate", f"Restart pending for {names}; {waiting}")
-    holder = next((i for i in mine if i.name == facts.holder), None)
-    if len(mine) == 1 and holder is not None:
-        return _restart_only_instance(facts, holder)
-    if holder is not None and _lowered_parameters(holder):
-        message = (
-            f"Restarting {holder.name} in place: the primary must be the first to lower "
-            f"{', '.join(_lowered_parameters(holder))}."
-        )
-        return [RestartPostgres(holder.name, in_place=True)], Verdict.working("RollingUpdate", message)
-    desired = facts.desired.priorities
-    replicas = sorted(
-        (i for i in due if i.name != facts.holder), key=lambda i: (desired.get(i.name, DEFAULT_PRIORITY), i.name)
-    )
-    kept = [i for i in replicas if terminating_pvcs.must_keep_pod(facts, i)]
-    copied: Verdict | None = None
-    for i in replicas:
-        if i in kept:
+    if (cause := _waits_for(facts, instances)) is not None:
+        return (), _restart_pending(due, cause)
+
+    primary = next((i for i in instances if i.name == facts.holder), None)
+    if len(instances) == 1 and primary is not None:
+        return _restart_only_instance(facts, primary)
+    if primary is not None and (lowered := _lowered_parameters(primary)):
+        message = f"Restarting {primary.name} in place: the primary must be the first to lower {', '.join(lowered)}."
+        return [RestartPostgres(primary.name, in_place=True)], Verdict.working("RollingUpdate", message)
+
+    replicas = [i for i in due if i.name != facts.holder]
+    replicas.sort(key=lambda i: (facts.desired.priorities.get(i.name, DEFAULT_PRIORITY), i.name))
+    irreplaceable = [i for i in replicas if terminating_pvcs.must_keep_pod(facts, i)]
+    postponed_clone: Verdict | None = None
+    for replica in replicas:
+        if replica in irreplaceable:
             continue
-        if not _can_spare(facts, i, now):
-            message = f"Restart pending for {i.name}; waiting until enough other replicas stream."
-            if terminating_pvcs.has_terminating_pvc(i):  # that may never happen, so continue with the other replicas
-                message += " Raise spec.instances until it has a new volume, because re-cloning takes a long time."
-                copied = Verdict.working("RollingUpdate", message)
-                continue
-            if _locked_out(facts, i):
-                message = (
-                    f"The API server rejects {i.name} because its ServiceAccount was deleted. Kubernetes "
-                    "issues a new token within an hour; until then a failover may not be possible."
-                )
-            return (), Verdict.working("RollingUpdate", message)
-        note = Verdict.working("RollingUpdate", f"Restarting {i.name}.")
-        if outdated(facts, i) and i.pod is not None:
-            cause = LOCKED_OUT if _locked_out(facts, i) else "rolling update"
-            return [DeletePod(i.name, i.pod.uid, cause, replaced=True)], note
-        return [RestartPostgres(i.name, in_place=False)], note
-    if copied is not None and holder not in due:
-        return (), copied
-    if kept and holder not in due:
-        message = (
-            f"Restart pending for {', '.join(i.name for i in kept)}; waiting because its volume has the only "
-            "copy of some data. If an in-place Restore replaced that data, set the annotation "
-            f"{terminating_pvcs.FORGET_REPLACED}."
+        if _can_spare(facts, replica, now):
+            return _restart_replica(facts, replica)
+        verdict = _cannot_spare_verdict(facts, replica)
+        if not terminating_pvcs.has_terminating_pvc(replica):
+            return (), verdict
+        postponed_clone = verdict  # enough replicas may never stream, so continue with the others
+
+    if postponed_clone is not None and primary not in due:
+        return (), postponed_clone
+    if irreplaceable and primary not in due:
+        cause = (
+            "waiting because its volume has the only copy of some data. If an in-place Restore replaced that data, "
+            f"set the annotation {terminating_pvcs.FORGET_REPLACED}."
         )
-        return (), Verdict.working("RollingUpdate", message)
-    if holder is not None and {i.name for i in mine} <= {holder.name, *facts.desired.nonvoting}:
-        return _restart_only_instance(facts, holder)
-    return _primary_last(facts, holder)
+        return (), _restart_pending(irreplaceable, cause)
+    if primary is not None and {i.name for i in instances} <= {primary.name, *facts.desired.nonvoting}:
+        return _restart_only_instance(facts, primary)
+    return _primary_last(facts, primary)
+
+
+def _restart_pending(instances: Sequence[Instance], cause: str) -> Verdict:
+    names = ", ".join(instance.name for instance in instances)
+    return Verdict.working("RollingUpdate", f"Restart pending for {names}; {cause}")
+
+
+def _cannot_spare_verdict(facts: ClusterSnapshot, replica: Instance) -> Verdict:
+    message = f"Restart pending for {replica.name}; waiting until enough other replicas stream."
+    if terminating_pvcs.has_terminating_pvc(replica):
+        message += " Raise spec.instances until it has a new volume, because re-cloning takes a long time."
+    elif _locked_out(facts, replica):
+        message = (
+            f"The API server rejects {replica.name} because its ServiceAccount was deleted. Kubernetes "
+            "issues a new token within an hour; until then a failover may not be possible."
+        )
+    return Verdict.working("RollingUpdate", message)
+
+
+def _restart_replica(facts: ClusterSnapshot, replica: Instance) -> tuple[Sequence[Action], Verdict]:
+    note = Verdict.working("RollingUpdate", f"Restarting {replica.name}.")
+    if outdated(facts, replica) and replica.pod is not None:
+        cause = LOCKED_OUT if _locked_out(facts, replica) else "rolling update"
+        return [DeletePod(replica.name, replica.pod.uid, cause, replaced=True)], note
+    return [RestartPostgres(replica.name, in_place=False)], note
 
 
 def _restart_only_instance(facts: ClusterSnapshot, instance: Instance) -> tuple[Sequence[Action], Verdict]:
@@ -308,13 +316,13 @@ def _primary_last(facts: ClusterSnapshot, holder: Instance | None) -> tuple[Sequ
     return [BeginSwitchover(holder.name, target, "rolling update")], note
 
 
-def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
+def _waits_for(facts: ClusterSnapshot, instances: list[Instance]) -> str | None:
     """Return what the rollout must wait for, or None. Disrupting an already degraded cluster would not help.
 
     An unscheduled instance does not block the others. Neither does a running instance that receives no WAL, which may
     last for long. `_can_spare` still checks that enough replicas stream.
     """
-    for i in mine:
+    for i in instances:
         if i.pod is None or i.pod.terminating:
             return f"waiting for the Pod of {i.name}."
         # The kubelet reports a Pod as unready only after three failed probes, and a server that was just restarted may
@@ -324,7 +332,7 @@ def _waits_for(facts: ClusterSnapshot, mine: list[Instance]) -> str | None:
             return f"waiting for {i.name} to become ready."
         if i.pod.node and i.agent is None:
             return f"waiting for the agent of {i.name} to answer."
-    if not facts.serving and len(mine) > 1:
+    if not facts.serving and len(instances) > 1:
         return "waiting for a primary that accepts clients."
     return None
 
@@ -356,14 +364,20 @@ def _can_spare(facts: ClusterSnapshot, instance: Instance, now: datetime) -> boo
         # starting. One that has run for long will not catch up, and the change may be meant to fix it.
         since = instance.pod.created if instance.pod is not None else None
         return lease is not None and (lease.mode != "alone" or (since is not None and now - since >= CATCH_UP_TIMEOUT))
-    others = facts.streaming_voters - {instance.name}
-    other_voters = set(facts.desired.instances) - {facts.holder, instance.name, *facts.desired.nonvoting}
-    copied = terminating_pvcs.has_terminating_pvc(instance) and facts.desired.required
-    holder = facts.primary
-    renews = holder is None or not _locked_out(facts, holder)
-    changes = instance.pod is not None and instance.pod.hash != instance.wanted_hash
-    more = int(changes and any(_awaits_scheduling(o, now) for o in facts.instances))
-    return len(others) >= max(lease.k, 1) + more or (other_voters <= others and not copied and renews)
+
+    streaming = facts.streaming_voters - {instance.name}
+    required_voters = max(lease.k, 1)
+    spec_changes = instance.pod is not None and instance.pod.hash != instance.wanted_hash
+    if spec_changes and any(_awaits_scheduling(peer, now) for peer in facts.instances):
+        required_voters += 1
+    if len(streaming) >= required_voters:
+        return True
+
+    possible_voters = set(facts.desired.instances) - {facts.holder, instance.name, *facts.desired.nonvoting}
+    writes_would_await_clone = terminating_pvcs.has_terminating_pvc(instance) and facts.desired.required
+    primary = facts.primary
+    can_renew_lease = primary is None or not _locked_out(facts, primary)
+    return possible_voters <= streaming and not writes_would_await_clone and can_renew_lease
 
 
 def _awaits_scheduling(instance: Instance, now: datetime) -> bool:

@@ -142,15 +142,14 @@ def spec_problems(desired: DesiredDatabase) -> list[str]:
 
 
 def _names(desired: DesiredDatabase) -> list[str]:
-    policies = [policy for entry in desired.row_security for policy in entry.policies]
-    names = [
-        desired.name,
-        desired.owner,
-        desired.audit.schema,
-        *desired.audit.redact,
-        *(name for schema in desired.schemas for name in (schema.name, schema.owner)),
-        *(name for extension in desired.extensions for name in (extension.name, extension.version, extension.schema)),
-        *(name for table in sorted(desired.tables, key=str) for name in (table.schema, table.name)),
-        *(name for policy in policies for name in (policy.name, *policy.roles)),
-    ]
+    names = [desired.name, desired.owner, desired.audit.schema, *desired.audit.redact]
+    for schema in desired.schemas:
+        names += [schema.name, schema.owner]
+    for extension in desired.extensions:
+        names += [extension.name, extension.version, extension.schema]
+    for table in sorted(desired.tables, key=str):
+        names += [table.schema, table.name]
+    for entry in desired.row_security:
+        for policy in entry.policies:
+            names += [policy.name, *policy.roles]
     return [name for name in names if name is not None]

@@ -16,6 +16,11 @@ SELECT DISTINCT classid::regclass::text, objid, refclassid::regclass::text, refo
 FROM pg_depend WHERE refobjid >= 16384 AND (classid, objid) <> (refclassid, refobjid)
 """
 
+# Values of pg_depend.deptype.
+_AUTOMATIC = "a"
+_INTERNAL = "i"
+_EXTENSION = "e"
+
 
 class ObjectId(NamedTuple):
     catalog: str  # such as pg_class
@@ -39,18 +44,23 @@ class Dependencies:
 
 
 async def read_dependencies(session: Connection) -> Dependencies:
-    rows = [(ObjectId(*row[:2]), ObjectId(*row[2:4]), row[4]) for row in await session.fetch(_DEPENDENCIES)]
-    wholes = {user: used for user, used, kind in rows if kind in "ie"}
+    edges = [
+        (ObjectId(catalog, oid), ObjectId(used_catalog, used_oid), kind)
+        for catalog, oid, used_catalog, used_oid, kind in await session.fetch(_DEPENDENCIES)
+    ]
+    wholes = {user: used for user, used, kind in edges if kind in (_INTERNAL, _EXTENSION)}
 
-    def whole_of(each: ObjectId) -> ObjectId:
-        return whole_of(wholes[each]) if each in wholes else each
+    def whole_of(part: ObjectId) -> ObjectId:
+        return whole_of(wholes[part]) if part in wholes else part
 
     dependencies = Dependencies()
-    for user, used, kind in ((whole_of(user), whole_of(used), kind) for user, used, kind in rows):
+    for dependent, referenced, kind in edges:
+        user = whole_of(dependent)
+        used = whole_of(referenced)
         if user != used:
             dependencies.uses[user].add(used)
             dependencies.users[used].add(user)
-            if kind == "a" and user.catalog in ("pg_constraint", "pg_class", "pg_attrdef"):
+            if kind == _AUTOMATIC and user.catalog in ("pg_constraint", "pg_class", "pg_attrdef"):
                 dependencies.parts[used].add(user)
     return dependencies
 
@@ -61,18 +71,18 @@ def reachable(start: Iterable[ObjectId], neighbors: Callable[[ObjectId], Iterabl
     ordered = []
 
     def visit(objects: Iterable[ObjectId]) -> None:
-        for each in sorted(objects):
-            if each not in seen:
-                seen.add(each)
-                visit(neighbors(each))
-                ordered.append(each)
+        for object_id in sorted(objects):
+            if object_id not in seen:
+                seen.add(object_id)
+                visit(neighbors(object_id))
+                ordered.append(object_id)
 
     visit(start)
     return ordered
 
 
-async def describe(session: Connection, each: ObjectId) -> str:
-    return str(await session.fetchval("SELECT pg_describe_object($1::text::regclass, $2, 0)", *each))
+async def describe(session: Connection, object_id: ObjectId) -> str:
+    return str(await session.fetchval("SELECT pg_describe_object($1::text::regclass, $2, 0)", *object_id))
 
 
 @asynccontextmanager

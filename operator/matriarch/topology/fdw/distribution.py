@@ -30,7 +30,15 @@ from matriarch.topology.fdw.shared_objects import read_shared_objects
 from matriarch.topology.fdw.templates import Template, read_templates, read_unsharded
 
 _DIGEST = "distribution"
-_TEMPORARY_STATES = ("08", "40", "55P03", "57P")
+# Prefixes of SQLSTATEs.
+_CONNECTION_ERROR = "08"
+_TEMPORARY_STATES = (
+    _CONNECTION_ERROR,
+    "40",  # deadlock or serialization failure
+    "55P03",  # lock timeout
+    "57P",  # server shutdown
+)
+_STATES_THAT_QUOTE_ROWS = ("22", "P0")  # data exceptions and PL/pgSQL errors
 _SETTINGS = "SET LOCAL row_security = off; SET LOCAL check_function_bodies = off; SET LOCAL extra_float_digits = 3"
 
 
@@ -53,11 +61,11 @@ async def distribute(session: Connection, members: Members, progress: Callable[[
     except UnsupportedError as error:
         raise _refusal(f"{error}.") from error
     except DRIVER_ERRORS as error:
-        state = getattr(error, "sqlstate", "08")
+        state = getattr(error, "sqlstate", _CONNECTION_ERROR)
         if state.startswith(_TEMPORARY_STATES):
             message = f"Sharding the tables was interrupted: {safe_error_text(error)}. Try again."
             raise Unavailable(message, reason=MigrationReason.DATABASE_UNAVAILABLE) from error
-        cause = "A value was rejected" if state.startswith(("22", "P0")) else safe_error_text(error)  # may quote a row
+        cause = "A value was rejected" if state.startswith(_STATES_THAT_QUOTE_ROWS) else safe_error_text(error)
         raise _refusal(f"{cause} (SQLSTATE {state}).") from error
 
 
@@ -71,9 +79,12 @@ def _refusal(cause: str) -> Refused:
 
 def _summary(obstacles: list[Obstacle]) -> str:
     """Put the complete change of the spec first, because a status message is cut off."""
-    tables = sorted({".".join(each.unenforced) for each in obstacles if each.unenforced})
-    accept = [f"These tables need `unenforced: true` or other constraints: {', '.join(tables)}."] if tables else []
-    return " ".join(accept + [each.message for each in sorted(obstacles, key=lambda each: bool(each.unenforced))])
+    tables = sorted({".".join(obstacle.unenforced) for obstacle in obstacles if obstacle.unenforced})
+    unenforced_last = sorted(obstacles, key=lambda obstacle: bool(obstacle.unenforced))
+    messages = [obstacle.message for obstacle in unenforced_last]
+    if tables:
+        messages.insert(0, f"These tables need `unenforced: true` or other constraints: {', '.join(tables)}.")
+    return " ".join(messages)
 
 
 async def _drop_earlier_attempt(step: StepTransaction, tables: Mapping[int, Table], shards: list[str]) -> None:
@@ -90,10 +101,14 @@ async def _replace_tables(step: StepTransaction, tables: Mapping[int, Table], pr
     validations = await foreign_keys.restore(session, tables)
     if obstacles := await read_obstacles(session, step.topology, tables, list(before.values())):
         raise _refusal(_summary(obstacles))
+
     shared = await read_shared_objects(session)
-    for each in shared.required_by(ids if step.is_sharing else ids + shared.owned()):
-        await step.share(each.create())
-    dependents = list(filter(None, (await find_dependents(session, shared.dependencies, ids)).values()))
+    for shared_object in shared.required_by(ids if step.is_sharing else ids + shared.owned()):
+        await step.share(shared_object.create())
+
+    # Dependent objects would follow a table when it becomes the template, so they are recreated on the router.
+    dependents_by_id = await find_dependents(session, shared.dependencies, ids)
+    dependents = [dependent for dependent in dependents_by_id.values() if dependent]
     properties = [await read_properties(session, table, "TABLE") for table in ids]
     for dependent in dependents:
         await session.execute(dependent.drop)
@@ -103,7 +118,8 @@ async def _replace_tables(step: StepTransaction, tables: Mapping[int, Table], pr
 
     # The buckets get their constraints after the rows, so the order of the tables does not matter.
     new = [table for table in (await read_templates(session)).values() if table.id in tables]
-    bare = step.templates = {**before, **{table.name: replace(table, constraints=()) for table in new}}
+    bare = {**before, **{table.name: replace(table, constraints=()) for table in new}}
+    step.templates = bare
     await step.change_buckets(before, {})
     for number, template in enumerate(new, 1):
         progress(f"Copying table {template.name} to the shards ({number} of {len(new)})")
@@ -116,8 +132,9 @@ async def _replace_tables(step: StepTransaction, tables: Mapping[int, Table], pr
     await step.change_buckets(bare, {})
 
     dependents.reverse()
-    refreshes = filter(None, (dependent.refresh for dependent in dependents))
-    for script in (*properties, *(each.create for each in dependents), "SET LOCAL row_security = on", *refreshes):
+    creations = [dependent.create for dependent in dependents]
+    refreshes = [dependent.refresh for dependent in dependents if dependent.refresh]
+    for script in (*properties, *creations, "SET LOCAL row_security = on", *refreshes):
         await session.execute(script)
 
 

@@ -42,6 +42,7 @@ log = logging.getLogger(__name__)
 
 _ERRORS = (StepError, UnsupportedError, Unavailable, *DRIVER_ERRORS)
 _INDEX_CONCURRENTLY = r"(CREATE (UNIQUE )?|DROP )INDEX CONCURRENTLY\b"
+_INDEXED_TABLE = rf"CREATE .*? ON (?:ONLY )?({QUALIFIED})"
 
 
 @asynccontextmanager
@@ -142,26 +143,35 @@ class ShardedDatabase(PostgresDatabase):
         if not tables or not statement.match(_INDEX_CONCURRENTLY):
             return False
         plain = replace(statement, text=re.sub(r"\bCONCURRENTLY\b", "", statement.text, count=1, flags=re.IGNORECASE))
+
+        # A trial on the templates, which is rolled back, shows what must change in the buckets.
         trial = await self._begin_step(catalog, ())
         before = trial.templates
         await trial.change_templates(plain, tables)
         await self._session.execute("ROLLBACK")
         changes = ddl.bucket_statements(before, trial.templates, 0, len(catalog.placement), {})
         if not changes:  # IF NOT EXISTS had no effect, or the statement is about a reference table.
-            target = statement.match(rf"CREATE .*? ON (?:ONLY )?({QUALIFIED})")
+            target = statement.match(_INDEXED_TABLE)
             return target is not None and parse_name(target[1], "postgresql")[-1] in before
-        old = {each.id for table in before.values() for each in table.constraints}
-        new = [each.name for table in trial.templates.values() for each in table.constraints if each.id not in old]
-        statements = [f"DROP INDEX IF EXISTS {quote(name)}" for name in new] + changes  # after a failed attempt
+
+        old_ids = {constraint.id for table in before.values() for constraint in table.constraints}
+        constraints = [constraint for table in trial.templates.values() for constraint in table.constraints]
+        new_names = [constraint.name for constraint in constraints if constraint.id not in old_ids]
+        cleanup = [f"DROP INDEX IF EXISTS {quote(name)}" for name in new_names]  # after a failed attempt
+        await self._run_concurrently_in_buckets(catalog, cleanup + changes)
+
+        transaction = await self._begin_step(catalog, ())
+        await transaction.change_templates(plain, tables)
+        return True
+
+    async def _run_concurrently_in_buckets(self, catalog: Catalog, index_statements: Sequence[str]) -> None:
         timeout = await self._session.fetchval("SHOW statement_timeout")
         for bucket, shard in catalog.placement.items():
             async with self.members.connect(self.members.topology.member(shard), as_owner=True) as session:
                 await session.execute(f"{ALLOW_DDL}; SET lock_timeout = 0; SET search_path = {bucket_schema(bucket)}")
                 await session.execute("SELECT set_config('statement_timeout', $1, false)", timeout)
-                for each in statements:
-                    await session.execute(each.replace("INDEX ", "INDEX CONCURRENTLY ", 1))
-        await (await self._begin_step(catalog, ())).change_templates(plain, tables)
-        return True
+                for sql in index_statements:
+                    await session.execute(sql.replace("INDEX ", "INDEX CONCURRENTLY ", 1))
 
 
 def _step_error(error: Exception, line: int | None) -> StepError:

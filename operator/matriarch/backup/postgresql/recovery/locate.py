@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import re
 import time
 from dataclasses import replace
@@ -38,6 +39,11 @@ MAX_FALLBACK = timedelta(minutes=2)
 """A failover can abandon the newest point. A point older than this is restored only if the user names it."""
 _JOIN_ARCHIVED = timedelta(seconds=5)
 """A writer's archive that ends sooner after the record may end before that writer had finished joining."""
+_FALLBACK_DISTANCES = tuple(round(1.3**n) for n in range(60))
+"""The restore points to try, counted from the newest: each recent one, then ever fewer among millions of older ones."""
+_MAX_LISTED_FOLDERS = 4
+_FIRST_MEMBER_SUFFIX = r"-(?P<member>co|w\d)-(?P<system>\d+)"  # of a folder
+_ATTEMPT_SUFFIX = r"(-\d\d?)?"  # A repeated attempt added a number to the restore point's name.
 
 
 class MemberFolder:
@@ -111,7 +117,10 @@ def _locate_among(job: Job, first: MemberFolder, recorded: list[RecordName], tas
     if first.member != COORDINATOR:
         if task.name is not None:
             raise Refused("Writers have no common restore point: name a time instead.", reason=Reason.BAD_SPEC)
-        return _locate_writer(job, first, first.read_record((names or recorded[:1])[-1]) if recorded else None, task)
+        if not recorded:
+            return _locate_writer(job, first, None, task)
+        closest = names[-1] if names else recorded[0]
+        return _locate_writer(job, first, first.read_record(closest), task)
     if names:
         return _locate_point(job, first, names)
     if task.time:
@@ -126,14 +135,26 @@ def _folders(job: Job, member: str) -> list[MemberFolder]:
     return [folder for folder in folders if any(folder.store.list("manifests"))]
 
 
+def _folders_of_first_writer(job: Job) -> list[MemberFolder]:
+    for name in WRITERS:
+        if folders := _folders(job, name):
+            return folders
+    return []
+
+
+def _path_with_last_backup(folder: MemberFolder) -> str:
+    end = max((manifest.body.finished for manifest in ManifestIndex(folder.store).recent()), default="?")
+    return f"{folder.path} (last backup {end})"
+
+
 def _first_member(job: Job, task: LocateTask) -> MemberFolder:
     """Return the folder of the coordinator or of a writer. The newest of several could be an empty successor."""
     parent = f"{job.spec.cluster.namespace}/{job.spec.cluster.name}"
     if task.folder:
-        if match := re.fullmatch(rf"{re.escape(parent)}-(co|w\d)-(\d+)", task.folder):
-            return MemberFolder(job, match[1], match[2])
+        if match := re.fullmatch(re.escape(parent) + _FIRST_MEMBER_SUFFIX, task.folder):
+            return MemberFolder(job, match["member"], match["system"])
         raise Refused(f"{task.folder} is not the folder of {parent}'s coordinator or writer.", reason=Reason.BAD_SPEC)
-    writers: list[MemberFolder] = next(filter(None, (_folders(job, name) for name in WRITERS)), [])
+    writers = _folders_of_first_writer(job)
     folders = [*_folders(job, COORDINATOR), *writers]
     if not folders:
         raise Refused(
@@ -142,8 +163,7 @@ def _first_member(job: Job, task: LocateTask) -> MemberFolder:
             reason=Reason.BACKUP_NOT_FOUND,
         )
     if len(folders) > 1:
-        ends = [max((m.body.finished for m in ManifestIndex(f.store).recent()), default="?") for f in folders[-4:]]
-        listed = ", ".join(f"{f.path} (last backup {end})" for f, end in zip(folders[-4:], ends, strict=True))
+        listed = ", ".join(_path_with_last_backup(folder) for folder in folders[-_MAX_LISTED_FOLDERS:])
         raise Refused(
             f"{len(folders)} clusters were named {parent}. Also set source.store.cluster to one of: {listed}.",
             reason=Reason.BACKUP_AMBIGUOUS,
@@ -154,7 +174,7 @@ def _first_member(job: Job, task: LocateTask) -> MemberFolder:
 def _describe(folder: MemberFolder, record: PointRecord, page: int = 0) -> Located:
     packed = pack(record.spec)
     text = packed[page * PAGE : (page + 1) * PAGE]
-    pages = -(-len(packed) // PAGE)
+    pages = math.ceil(len(packed) / PAGE)
     return Located(folder=folder.path, name=record.name, time=record.created, spec=text, pages=pages)
 
 
@@ -168,7 +188,7 @@ def _locate_point(job: Job, coordinator: MemberFolder, names: list[RecordName]) 
             folders[key] = MemberFolder(job, *key)
         return folders[key].plan(Target("lsn", position.start), Target("name", point), position)[0]
 
-    for distance in sorted({min(round(1.3**n), len(names)) for n in range(60)}):
+    for distance in sorted({min(distance, len(names)) for distance in _FALLBACK_DISTANCES}):
         name = names[-distance]
         try:
             record = coordinator.read_record(name)
@@ -204,10 +224,12 @@ def _locate_writer(job: Job, first: MemberFolder, record: PointRecord | None, ta
             candidates.append((end, source, folder))
     if not candidates:
         raise errors[0]
-    end, source, folder = max(candidates, key=lambda each: each[0])
+    end, source, folder = max(candidates, key=lambda candidate: candidate[0])
     if not task.time and (later := list(list_records(folder.store).values())):
-        first, record = folder, folder.read_record(later[-1])  # the first writer may have been down for long
-    return replace(_describe(first, record) if record else Located(), sources=(source,), time=timestamp(end))
+        located = _describe(folder, folder.read_record(later[-1]))  # the first writer may have been down for long
+    else:
+        located = _describe(first, record) if record else Located()
+    return replace(located, sources=(source,), time=timestamp(end))
 
 
 def _locate_unrecorded(job: Job, coordinator: MemberFolder, task: LocateTask) -> Located:
@@ -221,8 +243,7 @@ def _locate_unrecorded(job: Job, coordinator: MemberFolder, task: LocateTask) ->
     next_shard = _backups_of_shard(job, task.shards + 1)
     newest_first = sorted(_parts(coordinator).items(), key=lambda item: item[1], reverse=True)
     for point, backup in newest_first:
-        # A repeated attempt added a number to the name.
-        is_requested = task.name is None or re.fullmatch(rf"{re.escape(point)}(-\d\d?)?", task.name)
+        is_requested = task.name is None or re.fullmatch(re.escape(point) + _ATTEMPT_SUFFIX, task.name)
         if not is_requested or any(point not in shard for shard in shards):
             continue
         if task.name is None and point in next_shard:
@@ -259,10 +280,12 @@ def _nearest(backups: list[_MemberBackup], finished: datetime) -> _MemberBackup:
 
 def _parts(folder: MemberFolder) -> dict[str, _MemberBackup]:
     """Return the end and the source of a member's backups, by the name of the parent's Backup."""
+    # `nightly-s1-20250101020000` is a part of `nightly-20250101020000`. Only scheduled Backups have the time.
+    part_name = re.compile(rf"(?P<stem>.+)-{folder.member}(?P<time>(?:-\d{{14}})?)")
     parts = {}
     for body in sorted((m.body for m in read_catalog(folder.store).manifests), key=lambda body: body.sequence):
-        match = re.fullmatch(rf"(.+)-{folder.member}((?:-\d{{14}})?)", body.resource or "")
+        match = part_name.fullmatch(body.resource or "")
         if match and body.physical is not None:
             source = f"{folder.member} {folder.system} {body.id}"
-            parts[match[1] + match[2]] = _MemberBackup(datetime.fromisoformat(body.finished), source)
+            parts[match["stem"] + match["time"]] = _MemberBackup(datetime.fromisoformat(body.finished), source)
     return parts

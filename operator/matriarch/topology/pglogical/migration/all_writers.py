@@ -191,7 +191,8 @@ class AllWriters(PostgresDatabase):
                 seeds = await find_seeds(list(self._admins.values()), step)
                 only_rows = all(statement.match(_ROWS_ONLY) for statement in step.statements)
                 try:
-                    if only_rows and not seeds and not await self._judge.holds_tables():  # They may lack a key.
+                    # Held tables may lack a key, without which their rows cannot be replicated.
+                    if only_rows and not seeds and not await self._judge.holds_tables():
                         await self._change_rows(step, make_record)
                     else:
                         await self._change_schema(step, seeds, make_record)
@@ -233,25 +234,31 @@ class AllWriters(PostgresDatabase):
         """Give every writer the first one's result, uncommitted. Return `values` and `digests` of a SavedStep."""
         first, *others = self._writers
         effects = await _gather(writer.run_locally(step, seeds) for writer in self._writers)
-        if any(each.columns != effects[0].columns for each in effects):
+        if any(effect.columns != effects[0].columns for effect in effects):
             message = "It would create different tables or columns on the writers, which cannot be replicated"
             raise StepError(MigrationReason.DATABASE_REFUSED, message)
         values = await first.session.fetchval("SELECT matriarch.step_values()")
         await _gather(writer.session.execute("SELECT matriarch.adopt_values($1)", values) for writer in others)
-        found = await self._read_buckets({table for each in effects for table in each.written})
-        if differing := rows.differing_tables(found):
+
+        written_tables = {table for effect in effects for table in effect.written}
+        buckets_by_table = await self._read_buckets(written_tables)
+        if differing := rows.differing_tables(buckets_by_table):
             sources = self._judge.with_client_rows(effects[0].sources(differing))
             if sources and not compared:
                 await self._require_equal_before(sources)
                 return await self._run_everywhere(step, seeds, compared=True)
             for table in differing:
-                for writer, buckets in zip(others, found[table][1:], strict=True):
-                    await rows.copy_buckets(first.session, writer.session, table, found[table][0], buckets)
-        return values, {table: rows.digest(buckets[0]) for table, buckets in found.items()}
+                first_buckets, *other_buckets = buckets_by_table[table]
+                for writer, buckets in zip(others, other_buckets, strict=True):
+                    await rows.copy_buckets(first.session, writer.session, table, first_buckets, buckets)
+        return values, {table: rows.digest(buckets[0]) for table, buckets in buckets_by_table.items()}
 
     async def _read_buckets(self, tables: Iterable[str]) -> dict[str, list[rows.Buckets]]:
-        sessions = [writer.session for writer in self._writers]
-        return {table: await _gather(rows.read_buckets(each, table) for each in sessions) for table in sorted(tables)}
+        """Return each table's buckets on every writer, in the order of the writers."""
+        buckets: dict[str, list[rows.Buckets]] = {}
+        for table in sorted(tables):
+            buckets[table] = await _gather(rows.read_buckets(writer.session, table) for writer in self._writers)
+        return buckets
 
     async def _require_equal_before(self, tables: Iterable[str]) -> None:
         """Roll the step back and compare. Copying over an older difference would discard a client's write."""
