@@ -40,6 +40,8 @@ from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.resources import names
 
+_STEPS_THAT_NEED_PODS = (RestoreStep.CHECK, RestoreStep.VERIFY, RestoreStep.CLOSE, RestoreStep.OPEN, RestoreStep.STOP)
+
 
 def steps_of(restore: Restore, mode: Mode) -> Mapping[RestoreStep, StepState]:
     """Return the state of each step from the Restore's status.
@@ -47,15 +49,16 @@ def steps_of(restore: Restore, mode: Mode) -> Mapping[RestoreStep, StepState]:
     A Restore that began under an earlier operator version continues with that version's steps. Steps that were added
     since count as done.
     """
-    known = {RestoreStep(s.name): StepState(s.state) for s in restore.status.steps}
-    if known.get(RestoreStep.CHECK) is StepState.DONE:
-        return {**{s: StepState.DONE for s in STEPS[mode] if s not in known}, **known}
-    return known
+    recorded = {RestoreStep(step.name): StepState(step.state) for step in restore.status.steps}
+    if recorded.get(RestoreStep.CHECK) is StepState.DONE:
+        added_since = {step: StepState.DONE for step in STEPS[mode] if step not in recorded}
+        return {**added_since, **recorded}
+    return recorded
 
 
 def current_step(restore: Restore, mode: Mode) -> RestoreStep | None:
-    known = steps_of(restore, mode)
-    return next((s for s in STEPS[mode] if known.get(s) is not StepState.DONE), None)
+    states = steps_of(restore, mode)
+    return next((step for step in STEPS[mode] if states.get(step) is not StepState.DONE), None)
 
 
 async def facts(
@@ -79,20 +82,7 @@ async def facts(
     base = context.backup_named(base_name)
     safety = context.backup_named(safety_name)
     started = next((s.started_at for s in status.steps if s.state == "running"), None)
-    verdict = source.verdict
-    if checking and (source.shipped or source.physical):
-        verdict = physical.check_recovery_target(restore) or verdict
-    skips = _skips_safety(restore)
-    if checking and mode.in_place:
-        verdict = verdict or _not_in_place(context, safety=not skips)
-    if checking:
-        verdict = (
-            run_once.detect_recreation(found)
-            or await _import_refusal(context, mode, env)
-            or await selection.refusal(restore, context, source, env)
-            or verdict
-            or await restore_source.wait_for_retention(source, namespace, env)
-        )
+    verdict = await _check_verdict(found, restore, mode, context, source, env) if checking else source.verdict
     rival, gives_way = _competing_restore(found, context)
     work = NO_JOB
     if job_of_step is not None:
@@ -130,7 +120,7 @@ async def facts(
         base=backup_outcome(base_name, base) if base is not None else None,
         work=work,
         system=status.recovered.system_identifier if status.recovered is not None else None,
-        skip_safety=skips,
+        skip_safety=_skips_safety(restore),
         other_version=_other_version(context, source, job_status) if mode is Mode.REPLACE else None,
         missing_database=selection.missing_database(restore, job_status.report),
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
@@ -141,45 +131,62 @@ async def facts(
     return await _with_workloads(common, restore, step, env)
 
 
-async def _with_hold(known: RestoreFacts, context: BackupContext, step: RestoreStep | None, env: Env) -> RestoreFacts:
+async def _check_verdict(
+    resource: Object, restore: Restore, mode: Mode, context: BackupContext, source: RestoreSourceState, env: Env
+) -> Verdict | None:
+    """Return the first reason why the Restore cannot pass its check step, or None."""
+    verdict = source.verdict
+    if source.shipped or source.physical:
+        verdict = physical.check_recovery_target(restore) or verdict
+    if mode.in_place:
+        verdict = verdict or _not_in_place(context, safety=not _skips_safety(restore))
+    return (
+        run_once.detect_recreation(resource)
+        or await _import_refusal(context, mode, env)
+        or await selection.refusal(restore, context, source, env)
+        or verdict
+        or await restore_source.wait_for_retention(source, context.namespace, env)
+    )
+
+
+async def _with_hold(
+    gathered: RestoreFacts, context: BackupContext, step: RestoreStep | None, env: Env
+) -> RestoreFacts:
     """Add the Lease and, in the steps of an in-place Restore that need them, the instances."""
     if (hold := await physical.read_hold(env, context.namespace, context.name)) is None:
-        return known
-    left = store.folder(context.namespace, context.name, hold.replaced) if hold.replaced and context.stores else ""
-    known = replace(known, hold=hold, left=left)
-    if not known.mode.in_place or step not in (
-        RestoreStep.CHECK,
-        RestoreStep.VERIFY,
-        RestoreStep.CLOSE,
-        RestoreStep.OPEN,
-        RestoreStep.STOP,
-    ):
-        return known
-    pods = await physical.read_pods(
-        env, context, hold.instance, ask=step is not RestoreStep.STOP or hold.restore != known.uid
-    )
+        return gathered
+    replaced_folder = ""
+    if hold.replaced and context.stores:
+        replaced_folder = store.folder(context.namespace, context.name, hold.replaced)
+    gathered = replace(gathered, hold=hold, left=replaced_folder)
+    if not gathered.mode.in_place or step not in _STEPS_THAT_NEED_PODS:
+        return gathered
+
+    ask_agents = step is not RestoreStep.STOP or hold.restore != gathered.uid
+    pods = await physical.read_pods(env, context, hold.instance, ask=ask_agents)
     return replace(
-        known,
+        gathered,
         pods=pods.there,
         stopping_since=pods.stopping_since,
         # Wait for unresponsive agents only before the instances are stopped, and not with `skipSafetyBackup`, where the
         # cluster may be broken.
-        unaware=(*pods.old, *pods.silent) if step is RestoreStep.STOP and not known.skip_safety else pods.old,
+        unaware=(*pods.old, *pods.silent) if step is RestoreStep.STOP and not gathered.skip_safety else pods.old,
         client_access=pods.client_access,
         room=pods.room,
     )
 
 
-async def _with_workloads(known: RestoreFacts, restore: Restore, step: RestoreStep | None, env: Env) -> RestoreFacts:
+async def _with_workloads(gathered: RestoreFacts, restore: Restore, step: RestoreStep | None, env: Env) -> RestoreFacts:
     namespace = restore.metadata.namespace
     chosen = application.selector(restore)
     if chosen is None or step not in (RestoreStep.CHECK, RestoreStep.STOP_APPLICATION, RestoreStep.START_APPLICATION):
-        return known
+        return gathered
     try:
         workloads = await application.read_workloads(env, namespace, chosen, ends=step is RestoreStep.STOP_APPLICATION)
     except Forbidden as e:  # the operator still has the RBAC permissions of an older version
-        return replace(known, refused=str(e))
-    return replace(known, selects=",".join(f"{k}={v}" for k, v in sorted(chosen.items())), workloads=workloads)
+        return replace(gathered, refused=str(e))
+    selector = ",".join(f"{label}={value}" for label, value in sorted(chosen.items()))
+    return replace(gathered, selects=selector, workloads=workloads)
 
 
 def _confirmed_cluster(restore: Restore) -> str | None:
@@ -250,7 +257,7 @@ def _target(restore: Restore, context: BackupContext) -> TargetFacts | None:
         return None
     if restore.metadata.labels.get(BOOTSTRAP_OF) == context.cluster.metadata.uid and is_searching(context.cluster):
         return None  # the cluster has no Lease or volume yet, and becomes the target once the backup is checked
-    awaited = (awaited_restore(context.cluster) or ("", ""))[1]
+    _, awaited = awaited_restore(context.cluster) or ("", "")
     metadata = context.cluster.metadata
     status = context.cluster.status
     available = any(
@@ -286,17 +293,21 @@ def _competing_restore(restore: Object, context: BackupContext) -> tuple[str | N
     turn. An earlier Restore yields if the Backup that it names is missing, since this one may be its correction.
     """
     # The Restore of a lone shard has a child with the same target.
-    own = {owner["uid"] for owner in (restore["metadata"], *restore["metadata"].get("ownerReferences", ()))}
-    ahead = [
+    owners = restore["metadata"].get("ownerReferences", ())
+    related_uids = {restore["metadata"]["uid"], *(owner["uid"] for owner in owners)}
+    competitors = [
         other
         for other in sorted(context.restores, key=creation_order)
-        if other["metadata"]["uid"] not in own
+        if other["metadata"]["uid"] not in related_uids
         and not is_finished(other)
         and (creation_order(other) < creation_order(restore) or status_of(other).get("phase") == Phase.RUNNING)
     ]
-    stays = [other for other in ahead if not _lacks_backup(other)]
-    competitor = next(iter(stays or ahead), None)
-    return (str(competitor["metadata"]["name"]), not stays) if competitor is not None else (None, False)
+    if not competitors:
+        return None, False
+    for competitor in competitors:
+        if not _lacks_backup(competitor):
+            return str(competitor["metadata"]["name"]), False
+    return str(competitors[0]["metadata"]["name"]), True
 
 
 def _later(restore: Object, context: BackupContext) -> str | None:

@@ -36,7 +36,9 @@ from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import PARENT_LABEL
 
 POLL = 2.0  # seconds
-MEMBERS, CONNECT = "restore-members", "connect-members"  # the steps
+# The values of `status.step`.
+MEMBERS = "restore-members"
+CONNECT = "connect-members"
 
 
 async def concerns_members(restore: Restore, env: Env) -> bool:
@@ -105,11 +107,17 @@ async def _advance(resource: Object, restore: Restore, status: Object, env: Env)
         raise Refused(f"DatabaseCluster {name} was deleted during the Restore.", reason="TargetDeleted")
     if target is None:
         return await _begin(resource, restore, status, env)
+    return await _await_cluster(resource, restore, target, status, env)
+
+
+async def _await_cluster(resource: Object, restore: Restore, target: Object, status: Object, env: Env) -> Verdict:
+    """Wait for the members' Restores, and then until the new cluster has connected its members."""
+    name = restore.spec.target.cluster
     status["targetUid"] = target["metadata"]["uid"]
-    children = await env.kube.list("Restore", namespace, {PARENT_LABEL: name})
-    own = [c for c in children if c["metadata"]["ownerReferences"][0]["uid"] == restore.metadata.uid]
+    member_restores = await env.kube.list("Restore", restore.metadata.namespace, {PARENT_LABEL: name})
+    children = [c for c in member_restores if c["metadata"]["ownerReferences"][0]["uid"] == restore.metadata.uid]
     ready = condition_of(target, "Ready")
-    if verdict := combine("Restore", [part_of(child, child["metadata"]["name"]) for child in own]):
+    if verdict := combine("Restore", [part_of(child, child["metadata"]["name"]) for child in children]):
         return verdict
     if ready.get("reason") == "RestoreFailed":
         raise Refused(ready["message"], reason="MemberFailed")
@@ -120,7 +128,8 @@ async def _advance(resource: Object, restore: Restore, status: Object, env: Env)
     if point := status.get("restorePoint"):
         data = f"It has the writes up to the restore point of {point['createdAt']}."
     else:
-        status |= {key: c["status"][key] for c in own for key in ("rpoSeconds", "recovered") if key in c["status"]}
+        for child in children:
+            status |= {key: child["status"][key] for key in ("rpoSeconds", "recovered") if key in child["status"]}
         data = "It has the data of one writer, without the changes that had yet to reach it."
     return Verdict.ready("Complete", f"DatabaseCluster {name} is restored and ready. {data}")
 
@@ -174,7 +183,9 @@ def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
         spec["parameters"] = {**spec.get("parameters", {}), **HOLD_PARAMETERS}
     annotations = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: sources.status["backupName"]}
     filled = {child["spec"]["target"]["cluster"].rpartition("-")[2] for child in sources.restores}
-    if empty := {f"s{n + 1}" for n in range(spec["replication"].get("sharded", {}).get("shards", 0))} - filled:
+    shard_count = spec["replication"].get("sharded", {}).get("shards", 0)
+    shards = {f"s{number}" for number in range(1, shard_count + 1)}
+    if empty := shards - filled:
         annotations[EMPTY_SHARDS] = ",".join(sorted(empty))
     metadata = {"name": restore.spec.target.cluster, "namespace": restore.metadata.namespace}
     return {"kind": "DatabaseCluster", "metadata": {**metadata, "annotations": annotations}, "spec": spec}

@@ -116,14 +116,14 @@ def required_wal_ranges(parent: ParentCandidate, source: SourceServer) -> tuple[
     timeline = source.timeline
     end = source.start
     while True:
-        own = bounds.get(timeline)
-        begin = own.lsn if own is not None and timeline != parent.timeline else parent.start
+        switch = bounds.get(timeline)
+        begin = switch.lsn if switch is not None and timeline != parent.timeline else parent.start
         if begin < end:
             ranges.append(WalRange(timeline, begin, end))
-        if timeline == parent.timeline or own is None:
+        if timeline == parent.timeline or switch is None:
             return tuple(reversed(ranges))
-        timeline = own.parent
-        end = own.lsn
+        timeline = switch.parent
+        end = switch.lsn
 
 
 def covering_summaries(wanted: Iterable[WalRange], summaries: Iterable[WalRange]) -> tuple[WalRange, ...] | WalRange:
@@ -204,14 +204,13 @@ def children_first(backups: Sequence[str], parents: Mapping[str, str | None]) ->
     for backup in backups:
         if (parent := parents.get(backup)) is not None:
             children.setdefault(parent, []).append(backup)
-    done: dict[str, None] = {}
+    ordered: dict[str, None] = {}  # an ordered set
     for backup in backups:
-        waiting = [backup]
-        while waiting:
-            now = waiting[-1]
-            open_ones = [c for c in children.get(now, ()) if c not in done and c not in waiting]
-            if open_ones:
-                waiting.append(open_ones[0])
+        stack = [backup]
+        while stack:
+            unvisited = [child for child in children.get(stack[-1], ()) if child not in ordered and child not in stack]
+            if unvisited:
+                stack.append(unvisited[0])
             else:
-                done.setdefault(waiting.pop())
-    return tuple(done)
+                ordered.setdefault(stack.pop())
+    return tuple(ordered)

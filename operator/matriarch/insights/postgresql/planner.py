@@ -49,6 +49,10 @@ _STAND_INS = ("0" * 32, "false")
 _UNKNOWN_SETTING = re.compile(r"42704.*?(\w+(?:\.\w+)+)")
 _MAX_ATTEMPTS = 8
 
+_SQLSTATE_LENGTH = 5
+_INVALID_TEXT_REPRESENTATION = "22P02"
+_GROUPING_ERRORS = ("42803", "42P10")  # grouping_error and invalid_column_reference
+
 # The planner evaluates immutable and stable functions. One that a role with fewer privileges wrote would run with ours.
 _FOREIGN_FUNCTION = f"""
 SELECT p.oid::regproc::text, o.rolname FROM pg_proc p JOIN pg_roles o ON o.oid = p.proowner
@@ -127,14 +131,15 @@ class Planner:
     async def search_path(self, role: str) -> tuple[str, bool]:
         """Return the path with which a session of the role starts, and whether it differs from PostgreSQL's default."""
         if role not in self._search_paths:
-            own, general, is_changed = (await self.connection.fetch(_SEARCH_PATH, role))[0]
-            path = (own or general).replace('"$user"', quote(role or "$user"))
-            self._search_paths[role] = (path, bool(own) or is_changed)
+            role_path, default_path, is_changed = (await self.connection.fetch(_SEARCH_PATH, role))[0]
+            path = (role_path or default_path).replace('"$user"', quote(role or "$user"))
+            self._search_paths[role] = (path, bool(role_path) or is_changed)
         return self._search_paths[role]
 
     async def explain(self, text: str, search_path: str) -> Plan | None:
         """Return the generic plan, or None if the statement cannot be planned."""
-        setting = state = ""
+        setting = ""
+        state = ""
         for _ in range(_MAX_ATTEMPTS):
             output = await self._run(f"EXPLAIN (GENERIC_PLAN, VERBOSE, FORMAT JSON) {text}", search_path)
             if output.startswith("["):
@@ -142,22 +147,27 @@ class Planner:
                     return await self._describe(Plan(roots[0], self._relations, search_path))
                 self.failure = Failure("a rule replaces the statement")
                 return None
-            state = output[:5]
+            state = output[:_SQLSTATE_LENGTH]
             if (match := _UNKNOWN_SETTING.match(output)) and match[1] not in self._settings:
                 setting = match[1]
                 self._settings[setting] = _STAND_INS[0]
-            elif state == "22P02" and self._settings.get(setting) == _STAND_INS[0]:
+            elif state == _INVALID_TEXT_REPRESENTATION and self._settings.get(setting) == _STAND_INS[0]:
                 self._settings[setting] = _STAND_INS[1]
+            elif state in _FAILURES:
+                break
             else:
-                rewrite = with_shared_parameters if state in ("42803", "42P10") else with_integer_parameters
-                if state in _FAILURES or text == (text := rewrite(text)):
+                rewrite = with_shared_parameters if state in _GROUPING_ERRORS else with_integer_parameters
+                rewritten = rewrite(text)
+                if rewritten == text:
                     break
+                text = rewritten
         cause = f"it cannot be planned without its values or its session's settings, SQLSTATE {state}"
         self.failure = _FAILURES.get(state, Failure(cause, "Run EXPLAIN on it from the application."))
         return None
 
     async def _describe(self, plan: Plan) -> Plan:
-        if unknown := {table_of(node) for node in plan.nodes() if "Relation Name" in node} - self._relations.keys():
+        tables = {table_of(node) for node in plan.nodes() if "Relation Name" in node}
+        if unknown := tables - self._relations.keys():
             self._relations.update(await read_relations(self.connection, unknown))
         needs_session = any(
             (scan.row_security and self._settings)
@@ -185,9 +195,12 @@ class Planner:
 
     async def distribution(self, scan: Scan, column: str) -> Distribution | None:
         """Autovacuum does not analyze a partitioned table, so its largest partition may have to stand in."""
-        for table in dict.fromkeys((scan.table, max(scan.relations, key=lambda part: scan.relations[part].pages))):
+        largest_partition = max(scan.relations, key=lambda part: scan.relations[part].pages)
+        for table in dict.fromkeys((scan.table, largest_partition)):
             if row := await self.connection.fetchrow(_DISTRIBUTION, *table, column):
-                return Distribution(row[0], dict(zip(row[1] or (), row[2] or (), strict=False)), row[3] or [])
+                distinct, common_values, common_frequencies, bounds = row
+                frequencies = dict(zip(common_values or (), common_frequencies or (), strict=False))
+                return Distribution(distinct, frequencies, bounds or [])
         return None
 
     async def load_hypopg(self) -> None:

@@ -77,10 +77,8 @@ async def _step(members: Members, journal: Journal, coordinator: Connection) -> 
         await coordinator.execute(coordinator_script(topology.owner, topology.buckets))
     elif not await is_current(coordinator):
         await coordinator.execute(upgrade_script(topology.owner))
-    by_default = await coordinator.fetchval("SELECT serializable FROM matriarch_fdw.defaults")
-    if journal.data.get(isolation.BY_DEFAULT) != by_default:
-        journal.data[isolation.BY_DEFAULT] = by_default
-        await journal.save()
+    await _record_default_isolation(coordinator, journal)
+
     catalog = await read_catalog(coordinator)
     problems, with_copies = await _check_shards(members, coordinator, catalog, may_change=may_change)
     outcome = Outcome(members={})
@@ -96,21 +94,36 @@ async def _step(members: Members, journal: Journal, coordinator: Connection) -> 
             problem = _problem(error)
             problems.append(replace(problem, needs_user=problem.needs_user or rebalance.is_failing(journal)))
         catalog = await read_catalog(coordinator)
+
     states = _member_states(topology, catalog, journal)
     if catalog.placement and not problems:  # Otherwise the state stays, so a failed shard does not close the cluster.
         states[topology.members[0].name] = MemberState(state="Active")
     problems += [*outcome.problems, *stalls.problems(journal)]
-    warnings: list[Problem] = []
     if not topology.converting:
         is_deploying = journal.operation is not None and journal.operation.type == "migrate"
         problems += _changed_keys(catalog, topology)
-        problems += [] if is_deploying else await _unsharded_tables(coordinator, topology)
+        if not is_deploying:
+            problems += await _unsharded_tables(coordinator, topology)
+    warnings = await _read_warnings(coordinator, topology)
+    problems = sorted(dict.fromkeys(problems), key=lambda problem: not problem.needs_user)
+    return replace(outcome, members=states, problems=tuple(problems), warnings=tuple(warnings))
+
+
+async def _record_default_isolation(coordinator: Connection, journal: Journal) -> None:
+    is_serializable = await coordinator.fetchval("SELECT serializable FROM matriarch_fdw.defaults")
+    if journal.data.get(isolation.BY_DEFAULT) != is_serializable:
+        journal.data[isolation.BY_DEFAULT] = is_serializable
+        await journal.save()
+
+
+async def _read_warnings(coordinator: Connection, topology: Topology) -> list[Problem]:
+    warnings: list[Problem] = []
+    if not topology.converting:
         warnings += await bypasses.read_warnings(coordinator)
         warnings += await read_missing_tables(coordinator, topology.tables)
     if not await coordinator.fetchval("SELECT current_setting($1, true)", SERIALIZABLE_WRITES):
         warnings.append(isolation.WEAK_ISOLATION)
-    problems = sorted(dict.fromkeys(problems), key=lambda problem: not problem.needs_user)
-    return replace(outcome, members=states, problems=tuple(problems), warnings=tuple(warnings))
+    return warnings
 
 
 def _member_states(topology: Topology, catalog: Catalog, journal: Journal) -> dict[str, MemberState]:
@@ -194,8 +207,9 @@ def _changed_keys(catalog: Catalog, topology: Topology) -> list[Problem]:
 
 async def _unsharded_tables(coordinator: Connection, topology: Topology) -> list[Problem]:
     tables = (await read_unsharded(coordinator, topology.tables)).values()
+    names = ", ".join(f"{table.schema}.{table.name}" for table in tables)
     message = (
         "Listed tables are still on the coordinator. Run the Migration again, which shards them or reports why it "
-        f"cannot: {', '.join(f'{table.schema}.{table.name}' for table in tables)}."
+        f"cannot: {names}."
     )
     return [Problem("TableNotDistributed", message, needs_user=True)] if tables else []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 
@@ -68,6 +68,7 @@ async def reconcile(members: Members, journal: Journal) -> Outcome:
 
 
 def _set_up(context: Context) -> list[str]:
+    """Return the active writers that are set up, and on which no task of this reconcile has failed."""
     return [name for name in context.active if name in context.sessions and context.writers[name].name is not None]
 
 
@@ -121,11 +122,43 @@ async def _activate(context: Context, name: str) -> None:
 
 def _report(context: Context, active: list[str], lags: Mapping[str, int], *, changed: bool) -> Outcome:
     """`active` are the writers for which the facts were read. A step may have changed the journal since."""
+    operation = context.journal.operation
+    stale = decide.stale_writers(active, context.writers)
+    is_split = len(stale) == len(active)
+    states = _member_states(context, active, withheld=() if is_split else stale)
+    links = tuple(_link(context, source, target, lags) for source in active for target in active if source != target)
+
+    problems = [_SPLIT] if is_split else []
+    problems += decide.table_problems(context.topology, active, context.writers)
+    problems += stalls.problems(context.journal)
+    problems += context.problems
+    problems += [_writer_stale(name) for name in stale]
+    problems += [_link_down(link) for link in links if not link.up]
+    problems += decide.skew_problems(context.writers)
+
+    if problems:
+        requeue = 2.0
+    elif changed or (operation is not None and operation.type in ("join", "leave")):
+        requeue = 1.0
+    else:
+        requeue = 5.0
+    settings = decide.settings_in_effect(active, context.writers)
+    return Outcome(
+        members=states,
+        home_writer=settings.default_home if settings else None,
+        warnings=context.warnings,
+        links=links,
+        progress=context.progress,
+        problems=tuple(problems),
+        requeue=requeue,
+    )
+
+
+def _member_states(context: Context, active: list[str], withheld: Container[str]) -> dict[str, MemberState]:
+    """The `withheld` writers get no clients. Clock skew is measured against the first writer that responded."""
     writers = context.writers
     operation = context.journal.operation
-    stale = decide.stale_writers(active, writers)
-    is_split = len(stale) == len(active)
-    reference = next(iter(sorted(writers.items())), (None, None))[1]
+    reference = writers[min(writers)] if writers else None
     states = {}
     for member in context.topology.members:
         name = member.name
@@ -135,43 +168,24 @@ def _report(context: Context, active: list[str], lags: Mapping[str, int], *, cha
         elif operation == Operation("leave", name):
             states[name] = MemberState(state="Leaving" if member.leaving else "Joining")
         elif facts is not None and reference is not None:
-            serves = facts.state == "active" and not facts.is_behind and (is_split or name not in stale)
+            serves = facts.state == "active" and not facts.is_behind and name not in withheld
             states[name] = MemberState(
                 state="Active" if serves else "Joining",
                 conflicts=facts.conflicts,
                 clock_skew_milliseconds=round(decide.clock_skew(facts, reference) * 1000),
             )
-    links = tuple(_link(context, a, b, lags) for a in active for b in active if a != b)
-    problems = [
-        *([_SPLIT] if is_split else []),
-        *decide.table_problems(context.topology, active, writers),
-        *stalls.problems(context.journal),
-        *context.problems,
-        *(
-            Problem("WriterStale", f"Writer {name} has missed changes. It gets no clients until it has caught up.")
-            for name in stale
-        ),
-        *(
-            Problem(
-                "LinkDown",
-                f"Changes from writer {link.source} do not reach {link.target}. If this persists, see the PostgreSQL "
-                f"log of {link.target}.",
-            )
-            for link in links
-            if not link.up
-        ),
-        *decide.skew_problems(writers),
-    ]
-    is_working = changed or (operation is not None and operation.type in ("join", "leave"))
-    settings = decide.settings_in_effect(active, writers)
-    return Outcome(
-        members=states,
-        home_writer=settings.default_home if settings else None,
-        warnings=context.warnings,
-        links=links,
-        progress=context.progress,
-        problems=tuple(problems),
-        requeue=2.0 if problems else 1.0 if is_working else 5.0,
+    return states
+
+
+def _writer_stale(name: str) -> Problem:
+    return Problem("WriterStale", f"Writer {name} has missed changes. It gets no clients until it has caught up.")
+
+
+def _link_down(link: Link) -> Problem:
+    return Problem(
+        "LinkDown",
+        f"Changes from writer {link.source} do not reach {link.target}. If this persists, see the PostgreSQL "
+        f"log of {link.target}.",
     )
 
 

@@ -166,8 +166,8 @@ def _ready_to_archive(blueprint: Blueprint, view: ClusterView, instances: tuple[
     wal = blueprint.defaults.wal_archive
     spec = blueprint.cluster.spec.backup
     document = _published_config(view)
-    asked = spec is not None and spec.wal_archive is not None
-    if wal is None or wal.waits or asked or document is None or "archive" in document:
+    is_explicit = spec is not None and spec.wal_archive is not None
+    if wal is None or wal.waits or is_explicit or document is None or "archive" in document:
         return blueprint
     if all(i.pod is None or i.pod.terminating or i.pod.hash == i.wanted_hash for i in instances):
         return blueprint
@@ -220,10 +220,10 @@ def surplus_objects(view: ClusterView) -> list[Ref]:
         Ref("Secret", names.pooler_tls(blueprint.name)): blueprint.defaults.pooler is not None,
         **{ref: False for ref, obj in view.existing.items() if _is_pooler_object(ref, obj)},
     }
-    for ref, kept_all_the_same in optional.items():
+    for ref, is_enabled in optional.items():
         existing = view.existing.get(ref)
-        kept = ref in view.wanted or kept_all_the_same
-        if existing is not None and not kept and "deletionTimestamp" not in existing["metadata"]:
+        is_needed = ref in view.wanted or is_enabled
+        if existing is not None and not is_needed and "deletionTimestamp" not in existing["metadata"]:
             surplus.append(ref)
     return [*surplus, *(ref for ref, obj in view.existing.items() if _is_left_over(ref, obj, view))]
 

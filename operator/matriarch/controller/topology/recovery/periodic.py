@@ -38,7 +38,8 @@ _MAX_ERROR_LENGTH = 900  # characters; the whole message must fit in a status fi
 KIND = "RestorePoints"  # the kind of a queue key; its name is the parent's
 MANAGER = "matriarch-restore-points"
 OPERATION = Operation("backup", "restore-point")
-POLL, WHILE_PENDING = 8.0, 2.0  # seconds
+POLL = 8.0  # seconds
+WHILE_PENDING = 2.0  # the same while a point waits to be archived
 STEP_LIMIT = 45.0
 
 
@@ -67,7 +68,8 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
     except (points.PointLostError, Refused) as error:
         state |= {"pending": None, "digest": None, "message": str(error)}
     except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
-        state["message"] = f"{(safe_error_text(error) or 'A member did not respond')[:_MAX_ERROR_LENGTH].rstrip('.')}."
+        cause = safe_error_text(error) or "A member did not respond"
+        state["message"] = cause[:_MAX_ERROR_LENGTH].rstrip(".") + "."
     state = without_none(state)
     if state != before:
         await apply_status(env, cluster, {"restorePoints": state}, manager=MANAGER, if_same="uid")
@@ -120,7 +122,8 @@ async def _without_base_backup(
     cluster: Object, holders: dict[str, Object], known: RestorePointsStatus, env: Env
 ) -> str | None:
     """Return a member that could not be recovered to a new point. `backup/base_backup.py` backs it up."""
-    covered = {position.system for position in (known.latest.positions if known.latest else None) or ()}
+    positions = known.latest.positions if known.latest else None
+    covered = {position.system for position in positions or ()}
     for member, status in holders.items():
         if status.get("systemIdentifier") not in covered:
             context = await gather(cluster["metadata"]["namespace"], f"{cluster['metadata']['name']}-{member}", env)
@@ -145,8 +148,8 @@ async def _record_writers(cluster: Object, holders: dict[str, Object], state: Ob
 
 
 def _is_archiving(status: Object) -> bool:
-    true = {condition["type"] for condition in status.get("conditions") or () if condition["status"] == "True"}
-    return "walArchive" in status and true >= {"Available", "ArchivingWal"}
+    met = {condition["type"] for condition in status.get("conditions") or () if condition["status"] == "True"}
+    return "walArchive" in status and "Available" in met and "ArchivingWal" in met
 
 
 def _new_name(env: Env) -> str:

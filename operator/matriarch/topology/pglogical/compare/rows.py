@@ -47,7 +47,8 @@ async def differing_rows(sessions: Sequence[Connection], table: ComparedTable) -
         condition = table.between(after, last)
         query = f"SELECT count(*), sum({table.row_hash}) FROM {table.sql} WHERE {condition}"
         if len({tuple(rows[0]) for rows in await _fetch_all(sessions, query)}) > 1:
-            differing = [item for item in (await read_versions(sessions, table, condition)).items() if differs(item[1])]
+            versions_by_key = await read_versions(sessions, table, condition)
+            differing = [(key, versions) for key, versions in versions_by_key.items() if differs(versions)]
             for start in range(0, len(differing), BATCH_ROWS):
                 yield dict(differing[start : start + BATCH_ROWS])
         if last is None:
@@ -57,8 +58,12 @@ async def differing_rows(sessions: Sequence[Connection], table: ComparedTable) -
 
 async def read_versions(sessions: Sequence[Connection], table: ComparedTable, condition: str) -> dict[Key, Versions]:
     query = f"SELECT {table.key_text}, {table.row_hash}, xmin FROM {table.sql} WHERE {condition}"
-    writers = [{tuple(row[0]): Version(row[1], row[2]) for row in rows} for rows in await _fetch_all(sessions, query)]
-    return {key: tuple(rows.get(key) for rows in writers) for key in set().union(*writers)}
+    versions_by_writer = [
+        {tuple(key): Version(row_hash, xmin) for key, row_hash, xmin in rows}
+        for rows in await _fetch_all(sessions, query)
+    ]
+    all_keys: set[Key] = set().union(*versions_by_writer)
+    return {key: tuple(versions.get(key) for versions in versions_by_writer) for key in all_keys}
 
 
 async def _fetch_all(sessions: Sequence[Connection], query: str) -> list[list[asyncpg.Record]]:

@@ -25,6 +25,7 @@ from matriarch.topology.pglogical.migration.one_writer import WriterDatabase
 from matriarch.topology.pglogical.table_rules import describe_problems
 
 _TRIAL_SECONDS = 60.0  # Writes are paused meanwhile.
+_CONCURRENTLY = re.compile(r"(?i)\sCONCURRENTLY\b")
 _HELD = "SELECT id FROM matriarch.homes JOIN matriarch.relations USING (id) WHERE held"
 _TABLES = f"SELECT id::oid, id::text, id IN ({_HELD}) FROM matriarch.relations WHERE kind = 'r'"  # noqa: S608
 _REFUSED = "SELECT * FROM matriarch.refused_tables()"
@@ -33,7 +34,8 @@ _REFUSED = "SELECT * FROM matriarch.refused_tables()"
 def without_concurrently(statement: Statement) -> Statement:
     if not statement.match(CONCURRENT):
         return statement
-    text, code = (re.sub(r"(?i)\sCONCURRENTLY\b", "", each, count=1) for each in (statement.text, statement.code))
+    text = _CONCURRENTLY.sub("", statement.text, count=1)
+    code = _CONCURRENTLY.sub("", statement.code, count=1)
     return replace(statement, text=text, code=code)
 
 
@@ -53,7 +55,8 @@ class TableJudge:
         self._remaining = []
         with suppress(Refused):  # The deploy stops at that file.
             for file in pending:
-                self._remaining += [each for step in plan_steps(file, "postgresql") for each in step.statements]
+                steps = plan_steps(file, "postgresql")
+                self._remaining += [statement for step in steps for statement in step.statements]
 
     def reach(self, step: StatementGroup) -> None:
         """Note that this step runs next."""
@@ -74,8 +77,10 @@ class TableJudge:
         refused = await self._first.session.fetch(_REFUSED)
         problems = {(row["name"], row["problem"]) for row in refused}
         for writer in self._others:
-            if unlike := problems ^ {(row["name"], row["problem"]) for row in await writer.session.fetch(_REFUSED)}:
-                raise StepError(MigrationReason.DATABASE_REFUSED, f"On some writers only: {describe_problems(unlike)}")
+            writer_problems = {(row["name"], row["problem"]) for row in await writer.session.fetch(_REFUSED)}
+            if differences := problems.symmetric_difference(writer_problems):
+                message = f"On some writers only: {describe_problems(differences)}"
+                raise StepError(MigrationReason.DATABASE_REFUSED, message)
         if not (in_use := self._among_used(refused)):
             return
         # One edit of the spec makes a replicable table safe, without any outage.

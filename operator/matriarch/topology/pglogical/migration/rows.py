@@ -31,8 +31,8 @@ SET LOCAL extra_float_digits = 3; SET LOCAL bytea_output = hex; SET LOCAL xmlopt
 """Makes the text of values exact, whatever the migration has set."""
 
 _HASH = row_hash("t.*")
-_MASK = 4095
-# What would fire even in copy mode.
+_MASK = 0xFFF  # The low 12 bits of a row's hash are its bucket.
+# The triggers and rules that would fire even in copy mode.
 _ALWAYS_FIRING = """
 SELECT format('%s %I', kind, name), CASE mode WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END
   FROM (SELECT 'TRIGGER', tgname, tgenabled FROM pg_trigger WHERE tgrelid = $1
@@ -62,13 +62,14 @@ async def copy_buckets(source: Session, target: Session, table: str, expected: B
     if not differing:
         return
     log.info("copying the first writer's rows of %s", table)
-    selection = f"FROM ONLY {table} t WHERE {_HASH} & {_MASK} = ANY ('{{{','.join(map(str, differing))}}}')"
+    bucket_array = "{" + ",".join(map(str, differing)) + "}"
+    selection = f"FROM ONLY {table} t WHERE {_HASH} & {_MASK} = ANY ('{bucket_array}')"
     original = await resolve_table(source, table)
     copy = await resolve_table(target, table)
     query = f"SELECT {quote_list(copy.copied_columns)} {selection}"
     firing = await target.fetch(_ALWAYS_FIRING, copy.oid)
-    disable = "".join(f"ALTER TABLE ONLY {table} DISABLE {what};" for what, _ in firing)
-    enable = "".join(f"ALTER TABLE ONLY {table} ENABLE {mode} {what};" for what, mode in firing)
+    disable = "".join(f"ALTER TABLE ONLY {table} DISABLE {trigger_or_rule};" for trigger_or_rule, _ in firing)
+    enable = "".join(f"ALTER TABLE ONLY {table} ENABLE {mode} {trigger_or_rule};" for trigger_or_rule, mode in firing)
     async with all_rows_visible(source, [original.oid]), all_rows_visible(target, [copy.oid]):
         await target.execute(f"{disable} SELECT matriarch.copy_mode(true); DELETE {selection}")
         await copy_rows(source, target, (copy.schema, copy.name), copy.copied_columns, query=query)
