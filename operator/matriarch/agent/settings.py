@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 VOLUME = "/var/lib/matriarch"
 LIMITS = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
 NO_LIMIT = 1 << 50
-STORE_OUTAGE_SECONDS = 60.0  # seconds
+STORE_OUTAGE_SECONDS = 60.0
 
 
 def server_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:
@@ -41,15 +41,14 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
     instance.report.warnings.pop("libraries", None)
     if missing:
         instance.report.warnings["libraries"] = _missing_libraries_warning(missing)
+    voters = synchronized_voters(instance.lease) if instance.lease else ()
     return ServerSettings(
         parameters=config.parameters,
         standby_names=names,
         preload=preload,
         memory=_memory_limit(),
         volume=instance.volume.space.size_bytes or _volume_size(),
-        standby_slots=tuple(slot_name(m.instance) for m in synchronized_voters(instance.lease))
-        if instance.lease
-        else (),
+        standby_slots=tuple(slot_name(voter.instance) for voter in voters),
         delay=config.delays.get(instance.env.instance, 0),
         feedback=instance.sends_feedback,
         read_only=instance.volume.space.writes_stopped,
@@ -82,19 +81,18 @@ async def _apply(instance: Instance, names: str, gate: GateMode) -> None:
     if gate == "open" and config.closed_by:
         gate = "closed"
     space = instance.volume.space
-    here = (
+    local_state = (
         space.size_bytes,
         space.writes_stopped,
         instance.settings.summarizer_enabled,
         instance.sends_feedback,
         may_switch_segments(instance),
     )
-    wanted = (config, gate, *here)
-    if instance.settings.applied == wanted and not instance.server.handle.limits_raised:
+    desired = (config, gate, *local_state)
+    if instance.settings.applied == desired and not instance.server.handle.limits_raised:
         return
-    only_gate_changed = instance.settings.applied in [
-        (config, other, *here) for other in get_args(GateMode) if other != gate
-    ]
+    with_other_gate = [(config, mode, *local_state) for mode in get_args(GateMode) if mode != gate]
+    only_gate_changed = instance.settings.applied in with_other_gate
     instance.settings.applied = None  # so that a failure below is retried
     if only_gate_changed:  # fast path: clients must not wait for a full reconfiguration
         await instance.server.lifecycle.set_gate(gate)
@@ -103,7 +101,7 @@ async def _apply(instance: Instance, names: str, gate: GateMode) -> None:
     if gate == "closed":
         await _disconnect_clients(instance)
     instance.gate.closed_by = config.closed_by if gate == "closed" else ""
-    instance.settings.applied = wanted
+    instance.settings.applied = desired
 
 
 async def _disconnect_clients(instance: Instance) -> None:

@@ -115,8 +115,8 @@ def _may_replace_base(context: BackupContext) -> bool:
     assert context.cluster is not None
     assert context.defaults is not None
     default = context.defaults.backup_store
-    here = [s for s in context.schedules if (s["spec"].get("store") or default) == _store(context)]
-    schedules = [s for s in here if _method_of(s) == "physical"] or here or context.schedules
+    of_store = [s for s in context.schedules if (s["spec"].get("store") or default) == _store(context)]
+    schedules = [s for s in of_store if _method_of(s) == "physical"] or of_store or context.schedules
     if schedules and all(schedule["spec"].get("suspend") for schedule in schedules):
         return False
     archive = context.cluster.status.wal_archive
@@ -125,8 +125,12 @@ def _may_replace_base(context: BackupContext) -> bool:
 
 
 def _attempts(context: BackupContext, series: str) -> list[Attempt]:
-    numbered = ((_attempt(backup).removeprefix(f"{series}-"), backup) for backup in context.backups)
-    return [Attempt(number=int(n), failed_at=_failed_at(backup)) for n, backup in numbered if n.isdecimal()]
+    attempts = []
+    for backup in context.backups:
+        number = _attempt(backup).removeprefix(f"{series}-")
+        if number.isdecimal():
+            attempts.append(Attempt(number=int(number), failed_at=_failed_at(backup)))
+    return attempts
 
 
 async def _new_shard(env: Env, context: BackupContext, parent: str) -> _Replacement | None:
@@ -154,10 +158,9 @@ def _replacement(context: BackupContext) -> _Replacement | None:
     # A copy without a schedule is usually temporary, and its backup would never expire.
     is_scheduled = any(not schedule["spec"].get("suspend") for schedule in context.schedules)
     if context.has_members:
-        filled = {
-            r["status"].get("targetUid") for r in context.restores if r.get("status", {}).get("phase") == Phase.COMPLETE
-        }
-        return _Replacement("physical") if is_scheduled and cluster.metadata.uid in filled else None
+        complete = [r for r in context.restores if r.get("status", {}).get("phase") == Phase.COMPLETE]
+        restored_uids = {restore["status"].get("targetUid") for restore in complete}
+        return _Replacement("physical") if is_scheduled and cluster.metadata.uid in restored_uids else None
     restores = [
         restore
         for restore in context.restores
@@ -183,9 +186,10 @@ def _replacement(context: BackupContext) -> _Replacement | None:
 def _has_backups_of_replaced_data(context: BackupContext) -> bool:
     """Detect a major upgrade, or a physical in-place restore whose Restore was deleted."""
     created_at = parse_time(context.cluster.metadata.creation_timestamp) if context.cluster is not None else None
-    own = {b["metadata"]["name"] for b in context.own}
-    ended = (status_time(b, "finishedAt") for b in context.backups if b["metadata"]["name"] not in own)
-    return created_at is not None and any(time is not None and time > created_at for time in ended)
+    current_names = {backup["metadata"]["name"] for backup in context.own}
+    of_other_data = [backup for backup in context.backups if backup["metadata"]["name"] not in current_names]
+    end_times = (status_time(backup, "finishedAt") for backup in of_other_data)
+    return created_at is not None and any(time is not None and time > created_at for time in end_times)
 
 
 def _good_backups(context: BackupContext, replacement: _Replacement) -> list[Object]:

@@ -67,20 +67,20 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
         wait = await topology_backups.reconcile_backups(context, env)
         await health.report(env, context)
         return wait
-    again: list[float | None] = []
+    requeues: list[float | None] = []
     failed: ApiError | None = None
     for uid in [backup["metadata"]["uid"] for backup in context.open]:
         backup = next((b for b in context.open if b["metadata"]["uid"] == uid), None)
         if backup is not None:
             try:
-                again.append(await _reconcile_one(backup, context, env))
+                requeues.append(await _reconcile_one(backup, context, env))
             except ApiError as e:  # one failing Backup must not block the others; it is retried later
                 failed = failed or e
             context = await gather(key.namespace, key.name, env)  # the next Backup must see this one's new status
     await health.report(env, context)
     if failed is not None:
         raise failed
-    return min((seconds for seconds in again if seconds is not None), default=None)
+    return min((seconds for seconds in requeues if seconds is not None), default=None)
 
 
 async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> float | None:
@@ -88,7 +88,7 @@ async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> fl
     backup = await run_once.mark_started(env, backup)
     metadata = backup["metadata"]
     status = status_of(backup)
-    location = await _place(backup, context, env)
+    location = await _store_location(backup, context, env)
     begun_already = bool(status.get("backupName"))
     needs: tuple[JobDependency, ...] = ()
     if location is not None and not begun_already:
@@ -102,13 +102,14 @@ async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> fl
     member: str | Verdict | None = None
     if backup["spec"].get("method") == "physical" and job_status.job is None and not context.is_sqlite:
         member = await source_members.choose_for(backup, context, env)
-    facts = _facts(
-        backup, context, location, needs, await _with_wait_reason(job_status, location, env, context.namespace), member
-    )
+    explained_status = await _with_wait_reason(job_status, location, env, context.namespace)
+    facts = _facts(backup, context, location, needs, explained_status, member)
+
     async with admission(env, context.namespace, context.name, needed=not begun_already) as operations:
         plan = plan_backup(replace(facts, holder=holder_of(backup, context, operations)))
         if plan.make_job and location is not None:  # an earlier reconcile has recorded the backup's name and store
-            plan = await _make(env, backup, context, location, plan, facts, member if isinstance(member, str) else None)
+            source_member = member if isinstance(member, str) else None
+            plan = await _start_job(env, backup, context, location, plan, facts, source_member)
         await clean_up(env, job_status, delete=plan.drop_job)
         begun = _begin(backup, context, location) if plan.begin and location is not None else {}
         written = backup_status(backup, plan, now=context.now, job=name, begun=begun, report=job_status.report)
@@ -119,7 +120,7 @@ async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> fl
     return plan.requeue.total_seconds() if plan.requeue is not None else None
 
 
-async def _make(
+async def _start_job(
     env: Env,
     backup: Object,
     context: BackupContext,
@@ -214,7 +215,7 @@ def _missing_store(backup: Object, context: BackupContext) -> Verdict:
     return Verdict.stalled("UnknownStore", message)
 
 
-async def _place(backup: Object, context: BackupContext, env: Env) -> StoreLocation | None:
+async def _store_location(backup: Object, context: BackupContext, env: Env) -> StoreLocation | None:
     """Return the Backup's store location: the one recorded when it began, otherwise the one in the cluster's spec."""
     parsed = Backup.model_validate(backup)
     if parsed.status.backup_name and parsed.status.store is not None:
@@ -235,6 +236,7 @@ def _begin(backup: Object, context: BackupContext, location: StoreLocation) -> M
     folder = physical or backup["spec"].get("format") == "directory"
     compressed = context.defaults is None or context.defaults.compression == "gzip"
     file = name.file(compressed=compressed, encrypted=location.key is not None, sqlite=context.is_sqlite)
+    dump_compression = "gzip" if compressed else "none"
     chosen: dict[str, Any] = {
         "id": name.id,
         "backupName": str(name) if folder else file,
@@ -243,7 +245,7 @@ def _begin(backup: Object, context: BackupContext, location: StoreLocation) -> M
         "store": location.store.model_dump(by_alias=True, exclude_none=True, exclude={"encryption"}),
         "folder": location.folder,
         "encrypted": location.key is not None,
-        "compression": "zstd" if physical else "gzip" if compressed else "none",
+        "compression": "zstd" if physical else dump_compression,
     }
     if location.key is not None:
         chosen["keySecret"] = location.key.model_dump(by_alias=True, exclude_none=True)

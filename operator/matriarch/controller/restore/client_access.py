@@ -80,16 +80,22 @@ async def _desired_access(namespace: str, cluster: str, env: Env) -> tuple[str, 
     for restore in await env.kube.list("Restore", namespace):
         spec = restore.get("spec") or {}
         metadata = restore["metadata"]
-        here = (spec.get("target") or {}).get("cluster") == cluster and spec.get("inPlace")
-        if not here or is_finished(restore) or metadata.get("deletionTimestamp"):
+        replaces_data = (spec.get("target") or {}).get("cluster") == cluster and spec.get("inPlace")
+        if not replaces_data or is_finished(restore) or metadata.get("deletionTimestamp"):
             continue
-        steps = {s.get("name"): s.get("state") for s in status_of(restore).get("steps") or ()}
-        known = {
-            RestoreStep(n): StepState(s) for n, s in steps.items() if n in set(RestoreStep) and s in set(StepState)
-        }
-        if refuses_clients(known):
+        if refuses_clients(_step_states(restore)):
             return str(metadata["uid"]), f"Restore {metadata['name']}"
     return "", ""
+
+
+def _step_states(restore: Object) -> dict[RestoreStep, StepState]:
+    """Return the state of each step, without the steps and states that this version does not know."""
+    states = {step.get("name"): step.get("state") for step in status_of(restore).get("steps") or ()}
+    return {
+        RestoreStep(name): StepState(state)
+        for name, state in states.items()
+        if name in set(RestoreStep) and state in set(StepState)
+    }
 
 
 async def _still_writes(namespace: str, cluster: str, env: Env) -> str:
@@ -104,12 +110,14 @@ async def _still_writes(namespace: str, cluster: str, env: Env) -> str:
     pods = await env.kube.list("Pod", namespace, labels(cluster, "restore"))
     stuck = [p for p in pods if is_stuck(p, env.now())]
     await delete_stuck_pods(env, namespace, stuck)
-    left = [p for p in pods if p not in stuck and not has_ended(p)]
-    return str(left[0]["metadata"]["name"]) if left else ""
+    running = [p for p in pods if p not in stuck and not has_ended(p)]
+    return str(running[0]["metadata"]["name"]) if running else ""
 
 
 async def _update_config(namespace: str, config: Object, document: Object, uid: str, env: Env) -> None:
-    document = {k: v for k, v in document.items() if k != "closed_by"} | ({"closed_by": uid} if uid else {})
+    document = {k: v for k, v in document.items() if k != "closed_by"}
+    if uid:
+        document["closed_by"] = uid
     document["generation"] = int(document.get("generation") or 0) + 1
     change = {
         "metadata": {"resourceVersion": config["metadata"]["resourceVersion"]},

@@ -110,8 +110,10 @@ async def drop_role(connect: Connect, home: str, name: str) -> None:
     # the privileges of any role that took it over. DROP OWNED then removes only privileges.
     recheck = _FAIL_IF_OWNER.format(names=", ".join(map(literal, names)))
     revoke = f"DO {literal(recheck)}; DROP OWNED BY {roles}"
-    others = {row["datname"] for row in dependencies} - {None, home}
-    for database, sql in [*((other, revoke) for other in others), (home, f"{revoke}; DROP ROLE {roles}")]:
+    other_databases = {row["datname"] for row in dependencies} - {None, home}
+    scripts = dict.fromkeys(other_databases, revoke)
+    scripts[home] = f"{revoke}; DROP ROLE {roles}"
+    for database, sql in scripts.items():
         async with connect(database) as connection:
             if (failure := await _execute(connection, sql)) is not None:
                 raise Refused(f"{failure.message} To keep it, set deletionPolicy to Retain.", reason="DropBlocked")
@@ -124,12 +126,9 @@ async def _define(connection: Connection, desired: Sequence[DesiredRole], outcom
         await connection.execute(_HIDE_VERIFIERS)
     for role, changes in zip(desired, plans, strict=True):
         outcome = outcomes[role.name]
-        if "SUPERUSER" in (roles[role.name].attributes if role.name in roles else ()) and not role.is_managed:
-            message = f"Role {quote(role.name)} is a superuser. Run ALTER ROLE ... NOSUPERUSER to adopt it."
-            outcome.is_defined, outcome.failure = False, Verdict.stalled("SuperuserRefused", message)
-        elif not role.is_managed and (superuser := _retained_superuser(role, roles)) is not None:
-            message = f"Role {quote(role.name)} belongs to {quote(superuser)}. Revoke that membership to adopt it."
-            outcome.is_defined, outcome.failure = False, Verdict.stalled("SuperuserRefused", message)
+        if (refusal := _adoption_refusal(role, roles)) is not None:
+            outcome.is_defined = False
+            outcome.failure = Verdict.stalled("SuperuserRefused", refusal)
         elif not await _apply(connection, changes, outcome):
             outcome.is_defined = False
     if any(plans):
@@ -144,6 +143,17 @@ async def _define(connection: Connection, desired: Sequence[DesiredRole], outcom
             outcome.failure = Verdict.stalled("SuperuserRefused", message)
         else:
             await _apply(connection, membership_changes(role, roles), outcome)
+
+
+def _adoption_refusal(role: DesiredRole, roles: Roles) -> str | None:
+    """Return a message if adopting an existing role would give superuser access."""
+    if role.is_managed:
+        return None
+    if role.name in roles and "SUPERUSER" in roles[role.name].attributes:
+        return f"Role {quote(role.name)} is a superuser. Run ALTER ROLE ... NOSUPERUSER to adopt it."
+    if (superuser := _retained_superuser(role, roles)) is not None:
+        return f"Role {quote(role.name)} belongs to {quote(superuser)}. Revoke that membership to adopt it."
+    return None
 
 
 def _retained_superuser(role: DesiredRole, roles: Roles) -> str | None:

@@ -94,7 +94,8 @@ async def gather(resource: Object, env: Env) -> SqliteView:
 
 def _identifier(blueprint: Blueprint) -> str:
     """Derive a number of 19 digits, like a system identifier, from the cluster's UID."""
-    return str(10**18 + int.from_bytes(hashlib.sha256(blueprint.cluster.metadata.uid.encode()).digest()[:7]))
+    digest = hashlib.sha256(blueprint.cluster.metadata.uid.encode()).digest()
+    return str(10**18 + int.from_bytes(digest[:7]))  # Seven bytes have at most 17 digits.
 
 
 async def _read_objects(blueprint: Blueprint, env: Env) -> tuple[dict[Ref, Object], tuple[str, ...]]:
@@ -126,7 +127,8 @@ async def _creating_restore(blueprint: Blueprint, env: Env) -> Object | None:
 async def _read_report(pod: Pod | None, blueprint: Blueprint, env: Env) -> Report | None:
     if pod is None or not pod.running or not pod.ip:
         return None
-    url = f"http://{f'[{pod.ip}]' if ':' in pod.ip else pod.ip}:{PORT}{STATUS_PATH}"
+    host = f"[{pod.ip}]" if ":" in pod.ip else pod.ip
+    url = f"http://{host}:{PORT}{STATUS_PATH}"
     try:
         with env.worker_slots.waiting():
             async with (

@@ -160,9 +160,7 @@ class StandbyObservation:
     receiver_still_since: int = 0  # no WAL arrives although the primary has more
     paused_since: int = 0  # replay is paused, and not `held`
     held: bool = False
-    settings_below_primary: tuple[
-        str, ...
-    ] = ()  # settings that are higher on the primary, which pauses replay until a restart
+    settings_below_primary: tuple[str, ...] = ()  # these pause replay until a restart
     replay_still_since: int = 0  # nothing is replayed although more WAL is available
     max_replay_delay: int | None = 30 * SECOND
     received_lsn: int = 0
@@ -233,21 +231,24 @@ def diagnose(observation: StandbyObservation) -> Diagnosis | None:
     if observation.frozen_since:
         return Diagnosis("NoConnections", "PostgreSQL accepts no new connections")
     if observation.server == "starting":
-        if observation.rewind_failed and observation.source is not None:
-            return _REWIND_FAILED  # with its local WAL it may never accept connections
-        gone = observation.source is not None and 0 < observation.wanted_lsn < observation.source.oldest_lsn
-        if gone and _has_lasted(observation.now, observation.awaits_wal_since, WAL_MISSING_FOR):
-            return _WAL_MISSING
-        if not observation.has_wal_receiver and _has_lasted(
-            observation.now, observation.start_still_since, STARTUP_STALL_TIMEOUT
-        ):
-            return Diagnosis(
-                "NeverConsistent", f"its recovery has made no progress for {STARTUP_STALL_TIMEOUT // SECOND} s"
-            )
-        return None
+        return _diagnose_startup(observation)
     if observation.server == "stopped":
         return None
     return _diagnose_stream(observation) or _diagnose_replay(observation)
+
+
+def _diagnose_startup(observation: StandbyObservation) -> Diagnosis | None:
+    if observation.rewind_failed and observation.source is not None:
+        return _REWIND_FAILED  # with its local WAL it may never accept connections
+    is_wal_removed = observation.source is not None and 0 < observation.wanted_lsn < observation.source.oldest_lsn
+    if is_wal_removed and _has_lasted(observation.now, observation.awaits_wal_since, WAL_MISSING_FOR):
+        return _WAL_MISSING
+    is_stalled = _has_lasted(observation.now, observation.start_still_since, STARTUP_STALL_TIMEOUT)
+    if is_stalled and not observation.has_wal_receiver:
+        return Diagnosis(
+            "NeverConsistent", f"its recovery has made no progress for {STARTUP_STALL_TIMEOUT // SECOND} s"
+        )
+    return None
 
 
 def _diagnose_stream(observation: StandbyObservation) -> Diagnosis | None:
@@ -258,8 +259,8 @@ def _diagnose_stream(observation: StandbyObservation) -> Diagnosis | None:
     if observation.waits:
         return None
     if observation.no_stream_since:
-        gone = 0 < observation.received_lsn < observation.source.oldest_lsn
-        if gone and _has_lasted(observation.now, observation.no_stream_since, WAL_MISSING_FOR):
+        is_wal_removed = 0 < observation.received_lsn < observation.source.oldest_lsn
+        if is_wal_removed and _has_lasted(observation.now, observation.no_stream_since, WAL_MISSING_FOR):
             return _WAL_MISSING
         if not _has_lasted(observation.now, observation.no_stream_since, NO_STREAM_FOR):
             return None
@@ -283,11 +284,10 @@ def _diagnose_replay(observation: StandbyObservation) -> Diagnosis | None:
         return Diagnosis("ReplayPaused", "its replay was paused and not resumed")
     if observation.paused_since or observation.max_replay_delay is None:
         return None
-    if _has_lasted(
-        observation.now, observation.replay_still_since, max(REPLAY_STALL_TIMEOUT, 2 * observation.max_replay_delay)
-    ):
-        still = (observation.now - observation.replay_still_since) // SECOND
-        return Diagnosis("ReplayStuck", f"it has replayed nothing for {still} s although it has more WAL")
+    stall_timeout = max(REPLAY_STALL_TIMEOUT, 2 * observation.max_replay_delay)
+    if _has_lasted(observation.now, observation.replay_still_since, stall_timeout):
+        seconds = (observation.now - observation.replay_still_since) // SECOND
+        return Diagnosis("ReplayStuck", f"it has replayed nothing for {seconds} s although it has more WAL")
     return None
 
 
@@ -360,9 +360,11 @@ def _clone(history: RepairHistory, observation: StandbyObservation, now: float, 
     if not ruined and observation.voter and observation.other_voters >= least > observation.source.others:
         # The standby would stop in vain, because the primary removes no voter while too few others stream.
         return RepairAction("wait", "a re-clone is needed, but too few other replicas are streaming to spare this one")
-    left = clone_pause(history, now)
-    if left > 0:
-        return RepairAction("wait", f"the next re-clone is due in {left:.0f} s, because the previous ones did not help")
+    pause = clone_pause(history, now)
+    if pause > 0:
+        return RepairAction(
+            "wait", f"the next re-clone is due in {pause:.0f} s, because the previous ones did not help"
+        )
     return RepairAction("clone")
 
 
@@ -371,18 +373,18 @@ def clone_pause(history: RepairHistory, now: float) -> float:
     today = [t for t in history.clones if now - t < DAY]
     if len(today) >= MAX_CLONES_PER_DAY:
         return today[-MAX_CLONES_PER_DAY] + DAY - now
-    left = (today[-1] + CLONE_PAUSES[len(today)] - now) if today else 0.0
+    remaining = (today[-1] + CLONE_PAUSES[len(today)] - now) if today else 0.0
     if history.failed:
         pause = min(FAILED_PAUSE * 2.0 ** min(history.failed - 1, 10), MAX_PAUSE)
-        left = max(left, history.clone_begun + pause - now)
-    return max(0.0, left)
+        remaining = max(remaining, history.clone_begun + pause - now)
+    return max(0.0, remaining)
 
 
 def record_repair(history: RepairHistory, diagnosis: Diagnosis, repair: Repair, now: float) -> RepairHistory:
     """Return the history after `repair` was started."""
     tried = history.tried if history.ailment == diagnosis.fault else ()
-    again = (*(r for r in tried if r != repair), repair)
-    return replace(history, ailment=diagnosis.fault, tried=again, tried_at=now, well_since=0.0)
+    earlier = [previous for previous in tried if previous != repair]
+    return replace(history, ailment=diagnosis.fault, tried=(*earlier, repair), tried_at=now, well_since=0.0)
 
 
 def clone_begun(history: RepairHistory, now: float) -> RepairHistory:
@@ -435,6 +437,5 @@ def grant_clone_permit(permits: dict[str, int], requester: str, now: int, until:
 
     The primary calls this to allow only one re-clone at a time in the cluster.
     """
-    live = {i: end for i, end in permits.items() if end > now}
-    other = next((i for i in sorted(live) if i != requester), None)
-    return other if other is not None else {requester: until}
+    competitors = [instance for instance, expiry in permits.items() if expiry > now and instance != requester]
+    return min(competitors) if competitors else {requester: until}

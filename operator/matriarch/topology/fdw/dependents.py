@@ -87,25 +87,38 @@ async def find_dependents(
     """Return all that depends on the tables, in the order for dropping. None stands for what cannot be carried over."""
     parts = {part for table in tables for part in dependencies.parts[table]}
     stays = {ObjectId(*row) for row in await session.fetch(_STAYS)} | parts | set(tables)
-    dependent_ids = reachable(tables, lambda each: dependencies.users[each] - stays)
-    return {each: await _read_dependent(session, each) for each in dependent_ids if each not in stays}
+    dependent_ids = reachable(tables, lambda object_id: dependencies.users[object_id] - stays)
+    return {
+        object_id: await _read_dependent(session, object_id) for object_id in dependent_ids if object_id not in stays
+    }
 
 
-async def _read_dependent(session: Connection, each: ObjectId) -> Dependent | None:
-    row = await session.fetchrow(_DEFINITIONS[each.catalog], each.oid) if each.catalog in _DEFINITIONS else None
+async def _read_dependent(session: Connection, object_id: ObjectId) -> Dependent | None:
+    catalog, oid = object_id
+    row = await session.fetchrow(_DEFINITIONS[catalog], oid) if catalog in _DEFINITIONS else None
     if row is None:
         return None
     kind, owner, definition = row
-    name = await session.fetchval(_IDENTITY, *each)
+    name = await session.fetchval(_IDENTITY, catalog, oid)
     populated = "SELECT relispopulated FROM pg_class WHERE oid = $1"
-    has_rows = kind == "MATERIALIZED VIEW" and await session.fetchval(populated, each.oid)
-    create = f"{definition};{await read_properties(session, each, kind)}"
-    return Dependent(owner, f"DROP {kind} {name}", create, f"REFRESH {kind} {name}" if has_rows else None)
+    has_rows = kind == "MATERIALIZED VIEW" and await session.fetchval(populated, oid)
+    properties = await read_properties(session, object_id, kind)
+    return Dependent(
+        owner=owner,
+        drop=f"DROP {kind} {name}",
+        create=f"{definition};{properties}",
+        refresh=f"REFRESH {kind} {name}" if has_rows else None,
+    )
 
 
-async def read_properties(session: Connection, each: ObjectId, kind: str) -> str:
+async def read_properties(session: Connection, object_id: ObjectId, kind: str) -> str:
     """Return the statements that give a new object of this name the owner, privileges, comments and row security."""
-    by_default = ", ".join({"PUBLIC", *(default.grant.grantee_sql for default in await read_default_grants(session))})
-    rows = await session.fetch(_PROPERTIES, *each, await session.fetchval(_IDENTITY, *each), kind, by_default)
-    grants = await read_grants(session, *_GRANTS[each.catalog], each.oid) if each.catalog in _GRANTS else []
-    return ";".join([row[1] for row in rows] + [grant.grant_sql() for grant in grants])
+    catalog, oid = object_id
+    default_grantees = {"PUBLIC", *(default.grant.grantee_sql for default in await read_default_grants(session))}
+    name = await session.fetchval(_IDENTITY, catalog, oid)
+    rows = await session.fetch(_PROPERTIES, catalog, oid, name, kind, ", ".join(default_grantees))
+    statements = [statement for _, statement in rows]
+    if catalog in _GRANTS:
+        grants = await read_grants(session, *_GRANTS[catalog], oid)
+        statements += [grant.grant_sql() for grant in grants]
+    return ";".join(statements)
