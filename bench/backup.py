@@ -138,7 +138,7 @@ def physical_figures(found: dict[str, tuple[Run, Run]]) -> dict[str, float]:
 
 def logical_figures(ours: Run, alone: Run, pipeline: Run) -> dict[str, float]:
     if ours.stored < pipeline.stored / 4:
-        raise DevError(f"the logical backup stored {ours.stored} bytes: that can't be all of the data")
+        raise DevError(f"the logical backup stored {ours.stored} bytes, too few to hold all the data")
     return {
         "logical_vs_pgdump_alone": round(ours.seconds / alone.seconds, 2),
         "logical_vs_pipeline": round(pipeline.seconds / ours.seconds, 2),

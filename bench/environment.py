@@ -48,7 +48,7 @@ def enter(module: str, also: tuple[str, ...] = ()) -> None:
     setup = [str(PROJECT / "dev" / "setup.sh"), *steps(os.environ.get("CLUSTER", "")), *also]
     result = subprocess.run(setup, stdout=sys.stderr, stdin=subprocess.DEVNULL, check=False)
     if result.returncode:
-        print("the project's environment cannot be made; the lines above say why", file=sys.stderr)
+        print("cannot set up the project's environment; see the errors above", file=sys.stderr)
         sys.exit(result.returncode)
     argv = command(PROJECT, module, sys.argv[1:])
     called_from = {CALLED_FROM: str(Path.cwd())}

@@ -42,10 +42,10 @@ from typing import TYPE_CHECKING, Any
 from bench.availability import parallel_series
 from bench.availability.faults import FAULTS, REQUIRED
 from bench.availability.footprint import measure_footprint
-from bench.availability.placement import OPERATOR, place_operator, wanted
+from bench.availability.placement import OPERATOR, place_operator, placements
 from bench.availability.records import Record, by_fault, markdown, parse, readable, summary
 from bench.availability.runs import Bench
-from bench.availability.series import Series, taking_turns
+from bench.availability.series import Series, interleave
 from bench.cloudnative_pg import installation
 from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.common.contenders import CLOUDNATIVE_PG, PATRONI, Matriarch, Peer, kubernetes, revision
@@ -91,7 +91,7 @@ def parser() -> argparse.ArgumentParser:
         metavar="SECONDS",
         help="first measure memory, idle CPU and image sizes for this long; saved beside --records",
     )
-    cli.add_argument("--peer", choices=[PATRONI, CLOUDNATIVE_PG], help="measure it after ours, on the same nodes")
+    cli.add_argument("--peer", choices=[PATRONI, CLOUDNATIVE_PG], help="measure it after Matriarch, on the same nodes")
     cli.add_argument("--peer-manifest", type=caller_path, metavar="FILE", help="CloudNativePG's release manifest")
     cli.add_argument("--peer-image", metavar="IMAGE", help="its operator's image, in the local container engine")
     cli.add_argument("--peer-settings", choices=["default", "fastest", "both"], default="default")
@@ -113,37 +113,42 @@ def parser() -> argparse.ArgumentParser:
     return cli
 
 
-def faults(given: Sequence[str] | None) -> list[str]:
+def selected_faults(requested: Sequence[str] | None) -> list[str]:
     """Return the selected faults in order, without duplicates. The default is the set required for a release."""
-    names = given or ["all"]
-    return list(dict.fromkeys(name for one in names for name in (REQUIRED if one == "all" else [one])))
+    names: list[str] = []
+    for name in requested or ["all"]:
+        if name == "all":
+            names.extend(REQUIRED)
+        else:
+            names.append(name)
+    return list(dict.fromkeys(names))
 
 
-def missing(fault: str, kept: Sequence[Record], args: argparse.Namespace) -> int:
-    """Return how many runs of a fault are still needed in addition to `kept`."""
-    wanted_runs: int = args.runs
-    return max(0, wanted_runs - sum(one.fault == fault for one in kept))
+def runs_needed(fault: str, recorded: Sequence[Record], args: argparse.Namespace) -> int:
+    """Return how many runs of a fault are still needed in addition to `recorded`."""
+    requested_runs: int = args.runs
+    return max(0, requested_runs - sum(run.fault == fault for run in recorded))
 
 
-def earlier(args: argparse.Namespace, product: str, settings: str, sources: str) -> list[Record]:
+def earlier_runs(args: argparse.Namespace, product: str, settings: str, source_revision: str) -> list[Record]:
     """With `--resume`, return the recorded runs of this revision. A peer's runs count for any revision."""
     if not args.resume or not args.records.exists():
         return []
     with args.records.open() as lines:
         return [
-            one
-            for one in parse(lines)
-            if (one.product, one.settings) == (product, settings)
-            and (one.revision == sources or product != "matriarch")
+            run
+            for run in parse(lines)
+            if (run.product, run.settings) == (product, settings)
+            and (run.revision == source_revision or product != "matriarch")
         ]
 
 
-def resumed(series: Series, args: argparse.Namespace) -> dict[str, int]:
+def resume_series(series: Series, args: argparse.Namespace) -> dict[str, int]:
     """Add earlier runs to the series' results, and return the remaining number of runs for each fault."""
-    before = earlier(args, series.product, series.settings, series.revision)
+    before = earlier_runs(args, series.product, series.settings, series.revision)
     series.found.extend(before)
     skipped = {"agent-kill"} if series.product == CLOUDNATIVE_PG else set()
-    return {fault: missing(fault, before, args) for fault in faults(args.fault) if fault not in skipped}
+    return {fault: runs_needed(fault, before, args) for fault in selected_faults(args.fault) if fault not in skipped}
 
 
 def report_footprint(series: Series, args: argparse.Namespace) -> None:
@@ -153,7 +158,7 @@ def report_footprint(series: Series, args: argparse.Namespace) -> None:
     saved = path.read_text().splitlines() if args.resume and path.exists() else []
     if any(json.loads(line)["contender"] == contender for line in saved):
         return
-    series.bench.say(f"{contender}: measuring the idle footprint for {args.footprint} s")
+    series.bench.log(f"{contender}: measuring the idle footprint for {args.footprint} s")
     namespace = OPERATOR_NAMESPACES.get(series.product)
     footprint = measure_footprint(contender, series.bench.cluster, namespace, args.footprint)
     line = json.dumps(asdict(footprint))
@@ -166,37 +171,37 @@ def report_footprint(series: Series, args: argparse.Namespace) -> None:
 def measure(series: Series, args: argparse.Namespace) -> None:
     """Run every selected fault the requested number of times in every placement."""
     cluster = series.bench.cluster
-    say = series.bench.say
+    log = series.bench.log
     series.bench.new_connections = not args.idle
     if args.footprint:
         report_footprint(series, args)
     nodes = [cluster.node_of(name) for name in cluster.instances()]
-    places = wanted(args.operator, cluster.node_of(cluster.primary), nodes, each=args.each_node)
-    plan = taking_turns(resumed(series, args))
+    places = placements(args.operator, cluster.node_of(cluster.primary), nodes, each=args.each_node)
+    plan = interleave(resume_series(series, args))
     for number, fault in enumerate(plan, start=1):
-        for node, there in places:
-            if over(args):
-                say("the time is over")
+        for node, with_operator in places:
+            if time_limit_reached(args):
+                log("time limit reached")
                 return
-            say(f"{series.product} {series.settings} {fault}, run {number} of {len(plan)}".replace("  ", " "))
-            if node and there is not None:
-                place_operator(cluster.kubectl, node, there=there)
+            log(f"{series.product} {series.settings} {fault}, run {number} of {len(plan)}".replace("  ", " "))
+            if node and with_operator is not None:
+                place_operator(cluster.kubectl, node, there=with_operator)
             series.run(fault, place=node)
 
 
-def over(args: argparse.Namespace) -> bool:
+def time_limit_reached(args: argparse.Namespace) -> bool:
     """Return whether the time limit has passed."""
     return args.minutes is not None and time.monotonic() - STARTED > 60 * args.minutes
 
 
-def ours(kube_cluster: KubeCluster, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
-    """Measure Matriarch, appending the records to `found`."""
+def measure_matriarch(kube_cluster: KubeCluster, args: argparse.Namespace, logs: Path, records: list[Record]) -> None:
+    """Measure Matriarch, appending each result to `records`."""
     contender = Matriarch(kube_cluster, args.namespace, args.cluster, pooler=args.pooler, archive=args.archive)
     contender.prepare()
     bench = Bench(contender.cluster, kube_cluster.nodes, logs, through=contender.database, idle=args.idle)
     chosen = {"pooler": args.pooler, "archive": args.archive, "idle": args.idle}
     settings = " ".join(name for name, is_on in chosen.items() if is_on)
-    measure(Series(bench, contender.recover, "matriarch", settings, revision(), args.records, found), args)
+    measure(Series(bench, contender.recover, "matriarch", settings, revision(), args.records, records), args)
 
 
 @contextlib.contextmanager
@@ -210,76 +215,84 @@ def peer_installed(kube_cluster: KubeCluster, args: argparse.Namespace) -> Itera
         yield kube_cluster.load_postgres("17")
 
 
-def peers(kube_cluster: KubeCluster, image: str, args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
-    """Measure the peer on temporary clusters, appending the records to `found`."""
-    every = ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,)
-    count = args.peer_clusters
-    groups = [
-        [
-            Peer(kube_cluster, f"{args.namespace}-{args.peer}-{settings}-{n}", settings, image, product=args.peer)
-            for n in range(count)
-        ]
-        for settings in every
-    ]
-    for batch in groups if count == 1 else [[peer for group in groups for peer in group]]:
-        if over(args):
+def measure_peers(
+    kube_cluster: KubeCluster, image: str, args: argparse.Namespace, logs: Path, records: list[Record]
+) -> None:
+    """Measure the peer on temporary clusters, appending each result to `records`."""
+    configurations = ("default", "fastest") if args.peer_settings == "both" else (args.peer_settings,)
+    peers: list[Peer] = []
+    for settings in configurations:
+        for number in range(args.peer_clusters):
+            namespace = f"{args.namespace}-{args.peer}-{settings}-{number}"
+            peers.append(Peer(kube_cluster, namespace, settings, image, product=args.peer))
+    batches = [[peer] for peer in peers] if args.peer_clusters == 1 else [peers]
+    for batch in batches:
+        if time_limit_reached(args):
             break
         try:
-            parallel_series.each(batch, Peer.renew)
-            _peers_runs(batch, args, logs, found)
+            parallel_series.run_concurrently(batch, Peer.renew)
+            _measure_batch(batch, args, logs, records)
         finally:
-            parallel_series.each(batch, Peer.remove)
+            parallel_series.run_concurrently(batch, Peer.remove)
 
 
-def _peers_runs(batch: Sequence[Peer], args: argparse.Namespace, logs: Path, found: list[Record]) -> None:
+def _measure_batch(batch: Sequence[Peer], args: argparse.Namespace, logs: Path, records: list[Record]) -> None:
     alone = len(batch) == 1
     local = batch[0].kube_cluster.nodes
-    nodes = local if alone or local is None else parallel_series.Shared(local, len(batch))
+    nodes = local if alone or local is None else parallel_series.SharedNodes(local, len(batch))
 
-    def series(peer: Peer) -> Series:
+    def create_series(peer: Peer) -> Series:
         bench = Bench(peer.cluster, nodes, logs / peer.namespace, idle=args.idle)
+        label: str = peer.settings
+        if args.idle:
+            label += " idle"
         if not alone:
             bench.slower = parallel_series.SLOWER
-            bench.whole_within = parallel_series.WHOLE_WITHIN
-        # Label parallel runs separately, because CPU contention prolongs outages that no timeout dominates.
-        named = f"{peer.settings}{' idle' if args.idle else ''}{'' if alone else ' together'}"
-        return Series(bench, peer.recover, args.peer, named, revision(), args.records, found)
+            bench.recovery_timeout = parallel_series.RECOVERY_TIMEOUT
+            # Label parallel runs separately, because CPU contention prolongs outages that no timeout dominates.
+            label += " together"
+        return Series(bench, peer.recover, args.peer, label, revision(), args.records, records)
 
-    every = [series(peer) for peer in batch]
+    group = [create_series(peer) for peer in batch]
     if alone:
-        measure(every[0], args)
+        measure(group[0], args)
     else:
-        due = {settings: resumed(one, args) for settings, one in {one.settings: one for one in every}.items()}
-        parallel_series.measure(every, due, lambda: over(args))
+        # Series with equal settings share their earlier runs, so only one of them loads these.
+        by_settings = {series.settings: series for series in group}
+        due = {settings: resume_series(series, args) for settings, series in by_settings.items()}
+        parallel_series.measure(group, due, lambda: time_limit_reached(args))
 
 
-def summaries(own: Sequence[Record], others: Sequence[Record]) -> list[dict[str, Any]]:
+def summaries(matriarch_runs: Sequence[Record], peer_runs: Sequence[Record]) -> list[dict[str, Any]]:
     """Return one summary per fault with the peer's nested in it, or only the peer's if Matriarch was skipped."""
     objects = []
-    for fault in by_fault([*own, *others]):
-        mine = [one for one in own if one.fault == fault]
-        theirs: dict[str, list[Record]] = {}
-        for one in others:
-            if one.fault == fault:
-                theirs.setdefault(one.settings, []).append(one)
-        peer_summaries = [summary(fault, runs) for runs in theirs.values()]
-        if mine:
-            objects.append({**summary(fault, mine), **({"peer": peer_summaries} if peer_summaries else {})})
+    for fault in by_fault([*matriarch_runs, *peer_runs]):
+        fault_runs = [run for run in matriarch_runs if run.fault == fault]
+        peer_runs_by_settings: dict[str, list[Record]] = {}
+        for run in peer_runs:
+            if run.fault == fault:
+                peer_runs_by_settings.setdefault(run.settings, []).append(run)
+        peer_summaries = [summary(fault, runs) for runs in peer_runs_by_settings.values()]
+        if fault_runs:
+            result = summary(fault, fault_runs)
+            if peer_summaries:
+                result["peer"] = peer_summaries
+            objects.append(result)
         else:
             objects += peer_summaries
     return objects
 
 
-def table(records: Path) -> int:
+def print_table(records: Path) -> int:
     """Print the table of recorded runs, or of the published runs if there are no local ones."""
     if records == RECORDS and not records.exists():
-        print(f"nothing was measured here yet; these are the runs of {PUBLISHED}", file=sys.stderr)
+        print(f"no local results; showing the published runs from {PUBLISHED}", file=sys.stderr)
         records = PUBLISHED
     try:
         with records.open() as lines:
             print(markdown(parse(lines), list(FAULTS)))
     except OSError as e:
-        print(f"failover: the runs cannot be read: {e}", file=sys.stderr)
+        print(f"failover: cannot read the results: {e}", file=sys.stderr)
         return 1
     return 0
 
@@ -290,40 +303,42 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if args.only_peer and not args.peer:
         print("--only-peer needs --peer", file=sys.stderr)
         return 2
-    if any(bool(given) != (args.peer == CLOUDNATIVE_PG) for given in (args.peer_manifest, args.peer_image)):
+    if any(bool(option) != (args.peer == CLOUDNATIVE_PG) for option in (args.peer_manifest, args.peer_image)):
         print("--peer cloudnative-pg, --peer-manifest and --peer-image need each other", file=sys.stderr)
         return 2
     if args.peer_clusters > 1 and (args.footprint or args.each_node or args.operator != "any"):
         print("--footprint, --each-node and --operator need one cluster: leave --peer-clusters out", file=sys.stderr)
         return 2
-    if any(FAULTS[name].needs_pooler for name in faults(args.fault)):
+    if any(FAULTS[name].needs_pooler for name in selected_faults(args.fault)):
         if args.peer or args.each_node or args.operator != "any":
             print("a pooler's fault chooses its own node, and the peer has no pooler", file=sys.stderr)
             return 2
         args.pooler = True
     if args.table:
-        return table(args.records)
-    own: list[Record] = []
-    others: list[Record] = []
+        return print_table(args.records)
+    matriarch_runs: list[Record] = []
+    peer_runs: list[Record] = []
     with AbortCatcher("failover") as ended:
         if args.peer_manifest:
             installation.read_manifest(args.peer_manifest)  # refuse a wrong file before the long runs
         kube_cluster = kubernetes(args.name)
         logs = Path(tempfile.mkdtemp(prefix="failover-"))
         if not args.only_peer:
-            ours(kube_cluster, args, logs / "matriarch", own)
+            measure_matriarch(kube_cluster, args, logs / "matriarch", matriarch_runs)
         if args.peer:
             with peer_installed(kube_cluster, args) as image:
-                peers(kube_cluster, image, args, logs / args.peer, others)
-        if not own and not others:
-            raise DevError("the time was over before the first run")
+                measure_peers(kube_cluster, image, args, logs / args.peer, peer_runs)
+        if not matriarch_runs and not peer_runs:
+            raise DevError("the time limit passed before the first run")
     if not args.json:
-        for group in {one.contender: None for one in [*own, *others]}:
-            print(f"{group}\n{readable([one for one in [*own, *others] if one.contender == group])}\n")
+        all_runs = [*matriarch_runs, *peer_runs]
+        for contender in dict.fromkeys(run.contender for run in all_runs):
+            runs = [run for run in all_runs if run.contender == contender]
+            print(f"{contender}\n{readable(runs)}\n")
     # The faults are interleaved, so an abort affects the results of all of them.
-    for one in summaries(own, others) or [{}]:
-        print(json.dumps({**one, **ended.why}))
-    return ended.code or int(any(one.lost or not one.back or not one.healed for one in own))
+    for result in summaries(matriarch_runs, peer_runs) or [{}]:
+        print(json.dumps({**result, **ended.why}))
+    return ended.code or int(any(run.lost or not run.back or not run.healed for run in matriarch_runs))
 
 
 if __name__ == "__main__":

@@ -148,7 +148,7 @@ def _check_line(line: LoggedTransition) -> Iterator[str]:
         if line.mode == "follow":
             yield "a replica cluster has no primary"
     if line.event == "attach-source" and (not holds or line.mode != "follow"):
-        yield "nobody but the designated primary follows the source"
+        yield "only the designated primary may follow the source"
     if line.event == "attach":
         if holds:
             yield "the Lease holder must not follow another member"
@@ -170,7 +170,7 @@ def _check_lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> I
         place = (entry.line.epoch, entry.line.revision) if restored else (0, entry.line.version)
         first = versions.setdefault(place, entry)
         if first.line.lease != entry.line.lease:
-            yield Finding(entry, f"version {entry.line.version} of the Lease is another at {first}")
+            yield Finding(entry, f"version {entry.line.version} of the Lease differs at {first}")
     holders: dict[int, str] = {}
     ordered = [versions[v] for v in sorted(versions)]
     for entry in ordered:
@@ -184,7 +184,7 @@ def _check_lease(entries: Sequence[Entry], members: dict[str, list[Entry]]) -> I
             continue
         regressed = line.epoch < base.epoch or line.claimed < base.claimed
         if base.revision and line.revision > base.revision + 1 and not regressed:
-            gap = f"revisions {base.revision + 1} to {line.revision - 1} of the Lease stand in no log"
+            gap = f"revisions {base.revision + 1} to {line.revision - 1} of the Lease are not in any log"
             yield Finding(entry, gap, missing=True)
             continue
         try:
@@ -225,7 +225,7 @@ def _check_promises(entry: Entry, base: LeaseSnapshot, members: dict[str, list[E
     elif line.holder not in promised_by | unknown:
         yield Finding(entry, f"the winner {line.holder} did not promise epoch {line.epoch} itself (I4)")
     elif len(promised_by) < quorum or line.holder not in promised_by:
-        gap = f"whether {', '.join(sorted(unknown))} promised epoch {line.epoch} stands in no log"
+        gap = f"whether {', '.join(sorted(unknown))} promised epoch {line.epoch} is not in any log"
         yield Finding(entry, gap, missing=True)
 
 

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
 
 LOG = PROJECT / "build" / "steady.log"
 PGBENCH_SECONDS = 60  # seconds per pgbench run, so that a broken session is noticed and replaced within a minute
+BACKUP_TIMEOUT = 900  # seconds
 BURN = "while True: pass"
 NICE = 1  # the CPU burners get nearly the same share as other processes
 
@@ -109,7 +110,7 @@ class BackgroundLoad:
             try:
                 self.tps.append(self.pgbench.measure(PGBENCH_SECONDS))
             except DevError as e:
-                self._note("pgbench", e)
+                self._record_error("pgbench", e)
 
     def back_up(self) -> None:
         """Take backups in a loop. Report failures, since the overload may have caused them."""
@@ -119,26 +120,26 @@ class BackgroundLoad:
             name = f"steady-{int(time.time())}"
             number += 1
             try:
-                outcome = self._one_backup(name, method)
+                outcome = self._take_backup(name, method)
             except DevError as e:
-                self._note(f"backup {name}", e)
+                self._record_error(f"backup {name}", e)
                 outcome = "unknown"
             self.backups[f"{method} {outcome}"] += 1
             self.stop.wait(1.0)
 
-    def _one_backup(self, name: str, method: str) -> str:
+    def _take_backup(self, name: str, method: str) -> str:
         kubectl = self.cluster.kubectl
         namespace = self.cluster.namespace
         spec = {"cluster": self.cluster.name, "method": method}
         kubectl.apply(resource("Backup", name, spec), namespace=namespace)
-        until = time.monotonic() + 900
-        while time.monotonic() < until:
-            found = kubectl.get("backup", name, namespace)
-            for end in ("Complete", "Failed"):
-                if has_condition(found, end):
-                    if end == "Failed":
-                        self.messages.append(f"{name}: {condition(found, end).get('message')}")
-                    return end.lower()
+        deadline = time.monotonic() + BACKUP_TIMEOUT
+        while time.monotonic() < deadline:
+            backup = kubectl.get("backup", name, namespace)
+            for outcome in ("Complete", "Failed"):
+                if has_condition(backup, outcome):
+                    if outcome == "Failed":
+                        self.messages.append(f"{name}: {condition(backup, outcome).get('message')}")
+                    return outcome.lower()
             if self.stop.wait(2.0):
                 return "unfinished"
         return "overdue"
@@ -147,12 +148,12 @@ class BackgroundLoad:
         """Return the results so far."""
         return {
             "backups": dict(self.backups),
-            "pgbench_tps": [round(one) for one in self.tps],
+            "pgbench_tps": [round(tps) for tps in self.tps],
             "said": list(self.messages),
         }
 
-    def _note(self, what: str, error: Exception) -> None:
-        message = f"{what}: {str(error).strip().splitlines()[-1][:300]}"
+    def _record_error(self, activity: str, error: Exception) -> None:
+        message = f"{activity}: {str(error).strip().splitlines()[-1][:300]}"
         self.messages.append(message)
         say(message)
         self.stop.wait(2.0)
@@ -161,58 +162,58 @@ class BackgroundLoad:
 @contextlib.contextmanager
 def burning(processes: int) -> Iterator[None]:
     """Run busy loops in this many processes."""
-    made = [
+    burners = [
         subprocess.Popen([sys.executable, "-c", BURN], preexec_fn=lambda: os.nice(NICE))  # noqa: PLW1509 - no threads yet
         for _ in range(processes)
     ]
     try:
         yield
     finally:
-        for process in made:
+        for process in burners:
             process.kill()
             process.wait(timeout=10)
 
 
 def parser() -> argparse.ArgumentParser:
-    made = argparse.ArgumentParser(
+    cli = argparse.ArgumentParser(
         prog="bench/availability/false_failovers.py",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    made.add_argument("--minutes", type=float, default=30.0)
-    made.add_argument("--burn", type=int, default=os.cpu_count() or 2, help="processes that only burn CPU")
-    made.add_argument("--clients", type=positive, default=8, help="pgbench's connections (default: 8)")
-    made.add_argument("--scale", type=positive, default=5, help="pgbench's scale (default: 5)")
-    made.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
-    made.add_argument("--namespace", default="steady")
-    made.add_argument("--cluster", default="steady", help="a DatabaseCluster; made when it is not there")
-    return made
+    cli.add_argument("--minutes", type=float, default=30.0)
+    cli.add_argument("--burn", type=int, default=os.cpu_count() or 2, help="processes that only burn CPU")
+    cli.add_argument("--clients", type=positive, default=8, help="pgbench's connections (default: 8)")
+    cli.add_argument("--scale", type=positive, default=5, help="pgbench's scale (default: 5)")
+    cli.add_argument("--name", default=os.environ.get("NAME"), help="the local Kubernetes (default: demo if it is up)")
+    cli.add_argument("--namespace", default="steady")
+    cli.add_argument("--cluster", default="steady", help="a DatabaseCluster; created if missing")
+    return cli
 
 
-def writes(seen: Figures) -> dict[str, Any]:
+def writes(metrics: Figures) -> dict[str, Any]:
     """Return the external writer's metrics, except for lost writes."""
     return {
-        "longest_gap_s": round(seen.gap.seconds, 2),
-        "acknowledged": seen.acknowledged,
-        "unknown": seen.unknown,
-        "failed": seen.failed,
-        "errors": seen.errors,
+        "longest_gap_s": round(metrics.gap.seconds, 2),
+        "acknowledged": metrics.acknowledged,
+        "unknown": metrics.unknown,
+        "failed": metrics.failed,
+        "errors": metrics.errors,
     }
 
 
-def leadership_changes(seen: Sequence[Leadership]) -> dict[str, Any]:
-    """The failovers between the first and the last."""
-    return {"failovers": seen[-1].epoch - seen[0].epoch, "holders": [one.holder for one in seen]}
+def leadership_changes(history: Sequence[Leadership]) -> dict[str, Any]:
+    """Return the number of failovers and the sequence of primaries."""
+    return {"failovers": history[-1].epoch - history[0].epoch, "holders": [leadership.holder for leadership in history]}
 
 
-def run(args: argparse.Namespace, found: dict[str, Any]) -> None:
-    """Run the benchmark. Results go into `found`, so that partial results survive an abort."""
-    ours = ClusterWithStore(kubernetes(args.name), args.namespace, args.cluster)
-    ours.prepare()
-    cluster = ours.cluster
+def run(args: argparse.Namespace, results: dict[str, Any]) -> None:
+    """Run the benchmark. Results go into `results`, so that partial results survive an abort."""
+    contender = ClusterWithStore(kubernetes(args.name), args.namespace, args.cluster)
+    contender.prepare()
+    cluster = contender.cluster
     standby = next(name for name in cluster.instances() if name != cluster.primary)
-    pod = client_pod(CLIENT, ours.images["postgres"], cluster.node_of(standby))
-    cluster.kubectl.delete("pod", CLIENT, args.namespace, "--grace-period=1")  # an earlier run's, perhaps elsewhere
+    pod = client_pod(CLIENT, contender.images["postgres"], cluster.node_of(standby))
+    cluster.kubectl.delete("pod", CLIENT, args.namespace, "--grace-period=1")  # left by an earlier run
     cluster.kubectl.apply(pod, namespace=args.namespace)
     wait(
         "the client's pod",
@@ -223,57 +224,59 @@ def run(args: argparse.Namespace, found: dict[str, Any]) -> None:
     pgbench.prepare(args.scale)
     background = BackgroundLoad(cluster, pgbench)
     threads = [threading.Thread(target=work, daemon=True) for work in (background.transactions, background.back_up)]
-    seen = [read_leadership(cluster)]
+    history = [read_leadership(cluster)]
     with burning(args.burn), Load(cluster.database(), LOG) as load:
-        begun = load.flowing()
+        load_started = load.flowing()
         before = ticks(Path("/proc/stat").read_text())
         started = time.monotonic()
         for thread in threads:
             thread.start()
         try:
-            watch(cluster, load, background, seen, until=started + args.minutes * 60)
-            found["processors_busy"] = round(busy(before, ticks(Path("/proc/stat").read_text())), 3)
+            watch(cluster, load, background, history, until=started + args.minutes * 60)
+            results["processors_busy"] = round(busy(before, ticks(Path("/proc/stat").read_text())), 3)
             background.stop.set()
             for thread in threads:
                 thread.join(timeout=PGBENCH_SECONDS + 90)
         finally:
             background.stop.set()
-            found["minutes"] = min(args.minutes, round((time.monotonic() - started) / 60, 2))
-            found.update(leadership_changes(seen), **background.results())
+            results["minutes"] = min(args.minutes, round((time.monotonic() - started) / 60, 2))
+            results.update(leadership_changes(history), **background.results())
             try:
                 load.stop()
             finally:
-                found.update(writes(load.times(begun)))
-        found["lost"] = len(load.figures(begun).lost)
+                results.update(writes(load.times(load_started)))
+        results["lost"] = len(load.figures(load_started).lost)
         last = wait("the Lease", lambda: read_leadership(cluster), timeout=60)
-        found.update(leadership_changes([*seen, *([last] if last != seen[-1] else [])]))
+        if last != history[-1]:
+            history.append(last)
+        results.update(leadership_changes(history))
 
 
-def watch(cluster: Cluster, load: Load, background: BackgroundLoad, seen: list[Leadership], *, until: float) -> None:
-    """Append each leadership change to `seen`, and log progress every minute."""
+def watch(cluster: Cluster, load: Load, background: BackgroundLoad, history: list[Leadership], *, until: float) -> None:
+    """Append each leadership change to `history`, and log progress every minute."""
     last_report = time.monotonic()
     while time.monotonic() < until:
         time.sleep(2.0)
-        with contextlib.suppress(DevError):  # the API server is busy too: the epoch never goes back
-            if (now := read_leadership(cluster)) != seen[-1]:
-                say(f"a failover: {seen[-1]} -> {now}")
-                seen.append(now)
+        with contextlib.suppress(DevError):  # a later poll still sees an increased epoch
+            if (now := read_leadership(cluster)) != history[-1]:
+                say(f"a failover: {history[-1]} -> {now}")
+                history.append(now)
         if time.monotonic() - last_report > 60:
             last_report = time.monotonic()
             say(
                 f"{(until - last_report) / 60:.0f} min left: {load.acknowledged()} writes, "
-                f"{dict(background.backups)}, epoch {seen[-1].epoch}"
+                f"{dict(background.backups)}, epoch {history[-1].epoch}"
             )
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Entry point."""
     args = parser().parse_args(arguments)
-    found: dict[str, Any] = {"machine": machine(), "revision": revision()}
+    results: dict[str, Any] = {"machine": machine(), "revision": revision()}
     with AbortCatcher("steady") as ended:
-        run(args, found)
-    print(json.dumps({**found, "load": os.getloadavg()[2], **ended.why}))
-    return ended.code or int(bool(found["failovers"] or found["lost"]))
+        run(args, results)
+    print(json.dumps({**results, "load": os.getloadavg()[2], **ended.why}))
+    return ended.code or int(bool(results["failovers"] or results["lost"]))
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal, Protocol
 
 from bench.availability.full_disk import FullDisk
-from bench.availability.placement import holds_ready, place_primary
+from bench.availability.placement import is_ready, place_primary
 from bench.common import processes as pods
 from bench.history.hang import hang
 from bench.history.snapshot import locate
@@ -29,15 +29,15 @@ if TYPE_CHECKING:
 
 Direction = Literal["both", "in", "out"]
 
-CUT = 20.0  # seconds that a cut lasts, at least
-API_AWAY = 90.0  # seconds that the API server is stopped
+MIN_HOLD = 20.0  # minimum seconds that a node fault or a full volume lasts
+API_OUTAGE = 90.0  # seconds that the API server is stopped
 LONGEST_FREEZE = 150.0  # seconds; longer than a run waits for writes to resume
-ROUTES_AGAIN = 60.0
+KUBE_PROXY_RECONNECT = 60.0
 """Seconds until every kube-proxy has reconnected after an API outage.
 
 client-go's reflector backs off for up to 30 s plus as much jitter. Until then a node keeps its old routes.
 """
-RESTED = 15.0
+DISK_FULL_PAUSE = 15.0
 """Seconds to pause after a full volume, so that two runs take more than a minute.
 
 An instance switches over for lack of space at most once a minute, and it may be the target again two runs later.
@@ -70,7 +70,7 @@ class Victim:
 
     def local(self) -> Nodes:
         if self.nodes is None:
-            raise DevError("this fault needs the local Kubernetes: on a cluster elsewhere its nodes are out of reach")
+            raise DevError("this fault needs the local Kubernetes, because it cannot control remote nodes")
         return self.nodes
 
     def processes(self) -> list[pods.Process]:
@@ -116,20 +116,20 @@ class Fault:
         return self.name.startswith("pooler-")
 
     @property
-    def strikes_all(self) -> bool:
+    def is_shared(self) -> bool:
         """Whether the fault also affects other database clusters on the same Kubernetes."""
         return self.at_node or self.name.startswith("api-")
 
 
-def _pid(pid: int | None, what: str) -> int:
+def _pid(pid: int | None, description: str) -> int:
     if pid is None:
-        raise DevError(f"{what} is not among this machine's processes: the pod runs elsewhere, or is not up")
+        raise DevError(f"{description} was not found on this machine: the Pod is remote or not running")
     return pid
 
 
-def _kill(pid: int | None, what: str) -> PreparedFault:
-    found = _pid(pid, what)
-    return PreparedFault(lambda: os.kill(found, signal.SIGKILL))
+def _kill(pid: int | None, description: str) -> PreparedFault:
+    target_pid = _pid(pid, description)
+    return PreparedFault(lambda: os.kill(target_pid, signal.SIGKILL))
 
 
 def _postmaster(victim: Victim) -> PreparedFault:
@@ -160,8 +160,8 @@ def _freeze(victim: Victim) -> PreparedFault:
     frozen: list[int] = []
 
     def strike() -> None:
-        first = _pid(pods.postmaster(victim.processes()), f"the postmaster of {victim.instance}")
-        _signal_all([first], signal.SIGSTOP)
+        postmaster_pid = _pid(pods.postmaster(victim.processes()), f"the postmaster of {victim.instance}")
+        _signal_all([postmaster_pid], signal.SIGSTOP)
         frozen.extend(p.pid for p in pods.servers(victim.processes()))
         _signal_all(frozen, signal.SIGSTOP)
 
@@ -193,7 +193,7 @@ def pooler_node(cluster: Contender, pooled: Database) -> str:
 
     def node() -> str | None:
         poolers = cluster.kubectl.list("pod", cluster.namespace, "matriarch.dev/pooler=rw")
-        if not all(map(holds_ready, poolers)):
+        if not all(map(is_ready, poolers)):
             return None
         time.sleep(2.0)  # kube-proxy adds a Pod that has just become ready
         address = pooled.value("SELECT host(inet_client_addr())")
@@ -240,8 +240,8 @@ def _api_down_crash(victim: Victim) -> PreparedFault:
 
 
 def _disk_full(victim: Victim) -> PreparedFault:
-    first = _pid(pods.first_process(victim.processes()), f"PID 1 of {victim.instance}")
-    disk = FullDisk(first, victim.cluster.volume, victim.cluster.database())
+    container_pid = _pid(pods.first_process(victim.processes()), f"PID 1 of {victim.instance}")
+    disk = FullDisk(container_pid, victim.cluster.volume, victim.cluster.database())
     return PreparedFault(disk.fill, disk.free)
 
 
@@ -261,30 +261,42 @@ FAULTS: Mapping[str, Fault] = {
             "postmaster-freeze", "every PostgreSQL process of the primary is stopped by SIGSTOP", _freeze, stalls=True
         ),
         Fault("disk-freeze", "the primary's volume accepts no writes (fsfreeze)", _freeze_disk, stalls=True),
-        Fault("pod-delete", "the primary's pod is deleted with its grace", lambda v: PreparedFault(v.delete)),
+        Fault("pod-delete", "the primary's pod is deleted gracefully", lambda v: PreparedFault(v.delete)),
         Fault(
             "pod-delete-now",
-            "the primary's pod is deleted with grace 0",
+            "the primary's pod is deleted without a grace period",
             lambda v: PreparedFault(lambda: v.delete("--grace-period=0", "--force")),
         ),
-        Fault("node-cut", "the primary's node is cut off silently, both ways", _cut("both"), hold=CUT),
+        Fault("node-cut", "the primary's node is cut off silently, both ways", _cut("both"), hold=MIN_HOLD),
         Fault(
             "node-cut-one-way",
-            "what the primary's node sends is lost, all that is sent to it arrives",
+            "outgoing packets of the primary's node are dropped",
             _cut("out"),
-            CUT,
+            hold=MIN_HOLD,
         ),
-        Fault("node-cut-in", "nothing reaches the primary's node, all that it sends arrives", _cut("in"), hold=CUT),
-        Fault("node-kill", "every process of the primary's node is killed and its link cut", _node_kill, hold=CUT),
-        Fault("api-down", f"the API server is stopped for {API_AWAY:.0f} s", _api_down, API_AWAY, ROUTES_AGAIN),
+        Fault("node-cut-in", "incoming packets of the primary's node are dropped", _cut("in"), hold=MIN_HOLD),
+        Fault("node-kill", "every process of the primary's node is killed and its link cut", _node_kill, hold=MIN_HOLD),
+        Fault(
+            "api-down",
+            f"the API server is stopped for {API_OUTAGE:.0f} s",
+            _api_down,
+            hold=API_OUTAGE,
+            settle=KUBE_PROXY_RECONNECT,
+        ),
         Fault(
             "api-down-crash",
-            f"the API server is stopped for {API_AWAY:.0f} s, and a second later the postmaster is killed with -9",
+            f"the API server is stopped for {API_OUTAGE:.0f} s, and a second later the postmaster is killed with -9",
             _api_down_crash,
-            API_AWAY,
-            ROUTES_AGAIN,
+            hold=API_OUTAGE,
+            settle=KUBE_PROXY_RECONNECT,
         ),
-        Fault("disk-full", "the primary's volume is filled while WAL is being written", _disk_full, CUT, RESTED),
+        Fault(
+            "disk-full",
+            "the primary's volume is filled while WAL is being written",
+            _disk_full,
+            hold=MIN_HOLD,
+            settle=DISK_FULL_PAUSE,
+        ),
         Fault("switchover", "a planned switchover to another instance", _switchover),
         Fault("pooler-node-cut", "the node of the clients' pooler is cut off", _cut_pooler(with_primary=False)),
         Fault("pooler-primary-cut", "the same, with the primary on that node", _cut_pooler(with_primary=True)),
@@ -296,7 +308,7 @@ REQUIRED = tuple(
     for name, fault in FAULTS.items()
     if not fault.needs_pooler and name not in {"node-cut-in", "node-kill", "api-down-crash"}
 )
-"""The faults of `--fault all`; the others can be asked for by name."""
+"""The faults of `--fault all`; the others must be selected by name."""
 
 
 @contextlib.contextmanager
@@ -306,12 +318,12 @@ def inject_fault(fault: Fault, victim: Victim) -> Iterator[int]:
     The fault is undone even after an error, so that a failed benchmark leaves no node partitioned.
     """
     prepared = fault.prepare(victim)
-    at = time.monotonic_ns()
+    injected_at = time.monotonic_ns()
     try:
         prepared.strike()
-        yield at
-        left = fault.hold - (time.monotonic_ns() - at) / 1e9
-        if left > 0:
-            time.sleep(left)
+        yield injected_at
+        remaining = fault.hold - (time.monotonic_ns() - injected_at) / 1e9
+        if remaining > 0:
+            time.sleep(remaining)
     finally:
         prepared.heal()

@@ -67,16 +67,16 @@ def measure_footprint(contender: str, cluster: Contender, operator_namespace: st
 
 
 def _sample(pods: Sequence[Object]) -> dict[str, Usage]:
-    found = {}
+    usages = {}
     for pod in pods:
         name = pod["metadata"]["name"]
-        processes = [each for each in pod_processes(pod["metadata"]["uid"]) if each.name != "pause"]
+        processes = [process for process in pod_processes(pod["metadata"]["uid"]) if process.name != "pause"]
         if postgresql := servers(processes):
-            found[f"{name}, PostgreSQL"] = total_usage(postgresql)
-            found[f"{name}, other processes"] = total_usage(set(processes) - set(postgresql))
+            usages[f"{name}, PostgreSQL"] = total_usage(postgresql)
+            usages[f"{name}, other processes"] = total_usage(set(processes) - set(postgresql))
         elif processes:
-            found[name] = total_usage(processes)
-    return found
+            usages[name] = total_usage(processes)
+    return usages
 
 
 def total_usage(processes: Iterable[Process]) -> Usage:
@@ -85,9 +85,9 @@ def total_usage(processes: Iterable[Process]) -> Usage:
     cpu = 0.0
     for process in processes:
         with contextlib.suppress(OSError, StopIteration):  # it has just exited
-            own = usage(process.pid)
+            process_usage = usage(process.pid)
             fields = Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
             children_ticks = int(fields[13]) + int(fields[14])  # cutime and cstime
-            pss += own.pss
-            cpu += own.cpu + children_ticks / os.sysconf("SC_CLK_TCK")
+            pss += process_usage.pss
+            cpu += process_usage.cpu + children_ticks / os.sysconf("SC_CLK_TCK")
     return Usage(pss, cpu)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from dev.clients.product import Database
 
 BALLAST = "bench-ballast"
-LIMIT = 600  # MiB of WAL, after which the session gives up: more than a small cluster keeps ready
+LIMIT = 600  # MiB of WAL, after which the session gives up: more than a small cluster preallocates
 _STEP = 1 << 30
 
 
@@ -46,14 +46,14 @@ def fill(folder: int, name: str = BALLAST) -> int:
 
 
 class FullDisk:
-    """The data volume of a container, reached through its PID 1 (as this machine numbers it)."""
+    """The data volume of a container, reached through the host PID of its first process."""
 
     def __init__(self, pid: int, mount: str, database: Database) -> None:
-        # Open from now on: the container may be gone when the space is to be given back.
+        # Keep the directory open, because the container may have exited by the time the space is freed.
         try:
             self._folder = os.open(f"/proc/{pid}/root{mount}", os.O_RDONLY | os.O_DIRECTORY)
         except OSError as e:
-            raise DevError(f"the volume {mount} of process {pid} is out of reach: {e}") from e
+            raise DevError(f"cannot open the volume {mount} of process {pid}: {e}") from e
         self._database = database
         self._writer = threading.Thread(target=self._write, daemon=True)
 

@@ -6,14 +6,16 @@ up. A node or API server fault is injected once for all clusters.
 
 from __future__ import annotations
 
+import math
 import threading
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from bench.availability.faults import FAULTS
-from bench.availability.series import taking_turns
+from bench.availability.series import interleave
 from dev.host import DevError
 
 if TYPE_CHECKING:
@@ -24,57 +26,57 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-LONGEST = 400.0
-"""Seconds that one cluster waits for the others: longer than writes are waited for after a fault."""
-APART = 3.0
+BARRIER_TIMEOUT = 400.0
+"""Seconds that one cluster waits for the others. It exceeds the time that a run waits for writes to resume."""
+START_INTERVAL = 3.0
 """Minimum seconds between the starts of two runs, enough for the first to inject its fault."""
-SPARE = 0.3
+MIN_IDLE_CPU = 0.3
 """The fraction of CPU time that must be idle for one second before a run starts."""
 SLOWER = 4
 """The factor by which clients write less often. This overstates an outage by at most their interval, 40 ms."""
-WHOLE_WITHIN = 120.0
-"""Seconds; no kubelet's back-off has to be waited for, since crashed pods are replaced between two runs."""
+RECOVERY_TIMEOUT = 120.0
+"""Seconds allowed for recovery. Crashed Pods are replaced between runs, so the kubelet's back-off does not apply."""
 
 
-class Shared:
+class SharedNodes:
     """Nodes shared by `count` clusters. Each action runs once, after all clusters have requested it."""
 
-    def __init__(self, nodes: Nodes, count: int, *, longest: float = LONGEST) -> None:
+    def __init__(self, nodes: Nodes, count: int, *, timeout: float = BARRIER_TIMEOUT) -> None:
         self._nodes = nodes
-        self._all = threading.Barrier(count, timeout=longest)
+        self._barrier = threading.Barrier(count, timeout=timeout)
 
     def cut(self, node: str, direction: Direction = "both") -> None:
-        self._strike(lambda: self._nodes.cut(node, direction))
+        self._inject(lambda: self._nodes.cut(node, direction))
 
     def heal(self, node: str) -> None:
         self._heal(lambda: self._nodes.heal(node))
 
     def kill_node(self, node: str) -> None:
-        self._strike(lambda: self._nodes.kill_node(node))
+        self._inject(lambda: self._nodes.kill_node(node))
 
     def start_node(self, node: str) -> None:
         self._heal(lambda: self._nodes.start_node(node))
 
     def stop_api(self) -> None:
-        self._strike(self._nodes.stop_api)
+        self._inject(self._nodes.stop_api)
 
     def start_api(self) -> None:
         self._heal(self._nodes.start_api)
 
     def _once(self, action: Callable[[], None]) -> None:
-        if self._all.wait() == 0:
+        if self._barrier.wait() == 0:
             try:
                 action()
             except BaseException:
-                self._all.abort()
+                self._barrier.abort()
                 raise
-        self._all.wait()  # all threads wait for the action to finish
+        self._barrier.wait()  # all threads wait for the action to finish
 
-    def _strike(self, action: Callable[[], None]) -> None:
+    def _inject(self, action: Callable[[], None]) -> None:
         try:
             self._once(action)
         except threading.BrokenBarrierError as e:
-            raise DevError("another of the clusters that are measured at once did not get as far as the fault") from e
+            raise DevError("a parallel run failed before the shared fault was injected") from e
 
     def _heal(self, action: Callable[[], None]) -> None:
         try:
@@ -83,15 +85,15 @@ class Shared:
             action()  # undo the fault even if another thread failed
 
 
-def calm(ended: threading.Event) -> None:
-    """Wait until enough CPU is idle for the next run or `ended` is set, for about a minute at most."""
-    ended.wait(APART - 1)
+def wait_for_idle_cpu(aborted: threading.Event) -> None:
+    """Wait until enough CPU is idle for the next run or `aborted` is set, for about a minute at most."""
+    aborted.wait(START_INTERVAL - 1)
     for _ in range(60):
         idle, total = _ticks()
-        if ended.wait(1):
+        if aborted.wait(1):
             return
         idle_now, total_now = _ticks()
-        if idle_now - idle >= SPARE * (total_now - total):
+        if idle_now - idle >= MIN_IDLE_CPU * (total_now - total):
             return
 
 
@@ -101,47 +103,50 @@ def _ticks() -> tuple[int, int]:
     return ticks[3] + ticks[4], sum(ticks)
 
 
-def measure(group: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
-    """Do at least the runs in `due`, keyed by settings and fault. Start no run once `over` returns True."""
-    _in_turns(group, due, over)
-    rounds = {
-        fault: max(-(-due[one.settings][fault] // sum(o.settings == one.settings for o in group)) for one in group)
-        for fault in due[group[0].settings]
-        if FAULTS[fault].strikes_all
-    }
-    for fault in taking_turns(rounds):
-        if over():
+def measure(group: Sequence[Series], due: Mapping[str, Mapping[str, int]], should_stop: Callable[[], bool]) -> None:
+    """Do at least the runs in `due`, keyed by settings and fault. Start no run once `should_stop` returns True."""
+    _run_staggered_faults(group, due, should_stop)
+    shared_faults = [fault for fault in due[group[0].settings] if FAULTS[fault].is_shared]
+    cluster_counts = Counter(series.settings for series in group)
+    rounds: dict[str, int] = {}
+    for fault in shared_faults:
+        # Each round yields one run per cluster.
+        rounds[fault] = max(math.ceil(due[settings][fault] / count) for settings, count in cluster_counts.items())
+    for fault in interleave(rounds):
+        if should_stop():
             return
         _run_shared_fault(group, fault)
 
 
-def _in_turns(group: Sequence[Series], due: Mapping[str, Mapping[str, int]], over: Callable[[], bool]) -> None:
-    left = {
-        settings: iter([fault for fault in taking_turns(counts) if not FAULTS[fault].strikes_all])
+def _run_staggered_faults(
+    group: Sequence[Series], due: Mapping[str, Mapping[str, int]], should_stop: Callable[[], bool]
+) -> None:
+    pending_faults = {
+        settings: iter([fault for fault in interleave(counts) if not FAULTS[fault].is_shared])
         for settings, counts in due.items()
     }
-    turn = threading.Lock()
-    ended = threading.Event()
+    start_lock = threading.Lock()
+    aborted = threading.Event()
 
     def work(series: Series) -> None:
         while True:
-            with turn:
-                fault = next(left[series.settings], None)
-                if fault is None or over():
+            with start_lock:
+                fault = next(pending_faults[series.settings], None)
+                if fault is None or should_stop():
                     return
-                calm(ended)
-            if ended.is_set():
+                wait_for_idle_cpu(aborted)
+            if aborted.is_set():
                 return
             _retry_on_new_cluster(series, partial(series.run, fault))
 
-    each(group, work, interrupted=ended.set)
+    run_concurrently(group, work, interrupted=aborted.set)
 
 
 def _run_shared_fault(group: Sequence[Series], fault: str) -> None:
     cluster = group[0].bench.cluster
     place = cluster.node_of(cluster.primary) if FAULTS[fault].at_node else None  # all primaries go there
-    each(group, lambda series: _retry_on_new_cluster(series, partial(series.bench.prepare, place)))
-    each(group, lambda series: series.run(fault))
+    run_concurrently(group, lambda series: _retry_on_new_cluster(series, partial(series.bench.prepare, place)))
+    run_concurrently(group, lambda series: series.run(fault))
 
 
 def _retry_on_new_cluster(series: Series, action: Callable[[], None]) -> None:
@@ -149,16 +154,18 @@ def _retry_on_new_cluster(series: Series, action: Callable[[], None]) -> None:
     try:
         action()
     except DevError as e:
-        series.bench.say(f"the run failed, recreating the cluster: {e}")
+        series.bench.log(f"the run failed, recreating the cluster: {e}")
         series.recover(healed=False)
         action()
 
 
-def each(group: Sequence[T], action: Callable[[T], None], *, interrupted: Callable[[], None] = lambda: None) -> None:
+def run_concurrently(
+    group: Sequence[T], action: Callable[[T], None], *, interrupted: Callable[[], None] = lambda: None
+) -> None:
     """Call `action` on all items concurrently. An exception propagates after all calls have ended."""
     with ThreadPoolExecutor(len(group)) as pool:
         try:
-            for future in as_completed([pool.submit(action, one) for one in group]):
+            for future in as_completed([pool.submit(action, item) for item in group]):
                 future.result()
         except BaseException:
             interrupted()

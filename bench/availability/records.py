@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One run. Times in seconds; `back` is false when writes had not come back at the run's end."""
+    """One run. Times in seconds; `back` is false if writes had not resumed by the end of the run."""
 
     product: str  # "matriarch", "patroni", "cloudnative-pg"
     settings: str  # the relevant settings, or "" for the product's defaults
@@ -44,7 +44,7 @@ class Record:
 
 
 def record(
-    seen: Figures,
+    metrics: Figures,
     *,
     product: str,
     settings: str,
@@ -61,21 +61,21 @@ def record(
         product=product,
         settings=settings,
         fault=fault,
-        outage_s=round(seen.gap.seconds, 4),
-        back=not seen.gap.open_end,
-        slowest_client_s=round(seen.slowest_client, 4),
-        before_s=round(seen.gap_before, 4),
-        acknowledged=seen.acknowledged,
-        failed=seen.failed,
-        unknown=seen.unknown,
-        lost=len(seen.lost),
+        outage_s=round(metrics.gap.seconds, 4),
+        back=not metrics.gap.open_end,
+        slowest_client_s=round(metrics.slowest_client, 4),
+        before_s=round(metrics.gap_before, 4),
+        acknowledged=metrics.acknowledged,
+        failed=metrics.failed,
+        unknown=metrics.unknown,
+        lost=len(metrics.lost),
         healed=healed,
         read=read,
-        errors=seen.errors,
+        errors=metrics.errors,
         at=at,
         revision=revision,
         load=round(load, 1),
-        new_connection_outage_s=None if seen.new_connection_gap is None else round(seen.new_connection_gap, 4),
+        new_connection_outage_s=None if metrics.new_connection_gap is None else round(metrics.new_connection_gap, 4),
         timed_out=timed_out,
     )
 
@@ -91,7 +91,7 @@ def parse(lines: Iterable[str]) -> list[Record]:
 
 
 def percentile(values: Sequence[float], share: float) -> float:
-    """By nearest rank: the smallest value that at least this share (0 to 1) of all do not exceed.
+    """Return the nearest-rank percentile for a `share` from 0 to 1.
 
     Raises ValueError without values.
     """
@@ -126,13 +126,14 @@ def summary(fault: str, runs: Sequence[Record]) -> dict[str, Any]:
 
 
 def by_fault(records: Iterable[Record]) -> dict[str, list[Record]]:
-    """Grouped, in the order of their first run."""
+    """Group the records by fault, in the order of each fault's first run."""
     groups: dict[str, list[Record]] = {}
     for entry in records:
         groups.setdefault(entry.fault, []).append(entry)
     return groups
 
 
+EMPTY_CELL = "–"
 HEADER = ("fault", "runs", "p50", "p95", "max", "acknowledged", "lost", "unknown", "connect-p50")
 
 
@@ -143,16 +144,19 @@ def readable(records: Iterable[Record]) -> str:
         stats = summary(fault, runs)
         times = (f"{stats[key]:.2f}" for key in ("p50_s", "p95_s", "max_s"))
         counts = (f"{stats['acknowledged']:,}", str(stats["lost"]), str(stats["unknown"]))
-        connecting = NOTHING if stats["new_connection_p50_s"] is None else f"{stats['new_connection_p50_s']:.2f}"
+        connecting = EMPTY_CELL if stats["new_connection_p50_s"] is None else f"{stats['new_connection_p50_s']:.2f}"
         rows.append((fault, str(stats["runs"]), *times, *counts, connecting))
-    widths = [max(len(row[i]) for row in rows) for i in range(len(HEADER))]
-    return "\n".join(
-        "  ".join(
-            cell.ljust(width) if i == 0 else cell.rjust(width)
-            for i, (cell, width) in enumerate(zip(row, widths, strict=True))
-        )
-        for row in rows
-    )
+    return _align_columns(rows)
+
+
+def _align_columns(rows: Sequence[Sequence[str]]) -> str:
+    """Align the first column to the left, and the others to the right."""
+    label_width, *widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    lines = []
+    for label, *values in rows:
+        cells = [value.rjust(width) for value, width in zip(values, widths, strict=True)]
+        lines.append("  ".join([label.ljust(label_width), *cells]))
+    return "\n".join(lines)
 
 
 def markdown(records: Sequence[Record], faults: Sequence[str]) -> str:
@@ -162,19 +166,21 @@ def markdown(records: Sequence[Record], faults: Sequence[str]) -> str:
     )
     lines = [_row("fault", *contenders), "|---" + "|---:" * len(contenders) + "|"]
     for fault in faults:
-        cells = [_cell([r for r in records if (r.contender, r.fault) == (name, fault)]) for name in contenders]
-        if any(cell != NOTHING for cell in cells):
+        cells = []
+        for name in contenders:
+            runs = [entry for entry in records if (entry.contender, entry.fault) == (name, fault)]
+            cells.append(_cell(runs))
+        if any(cell != EMPTY_CELL for cell in cells):
             lines.append(_row(fault, *cells))
     totals = []
     for name in contenders:
         runs = [entry for entry in records if entry.contender == name]
         unread = sum(not entry.read for entry in runs)
-        lost = f"{sum(entry.lost for entry in runs)} of {sum(entry.acknowledged for entry in runs):,}"
-        totals.append(lost + (f" ({unread} could not be read)" if unread else ""))
+        lost = sum(entry.lost for entry in runs)
+        acknowledged = sum(entry.acknowledged for entry in runs)
+        note = f" ({unread} could not be read)" if unread else ""
+        totals.append(f"{lost} of {acknowledged:,}{note}")
     return "\n".join([*lines, _row("**lost of acknowledged**", *totals)])
-
-
-NOTHING = "–"
 
 
 def _row(*cells: str) -> str:
@@ -183,11 +189,11 @@ def _row(*cells: str) -> str:
 
 def _cell(runs: Sequence[Record]) -> str:
     if not runs:
-        return NOTHING
+        return EMPTY_CELL
     stats = summary(runs[0].fault, runs)
     text = f"**{stats['p50_s']:.2f}** / {stats['p95_s']:.2f} / {stats['max_s']:.2f} ({stats['runs']})"
     if stats["new_connection_p50_s"] is not None:
         text += f", new connections {stats['new_connection_p50_s']:.2f}"
     notes = {"never came back": stats["not_back"], "by hand": stats["not_healed"], "lost": stats["lost"]}
     notes["timed out"] = sum(run.timed_out for run in runs)
-    return text + "".join(f", {count} {what}" for what, count in notes.items() if count)
+    return text + "".join(f", {count} {note}" for note, count in notes.items() if count)

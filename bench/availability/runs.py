@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 LIMIT = 120.0
 """Seconds after which a fault is undone even though writes have not resumed."""
-WHOLE = 300.0
+RECOVERY_TIMEOUT = 300.0
 """Seconds allowed for automatic recovery."""
 SETTLE = 3.0
 """Seconds to wait before trusting the status, which may be stale right after a fault."""
@@ -37,9 +37,9 @@ class Bench:
     """Runs faults against one cluster in sequence.
 
     `through` overrides how clients connect. They pause for `idle` seconds before each fault and resume right after it.
-    `slower` divides their write rate. `whole_within` is the recovery timeout in seconds, counted from when writes
-    resume. `new_connections` adds a client that connects for every write, because a server that is shutting down can
-    serve its sessions and refuse new ones.
+    `slower` divides their write rate. `recovery_timeout` is in seconds, counted from when writes resume.
+    `new_connections` adds a client that connects for every write, because a server that is shutting down can serve its
+    sessions and refuse new ones.
     """
 
     cluster: Contender
@@ -50,14 +50,14 @@ class Bench:
     idle: float = 0.0
     new_connections: bool = False
     slower: int = 1
-    whole_within: float = WHOLE
+    recovery_timeout: float = RECOVERY_TIMEOUT
     results: dict[str, list[Figures]] = field(default_factory=dict)
     healed: bool = True
     read: bool = True
     timed_out: bool = False
 
     def run(self, fault: Fault, *, place: str | None = None) -> Figures:
-        """One fault on the present primary, or on the primary after it was moved to the node `place`.
+        """Inject one fault into the primary, after moving it to the node `place` if that is given.
 
         Sets `healed` to whether the cluster recovered automatically, and `read` to whether it could be checked for lost
         writes. `timed_out` means that the fault was undone before writes resumed.
@@ -65,7 +65,7 @@ class Bench:
         self.prepare(place)
         primary = self.cluster.primary
         victim = Victim(self.cluster, primary, self.nodes, self.through)
-        where = "the clients' pooler" if fault.needs_pooler else f"{primary} on {victim.node}"
+        location = "the clients' pooler" if fault.needs_pooler else f"{primary} on {victim.node}"
         log = self.logs / f"{fault.name}-{len(self.results.get(fault.name, []))}.log"
         database = (self.through or self.cluster.database)()
         with Load(database, log, interval=INTERVAL * self.slower) as load, contextlib.ExitStack() as stack:
@@ -81,62 +81,64 @@ class Bench:
                 if self.idle:
                     load.resume()
                     fault_at = time.monotonic_ns()  # noqa: PLW2901 - no client was waiting until now
-                self.timed_out = not self._flows(load, LIMIT)
-            self.healed = self._flows(load, LIMIT) and self._whole(fault.settle)
+                self.timed_out = not self._wait_for_writes(load, LIMIT)
+            self.healed = self._wait_for_writes(load, LIMIT) and self._wait_for_recovery(fault.settle)
             if probe is not None:
                 # After a late shutdown, the cluster can report ready before the clients have reconnected.
-                self.healed = self.healed and self._flows(probe, LIMIT, writes=2) and self._flows(load, LIMIT)
+                self.healed = (
+                    self.healed and self._wait_for_writes(probe, LIMIT, writes=2) and self._wait_for_writes(load, LIMIT)
+                )
                 probe.stop()
             load.stop()
-            metrics = self._seen(load, fault_at)
+            metrics = self._collect_metrics(load, fault_at)
             if probe is not None:
-                probed = self._seen(probe, fault_at) if self.read else probe.times(fault_at)
+                probed = self._collect_metrics(probe, fault_at) if self.read else probe.times(fault_at)
                 metrics = metrics.with_new_connections(probed)
         self.results.setdefault(fault.name, []).append(metrics)
-        self.say(f"{fault.name} at {where}: {_describe(metrics)}")
+        self.log(f"{fault.name} at {location}: {_describe(metrics)}")
         return metrics
 
     def prepare(self, place: str | None) -> None:
         """Wait until the cluster is ready, and move the primary to node `place` if given. Raises DevError."""
-        self.cluster.wait_ready(timeout=self.whole_within)
+        self.cluster.wait_ready(timeout=self.recovery_timeout)
         if place:
             place_primary(self.cluster, place)
 
-    def _flows(self, load: Load, timeout: float, *, writes: int = 200) -> bool:
+    def _wait_for_writes(self, load: Load, timeout: float, *, writes: int = 200) -> bool:
         try:
             load.flowing(more=writes // self.slower, timeout=timeout)
         except DevError as e:
-            self.say(f"writes did not come back within {timeout:.0f} s: {e}")
+            self.log(f"writes did not resume within {timeout:.0f} s: {e}")
             return False
         return True
 
-    def _seen(self, load: Load, fault_at: int) -> Figures:
+    def _collect_metrics(self, load: Load, fault_at: int) -> Figures:
         self.read = True
         try:
             return load.figures(fault_at, rested=bool(self.idle))
         except DevError as e:
-            self.say(str(e))  # the cluster may report ready, but the writes cannot be verified
+            self.log(str(e))  # the cluster may report ready, but the writes cannot be verified
             self.read = self.healed = False
             return load.times(fault_at, rested=bool(self.idle))
 
-    def _whole(self, settle: float) -> bool:
+    def _wait_for_recovery(self, settle: float) -> bool:
         time.sleep(max(SETTLE, settle))
         try:
-            self.cluster.wait_ready(timeout=self.whole_within)
+            self.cluster.wait_ready(timeout=self.recovery_timeout)
         except DevError as e:
-            self.say(f"the cluster is not whole again: {e}")
+            self.log(f"the cluster did not recover: {e}")
             return False
         return True
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         if not self.quiet:
             print(text, file=sys.stderr, flush=True)
 
 
 def _describe(metrics: Figures) -> str:
-    gap = f"{metrics.gap.seconds:.2f} s without a write" + (
-        ", and they never came back" if metrics.gap.open_end else ""
-    )
+    gap = f"{metrics.gap.seconds:.2f} s without a write"
+    if metrics.gap.open_end:
+        gap += ", and writes never resumed"
     if metrics.new_connection_gap is not None:
         gap += f", {metrics.new_connection_gap:.2f} s without a new connection"
     counts = f"{metrics.acknowledged:,} acknowledged, {metrics.unknown} unknown, {len(metrics.lost)} lost"

@@ -36,12 +36,12 @@ class Series:
     found: list[Record]
 
     def run(self, fault: str, *, place: str | None = None) -> None:
-        """One run, with the primary on the node `place` if that is given. Raises DevError when it can't be made."""
+        """Run and record one fault, with the primary on the node `place` if given. Raises DevError on failure."""
         if FAULTS[fault].stalls and self.product == "matriarch":
             self.recover(healed=False)  # a new cluster, so that the run measures a first fence
-        seen = self.bench.run(FAULTS[fault], place=place)
-        kept = record(
-            seen,
+        metrics = self.bench.run(FAULTS[fault], place=place)
+        result = record(
+            metrics,
             product=self.product,
             settings=self.settings,
             fault=fault,
@@ -52,13 +52,16 @@ class Series:
             revision=self.revision,
             load=os.getloadavg()[0],
         )
-        self.found.append(kept)
+        self.found.append(result)
         self.file.parent.mkdir(parents=True, exist_ok=True)
         with self.file.open("a") as file:
-            file.write(line(kept))
+            file.write(line(result))
         self.recover(healed=self.bench.healed)
 
 
-def taking_turns(due: Mapping[str, int]) -> list[str]:
+def interleave(due: Mapping[str, int]) -> list[str]:
     """Interleave the due runs, so that background noise on the machine affects all faults equally."""
-    return [fault for made in range(max(due.values(), default=0)) for fault, count in due.items() if count > made]
+    order: list[str] = []
+    for round_number in range(max(due.values(), default=0)):
+        order += [fault for fault, count in due.items() if count > round_number]
+    return order

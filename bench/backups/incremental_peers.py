@@ -123,7 +123,7 @@ def measure(
 def figures(full: Mapping[str, Run], increments: Mapping[str, Run]) -> dict[str, float]:
     """Compare Matriarch with pgBackRest, both with its defaults and with zstd and block incremental backup."""
     if increments["ours"].stored > full["ours"].stored / 2:
-        raise DevError(f"the incremental backup stored {increments['ours'].stored} bytes: that is a full one")
+        raise DevError(f"the incremental backup stored {increments['ours'].stored} bytes, as much as a full backup")
     ratios = {
         "full_vs_pgbackrest_blocks": round(full["their-zst"].seconds / full["ours"].seconds, 2),
         "incremental_size_ratio": round(increments["ours"].stored / increments["their-zst"].stored, 3),

@@ -91,7 +91,7 @@ def measure(segments: int, level: int) -> dict[str, float]:
 def _archive(server: Postgres, archiver: Archiver, before: set[str]) -> dict[str, float]:
     archiver.start()
     # The initialisation's segments warm it up.
-    wait_until(lambda: not before & pending_wal_files(server), "what came before is archived", within=600)
+    wait_until(lambda: not before & pending_wal_files(server), "the earlier WAL is archived", within=600)
     archiver.stop()
     counted = {n for n in pending_wal_files(server) if len(n) == SEGMENT_NAME_LENGTH}
     began = time.monotonic()

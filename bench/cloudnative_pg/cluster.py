@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from bench.availability.placement import holds_ready
+from bench.availability.placement import is_ready
 from bench.cloudnative_pg.manifests import GROUP, cluster_objects
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Database
@@ -55,9 +55,9 @@ class CloudNativePG:
         return Database(uri, self.kubectl.resolve(uri))
 
     def as_superuser(self, script: str, database: str = "postgres") -> str:
-        where = (self.primary, "-n", self.namespace, "-c", "postgres")
+        container = (self.primary, "-n", self.namespace, "-c", "postgres")
         psql = ("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", database)
-        return self.kubectl.run("exec", "-i", *where, "--", *psql, stdin=script).strip()
+        return self.kubectl.run("exec", "-i", *container, "--", *psql, stdin=script).strip()
 
     def create(self, image: str, spec: Object) -> None:
         """Retries while the webhook of a new operator does not respond."""
@@ -66,14 +66,14 @@ class CloudNativePG:
 
     def remove(self) -> None:
         self.kubectl.delete(KIND, self.name, self.namespace)
-        where = ("-n", self.namespace, "-l", f"cnpg.io/cluster={self.name}", "--ignore-not-found")
-        self.kubectl.run("delete", "pod", *where, "--grace-period=1", timeout=120)
-        self.kubectl.run("delete", "job,persistentvolumeclaim,service,secret", *where, timeout=120)
+        selection = ("-n", self.namespace, "-l", f"cnpg.io/cluster={self.name}", "--ignore-not-found")
+        self.kubectl.run("delete", "pod", *selection, "--grace-period=1", timeout=120)
+        self.kubectl.run("delete", "job,persistentvolumeclaim,service,secret", *selection, timeout=120)
 
     def wait_ready(self, *, timeout: float = 180) -> Object:
         def healthy() -> Object | None:
             pods = self._pods()
-            if not pods or not all(map(holds_ready, pods)):
+            if not pods or not all(map(is_ready, pods)):
                 return None
             resource = self.kubectl.require(KIND, self.name, self.namespace)
             status = resource["status"]

@@ -24,8 +24,8 @@ def read_manifest(path: Path) -> list[Object]:
         documents = list(yaml.load_all(path.read_bytes(), yaml.CSafeLoader))
     except (OSError, yaml.YAMLError) as error:
         raise DevError(f"cannot read CloudNativePG's manifest: {error}") from error
-    objects = [each for each in documents if isinstance(each, dict)]
-    if not {f"clusters.{GROUP}", NAMESPACE} <= {each.get("metadata", {}).get("name") for each in objects}:
+    objects = [document for document in documents if isinstance(document, dict)]
+    if not {f"clusters.{GROUP}", NAMESPACE} <= {document.get("metadata", {}).get("name") for document in objects}:
         raise DevError(f"{path} is not a release manifest of CloudNativePG, such as cnpg-1.30.0.yaml")
     return objects
 
@@ -38,8 +38,8 @@ def installed(kube_cluster: KubeCluster, manifest: Path, image: str, *, replicas
     if "/" not in image:
         raise DevError(f"give the full name of {image}, such as ghcr.io/cloudnative-pg/cloudnative-pg:1.30.0")
     objects = [
-        operator_deployment(each, image, replicas) if each["kind"] == "Deployment" else each
-        for each in read_manifest(manifest)
+        operator_deployment(document, image, replicas) if document["kind"] == "Deployment" else document
+        for document in read_manifest(manifest)
     ]
     archived = images.archived(image)
     images.export(archived)
@@ -51,9 +51,9 @@ def installed(kube_cluster: KubeCluster, manifest: Path, image: str, *, replicas
         kubectl.run("rollout", "status", "deployment", "-n", NAMESPACE, timeout=180)
         yield
     finally:
-        definitions = [each for each in objects if each["kind"] == "CustomResourceDefinition"]
-        others = [each for each in objects if each not in definitions]
-        kubectl.delete_definitions("crd", *(each["metadata"]["name"] for each in definitions))
+        definitions = [document for document in objects if document["kind"] == "CustomResourceDefinition"]
+        others = [document for document in objects if document not in definitions]
+        kubectl.delete_definitions("crd", *(document["metadata"]["name"] for document in definitions))
         kubectl.run("delete", "--ignore-not-found", "-f", "-", stdin=_as_list(others), timeout=180)
 
 

@@ -150,7 +150,7 @@ def run(args: argparse.Namespace, pairs: list[tuple[float, float]]) -> dict[str,
     matriarch.prepare()
     cluster = matriarch.cluster
     plain = Plain(cluster)
-    say("making plain PostgreSQL beside it")
+    say("creating plain PostgreSQL for comparison")
     try:
         plain.create(matriarch.images["postgres"])
         standby = next(name for name in cluster.instances() if name != cluster.primary)

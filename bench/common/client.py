@@ -86,7 +86,7 @@ class Resolver(asyncio.SelectorEventLoop):
 
 
 class Writer:
-    """One connection's worth of writes."""
+    """Writes rows through a single connection."""
 
     def __init__(
         self, uri: str, run: Run, client: int, log: TextIO, interval: float, *, timeout: float = STATEMENT_TIMEOUT
@@ -235,7 +235,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--clients", type=int, default=4)
     parser.add_argument("--interval", type=float, default=INTERVAL, help="seconds between two writes of a client")
     parser.add_argument("--timeout", type=float, default=STATEMENT_TIMEOUT, help="seconds to wait for a write")
-    parser.add_argument("--seconds", type=float, help="stop by itself after so long; else at SIGTERM")
+    parser.add_argument("--seconds", type=float, help="stop after this time (default: at SIGTERM)")
     parser.add_argument("--reconnect", action="store_true", help="use a new connection for every write")
     parser.add_argument("--resolve", action="append", default=[], metavar="NAME=ADDRESS")
     args = parser.parse_args(arguments)

@@ -46,7 +46,7 @@ class Contender(Protocol):
         """Wait until every instance is healthy. Raises DevError after `timeout` seconds."""
 
     def hand_over(self, instance: str) -> None:
-        """Asks for a planned switchover to this instance, and does not wait for it."""
+        """Request a planned switchover to this instance, without waiting for it."""
 
     def wait_primary(self, instance: str, *, timeout: float = 60) -> None: ...
     def describe(self) -> str: ...

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit, urlunsplit
 
-from bench.availability.runs import WHOLE
+from bench.availability.runs import RECOVERY_TIMEOUT
 from bench.cloudnative_pg.cluster import CloudNativePG
 from bench.cloudnative_pg.manifests import benchmark_spec
 from bench.history import archiving
@@ -105,12 +105,12 @@ class Matriarch:
         self._install()
         if self.cluster.get() is None:
             own_namespace(self.kubectl, self.namespace)
-            say(f"making the DatabaseCluster {self.namespace}/{self.name}")
+            say(f"creating the DatabaseCluster {self.namespace}/{self.name}")
         if self.archive or self.store:
             archiving.Archive(self.cluster, self._nodes).provide()
         self.cluster.apply(**self._spec())
-        wait("every instance on the present image", self._current, timeout=WHOLE, show=self.cluster.describe)
-        self.cluster.wait_ready(timeout=WHOLE)
+        wait("every instance on the current image", self._current, timeout=RECOVERY_TIMEOUT, show=self.cluster.describe)
+        self.cluster.wait_ready(timeout=RECOVERY_TIMEOUT)
 
     def _install(self) -> None:
         if not self.images:
@@ -120,7 +120,7 @@ class Matriarch:
     @property
     def _nodes(self) -> Nodes:
         if self.kube_cluster.nodes is None:
-            raise DevError("--archive needs the local Kubernetes that dev/kubebox makes, for its S3 server")
+            raise DevError("--archive needs the local Kubernetes of dev/kubebox, for its S3 server")
         return self.kube_cluster.nodes
 
     def _spec(self) -> dict[str, Any]:
@@ -202,7 +202,7 @@ class Peer:
                 self._make()
 
     def _make(self) -> None:
-        say(f"making a {self.product} cluster in {self.namespace}, settings {self.settings}")
+        say(f"creating a {self.product} cluster in {self.namespace}, settings {self.settings}")
         cluster = self.cluster
         if isinstance(cluster, Patroni):
             cluster.create(self.image, cast("Settings", self.settings), VOLUME, self.limits)
@@ -212,7 +212,7 @@ class Peer:
         cluster.remove()
         resources = cluster_manifest(cluster.name)["spec"]["resources"] | {"limits": self.limits}
         cluster.create(self.image, benchmark_spec(self.settings, VOLUME, resources))
-        cluster.wait_ready(timeout=WHOLE)  # It creates one instance after the other.
+        cluster.wait_ready(timeout=RECOVERY_TIMEOUT)  # It creates one instance after the other.
 
     def remove(self) -> None:
         self.cluster.remove()

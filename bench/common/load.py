@@ -100,10 +100,12 @@ class Load:
         deadline = time.monotonic() + timeout
         while self.acknowledged() < target:
             if self._process and self._process.poll() is not None:
-                raise DevError(f"the load ended by itself: {self._process.communicate()[1].strip()[-2000:]}")
+                raise DevError(f"the load exited unexpectedly: {self._process.communicate()[1].strip()[-2000:]}")
             if time.monotonic() > deadline:
                 last = "; ".join(sorted({a.error for a in self.attempts()[-50:] if a.error}))
-                raise DevError(f"writes do not flow after {timeout:.0f} s; last errors: {last or 'none'}")
+                raise DevError(
+                    f"too few writes were acknowledged within {timeout:.0f} s; last errors: {last or 'none'}"
+                )
             time.sleep(0.1)
         return time.monotonic_ns()
 

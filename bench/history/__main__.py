@@ -26,7 +26,7 @@ from typing import Any
 from bench.common.commandline import AbortCatcher, caller_path, positive
 from bench.history import directed, schedule
 from bench.history.faults import FAULTS
-from bench.history.piece import Piece, PieceResult, say
+from bench.history.piece import Piece, PieceResult, log_progress
 from bench.history.report import summary, table
 from bench.history.testbed import ClusterUnderTest
 from dev.host import PROJECT, DevError
@@ -60,7 +60,7 @@ def _parser() -> argparse.ArgumentParser:
         "--pairs", type=float, default=0.5, help="how many of the rounds are two faults at once, 0 to 1"
     )
     parser.add_argument(
-        "--fault", action="append", choices=list(FAULTS), metavar="FAULT", help="these alone, each once"
+        "--fault", action="append", choices=list(FAULTS), metavar="FAULT", help="inject only these faults, once each"
     )
     parser.add_argument(
         "--with", action="append", dest="also", choices=list(FAULTS), metavar="FAULT", default=[], help="add a fault"
@@ -69,7 +69,7 @@ def _parser() -> argparse.ArgumentParser:
         "--without", action="append", choices=list(FAULTS), metavar="FAULT", default=[], help="leave a fault out"
     )
     parser.add_argument(
-        "--mutant", choices=list(directed.BY_MUTANT), help="build a bug in; then lost writes are success"
+        "--mutant", choices=list(directed.BY_MUTANT), help="inject a bug; the run must then lose writes"
     )
     parser.add_argument("--control", choices=list(directed.BY_MUTANT), help="the same schedule without the bug")
     parser.add_argument("--state", type=caller_path, default=PROJECT / "build" / "histories", help="folder of results")
@@ -92,7 +92,7 @@ class Run:
         """Run the next piece, and save its result before returning."""
         index = len(self.results)
         round_names = "; ".join(planned.name for planned in rounds)
-        say(f"piece {self.seed}/{index}: {round_names}")
+        log_progress(f"piece {self.seed}/{index}: {round_names}")
         folder = self.args.state / f"piece-{self.seed}-{index}"
         rng = random.Random(f"{self.seed}/{index}/places")
         result = Piece(testbed.cluster, testbed.nodes, folder, rng, testbed.archive).run(self.seed, index, rounds)
@@ -100,7 +100,7 @@ class Run:
         with self.file.open("a") as file:
             file.write(json.dumps(asdict(result)) + "\n")
         outcome = "good" if result.good else "WRONG"
-        say(f"piece {self.seed}/{index}: {outcome} after {result.seconds:.0f} s {result.notes}")
+        log_progress(f"piece {self.seed}/{index}: {outcome} after {result.seconds:.0f} s {result.notes}")
         if result.stuck:
             testbed.renew()
         return result
@@ -133,7 +133,7 @@ def _run_random_faults(run: Run, testbed: ClusterUnderTest, deadline: float | No
     if not run.all_done() and len(run.results) == before:
         raise DevError("no piece fits into the time that was left after the set-up: give it more --minutes")
     if not run.all_done():
-        say("time limit reached; run with the same seed to continue")
+        log_progress("time limit reached; run with the same seed to continue")
 
 
 def _run_named_faults(run: Run, testbed: ClusterUnderTest, deadline: float | None) -> None:
@@ -143,7 +143,7 @@ def _run_named_faults(run: Run, testbed: ClusterUnderTest, deadline: float | Non
     rounds = [schedule.single(FAULTS[name], rng) for name in args.fault]
     for first in range(0, len(rounds), args.rounds):
         if not run.fits(deadline):
-            say("no time is left for the rest")
+            log_progress("time limit reached; skipping the rest")
             break
         run.piece(testbed, rounds[first : first + args.rounds])
 

@@ -76,8 +76,8 @@ def main() -> int:
     """Entry point."""
     parser = argparse.ArgumentParser(prog="python -m bench.history.clients", description=__doc__)
     parser.add_argument("--log", type=Path, required=True)
-    parser.add_argument("--host", help="the address that stands for the uri's host")
-    parser.add_argument("--replicas", help="the address of replicas, which know the same user and database")
+    parser.add_argument("--host", help="the IP address of the URI's host")
+    parser.add_argument("--replicas", help="the replicas' address, for the same user and database")
     parser.add_argument("--seed", type=int, default=0)
     args = parser.parse_args()
     uri = uri_from_environment()

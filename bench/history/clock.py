@@ -31,7 +31,7 @@ def root(state: Path, processes: Sequence[Process]) -> Path:
             container = Path(f"/proc/{process.pid}/cgroup").read_text().splitlines()[0].rpartition("/")[2]
             for path in state.glob(f"*/containerd/*/k8s.io/{container}/rootfs"):
                 return path
-    raise DevError("the container does not run now")
+    raise DevError("the container does not run")
 
 
 def load(rootfs: Path, seen: Path = Path("/")) -> None:

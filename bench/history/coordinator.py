@@ -48,7 +48,7 @@ class CoordinatorKiller:
                     send(self._agents[instance], signal.SIGKILL)
                     say(f"{instance} led the election of epoch {line.promised}, and was killed at its {self._step}")
                     return
-        say("no election came so far that its coordinator could be killed")
+        say("no election reached the step at which its coordinator is killed")
 
     def _is_coordinator(self, instance: str, line: LoggedTransition) -> bool:
         if line.event != self._step:

@@ -20,7 +20,7 @@ from bench.history.evidence import PodLogs, save_evidence
 from bench.history.faults import AGENT, HEARTBEAT, SUPERVISOR
 from bench.history.load import Load, final
 from bench.history.ops import Verdict
-from bench.history.piece import say
+from bench.history.piece import log_progress
 from bench.history.replay import ReplayResult
 from bench.history.session import boottime
 from bench.history.snapshot import ClusterSnapshot, InstanceLocation
@@ -48,7 +48,7 @@ class ScheduleContext:
 
     def successor(self, of: str, *, timeout: float = 60.0) -> InstanceLocation:
         """Wait until the Lease names an instance other than `of`, and return that instance."""
-        wait(f"another holder than {of}", lambda: self.holder() != of or None, timeout=timeout, poll=0.2)
+        wait(f"a primary other than {of}", lambda: self.holder() != of or None, timeout=timeout, poll=0.2)
         return self.locate(self.holder())
 
     def locate(self, instance: str) -> InstanceLocation:
@@ -189,8 +189,8 @@ def count_detected_losses(testbed: ClusterUnderTest, mutant: str, folder: Path) 
 def _count_lost(testbed: ClusterUnderTest, name: str, folder: Path) -> int:
     for number in range(ATTEMPTS):
         verdict, replay = attempt(testbed, name, folder / str(number))
-        say(f"{name}: {verdict.lost} acknowledged operations lost")
-        say(f"{name}: {_replay_summary(replay)}; a mutant is not judged by that")
+        log_progress(f"{name}: {verdict.lost} acknowledged operations lost")
+        log_progress(f"{name}: {_replay_summary(replay)}; a mutant is not judged by that")
         if verdict.lost:
             return verdict.lost
     return 0

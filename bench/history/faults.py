@@ -120,7 +120,7 @@ def _stop_api(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Ra
 
 def _freeze_store(snapshot: ClusterSnapshot, place: InstanceLocation, rng: random.Random) -> Undo:
     if not archives(snapshot.cluster):
-        raise DevError("the cluster archives nothing")
+        raise DevError("the cluster has no WAL archive")
     server = snapshot.nodes.s3()
     server.freeze()
     return server.thaw

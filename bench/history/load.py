@@ -77,7 +77,7 @@ class Load:
         deadline = time.monotonic() + timeout
         while self.acknowledged() < target:
             if self._process and self._process.poll() is not None:
-                raise DevError(f"the clients ended by themselves: {self._process.communicate()[1].strip()[-2000:]}")
+                raise DevError(f"the clients exited unexpectedly: {self._process.communicate()[1].strip()[-2000:]}")
             if time.monotonic() > deadline:
                 raise DevError(f"the clients get no acknowledgements after {timeout:.0f} s")
             time.sleep(0.25)

@@ -45,7 +45,7 @@ class Op:
         return self.outcome == "ok"
 
     def ended_before(self, other: Op) -> bool:
-        """Whether this one was over when `other` began."""
+        """Return whether this operation ended before `other` began."""
         return self.ended is not None and self.ended < other.invoked
 
 

@@ -38,9 +38,9 @@ class RoundResult:
     """A round's durations in seconds and operation counts. `epochs` is how far the Lease's epoch advanced."""
 
     faults: str
-    struck: tuple[str, ...]
+    struck: tuple[str, ...]  # a description of each injection
     outage: float
-    whole_after: float
+    whole_after: float  # from the last undo until recovery
     operations: int
     acknowledged: int
     unknown: int
@@ -64,14 +64,14 @@ class PieceResult:
     stuck: str = ""
     notes: dict[str, int] = field(default_factory=dict)
     missing: tuple[str, ...] = ()
-    kept: str = ""
+    kept: str = ""  # the folder with the evidence of a failure
 
     @property
     def good(self) -> bool:
         return not (self.lost or self.violations or self.stuck)
 
 
-def say(text: str) -> None:
+def log_progress(text: str) -> None:
     """Log progress with the time of day, for comparison with the Pods' logs."""
     print(f"{time.strftime('%H:%M:%S')} {text}", file=sys.stderr, flush=True)
 
@@ -148,7 +148,7 @@ class Piece:
 
     def _round(self, plan: Round, load: Load) -> None:
         """Run one round. A failure is recorded in `stuck` instead of raised."""
-        say(f"{plan.name}: begins")
+        log_progress(f"{plan.name}: begins")
         span = _Span(plan, boottime())
         self.spans.append(span)
         try:
@@ -166,10 +166,10 @@ class Piece:
             span.recovered = boottime()
             span.epochs = self._epoch() - epoch
             recovery_seconds = (span.recovered - span.undone) / SECOND
-            say(f"{plan.name}: {', '.join(span.injected)}; whole {recovery_seconds:.1f} s after")
+            log_progress(f"{plan.name}: {', '.join(span.injected)}; recovered after {recovery_seconds:.1f} s")
         except DevError as e:
             self.stuck = f"{plan.name} ({', '.join(span.injected)}): {e}"
-            say(f"STUCK: {self.stuck}")
+            log_progress(f"STUCK: {self.stuck}")
 
     def _prepare(self, plan: Round, load: Load) -> None:
         """Prepare each instance for the round's faults, the primary last, and wait for recovery after each."""
@@ -227,7 +227,7 @@ class Piece:
     def _verdict(self, ops: Sequence[Op]) -> Verdict:
         try:
             final_state = final(self.cluster.database())
-        except Exception as e:  # noqa: BLE001 - whatever stands in the way of the last read is the finding
+        except Exception as e:  # noqa: BLE001 - any failure of the last read is reported
             self.stuck = self.stuck or f"the last read: {type(e).__name__}: {e}"
             return Verdict()
         (self.folder / "final.json").write_text(json.dumps(asdict(final_state)))
@@ -238,21 +238,20 @@ class Piece:
             return ""
         try:
             return self.archive.hole()
-        except Exception as e:  # noqa: BLE001 - an archive that cannot be read is the finding
+        except Exception as e:  # noqa: BLE001 - an unreadable archive is reported
             return f"{type(e).__name__}: {e}"
 
     def _results(self, ops: Sequence[Op], ended: int) -> list[RoundResult]:
         results = []
         for span, until in zip(self.spans, [*(s.began for s in self.spans[1:]), ended], strict=True):
             round_ops = [op for op in ops if span.began <= op.invoked < until]
+            recovery_seconds = round((span.recovered - span.undone) / SECOND, 1) if span.recovered else RECOVERY_TIMEOUT
             results.append(
                 RoundResult(
                     faults=span.plan.name,
                     struck=tuple(span.injected),
                     outage=round(outage(ops, after=span.began, until=span.recovered or until), 2),
-                    whole_after=round((span.recovered - span.undone) / SECOND, 1)
-                    if span.recovered
-                    else RECOVERY_TIMEOUT,
+                    whole_after=recovery_seconds,
                     operations=len(round_ops),
                     acknowledged=sum(op.ok for op in round_ops),
                     unknown=sum(op.outcome == "info" for op in round_ops),
@@ -289,14 +288,14 @@ def wait_until_healthy(
     def is_stable() -> bool | None:
         nonlocal healthy_polls
         resource = cluster.get()
-        good = resource is not None and has_condition(resource, "Ready") and settled()
-        if good and resource is not None:
+        is_healthy = resource is not None and has_condition(resource, "Ready") and settled()
+        if is_healthy and resource is not None:
             instances = resource["spec"]["instances"]
             state = cluster.lease_state()
-            good = (
+            is_healthy = (
                 resource["status"].get("readyInstances") == instances and len(state.get("voters", ())) == instances - 1
             )
-        healthy_polls = healthy_polls + 1 if good else 0
+        healthy_polls = healthy_polls + 1 if is_healthy else 0
         return healthy_polls > 1 or None
 
-    wait(f"{cluster.name} whole by itself", is_stable, timeout=timeout, poll=0.7, show=cluster.describe)
+    wait(f"the automatic recovery of {cluster.name}", is_stable, timeout=timeout, poll=0.7, show=cluster.describe)

@@ -127,7 +127,7 @@ def holder(state: dict[str, Any]) -> str:
 
 
 def replicas(cluster: Cluster) -> str:
-    """The address of the Service that leads to replicas."""
+    """The address of the Service that routes to replicas."""
     service = cluster.kubectl.require("service", f"{cluster.name}-ro", cluster.namespace)
     return str(service["spec"]["clusterIP"])
 
@@ -158,15 +158,15 @@ def heal_everything(kubectl: Kubectl, nodes: Nodes) -> None:
 
 def clear_faults(name: str) -> None:
     """Remove faults from the named local Kubernetes, if it exists, so that it is not replaced or skipped as broken."""
-    # What cannot be healed is broken.
+    # Errors are ignored, because a cluster that cannot be healed should be treated as broken.
     with contextlib.suppress(DevError, OSError), lifecycle.running_cluster(name) as cluster:
         if cluster is not None:
             heal_everything(Kubectl(cluster.kubeconfig), Nodes(cluster))
-            wait(f"Kubernetes `{name}` as it was", lambda: lifecycle.healthy(cluster) or None, timeout=60)
+            wait(f"the recovery of Kubernetes `{name}`", lambda: lifecycle.healthy(cluster) or None, timeout=60)
 
 
 def fill(volume: Path | None) -> Path:
-    """Takes all the space that is left on a volume; returns the file that holds it."""
+    """Allocate a volume's free space to one file, and return its path."""
     if volume is None or not volume.is_dir():
         raise DevError("the volume is not on this machine")
     path = volume / FILL

@@ -50,7 +50,7 @@ class ClusterUnderTest:
         clear_faults(name)
         kube_cluster = cluster.up(name)
         if kube_cluster.nodes is None:
-            raise DevError("these faults need the local Kubernetes that dev/kubebox makes; CLUSTER=kubebox chooses it")
+            raise DevError("these faults need the local Kubernetes of dev/kubebox; CLUSTER=kubebox chooses it")
         kubectl = Kubectl(kube_cluster.kubeconfig)
         images = kube_cluster.load_images()
         install.Helm(kube_cluster.kubeconfig).install(install.values(images))

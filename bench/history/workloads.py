@@ -87,10 +87,10 @@ class Client(ABC):
 
     @abstractmethod
     async def once(self, connection: Any) -> None:
-        """One operation, logged."""
+        """Run and log one operation."""
 
     async def change(self, kind: str, value: Any, sql: str, *arguments: Any) -> None:
-        """One statement that is its own transaction."""
+        """Run one statement in its own transaction."""
         number = self.log.begin(self.number, self.workload, kind, value)
         connection = await self.session.connection()
         if connection is None:

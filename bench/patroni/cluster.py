@@ -11,7 +11,7 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any
 
-from bench.availability.placement import holds_ready
+from bench.availability.placement import is_ready
 from bench.patroni.manifests import LABELS, NAME, REST_PORT, VOLUME, Settings, objects
 from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Database, cluster_manifest
@@ -118,7 +118,7 @@ class Patroni:
 
         def seen() -> Object | None:
             reported = members(address)
-            if not is_healthy(reported) or sum(holds_ready(pod) for pod in self.pods()) != len(self.instances()):
+            if not is_healthy(reported) or sum(is_ready(pod) for pod in self.pods()) != len(self.instances()):
                 return None
             return {"members": reported}
 
@@ -141,7 +141,7 @@ class Patroni:
                 # The response comes only after the switchover.
                 leader.request("POST", "/switchover", json.dumps(request))
             except OSError as e:
-                raise DevError(f"Patroni's leader can't be asked to hand over to {instance}: {e}") from e
+                raise DevError(f"cannot request a Patroni switchover to {instance}: {e}") from e
 
     def wait_primary(self, instance: str, *, timeout: float = 60) -> None:
         wait(f"{instance} as primary", lambda: self._leader() == instance, timeout=timeout, show=self.describe)

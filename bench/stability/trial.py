@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.availability.runs import SETTLE, WHOLE
+from bench.availability.runs import RECOVERY_TIMEOUT, SETTLE
 from bench.common.contender import Contender
 from bench.common.load import Load
 from bench.history.snapshot import InstanceLocation, locate
@@ -65,7 +65,7 @@ def run_trial(case: Case, cluster: Contender, nodes: Nodes, folder: Path, second
                 except DevError as error:
                     result.errors.append(str(error))
                 time.sleep(SETTLE)  # a fence may follow the end of the fault
-                cluster.wait_ready(timeout=WHOLE)
+                cluster.wait_ready(timeout=RECOVERY_TIMEOUT)
                 result.new_epochs = cluster.epoch() - epoch
                 result.idle_session_lost = not is_alive()
             writers.flowing(more=10, timeout=WRITER_TIMEOUT)

@@ -114,7 +114,7 @@ class Cluster:
         return [str(instance["name"]) for instance in self.status().get("instanceStatuses", [])]
 
     def hand_over(self, instance: str) -> None:
-        """Asks for a planned switchover to this instance, and does not wait for it.
+        """Request a planned switchover to this instance, without waiting for it.
 
         If `spec.primary` still names this instance from before a failover, it is cleared first, so that the request
         counts as new.
@@ -233,7 +233,7 @@ def one_shot(kubectl: Kubectl, manifest: Object, namespace: str, *, timeout: flo
     def show() -> str:
         return str((kubectl.get(kind, name, namespace) or {}).get("status"))
 
-    found = wait(f"{kind} {name} at its end", seen, timeout=timeout, tick=tick, show=show)
+    found = wait(f"the completion of {kind} {name}", seen, timeout=timeout, tick=tick, show=show)
     if has_condition(found, "Failed"):
         failed = condition(found, "Failed")
         raise DevError(f"{kind} {name} failed: {failed.get('reason')}: {failed.get('message')}")

@@ -19,7 +19,7 @@ async def fill(url: str, seed: int, scale: data.Scale) -> None:
     connection = await asyncpg.connect(url, timeout=10)
     try:
         applied = await schema.deploy(connection)
-        print(f"migrations applied: {', '.join(applied) or 'none, all were there'}")
+        print(f"migrations applied: {', '.join(applied) or 'none were pending'}")
         started = time.monotonic()
         loaded = await data.load(connection, seed, scale)
         for table, rows in loaded.items():

@@ -87,7 +87,7 @@ def _maybe(rng: random.Random, chance: float, value: Callable[[], Any]) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """How many rows; `factor` 1 is 214,000."""
+    """The size of the data. A `factor` of 1 gives 214,000 rows."""
 
     factor: float = 1.0
 

@@ -54,7 +54,7 @@ REMOVED = (
 
 
 def key() -> str:
-    """Changes whenever what the base is made of changes."""
+    """Return a value that changes with any input of the base image."""
     text = repr((SUITE, sorted(CONTAINER.items()), REMOVED))
     return hashlib.sha256(text.encode()).hexdigest()[:12]
 

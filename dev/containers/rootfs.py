@@ -117,7 +117,7 @@ def inner_pid(outer: int) -> int:
     """Return the host PID of the program that `Rootfs.popen` started as `outer`."""
     children = Path(f"/proc/{outer}/task/{outer}/children").read_text().split()
     if not children:
-        raise DevError(f"process {outer} runs nothing inside (any more)")
+        raise DevError(f"process {outer} has no running process in its container")
     return int(children[0])
 
 

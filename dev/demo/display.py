@@ -63,7 +63,7 @@ class Display:
 
     @property
     def seconds(self) -> float:
-        """Since the display was made."""
+        """The time since the display was created."""
         return time.monotonic() - self._started
 
     def paint(self, text: str, code: str) -> str:

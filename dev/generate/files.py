@@ -141,7 +141,7 @@ def main(arguments: list[str] | None = None) -> int:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text, encoding="utf-8")
     for name in stale:
-        print(f"not as the models say: {name}" if options.check else f"wrote {name}")
+        print(f"out of date: {name}" if options.check else f"wrote {name}")
     if stale and options.check:
         print("run `make generate`", file=sys.stderr)
         return 1

@@ -54,7 +54,7 @@ class GcsServer(StoreServer):
         except urllib.error.HTTPError as error:
             with error:
                 if error.code != 409:
-                    raise DevError(f"the bucket {name} could not be made: {error}") from error
+                    raise DevError(f"the bucket {name} could not be created: {error}") from error
 
     def start(self, timeout: float = 30.0) -> None:
         """Start the server unless it runs, and wait until it accepts connections."""

@@ -60,7 +60,7 @@ SEAWEEDFS = PinnedPrograms(
 
 
 def is_supported() -> bool:
-    """Whether this machine can use what is pinned here."""
+    """Return whether the pinned packages run on this machine."""
     return shutil.which("micromamba") is not None and (platform.system(), platform.machine()) == ("Linux", "x86_64")
 
 

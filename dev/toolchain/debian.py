@@ -45,7 +45,7 @@ def fetch(package: str, path: str, folder: Path, *, suite: str = "") -> None:
                 raise DevError(f"dpkg-deb: {result.stderr.strip()[-300:]}")
         (work / "all" / path).rename(folder / Path(path).name)
     except subprocess.TimeoutExpired:
-        raise DevError(f"Debian's package {package} did not come within {LIMIT:.0f} s") from None
+        raise DevError(f"Debian's package {package} was not downloaded within {LIMIT:.0f} s") from None
     except OSError as e:
         raise DevError(f"Debian's package {package} is not as expected: {e}") from e
     finally:

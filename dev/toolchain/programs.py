@@ -82,7 +82,7 @@ class Program:
 
     @property
     def path(self) -> Path:
-        """Where the built program is or will be."""
+        """The path of the built program, which may not exist yet."""
         return BIN / f"{self.name}-{self.key()}"
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.availability.faults import API_AWAY, FAULTS
+from bench.availability.faults import API_OUTAGE, FAULTS
 from bench.availability.runs import Bench
 from bench.stability.cases import CASES
 from bench.stability.trial import run_trial
@@ -65,8 +65,8 @@ def test_writes_continue_during_an_api_server_outage(bench: Bench, orders: Clust
 
 def test_crashed_primary_restarts_during_an_api_server_outage(bench: Bench, orders: Cluster) -> None:
     before = orders.primary
-    metrics = bench.run(replace(FAULTS["api-down-crash"], hold=API_AWAY / 2))
+    metrics = bench.run(replace(FAULTS["api-down-crash"], hold=API_OUTAGE / 2))
     assert metrics.lost == ()
     assert orders.primary == before
     assert not metrics.gap.open_end
-    assert metrics.gap.seconds < API_AWAY / 3
+    assert metrics.gap.seconds < API_OUTAGE / 3

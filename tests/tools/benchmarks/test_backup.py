@@ -66,12 +66,12 @@ def test_incremental_backup_ratios() -> None:
         "pgbackrest_incremental_size_vs_full": 0.9,
         "pgbackrest_zstd_incremental_size_vs_full": 0.1,
     }
-    with pytest.raises(DevError, match="that is a full one"):
+    with pytest.raises(DevError, match="as much as a full backup"):
         incremental_peers.figures(full, {**increments, "ours": run(2, 90)})
 
 
 def test_implausibly_small_backup_is_rejected() -> None:
-    with pytest.raises(DevError, match="can't be all"):
+    with pytest.raises(DevError, match="too few to hold"):
         logical_figures(run(1, 20), run(1), run(1, 100))
 
 
@@ -134,7 +134,7 @@ def test_failing_peer_does_not_discard_other_results(
     assert (result["physical_vs_pgbackrest"], result["failed"]["barman"]) == (2.0, str(how))
     assert result["theirs_segments_per_s"] == 7.0, "later parts must still run"
     assert result["logical_vs_pgdump_alone"] is None
-    assert "all of the data" in result["failed"]["logical"]
+    assert "all the data" in result["failed"]["logical"]
 
 
 @pytest.mark.parametrize(("parts", "gigabytes"), [(["incremental"], 0.5), (["physical", "barman", "incremental"], 2.0)])

@@ -85,7 +85,7 @@ def test_failed_setup_exits_with_its_status(tmp_path: Path) -> None:
     result = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert result.returncode == 3
     assert result.stdout == ""
-    assert "cannot be made" in result.stderr
+    assert "cannot set up" in result.stderr
 
 
 def test_bootstrap_code_parses_on_python_3_8() -> None:

@@ -15,11 +15,11 @@ import pytest
 
 from bench import failover
 from bench.availability.faults import FAULTS, REQUIRED
-from bench.availability.placement import wanted
+from bench.availability.placement import placements
 from bench.availability.records import line
 from bench.common.contenders import cluster_name, replaced
 from bench.common.write_gaps import Figures, Gap
-from bench.failover import earlier, faults, main, missing, over, parser, summaries
+from bench.failover import earlier_runs, main, parser, runs_needed, selected_faults, summaries, time_limit_reached
 from bench.patroni.cluster import Patroni, is_healthy
 from bench.patroni.manifests import SETTINGS, configuration
 from dev.host import DevError
@@ -37,15 +37,15 @@ from tests.tools.history.sample_run import RUN
     ],
 )
 def test_fault_selection_expands_all_and_drops_duplicates(given: list[str] | None, expected: list[str]) -> None:
-    assert faults(given) == expected
+    assert selected_faults(given) == expected
 
 
 def test_all_release_faults_are_defined() -> None:
-    asked = (
+    release_faults = (
         "postmaster-kill backend-kill agent-kill pid1-kill postmaster-freeze pod-delete pod-delete-now node-cut"
         " node-cut-one-way api-down disk-full disk-freeze switchover"
     )
-    assert set(REQUIRED) == set(asked.split())
+    assert set(REQUIRED) == set(release_faults.split())
     assert set(REQUIRED) <= set(FAULTS)
 
 
@@ -76,7 +76,7 @@ def test_named_kubernetes_is_preferred_then_the_running_demo(given: str | None, 
 def test_placement_of_primary_and_operator(
     operator: str, each: bool, expected: list[tuple[str | None, bool | None]]
 ) -> None:
-    assert wanted(operator, "n2", ["n3", "n1", "n2"], each=each) == expected
+    assert placements(operator, "n2", ["n3", "n1", "n2"], each=each) == expected
 
 
 def test_replacing_the_service_changes_only_the_uri_host() -> None:
@@ -86,9 +86,9 @@ def test_replacing_the_service_changes_only_the_uri_host() -> None:
 
 def test_peer_results_are_nested_in_matriarch_summary() -> None:
     peer = [replace(RUN, product="patroni", settings=s, outage_s=9.0) for s in ("default", "fastest")]
-    (one,) = summaries([RUN], peer)
-    assert (one["product"], one["p50_s"]) == ("matriarch", 0.5)
-    assert [(p["settings"], p["p50_s"]) for p in one["peer"]] == [("default", 9.0), ("fastest", 9.0)]
+    (summary,) = summaries([RUN], peer)
+    assert (summary["product"], summary["p50_s"]) == ("matriarch", 0.5)
+    assert [(p["settings"], p["p50_s"]) for p in summary["peer"]] == [("default", 9.0), ("fastest", 9.0)]
     assert [p["product"] for p in summaries([], peer)] == ["patroni", "patroni"]
 
 
@@ -106,7 +106,7 @@ def test_table_falls_back_to_published_results(
     assert main(["--table"]) == 0
     captured = capsys.readouterr()
     assert "| postmaster-kill | **" in captured.out
-    assert "nothing was measured here yet" in captured.err
+    assert "no local results" in captured.err
     assert main(["--table", "--records", str(tmp_path / "none.jsonl")]) == 1
     captured = capsys.readouterr()
     assert captured.out == ""
@@ -120,9 +120,9 @@ def test_zero_runs_are_rejected(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 class FailingBench:
-    """A fake benchmark whose third run raises `how`, or receives SIGTERM if that is None."""
+    """A fake benchmark whose third run raises `exception`, or receives SIGTERM if that is None."""
 
-    how: BaseException | None = None
+    exception: BaseException | None = None
 
     def __init__(self, cluster: Any, *_: object, **__: object) -> None:
         self.cluster = cluster
@@ -130,14 +130,14 @@ class FailingBench:
         self.timed_out = False
         self.runs = 0
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         pass
 
     def run(self, *_: object, **__: object) -> Figures:
         self.runs += 1
         if self.runs == 3:
-            if self.how:
-                raise self.how
+            if self.exception:
+                raise self.exception
             os.kill(os.getpid(), signal.SIGTERM)
         return Figures(Gap(0.5, 5, open_end=False), 0.6, 0.02, 10, 0, 0, (), {})
 
@@ -157,7 +157,7 @@ def _kubernetes(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.mark.usefixtures("_kubernetes")
 @pytest.mark.parametrize(
-    ("how", "code", "error"),
+    ("exception", "code", "error"),
     [
         (DevError("no node"), 1, "no node"),
         (KeyboardInterrupt(), 130, "ended by SIGINT"),
@@ -165,14 +165,14 @@ def _kubernetes(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     ],
 )
 def test_aborted_series_reports_completed_runs(
-    how: BaseException | None,
+    exception: BaseException | None,
     code: int,
     error: str,
     tmp_path: Path,
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(FailingBench, "how", how)
+    monkeypatch.setattr(FailingBench, "exception", exception)
     records_file = tmp_path / "runs.jsonl"
     assert main(["--fault", "pid1-kill", "--runs", "5", "--records", str(records_file)]) == code
     *table, last = capsys.readouterr().out.splitlines()
@@ -185,7 +185,7 @@ def test_aborted_series_reports_completed_runs(
 @pytest.mark.usefixtures("_kubernetes")
 def test_time_limit_before_the_first_run_is_an_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--minutes", "-1", "--json", "--records", str(tmp_path / "runs.jsonl")]) == 1
-    assert json.loads(capsys.readouterr().out) == {"error": "the time was over before the first run"}
+    assert json.loads(capsys.readouterr().out) == {"error": "the time limit passed before the first run"}
 
 
 def test_only_peer_option_requires_peer(capsys: pytest.CaptureFixture[str]) -> None:
@@ -231,25 +231,25 @@ def test_patroni_is_healthy_with_a_leader_and_two_quorum_standbys(
 def test_resume_counts_only_matching_earlier_runs(tmp_path: Path) -> None:
     records_file = tmp_path / "runs.jsonl"
     others = [replace(RUN, revision="b"), replace(RUN, product="patroni"), replace(RUN, settings="pooler")]
-    records_file.write_text("".join(line(one) for one in [RUN, *others, RUN, replace(RUN, fault="switchover")]))
+    records_file.write_text("".join(line(run) for run in [RUN, *others, RUN, replace(RUN, fault="switchover")]))
     args = parser().parse_args(["--runs", "3", "--resume", "--records", str(records_file)])
-    found = earlier(args, "matriarch", "", "")
-    assert [one.fault for one in found] == ["pid1-kill", "pid1-kill", "switchover"]
-    assert [missing(name, found, args) for name in ("pid1-kill", "switchover", "node-cut")] == [1, 2, 3]
-    assert missing("pid1-kill", [RUN] * 5, args) == 0
-    assert earlier(parser().parse_args(["--records", str(records_file)]), "matriarch", "", "") == []
-    assert len(earlier(args, "patroni", "", "later")) == 1  # a peer's runs count for any revision
+    found = earlier_runs(args, "matriarch", "", "")
+    assert [run.fault for run in found] == ["pid1-kill", "pid1-kill", "switchover"]
+    assert [runs_needed(name, found, args) for name in ("pid1-kill", "switchover", "node-cut")] == [1, 2, 3]
+    assert runs_needed("pid1-kill", [RUN] * 5, args) == 0
+    assert earlier_runs(parser().parse_args(["--records", str(records_file)]), "matriarch", "", "") == []
+    assert len(earlier_runs(args, "patroni", "", "later")) == 1  # a peer's runs count for any revision
 
 
 def test_time_limit_follows_the_minutes_option() -> None:
-    assert not over(parser().parse_args([]))
-    assert over(parser().parse_args(["--minutes", "-1"]))
-    assert not over(parser().parse_args(["--minutes", "1000000"]))
+    assert not time_limit_reached(parser().parse_args([]))
+    assert time_limit_reached(parser().parse_args(["--minutes", "-1"]))
+    assert not time_limit_reached(parser().parse_args(["--minutes", "1000000"]))
 
 
 def test_waiting_for_patroni_switchover_tolerates_a_missing_leader() -> None:
     """A brief absence of the leader must not count as a failure, which would recreate the cluster."""
-    seen = iter([{"leader": "patroni-0"}, {}, {"leader": "patroni-1"}])
-    kubectl: Any = SimpleNamespace(get=lambda *_: {"metadata": {"annotations": next(seen)}})
+    annotations_per_poll = iter([{"leader": "patroni-0"}, {}, {"leader": "patroni-1"}])
+    kubectl: Any = SimpleNamespace(get=lambda *_: {"metadata": {"annotations": next(annotations_per_poll)}})
     Patroni(kubectl, "any").wait_primary("patroni-1")
-    assert next(seen, None) is None
+    assert next(annotations_per_poll, None) is None

@@ -404,7 +404,7 @@ BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
     ),
     "one version with two contents": (
         [line("b-2", "start", 1), line("c-3", "start", 1, k=2)],
-        "version 10 of the Lease is another",
+        "version 10 of the Lease differs",
     ),
     "a primary in a replica cluster": (
         [line("a-1", "start-primary", 1, before="stopped", after="primary", **FOLLOW)],
@@ -412,9 +412,9 @@ BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
     ),
     "a second stream from the source": (
         [line("b-2", "attach-source", 1, **FOLLOW)],
-        "nobody but the designated primary",
+        "only the designated primary",
     ),
-    "a source for a cluster that leads": ([line("a-1", "attach-source", 1)], "nobody but the designated primary"),
+    "a source for a cluster that leads": ([line("a-1", "attach-source", 1)], "only the designated primary"),
     "a promotion by another member": (
         [
             line("a-1", "start", 1, **FOLLOW),
@@ -515,7 +515,7 @@ def test_gaps_in_the_logs_are_reported() -> None:
         line("b-2", "history", 2, version=30, promised=2, count=5, **{**takeover, "lineage": (2,), "revision": 8}),
     ]
     assert [(f.missing, f.why) for f in replay(entries(lines))] == [
-        (True, "whether c-3 promised epoch 2 stands in no log"),
+        (True, "whether c-3 promised epoch 2 is not in any log"),
         (True, "what it logged after log:4 is not here"),
-        (True, "revisions 6 to 7 of the Lease stand in no log"),
+        (True, "revisions 6 to 7 of the Lease are not in any log"),
     ]
