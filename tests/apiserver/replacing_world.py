@@ -110,7 +110,8 @@ class Orders:
     async def condition(self, kind: str) -> tuple[str, str, str] | None:
         cluster = await self.world.kube.get("DatabaseCluster", self.world.namespace, "orders")
         assert cluster is not None
-        condition = next((c for c in (cluster.get("status") or {}).get("conditions") or () if c["type"] == kind), None)
+        conditions = (cluster.get("status") or {}).get("conditions") or ()
+        condition = next((c for c in conditions if c["type"] == kind), None)
         return (condition["status"], condition["reason"], condition["message"]) if condition is not None else None
 
     async def policies(self) -> dict[str, str | None]:

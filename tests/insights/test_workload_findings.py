@@ -69,7 +69,7 @@ async def pg(server: Postgres) -> Postgres:
     return server
 
 
-def found(report: Report, kind: str) -> list[Finding]:
+def findings_of(report: Report, kind: str) -> list[Finding]:
     return [finding for finding in report.findings if finding.id == kind]
 
 
@@ -135,8 +135,8 @@ async def test_advice_recovers_the_speed_of_codepals_indexes(pg: Postgres) -> No
     indexed = await run_requests(pg, requests)
     healthy = await PostgresSource(pg.server()).report()
     assert [finding for finding in healthy.findings if finding.severity != "info"] == []
-    assert found(healthy, "missing-index") == []
-    assert {finding.subject for finding in found(healthy, "duplicate-index")} == {
+    assert findings_of(healthy, "missing-index") == []
+    assert {finding.subject for finding in findings_of(healthy, "duplicate-index")} == {
         "public.idx_user_email",
         "public.idx_project_member_project",
         "public.idx_project_file_project",
@@ -148,7 +148,7 @@ async def test_advice_recovers_the_speed_of_codepals_indexes(pg: Postgres) -> No
         await connection.execute(f"DROP INDEX {', '.join(name for (name,) in names)}")
     dropped = await run_requests(pg, requests)
     before = dump_schema(pg)
-    advice = found(await PostgresSource(pg.server()).report(), "missing-index")
+    advice = findings_of(await PostgresSource(pg.server()).report(), "missing-index")
     assert dump_schema(pg) == before
 
     for finding in advice:
@@ -165,7 +165,7 @@ async def test_advice_recovers_the_speed_of_codepals_indexes(pg: Postgres) -> No
         'public.ProjectFile ("projectId", path)'
     ]
     assert len(advice) == 5
-    assert found(await PostgresSource(pg.server()).report(), "missing-index") == []
+    assert findings_of(await PostgresSource(pg.server()).report(), "missing-index") == []
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ async def test_advice_for_shapes_of_queries(pg: Postgres, query: str, index: str
                timestamp '2020-01-01' + n * interval '1 minute' AS at, repeat('x', 100) AS padding
           FROM generate_series(1, 30000) n ORDER BY md5(n::text); ANALYZE {table}""")
     await repeat(pg, 5, query.format(table=table))
-    (finding,) = found(await PostgresSource(pg.server()).report(), "missing-index")
+    (finding,) = findings_of(await PostgresSource(pg.server()).report(), "missing-index")
     assert finding.sql == f"CREATE INDEX CONCURRENTLY ON {table} ({index});"
     await pg.execute(finding.sql)
 
@@ -199,14 +199,14 @@ async def test_advice_for_a_cascading_delete(pg: Postgres) -> None:
         for (project,) in await connection.fetch('SELECT id FROM "Project" LIMIT 5'):
             await connection.execute('DELETE FROM "Project" WHERE id = $1', project)
     report = await PostgresSource(pg.server()).report()
-    assert [finding.subject for finding in found(report, "missing-index")] == ['public.ProjectFile ("projectId")']
+    assert [finding.subject for finding in findings_of(report, "missing-index")] == ['public.ProjectFile ("projectId")']
 
 
 async def test_advice_is_unverified_if_hypopg_cannot_be_created(pg: Postgres) -> None:
     await pg.execute("DROP INDEX idx_project_owner; ALTER DATABASE app SET default_transaction_read_only = on")
     await repeat(pg, 5, OWNED_PROJECTS, "nobody")
     report = await PostgresSource(pg.server()).report()
-    (finding,) = found(report, "missing-index")
+    (finding,) = findings_of(report, "missing-index")
     assert (finding.subject, finding.evidence["verified"]) == ('public.Project ("ownerId")', False)
     assert any("hypopg" in note for note in report.notes)
 
@@ -221,10 +221,10 @@ async def test_a_loop_and_an_unbounded_query_are_named(pg: Postgres) -> None:
     await repeat(pg, 5, 'SELECT id FROM "Session"')
     report = await PostgresSource(pg.server()).report()
 
-    (loop,) = found(report, "n-plus-one")
+    (loop,) = findings_of(report, "n-plus-one")
     assert (loop.query, loop.severity, loop.evidence["callsPerParentCall"]) == (lookup, "warning", 40)
     assert '"ownerId"' in next(stats.query for stats in report.queries if stats.id == loop.evidence["parentQueryId"])
-    (unbounded,) = found(report, "unbounded-result")
+    (unbounded,) = findings_of(report, "unbounded-result")
     assert (unbounded.query, unbounded.evidence["rowsPerCall"]) == ('SELECT id FROM "Session"', 15000)
 
 
@@ -232,7 +232,7 @@ async def test_counts_that_are_similar_by_chance_are_no_warning(pg: Postgres) ->
     await repeat(pg, 2, 'SELECT id FROM "User" LIMIT 100')
     await repeat(pg, 228, 'SELECT name FROM "User" WHERE id = $1', "nobody")
     report = await PostgresSource(pg.server()).report()
-    assert [finding.severity for finding in found(report, "n-plus-one")] == ["info"]
+    assert [finding.severity for finding in findings_of(report, "n-plus-one")] == ["info"]
 
 
 async def test_pgbench_yields_no_warning_and_own_statements_are_left_out(pg: Postgres) -> None:
@@ -257,7 +257,7 @@ async def test_no_value_reaches_a_report_or_the_history(pg: Postgres, tmp_path: 
     await source.sample()
     report = await source.report()
 
-    slow = next(finding for finding in found(report, "slow-query") if "staff" in finding.query)
+    slow = next(finding for finding in findings_of(report, "slow-query") if "staff" in finding.query)
     assert "name <> ?" in slow.plan
     assert calls(report, "ALTER ROLE app PASSWORD $1") == 1
     assert "hunter" not in str(asdict(report))
@@ -281,9 +281,9 @@ async def test_functions_of_weaker_roles_are_not_planned(pg: Postgres) -> None:
                         AS 'BEGIN RETURN current_user; END';
                         DROP INDEX idx_project_owner""")
     await repeat(pg, 5, 'SELECT id FROM "Project" WHERE "ownerId" = me()')
-    assert len(found(await PostgresSource(pg.server()).report(), "missing-index")) == 1
+    assert len(findings_of(await PostgresSource(pg.server()).report(), "missing-index")) == 1
     as_superuser = await PostgresSource(pg.server(user="postgres")).report()
-    assert found(as_superuser, "missing-index") == []
+    assert findings_of(as_superuser, "missing-index") == []
     assert any("public.me" in note for note in as_superuser.notes)
 
 
@@ -294,7 +294,7 @@ async def test_a_locked_table_does_not_hold_up_a_report(pg: Postgres) -> None:
         report = await PostgresSource(pg.server()).report()
     assert calls(report, OWNED_PROJECTS) == 1
     assert any("locked" in note for note in report.notes)
-    assert len(found(report, "duplicate-index")) == 3
+    assert len(findings_of(report, "duplicate-index")) == 3
 
 
 async def test_missing_statistics_and_privileges_give_notes(pg: Postgres) -> None:
@@ -303,7 +303,7 @@ async def test_missing_statistics_and_privileges_give_notes(pg: Postgres) -> Non
     await without_extension.sample()
     report = await without_extension.report()
     assert any("CREATE EXTENSION pg_stat_statements" in note for note in report.notes)
-    assert len(found(report, "duplicate-index")) == 3
+    assert len(findings_of(report, "duplicate-index")) == 3
 
     report = await PostgresSource(pg.server(user="app")).report()
     assert calls(report, OWNED_PROJECTS) == 1
@@ -350,7 +350,7 @@ async def test_a_dropped_index_shows_as_a_regression(pg: Postgres) -> None:
     await repeat(pg, 20, query, *arguments)
     report = await source.report()
 
-    (finding,) = found(report, "query-regression")
+    (finding,) = findings_of(report, "query-regression")
     assert (finding.query, finding.severity, finding.evidence["calls"]) == (query, "warning", 20)
     assert "projectId" in finding.title
     assert report.queries[0].previous_mean_ms < report.queries[0].mean_ms
@@ -371,21 +371,21 @@ async def test_the_standbys_workload_counts(pg: Postgres, tmp_path: Path) -> Non
         primary = PostgresSource(pg.server(), clock=clock)
         replica = PostgresSource(standby.server("orders-2"), clock=clock)
         await clock.sample_after(0, primary, replica)
-        assert found(await primary.report(), "unused-index") == []
+        assert findings_of(await primary.report(), "unused-index") == []
         await clock.sample_after(15 * DAY, primary, replica)
         await repeat(standby, 5, OWNED_PROJECTS, "nobody")
         async with standby.session() as connection:
             await connection.fetch("""SELECT * FROM "User" WHERE role = 'admin'""")
             await connection.execute("SELECT pg_stat_force_next_flush()")
         await clock.sample_after(900, primary, replica)
-        assert found(await primary.report(), "unused-index") == []  # The standby's history has not arrived.
+        assert findings_of(await primary.report(), "unused-index") == []  # The standby's history has not arrived.
 
         assert primary.store.import_rows(replica.store.export_rows()["rows"])
         report = await primary.report()
-        unused = {finding.subject for finding in found(report, "unused-index")}
+        unused = {finding.subject for finding in findings_of(report, "unused-index")}
         assert unused == {"public.idx_project_status", "public.idx_project_member_user"}
-        (finding,) = found(report, "missing-index")
+        (finding,) = findings_of(report, "missing-index")
         assert (finding.query, finding.evidence["verified"]) == (OWNED_PROJECTS, True)
-        assert [one.evidence["verified"] for one in found(await replica.report(), "missing-index")] == [False]
+        assert [entry.evidence["verified"] for entry in findings_of(await replica.report(), "missing-index")] == [False]
     finally:
         standby.stop()

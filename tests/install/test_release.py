@@ -24,6 +24,7 @@ from tests.install.workflow_tools import ACTIONLINT
 
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 INDEX = "application/vnd.docker.distribution.manifest.list.v2+json"
+IMAGE_REFERENCE = re.compile(r"[-.:\w/]+/(?:operator|postgres|postgres-18|postgres-citus)[:@][-.:@\w]+")
 
 
 @pytest.fixture(scope="module")
@@ -73,26 +74,28 @@ def manifest_headers(host, name, tag, index=None):
         return response.headers
 
 
-def in_registry(host, tag=__version__, names=("operator", "postgres", "postgres-18")):
+def images_in_registry(host, tag=__version__, names=("operator", "postgres", "postgres-18")):
     return {f"{host}/team/{name}:{tag}@{manifest_headers(host, name, tag)['Docker-Content-Digest']}" for name in names}
 
 
-def named_in(manifests):
-    return set(re.findall(r"[-.:\w/]+/(?:operator|postgres|postgres-18|postgres-citus)[:@][-.:@\w]+", manifests))
+def images_in_manifests(manifests):
+    return set(IMAGE_REFERENCE.findall(manifests))
 
 
 def chart(host, version=__version__):
     return f"oci://{host}/team/charts/matriarch", "--version", version, "--plain-http"
 
 
-def in_chart(*arguments):
-    return named_in(run(programs.ensure("helm"), "template", *arguments, timeout=60))
+def images_in_chart(*arguments):
+    return images_in_manifests(run(programs.ensure("helm"), "template", *arguments, timeout=60))
 
 
 def test_install_yaml_pins_the_images(host, dist, each_version):
     kubectl = Kubectl(each_version.kubeconfig)
     kubectl.run("apply", "-f", dist / "install.yaml")  # Without --server-side, each CRD must fit into an annotation.
-    assert named_in(kubectl.run("get", "deployments", "-n", "matriarch-system", "-o", "json")) == in_registry(host)
+    assert images_in_manifests(
+        kubectl.run("get", "deployments", "-n", "matriarch-system", "-o", "json")
+    ) == images_in_registry(host)
 
 
 def test_an_upgrade_with_reused_values_takes_the_new_images(host, rebuilt, each_version):
@@ -100,18 +103,18 @@ def test_an_upgrade_with_reused_values_takes_the_new_images(host, rebuilt, each_
     version = f"{__version__}-2"
     values = "watchNamespace=default,crds.enabled=false,rbac.aggregateClusterRoles=false"
     helm.run("install", "team", *chart(host), "--set", values)
-    assert named_in(helm.run("get", "manifest", "team")) == in_registry(host)
+    assert images_in_manifests(helm.run("get", "manifest", "team")) == images_in_registry(host)
     helm.run("upgrade", "team", *chart(host, version), "--reuse-values")
-    assert named_in(helm.run("get", "manifest", "team")) == in_registry(host, version)
+    assert images_in_manifests(helm.run("get", "manifest", "team")) == images_in_registry(host, version)
 
 
 def test_helm_4_pushes_and_pulls_the_chart(host, helm_4, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(Path(helm_4).parent), prepend=os.pathsep)
     planned = release.plan(f"{host}/team", rebuild="helm4")
     release.publish(planned, tmp_path)
-    expected = in_registry(host, planned.version)
-    assert named_in(run(helm_4, "template", *chart(host, planned.version), timeout=60)) == expected
-    assert in_chart(*chart(host, planned.version)) == expected, "Helm 3 must read it too"
+    expected = images_in_registry(host, planned.version)
+    assert images_in_manifests(run(helm_4, "template", *chart(host, planned.version), timeout=60)) == expected
+    assert images_in_chart(*chart(host, planned.version)) == expected, "Helm 3 must read it too"
 
 
 @pytest.mark.parametrize(
@@ -155,14 +158,14 @@ def test_arm64_images_are_never_a_silent_default(
 
 def test_own_images_do_not_get_the_digests_of_the_release(host, dist):
     postgres = f"registry.example.com/postgres:{__version__}"
-    found = in_chart(*chart(host), "--set", f"image.tag=own,postgres.images.17={postgres}")
-    assert found == {f"{host}/team/operator:own", postgres, *in_registry(host, names=["postgres-18"])}
+    found = images_in_chart(*chart(host), "--set", f"image.tag=own,postgres.images.17={postgres}")
+    assert found == {f"{host}/team/operator:own", postgres, *images_in_registry(host, names=["postgres-18"])}
 
 
 def test_a_release_with_citus_gives_the_operator_that_image(host, tmp_path):
     planned = release.plan(f"{host}/team", rebuild="citus", with_citus=True)
     release.publish(planned, tmp_path)
-    (pinned,) = in_registry(host, planned.version, [citus.NAME])
+    (pinned,) = images_in_registry(host, planned.version, [citus.NAME])
 
     def setting(manifests):
         return re.search(r'name: MATRIARCH_CITUS_IMAGE\s+value: "?([^"\s]*)', manifests)[1]
@@ -195,12 +198,12 @@ def test_pushed_indexes_are_pinned_and_18_can_be_left_out(host, dist, tmp_path):
         entry = {"mediaType": MANIFEST, "digest": image["Docker-Content-Digest"], "size": int(image["Content-Length"])}
         entries = [entry | {"platform": {"os": "linux", "architecture": arch}} for arch in ("amd64", "arm64")]
         manifest_headers(host, name, planned.version, {"schemaVersion": 2, "mediaType": INDEX, "manifests": entries})
-    expected = in_registry(host, planned.version, ["operator", "postgres"])
+    expected = images_in_registry(host, planned.version, ["operator", "postgres"])
 
     release.publish(planned, tmp_path, pushed=True)
 
-    assert named_in((tmp_path / "install.yaml").read_text()) == expected
-    assert in_chart(*chart(host, planned.version)) == expected
+    assert images_in_manifests((tmp_path / "install.yaml").read_text()) == expected
+    assert images_in_chart(*chart(host, planned.version)) == expected
 
 
 @pytest.mark.parametrize("source", ["debian", "pgdg"])
@@ -216,7 +219,9 @@ def test_the_command_is_built_on_the_newest_postgresql_image(source, postgres_18
 def test_a_release_is_not_overwritten(host, dist, tmp_path):
     with pytest.raises(DevError, match="REBUILD"):
         release.publish(release.plan(f"{host}/team"), tmp_path)
-    assert in_registry(host) | in_registry(host, names=["cli"]) == set((dist / "images.txt").read_text().split())
+    assert images_in_registry(host) | images_in_registry(host, names=["cli"]) == set(
+        (dist / "images.txt").read_text().split()
+    )
 
 
 def test_a_strict_release_pushes_nothing_if_one_image_is_outdated(host, tmp_path):

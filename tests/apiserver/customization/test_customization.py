@@ -99,9 +99,8 @@ async def test_a_service_is_exposed_and_withdrawn(cluster_world: ClusterWorld) -
     exposed = {name: s["spec"]["type"] for name, s in services.items() if s["spec"]["type"] != "ClusterIP"}
     assert exposed == {"orders-rw": "LoadBalancer", "orders-pooler-rw": "NodePort"}
     assert services["orders-rw"]["spec"]["loadBalancerSourceRanges"] == ["203.0.113.0/24"]
-    assert [name for name, s in services.items() if "x.io/host" in s["metadata"].get("annotations", {})] == [
-        "orders-rw"
-    ]
+    annotated = [name for name, s in services.items() if "x.io/host" in s["metadata"].get("annotations", {})]
+    assert annotated == ["orders-rw"]
 
     await world.change(services=[public])
     await world.reconcile()
@@ -148,10 +147,10 @@ async def test_customized_pods_pass_a_quota_and_the_restricted_policy(
     await world.reconcile()
     await start_pooler_pod(world)
 
-    *ours, sidecar = (await existing_object(world, "Pod", "orders-1"))["spec"]["containers"]
-    assert [c["name"] for c in ours] == (["sqlite", "litestream"] if engine is SQLITE else ["postgres"])
-    assert all(variable in container["env"] for container in ours)
-    assert {"name": "extra-tmp", "mountPath": "/mnt/tmp"} in ours[0]["volumeMounts"]
+    *managed_containers, sidecar = (await existing_object(world, "Pod", "orders-1"))["spec"]["containers"]
+    assert [c["name"] for c in managed_containers] == (["sqlite", "litestream"] if engine is SQLITE else ["postgres"])
+    assert all(variable in container["env"] for container in managed_containers)
+    assert {"name": "extra-tmp", "mountPath": "/mnt/tmp"} in managed_containers[0]["volumeMounts"]
     assert [m["name"] for m in sidecar["volumeMounts"]] == ["extra-tmp", "no-token"]
     for pod in await world.kube.list("Pod", world.namespace):
         assert pod["metadata"]["labels"]["istio.io/dataplane-mode"] == "none"
@@ -275,10 +274,8 @@ async def test_a_hibernated_sqlite_cluster_does_not_create_another_database(worl
     for hibernate in (True, False):
         await world.kube.patch("DatabaseCluster", world.namespace, "notes", {"spec": {"hibernate": hibernate}})
         await sqlite_world.reconcile(world)
-    assert (
-        "--create"
-        not in (await sqlite_world.require_object(world, "Pod", "notes-1"))["spec"]["containers"][0]["command"]
-    )
+    pod = await sqlite_world.require_object(world, "Pod", "notes-1")
+    assert "--create" not in pod["spec"]["containers"][0]["command"]
 
 
 async def test_schedules_pause_during_hibernation(world: World) -> None:
@@ -316,10 +313,8 @@ async def test_a_physical_restore_stays_on_the_architecture_of_its_source(world:
     await world.reconcile("Restore", "back")
     (job,) = await world.jobs("restore")
     assert job["spec"]["template"]["spec"]["nodeSelector"] == {"kubernetes.io/arch": "arm64"}
-    assert not (await sqlite_world.require_object(world, "DatabaseCluster", "again"))["spec"].keys() & {
-        "hibernate",
-        "services",
-    }
+    restored = await sqlite_world.require_object(world, "DatabaseCluster", "again")
+    assert not restored["spec"].keys() & {"hibernate", "services"}
 
 
 async def test_restored_instances_start_on_the_architecture_that_recovered_the_data(world: World) -> None:

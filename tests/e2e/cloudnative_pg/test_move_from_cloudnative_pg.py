@@ -97,8 +97,8 @@ def move(imported, manifests, source, secret, logs):
             direct.stop()
             with pytest.raises(asyncpg.ReadOnlySQLTransactionError):
                 source.execute("DELETE FROM outage_writes")
-            so_far = acknowledged_ids(application)
-            wait("the way back", lambda: so_far <= stored_ids(source), timeout=60, poll=1)
+            acknowledged = acknowledged_ids(application)
+            wait("reverse replication to the source", lambda: acknowledged <= stored_ids(source), timeout=60, poll=1)
             imported.reach("Finished")
             kubectl.delete("import", imported.name, target.namespace)
             application.flowing(more=10)
@@ -118,26 +118,28 @@ def test_two_databases_move_under_writes_without_a_loss(new, old, kubectl, names
     grants = guide_example("ALTER ROLE")
     old.as_superuser("CREATE ROLE wiki LOGIN PASSWORD 'example'; CREATE DATABASE wiki OWNER wiki")
     old.as_superuser(grants + grants.replace("app", "wiki"))
-    in_app = move(Import(new), guide_example("secretName: pg-app"), old.database(), "orders-app", tmp_path / "app")
+    app_ids = move(Import(new), guide_example("secretName: pg-app"), old.database(), "orders-app", tmp_path / "app")
 
     uri = f"postgresql://wiki:example@pg-rw.{namespace}/wiki"
     old_wiki = Database(uri, kubectl.resolve(uri))
     kubectl.run("create", "secret", "generic", "old-wiki", "-n", namespace, f"--from-literal=uri={uri}")
     with write_load(without_tls(new.database()), tmp_path / "repointed") as repointed:
         repointed.flowing(more=5)
-        in_wiki = move(Import(new, "wiki"), guide_example("kind: DatabaseRole"), old_wiki, "wiki-credentials", tmp_path)
+        wiki_ids = move(
+            Import(new, "wiki"), guide_example("kind: DatabaseRole"), old_wiki, "wiki-credentials", tmp_path
+        )
         repointed.stop()
     assert [attempt.error for attempt in repointed.attempts() if attempt.id and attempt.error] == []
-    in_app |= acknowledged_ids(repointed)
+    app_ids |= acknowledged_ids(repointed)
     for name in ("app", "wiki"):
         assert old.as_superuser(LEFTOVERS, name) + as_superuser(new, LEFTOVERS, database=name) == ""
 
     old.remove()
     uri = kubectl.secret("wiki-credentials", namespace)["uri"]
     wiki = Database(uri, kubectl.resolve(uri))
-    print(f"acknowledged: {len(in_app)} in app, {len(in_wiki)} in wiki")
-    assert in_app <= stored_ids(new.database())
-    assert in_wiki <= stored_ids(wiki)
+    print(f"acknowledged: {len(app_ids)} in app, {len(wiki_ids)} in wiki")
+    assert app_ids <= stored_ids(new.database())
+    assert wiki_ids <= stored_ids(wiki)
     assert wiki.value("SELECT tableowner FROM pg_tables WHERE tablename = 'outage_writes'") == "wiki"
     with pytest.raises(asyncpg.InvalidAuthorizationSpecificationError):
         without_tls(wiki).value("SELECT 1")

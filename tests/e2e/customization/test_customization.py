@@ -36,13 +36,13 @@ class Proxy:
 def proxy(kube_cluster: KubeCluster) -> Iterator[Proxy]:
     """An HTTP proxy that records every request, and forwards only those for `STORE_HOST` to the test's S3 server."""
     store = urlsplit(kube_cluster.s3().endpoint)
-    seen = Proxy()
+    recorder = Proxy()
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
         def forward(self) -> None:
-            seen.requests.append(f"{self.command} {self.path}")
+            recorder.requests.append(f"{self.command} {self.path}")
             if urlsplit(self.path).hostname != STORE_HOST:
                 self.send_error(403)
                 return
@@ -65,8 +65,8 @@ def proxy(kube_cluster: KubeCluster) -> Iterator[Proxy]:
 
     with ThreadingHTTPServer((store.hostname, 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        seen.url = f"http://{store.hostname}:{server.server_port}"
-        yield seen
+        recorder.url = f"http://{store.hostname}:{server.server_port}"
+        yield recorder
         server.shutdown()
 
 
@@ -119,23 +119,23 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     assert any(r.startswith("PUT") and "/physical/" in r for r in proxy.requests)
     assert any(r.startswith("PUT") and "/wal/" in r for r in proxy.requests)
 
-    def teams() -> set[str | None]:
+    def team_labels() -> set[str | None]:
         managed_selector = "app.kubernetes.io/managed-by=matriarch"
         found = (
             o for kind in ("pod", "service", "pvc", "secret") for o in kubectl.list(kind, namespace, managed_selector)
         )
         return {o["metadata"]["labels"].get("team") for o in found}
 
-    def pods() -> set[str]:
+    def pod_uids() -> set[str]:
         found = kubectl.list("pod", namespace, "app.kubernetes.io/component!=backup")
         return {pod["metadata"]["uid"] for pod in found}
 
-    wait("the label on every object", lambda: teams() == {"payments"} or None, timeout=30)
-    before = pods()
+    wait("the label on every object", lambda: team_labels() == {"payments"} or None, timeout=30)
+    before = pod_uids()
     cluster.patch({"metadata": None})
-    wait("the label on no object", lambda: teams() == {None} or None, timeout=30)
+    wait("the label on no object", lambda: team_labels() == {None} or None, timeout=30)
     cluster.wait_ready(timeout=60)
-    assert pods() == before
+    assert pod_uids() == before
 
     kubectl.apply(
         resource("BackupSchedule", "yearly", {"cluster": "shop", "cron": "0 0 1 1 *", "immediate": False}),
@@ -144,7 +144,7 @@ def test_a_customized_cluster_is_backed_up_hibernates_and_wakes(
     cluster.database().execute("INSERT INTO t VALUES (1001)")
     cluster.patch({"hibernate": True})
     wait_condition(cluster, "Hibernated", "Hibernated", timeout=150)
-    wait("no Pods", lambda: not pods() or None, timeout=90)
+    wait("no Pods", lambda: not pod_uids() or None, timeout=90)
     assert cluster.status()["phase"] == "Hibernated"
 
     cluster.patch({"hibernate": False})

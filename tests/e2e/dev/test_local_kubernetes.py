@@ -96,6 +96,11 @@ def _wait_ready(kubectl: Kubectl, plain_namespace: str, pod: str) -> None:
     kubectl.run("wait", "-n", plain_namespace, "--for=condition=Ready", f"pod/{pod}", "--timeout=90s", timeout=100)
 
 
+def _service_url(kubectl: Kubectl, namespace: str, name: str) -> str:
+    address = kubectl.require("service", name, namespace)["spec"]["clusterIP"]
+    return f"http://{address}/"
+
+
 def _responds(url: str) -> bool:
     try:
         with urllib.request.urlopen(url, timeout=1) as answer:
@@ -174,17 +179,17 @@ def test_services_are_reached_from_the_machine_whichever_node_is_lost(
     for node in names:
         _wait_ready(kubectl, plain_namespace, f"on-{node}")
         _sh(kubectl, plain_namespace, f"on-{node}", f"echo {node} > /var/lib/matriarch/kept; sync")
-        addresses[node] = f"http://{kubectl.require('service', f'on-{node}', plain_namespace)['spec']['clusterIP']}/"
-        wait(f"an answer from {node}", lambda url=addresses[node]: _responds(url) or None, timeout=20)  # type: ignore[misc]  # a default argument
+        addresses[node] = _service_url(kubectl, plain_namespace, f"on-{node}")
+        wait(f"an answer from {node}", lambda url=addresses[node]: _responds(url) or None, timeout=20)  # type: ignore[misc]
     for lost in names:
         nodes.kill_node(lost)
         try:
             assert not _responds(addresses[lost])
             for other in names:
-                assert other == lost or _responds(addresses[other]), f"{other} is out of reach without {lost}"
+                assert other == lost or _responds(addresses[other]), f"{other} is unreachable without {lost}"
         finally:
             nodes.start_node(lost)
-        wait(f"an answer from {lost}", lambda url=addresses[lost]: _responds(url) or None, timeout=90)  # type: ignore[misc]  # a default argument
+        wait(f"an answer from {lost}", lambda url=addresses[lost]: _responds(url) or None, timeout=90)  # type: ignore[misc]
         assert _read_marker(kubectl, plain_namespace, f"on-{lost}") == lost
 
 
@@ -201,7 +206,7 @@ def test_network_partition_drops_packets_silently_and_heals(
 ) -> None:
     kubectl.apply(_pod("a", image, "node3"), _service("a"), namespace=plain_namespace)
     _wait_ready(kubectl, plain_namespace, "a")
-    url = f"http://{kubectl.require('service', 'a', plain_namespace)['spec']['clusterIP']}/"
+    url = _service_url(kubectl, plain_namespace, "a")
     wait("an answer", lambda: _responds(url) or None, timeout=20)
     nodes.cut("node3", direction)  # type: ignore[arg-type]  # a valid literal
     try:
@@ -219,7 +224,7 @@ def test_refused_connection_fails_immediately_and_the_node_stays_ready(
 ) -> None:
     kubectl.apply(_pod("a", image, "node3"), _service("a"), namespace=plain_namespace)
     _wait_ready(kubectl, plain_namespace, "a")
-    url = f"http://{kubectl.require('service', 'a', plain_namespace)['spec']['clusterIP']}/"
+    url = _service_url(kubectl, plain_namespace, "a")
     wait("an answer", lambda: _responds(url) or None, timeout=20)
     nodes.refuse("node3")  # type: ignore[attr-defined]  # only local nodes have this method
     try:

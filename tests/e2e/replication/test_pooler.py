@@ -32,7 +32,7 @@ def pooled(orders: Cluster) -> Iterator[Cluster]:
     orders.wait_ready()
     orders.patch({"pooler": {"mode": "both", "instances": 2}})
 
-    def served() -> Object | None:
+    def available_cluster() -> Object | None:
         found = orders.get()
         return found if has_condition(found, "PoolerAvailable") and has_condition(found, "Ready") else None
 
@@ -42,16 +42,16 @@ def pooled(orders: Cluster) -> Iterator[Cluster]:
         except (OSError, asyncpg.PostgresError):
             return None
 
-    wait("the pooler lets clients in", served, timeout=120, show=orders.describe)
+    wait("the pooler accepts clients", available_cluster, timeout=120, show=orders.describe)
     # After an API server outage in an earlier test, kube-proxy can take a minute to notice a new Service.
     wait("kube-proxy to route to the pooler", is_routed, timeout=90)
     yield orders
     orders.patch({"pooler": None})
 
-    def gone() -> bool | None:
+    def is_removed() -> bool | None:
         return not orders.kubectl.list("deployment", orders.namespace) or None
 
-    wait("the pooler is gone", gone, timeout=60)
+    wait("the pooler is gone", is_removed, timeout=60)
 
 
 def database(cluster: Cluster, key: str = "pooler-uri") -> Database:
@@ -138,8 +138,8 @@ CANCEL = "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_
 def test_a_cancelled_wait_for_replication_is_a_lost_connection(pooled: Cluster, nodes: Nodes, uri_key: str) -> None:
     pooled.wait_ready(timeout=240)
     direct = database(pooled, "uri")
-    direct.execute("CREATE TABLE IF NOT EXISTS cancelled (door text PRIMARY KEY)")
-    direct.execute(f"DELETE FROM cancelled WHERE door = '{uri_key}'")
+    direct.execute("CREATE TABLE IF NOT EXISTS cancelled (uri_key text PRIMARY KEY)")
+    direct.execute(f"DELETE FROM cancelled WHERE uri_key = '{uri_key}'")
 
     def cancel() -> bool:
         command = ("psql", "-XAtq", "-h", "/run/matriarch/pg", "-U", "postgres", "-c", CANCEL)
@@ -163,11 +163,11 @@ def test_a_cancelled_wait_for_replication_is_a_lost_connection(pooled: Cluster, 
         database(pooled, uri_key).run(insert)
     pooled.wait_ready(timeout=240)
     # The row was committed locally before the cancellation, and reaches the replicas once their receivers resume.
-    assert direct.value(f"SELECT count(*) FROM cancelled WHERE door = '{uri_key}'") == 1
+    assert direct.value(f"SELECT count(*) FROM cancelled WHERE uri_key = '{uri_key}'") == 1
     replica = database(pooled, "pooler-ro-uri")
     wait(
         "the row on a replica",
-        lambda: replica.value(f"SELECT count(*) FROM cancelled WHERE door = '{uri_key}'") == 1 or None,
+        lambda: replica.value(f"SELECT count(*) FROM cancelled WHERE uri_key = '{uri_key}'") == 1 or None,
         timeout=30,
     )
 
@@ -186,15 +186,20 @@ def test_clients_leave_a_lost_node_that_also_held_the_primary_and_the_operator(
     node = pooler_node(pooled, database(pooled))
     place_primary(pooled, node)
     place_operator(pooled.kubectl, node, there=True)
-    before = wait("four poolers", lambda: found if len(found := _ready_endpoints(pooled)) == 4 else None, timeout=60)
-    others = {(pod, place) for pod, place in before if place != node}
+
+    def all_endpoints() -> set[tuple[str, str]] | None:
+        endpoints = _ready_endpoints(pooled)
+        return endpoints if len(endpoints) == 4 else None
+
+    before = wait("four poolers", all_endpoints, timeout=60)
+    survivors = {(pod, pod_node) for pod, pod_node in before if pod_node != node}
     with Load(database(pooled), artifacts / "load" / "pooler-node.log") as load:
         load.flowing()
         cut_at = time.monotonic_ns()
         nodes.cut(node)
         try:
             load.flowing(timeout=30)
-            wait("only the other nodes' poolers", lambda: _ready_endpoints(pooled) == others or None, timeout=10)
+            wait("only the other nodes' poolers", lambda: _ready_endpoints(pooled) == survivors or None, timeout=10)
         finally:
             nodes.heal(node)
         wait("the same poolers are back", lambda: _ready_endpoints(pooled) == before or None, timeout=90)
@@ -205,4 +210,4 @@ def test_clients_leave_a_lost_node_that_also_held_the_primary_and_the_operator(
     assert metrics.slowest_client < 15  # on a busy machine; Kubernetes alone needs 40 s
     pooled.wait_ready(timeout=240)
     events = [e for e in pooled.kubectl.list("event", pooled.namespace) if e["reason"] == "PoolerUnreachable"]
-    assert {pod for pod in before if any(pod[0] in e["message"] for e in events)} == before - others
+    assert {pod for pod in before if any(pod[0] in e["message"] for e in events)} == before - survivors

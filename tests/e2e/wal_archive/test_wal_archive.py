@@ -32,13 +32,14 @@ def test_every_segment_is_archived_across_a_failover(
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", prefix)
     cluster = Cluster(kubectl, namespace, "ledger")
 
-    def stored() -> list[str]:
+    def archived_keys() -> list[str]:
         pages = server.client().get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=prefix)
         return [o["Key"] for page in pages for o in page.get("Contents", []) if "/wal/" in o["Key"]]
 
     def segments(timeline: int) -> set[int]:
-        """Numbers of a timeline's whole segments."""
-        names = [key.rsplit("/", 1)[1].split(".")[0] for key in stored() if f"/wal/{timeline:08X}/" in key]
+        """Return the numbers of a timeline's archived segments."""
+        names = [key.rsplit("/", 1)[1].split(".")[0] for key in archived_keys() if f"/wal/{timeline:08X}/" in key]
+        # A name has eight hex digits each for the timeline, the log and the segment. A log has 256 segments.
         return {int(n[8:16], 16) * 256 + int(n[16:], 16) for n in names if len(n) == 24}
 
     cluster.apply(instances=2, backup={"stores": [store]})
@@ -49,11 +50,11 @@ def test_every_segment_is_archived_across_a_failover(
         wait_condition(cluster, "ArchivingWal", "Archiving", timeout=180)
         cluster.wait_ready(timeout=240)
         load.flowing(more=400)
-        wait("a stored segment", lambda: stored() or None, timeout=120, show=cluster.describe)
-        first = cluster.primary
-        other = next(i for i in cluster.instances() if i != first)
-        kubectl.run("delete", "pod", first, "-n", namespace, "--grace-period=0", "--force", "--wait=false")
-        cluster.wait_primary(other)
+        wait("a stored segment", lambda: archived_keys() or None, timeout=120, show=cluster.describe)
+        old_primary = cluster.primary
+        standby = next(i for i in cluster.instances() if i != old_primary)
+        kubectl.run("delete", "pod", old_primary, "-n", namespace, "--grace-period=0", "--force", "--wait=false")
+        cluster.wait_primary(standby)
         load.flowing(more=400)
         load.stop()
         assert load.figures(began).lost == ()
@@ -61,11 +62,13 @@ def test_every_segment_is_archived_across_a_failover(
     timeline = int(cluster.status()["timeline"])
     wait(
         f"a segment of timeline {timeline}, and its history",
-        lambda: (segments(timeline) and any(f"{timeline:08X}.history" in key for key in stored())) or None,
+        lambda: (segments(timeline) and any(f"{timeline:08X}.history" in key for key in archived_keys())) or None,
         timeout=150,
         show=cluster.describe,
     )
-    found = set().union(*(segments(t) for t in range(1, timeline + 1)))
-    assert found == set(range(min(found), max(found) + 1)), "no segment is missing in between"
+    archived_numbers = set().union(*(segments(t) for t in range(1, timeline + 1)))
+    assert archived_numbers == set(range(min(archived_numbers), max(archived_numbers) + 1)), (
+        "no segment is missing in between"
+    )
     assert condition_of(cluster, "ArchivingWal")["status"] == "True"
-    assert all(key.endswith(".enc") for key in stored())
+    assert all(key.endswith(".enc") for key in archived_keys())

@@ -76,7 +76,7 @@ def _numeric_values(parameter: Parameter) -> list[str]:
     step = 1
     values = [parameter.least - step, parameter.least, parameter.greatest, parameter.greatest + step]
     unit = parameter.unit if not parameter.unit[:1].isdigit() else "kB"
-    other = {"kB": "MB", "B": "kB", "MB": "GB", "ms": "s", "s": "min", "min": "h"}.get(unit, "x")
+    larger_unit = {"kB": "MB", "B": "kB", "MB": "GB", "ms": "s", "s": "min", "min": "h"}.get(unit, "x")
     extra = [
         "",
         "x",
@@ -87,7 +87,7 @@ def _numeric_values(parameter: Parameter) -> list[str]:
         "1e2",
         " 7 ",
         f"40{unit}",
-        f"3 {other}",
+        f"3 {larger_unit}",
         "1mb",
         "1Min",
         "1TB",

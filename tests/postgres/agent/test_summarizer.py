@@ -35,49 +35,49 @@ WAKE_TIMEOUT = 60
 
 
 async def test_frozen_summarizer_lags_and_then_catches_up(box: Box) -> None:
-    one = await box.primary()
-    two = await box.standby(2, one)
-    for member in (one, two):
+    primary = await box.primary()
+    standby = await box.standby(2, primary)
+    for member in (primary, standby):
         await eventually(lambda m=member: _caught_up(m), "all WAL is summarized", within=WAKE_TIMEOUT)
-    stuck = [pid for member in (one, two) for pid in member.children("walsummarizer")]
+    stuck = [pid for member in (primary, standby) for pid in member.children("walsummarizer")]
     assert len(stuck) == 2
     for pid in stuck:
         os.kill(pid, signal.SIGSTOP)
     try:
-        await _write(one)
-        for member in (one, two):  # each has a summarizer of its own, and backups are made from replicas
+        await _write(primary)
+        for member in (primary, standby):  # each has a summarizer of its own, and backups are made from replicas
             await eventually(lambda m=member: _is_lagging(m), "the summarizer lags", within=WAKE_TIMEOUT)
     finally:
         for pid in stuck:
             os.kill(pid, signal.SIGCONT)
-    for member in (one, two):
-        await eventually(lambda m=member: _caught_up(m), "it has caught up", within=WAKE_TIMEOUT)
+    for member in (primary, standby):
+        await eventually(lambda m=member: _caught_up(m), "the summarizer catches up", within=WAKE_TIMEOUT)
 
 
 async def test_disabled_summarizer_reports_no_lag(box: Box) -> None:
-    one = await box.primary(parameters={"shared_buffers": "16MB", "summarize_wal": "off"})
-    await _write(one)
-    assert one.children("walsummarizer") == []
-    assert await one.server.queries.summarizer_lag() is None
+    primary = await box.primary(parameters={"shared_buffers": "16MB", "summarize_wal": "off"})
+    await _write(primary)
+    assert primary.children("walsummarizer") == []
+    assert await primary.server.queries.summarizer_lag() is None
 
 
 async def test_status_includes_lag_for_controller_but_not_for_peers(
     box: Box, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    one = await box.primary()
+    primary = await box.primary()
     for name in (api.CONTROLLER, "orders-2"):
         box.ca.issue(name, tmp_path / name)
     monkeypatch.setattr(api, "PORT", port := free_port("127.0.0.1"))
     monkeypatch.setattr(api, "PROBES", free_port("127.0.0.1"))
-    served = api.Api(
-        _instance(one),
-        Tls(one.paths.secret),
+    agent_api = api.Api(
+        _instance(primary),
+        Tls(primary.paths.secret),
         elect=_noop,
         won=_noop,
         switchover=_noop,
         restart=_noop,
     )
-    await served.start()
+    await agent_api.start()
     try:
         async with aiohttp.ClientSession() as session:
 
@@ -94,7 +94,7 @@ async def test_status_includes_lag_for_controller_but_not_for_peers(
             assert (await status_for(api.CONTROLLER))["summaries_behind_bytes"] >= 0
             assert "summaries_behind_bytes" not in await status_for("orders-2")
     finally:
-        await served.close()
+        await agent_api.close()
 
 
 def _instance(member: Member) -> Instance:
@@ -128,82 +128,82 @@ async def _is_lagging(member: Member) -> bool:
 
 
 async def test_summarizer_sleeping_after_error_exits_before_planned_stop(box: Box) -> None:
-    one = await box.primary()
-    folder = one.server.paths.pgdata / "pg_wal" / "summaries"
+    primary = await box.primary()
+    folder = primary.server.paths.pgdata / "pg_wal" / "summaries"
     folder.chmod(0o500)
     try:
-        await _write(one)
-        await one.sql("CHECKPOINT")  # a summary ends there, and can't be written
-        await eventually(one.server.repair.summarizer_failed, "it failed", within=WAKE_TIMEOUT)
-        instance = _FakeInstance(one)
+        await _write(primary)
+        await primary.sql("CHECKPOINT")  # a summary ends there, and can't be written
+        await eventually(primary.server.repair.summarizer_failed, "the summarizer fails", within=WAKE_TIMEOUT)
+        instance = _FakeInstance(primary)
         with ExitStack() as stopping:
             await disable_for_shutdown(instance, "", stopping)  # type: ignore[arg-type]  # partial fake
-            assert one.children("walsummarizer") == []
+            assert primary.children("walsummarizer") == []
             assert not instance.settings.summarizer_enabled
-        assert not await one.server.repair.summarizer_failed()
+        assert not await primary.server.repair.summarizer_failed()
     finally:
         folder.chmod(0o700)
     assert instance.settings.summarizer_enabled
     await instance.apply()
-    await eventually(lambda: _caught_up(one), "the summarizer has restarted", within=WAKE_TIMEOUT)
+    await eventually(lambda: _caught_up(primary), "the summarizer has restarted", within=WAKE_TIMEOUT)
 
 
 async def test_idle_summarizer_does_not_delay_promotion(box: Box) -> None:
     """While no WAL is written, the summarizer doubles its sleep each time, up to 30 s."""
-    one = await box.primary()
-    two = await box.standby(2, one, archive="on")  # promotion waits for summaries only when archiving is on
-    await _write(one)
-    await eventually(lambda: _caught_up(two), "all WAL is summarized", within=WAKE_TIMEOUT)
+    primary = await box.primary()
+    standby = await box.standby(2, primary, archive="on")  # promotion waits for summaries only when archiving is on
+    await _write(primary)
+    await eventually(lambda: _caught_up(standby), "all WAL is summarized", within=WAKE_TIMEOUT)
     await asyncio.sleep(43)  # the current sleep then lasts 25 s, even if PostgreSQL wrote a record after 15 s
-    one.kill()
-    await two.server.following.cut_stream()
-    await two.server.promotion.promote(2, timeout=5)
+    primary.kill()
+    await standby.server.following.cut_stream()
+    await standby.server.promotion.promote(2, timeout=5)
 
 
 @asynccontextmanager
 async def _standby_with_failing_summarizer(box: Box) -> AsyncIterator[Member]:
     """Yield a standby whose primary is dead and which cannot write summaries until the context exits."""
-    one = await box.primary()
-    two = await box.standby(2, one, archive="on")
-    folder = two.server.paths.pgdata / "pg_wal" / "summaries"
+    primary = await box.primary()
+    standby = await box.standby(2, primary, archive="on")
+    folder = standby.server.paths.pgdata / "pg_wal" / "summaries"
     folder.chmod(0o500)
     try:
-        await _write(one)
-        await one.sql("CHECKPOINT")  # a summary ends there
-        await eventually(two.server.repair.summarizer_failed, "it failed", within=WAKE_TIMEOUT)
-        one.kill()
-        await two.server.following.cut_stream()
-        yield two
+        await _write(primary)
+        await primary.sql("CHECKPOINT")  # a summary ends there
+        await eventually(standby.server.repair.summarizer_failed, "the summarizer fails", within=WAKE_TIMEOUT)
+        primary.kill()
+        await standby.server.following.cut_stream()
+        yield standby
     finally:
         folder.chmod(0o700)
 
 
 async def test_failing_summarizer_does_not_delay_promotion(box: Box) -> None:
-    async with _standby_with_failing_summarizer(box) as two:
-        instance = _FakeInstance(two)
+    async with _standby_with_failing_summarizer(box) as standby:
+        instance = _FakeInstance(standby)
         with ExitStack() as promoting:
             await disable_for_promotion(instance, promoting)  # type: ignore[arg-type]  # partial fake
             await instance.apply()
-            await two.server.promotion.promote(2)
+            await standby.server.promotion.promote(2)
         assert instance.settings.summarizer_enabled
 
 
 async def test_second_promotion_attempt_keeps_summarizer_disabled(box: Box) -> None:
-    async with _standby_with_failing_summarizer(box) as two:
-        instance = _FakeInstance(two)
+    async with _standby_with_failing_summarizer(box) as standby:
+        instance = _FakeInstance(standby)
         for _ in range(2):  # between attempts, the agent forgets that it disabled the summarizer
             with ExitStack() as promoting:
                 await disable_for_promotion(instance, promoting)  # type: ignore[arg-type]  # partial fake
                 await instance.apply()
-                await two.server.repair.wait_for_summarizer_exit()
-        assert two.children("walsummarizer") == []
+                await standby.server.repair.wait_for_summarizer_exit()
+        assert standby.children("walsummarizer") == []
 
 
 async def test_timed_out_promotion_can_be_retried(box: Box) -> None:
-    async with _standby_with_failing_summarizer(box) as two:
+    async with _standby_with_failing_summarizer(box) as standby:
         with pytest.raises(Unavailable):
-            await two.server.promotion.promote(2, timeout=4)
-    assert (await two.server.promotion.promote(2, timeout=60)).timeline == 2
+            await standby.server.promotion.promote(2, timeout=4)
+    assert (await standby.server.promotion.promote(2, timeout=60)).timeline == 2
 
 
 class _FakeInstance:

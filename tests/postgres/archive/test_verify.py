@@ -27,8 +27,10 @@ from tests.postgres.backup.bed import Postgres, local_store, make_backup, s3_sto
 from tests.postgres.backup.incrbed import incremental_backup, set_summarize_wal
 
 pytestmark = pytest.mark.timeout(240)
-OTHER = Kek.of(bytes(range(1, 33)))
+ADDED_KEY = Kek.of(bytes(range(1, 33)))
 PREFIX = "prod/orders"
+SEGMENT_GLOB = "wal/00000001/" + "[0-9A-F]" * 24 + ".zst.enc"
+NEAR_END = -20  # the offset of a byte in an object's last chunk
 
 
 @dataclass(frozen=True)
@@ -50,13 +52,13 @@ class World:
 
 @pytest.fixture(scope="module")
 def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFactory) -> World:
-    place = short_folder / "every"
+    folder = short_folder / "every"
     root = tmp_path_factory.mktemp("store")
-    place.mkdir()
-    server = Postgres(place / "p").create()
+    folder.mkdir()
+    server = Postgres(folder / "p").create()
     server.stop()
     store_spec = StoreSpec(local=LocalStore(path=str(root), prefix=PREFIX))
-    archiver = Archiver.create(place / "a", store_spec, server.folder / "data").start()
+    archiver = Archiver.create(folder / "a", store_spec, server.folder / "data").start()
     configure_archiving(server, archiver)
     server.start()
     try:
@@ -84,13 +86,13 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         time.sleep(0.5)
         server.sql("INSERT INTO t VALUES (0, 'z')", "SELECT pg_switch_wal()")
         wait_until(lambda: not pending_wal_files(server), "all is archived")
-        key_rotation.rotate(store, [KEY], OTHER)
+        key_rotation.rotate(store, [KEY], ADDED_KEY)
         other_store = open_store(StoreSpec(local=LocalStore(path=str(root), prefix="prod/other")))
         make_backup(other_store, server, servers=[server.server()])
     finally:
         server.stop()
         archiver.stop()
-    backups = {"full": full, "changes": changes, "plain": plain, "apart": directory}
+    backups = {"full": full, "changes": changes, "plain": plain, "directory": directory}
     return World(root, {name: opened.body.id for name, opened in backups.items()})
 
 
@@ -100,10 +102,10 @@ def verify(store: Path | str, *args: str, key: Kek | None = KEY) -> Result:
 
 
 @contextmanager
-def flipped_byte(file: Path, at: int) -> Iterator[None]:
+def flipped_byte(file: Path, offset: int) -> Iterator[None]:
     before = file.read_bytes()
     changed = bytearray(before)
-    changed[at] ^= 1
+    changed[offset] ^= 1
     file.chmod(0o600)
     file.write_bytes(changed)
     try:
@@ -121,9 +123,9 @@ def test_verify_reads_all_clusters_below_a_prefix(world: World) -> None:
     intact, total = re.findall(r"(\d+) of (\d+) WAL files are intact", result.stdout)[0]
     assert intact == total == str(len(list((world.folder / "wal").glob("*/*"))))
     assert "Any point in time from 20" in result.stdout
-    (report, other) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
-    assert (report["whole"], len(report["backups"]), len(other["backups"])) == (True, 4, 1)
-    assert verify(world.folder, key=OTHER).exit_code == 0, "the added key must decrypt every object"
+    (report, other_report) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
+    assert (report["whole"], len(report["backups"]), len(other_report["backups"])) == (True, 4, 1)
+    assert verify(world.folder, key=ADDED_KEY).exit_code == 0, "the added key must decrypt every object"
 
 
 def test_verify_works_from_the_root_of_a_bucket(
@@ -141,8 +143,8 @@ def test_verify_works_from_the_root_of_a_bucket(
     result = verify(*store_options)
     assert result.exit_code == 0, result.output
     assert "s3://everything/prod/other:" in result.stdout
-    segment = world.largest("wal/00000001/" + "[0-9A-F]" * 24 + ".zst.enc").relative_to(world.root)
-    with flipped_byte(bucket / segment, -20):
+    segment = world.largest(SEGMENT_GLOB).relative_to(world.root)
+    with flipped_byte(bucket / segment, NEAR_END):
         result = verify(*store_options)
     assert result.exit_code == 1
     assert segment.name in result.stderr
@@ -151,7 +153,7 @@ def test_verify_works_from_the_root_of_a_bucket(
 @pytest.mark.parametrize(
     "pattern",
     [
-        pytest.param("wal/00000001/" + "[0-9A-F]" * 24 + ".zst.enc", id="segment"),
+        pytest.param(SEGMENT_GLOB, id="segment"),
         pytest.param("wal/00000001/*.partial.zst.enc", id="partial"),
         pytest.param("wal/00000001/*.backup.zst.enc", id="label"),
         pytest.param("wal/*/*.history.zst.enc", id="history"),
@@ -159,8 +161,8 @@ def test_verify_works_from_the_root_of_a_bucket(
         pytest.param("physical/{full}/map*", id="map"),
         pytest.param("physical/{changes}/*.pack*", id="incremental"),
         pytest.param("logical/*{plain}.sql*", id="logical"),
-        pytest.param("logical/*{apart}/before.sql*", id="directory"),
-        pytest.param("logical/*{apart}/0*", id="directory part"),
+        pytest.param("logical/*{directory}/before.sql*", id="directory"),
+        pytest.param("logical/*{directory}/0*", id="directory part"),
         pytest.param("manifests/*-{plain}.json", id="manifest"),
         pytest.param("tombstones/*", id="deleted"),
     ],
@@ -169,41 +171,45 @@ def test_a_changed_byte_is_found(world: World, pattern: str) -> None:
     file = world.largest(pattern)
     size = file.stat().st_size
     slots, seal = (max(0, file.read_bytes().find(name)) for name in (b'"wrapped"', b'"hmac"'))
-    for at in {0, slots + 15, seal + 15, random.randrange(size), size - 1}:
-        with flipped_byte(file, at):
+    # Adding 15 skips a field's name and reaches its value.
+    for offset in {0, slots + 15, seal + 15, random.randrange(size), size - 1}:
+        with flipped_byte(file, offset):
             result = verify(world.folder)
-        assert result.exit_code == 1, f"byte {at} of {file}: {result.output}"
+        assert result.exit_code == 1, f"byte {offset} of {file}: {result.output}"
         expected_texts = (file.name, "was written without its key")  # the second message names the backup instead
-        assert any(text in result.output for text in expected_texts), f"byte {at}: {result.output}"
+        assert any(text in result.output for text in expected_texts), f"byte {offset}: {result.output}"
 
 
 def test_report_shows_how_damage_limits_recovery(world: World) -> None:
     names = sorted(p for p in (world.folder / "wal/00000001").iterdir() if re.fullmatch(r"[0-9A-F]{24}\..*", p.name))
     segments = [p for p in names if p.name.count(".") == 2]
-    with flipped_byte(segments[-1], -20):
+    with flipped_byte(segments[-1], NEAR_END):
         result = verify(world.folder)
     (line,) = [line for line in result.stderr.splitlines() if line.startswith("damaged: wal/")]
     assert segments[-1].name in line
     assert re.search(r"Recovery from backup \S+, \S+ cannot continue past 20\S+ \(0/[0-9A-F]+\)", line), line
     assert f"{segments[-1].name[:24]} is damaged" in result.stdout
-    with flipped_byte(world.largest("physical/{full}/*.pack*"), -20):
+    with flipped_byte(world.largest("physical/{full}/*.pack*"), NEAR_END):
         report = json.loads(verify(world.folder, "-o", "json").stdout)
     assert {b["id"] for b in report["backups"] if b["fault"]} == {world.ids["full"], world.ids["changes"]}
     assert report["recovery"]["windows"] == []
 
 
-@pytest.mark.parametrize("at", [0, 5])
-def test_changed_owner_file_or_key_slot_is_found(world: World, at: int) -> None:
+@pytest.mark.parametrize("offset", [0, 5])
+def test_changed_owner_file_or_key_slot_is_found(world: World, offset: int) -> None:
     owner = world.folder / ownership.OWNER
-    system = owner.read_bytes().index(b'"system_identifier":"') + 21
-    with flipped_byte(owner, system + at if at else 0):
+    field = b'"system_identifier":"'
+    value_start = owner.read_bytes().index(field) + len(field)
+    with flipped_byte(owner, value_start + offset if offset else 0):
         result = verify(world.folder)
         assert result.exit_code == 1
         assert "damaged: owner.json" in result.stderr
         assert "damaged: wal/" not in result.stderr, "the backups also record the system identifier"
-    with flipped_byte(world.largest(f"keys/*/{OTHER.id}.json"), at):
-        assert verify(world.folder, key=KEY).exit_code == (1 if at == 0 else 0) or at
-        assert verify(world.folder, key=OTHER).exit_code == 1
+    with flipped_byte(world.largest(f"keys/*/{ADDED_KEY.id}.json"), offset):
+        result = verify(world.folder, key=KEY)
+        if offset == 0:
+            assert result.exit_code == 1
+        assert verify(world.folder, key=ADDED_KEY).exit_code == 1
 
 
 def test_verify_without_a_key_reports_the_skipped_checks(world: World) -> None:
@@ -212,14 +218,14 @@ def test_verify_without_a_key_reports_the_skipped_checks(world: World) -> None:
     assert "not checked: the content of 4 backups is encrypted, and no key was given" in result.stderr
     assert "damaged" not in result.output
     for pattern in ("logical/*{plain}.sql*", "physical/{full}/map*"):
-        with flipped_byte(world.largest(pattern), -20):
+        with flipped_byte(world.largest(pattern), NEAR_END):
             assert "damaged" in verify(world.folder, key=None).stdout
 
 
 def test_quick_mode_reads_only_the_newest_backup(world: World) -> None:
-    with flipped_byte(world.largest("logical/*{plain}.sql*"), -20):
+    with flipped_byte(world.largest("logical/*{plain}.sql*"), NEAR_END):
         quick = verify(world.folder, "--quick")
         assert quick.exit_code == 0, quick.output
         assert "No other backup and no WAL was read" in quick.stderr
-    with flipped_byte(world.largest("logical/*{apart}/before.sql*"), -20):
+    with flipped_byte(world.largest("logical/*{directory}/before.sql*"), NEAR_END):
         assert verify(world.folder, "--quick").exit_code == 1

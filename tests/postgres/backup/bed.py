@@ -95,7 +95,7 @@ class Postgres:
 
     def clone(self, folder: Path) -> Postgres:
         """A streaming standby of this server."""
-        other = Postgres(folder)
+        standby = Postgres(folder)
         folder.mkdir(parents=True)
         conninfo = f"host={self.folder} user=postgres"
         subprocess.run(
@@ -105,11 +105,13 @@ class Postgres:
         )
         with (folder / "data" / "postgresql.conf").open("a") as file:
             file.write(f"unix_socket_directories = '{folder}'\n")
-        return other.start()
+        return standby.start()
 
     def start(self, program: str = "postgres") -> Postgres:
         with (self.folder / "log").open("ab") as log:
-            args = [program, "-D", str(self.folder / "data"), *(() if self.flushes else ("-F",))]
+            args = [program, "-D", str(self.folder / "data")]
+            if not self.flushes:
+                args.append("-F")
             self.process = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
         for _ in range(300):
             try:
@@ -183,6 +185,7 @@ def install_extensions(server: Postgres, rootfs: Path, extensions: Mapping[str, 
         (copy / f"{name}--1.sql").write_text(script)
     install_tools(rootfs, server.folder)
     wrapper = server.folder / "postgres"
+    # 0x1000 is MS_BIND.
     mount = f"check(libc.mount({bytes(copy)!r}, {bytes(original)!r}, None, 0x1000, None))\n"
     wrapper.write_text(wrapper.read_text().replace("os.chroot(", mount + "os.chroot("))
     server.stop()
@@ -383,9 +386,8 @@ def copy_store(made: Path, kind: str, server: Any, tmp_path: Path) -> Store:
 
 
 def keys_in(store: Store, *folders: str) -> list[str]:
-    return [
-        e.key for f in (folders or ("logical", "manifests", "running", "tombstones", "keys")) for e in store.list(f)
-    ]
+    folders = folders or ("logical", "manifests", "running", "tombstones", "keys")
+    return [entry.key for folder in folders for entry in store.list(folder)]
 
 
 def job_environment(spec: job_spec.JobSpec, folder: Path, key: LocalKey | None = KEY) -> Mapping[str, str]:

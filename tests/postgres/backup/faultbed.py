@@ -37,8 +37,8 @@ class FastRetries(StopFlag):
 def proxy(s3server: S3Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultProxy]:
     monkeypatch.setattr(s3_module, "READ_TIMEOUT", READ_TIMEOUT)
     monkeypatch.setattr("botocore.retries.standard.ExponentialBackoff.delay_amount", lambda *_: 0.01)
-    with faultproxy.in_front_of(s3server) as found:
-        yield found
+    with faultproxy.in_front_of(s3server) as fault_proxy:
+        yield fault_proxy
 
 
 _clients: dict[tuple[int, str], S3Client] = {}  # by port and access key: another server may get a port again
@@ -66,12 +66,12 @@ class ProxiedPrefix:
 
     def copied(self, name: str) -> ProxiedPrefix:
         """Copy the objects to another prefix."""
-        other = ProxiedPrefix(self.proxy, self._real, self._folder, name)
+        copy = ProxiedPrefix(self.proxy, self._real, self._folder, name)
         client = self.direct.client
         for entry in self.direct.list(""):
             source = {"Bucket": "backups", "Key": f"{self.prefix}/{entry.key}"}
             client.copy_object(Bucket="backups", Key=f"{name}/{entry.key}", CopySource=source)  # type: ignore[arg-type]
-        return other
+        return copy
 
     def content(self) -> dict[str, int]:
         return {e.key: e.size for e in self.direct.list("")}
@@ -94,7 +94,7 @@ def count_requests(place: ProxiedPrefix, work: Callable[[], object]) -> int:
 
 def fault_rounds(requests: int, faults: Iterable[Fault], share: int | None = None) -> list[tuple[int, Fault]]:
     """Return every pair of request number and fault, or a random sample of `share` pairs."""
-    every = [(at, fault) for at in range(1, requests + 1) for fault in faults]
-    if share is None or share >= len(every):
-        return every
-    return sorted(seeded_random().sample(every, share), key=lambda r: (r[0], r[1].value))
+    rounds = [(number, fault) for number in range(1, requests + 1) for fault in faults]
+    if share is None or share >= len(rounds):
+        return rounds
+    return sorted(seeded_random().sample(rounds, share), key=lambda r: (r[0], r[1].value))

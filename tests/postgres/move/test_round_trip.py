@@ -27,6 +27,7 @@ from matriarch.sql.server import Server
 pytestmark = pytest.mark.core
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+JULIAN_DAY_OF_EPOCH = 2440587.5
 MICROSECOND = timedelta(microseconds=1)
 NEPAL = timezone(timedelta(hours=5, minutes=45))
 TEXTS = st.text(st.characters(codec="utf-8", min_codepoint=1), max_size=30) | st.text('NUL{}, \\"\t\n🐘', max_size=30)
@@ -40,6 +41,10 @@ DOCUMENTS = st.dictionaries(TEXTS, st.none() | st.integers() | TEXTS | st.lists(
 
 def same(value):
     return value
+
+
+def julian_day(instant):
+    return instant.timestamp() / 86400 + JULIAN_DAY_OF_EPOCH
 
 
 def json_array(items):
@@ -84,9 +89,7 @@ CASES = [
         Unit.NANOSECONDS,
     ),
     Case("timestamptz", ["timestamptz", "date"], WHOLE_SECONDS, [datetime.timestamp], Unit.SECONDS),
-    Case(
-        "timestamptz", ["timestamp"], WHOLE_SECONDS, [lambda at: at.timestamp() / 86400 + 2440587.5], Unit.JULIAN_DAYS
-    ),
+    Case("timestamptz", ["timestamp"], WHOLE_SECONDS, [julian_day], Unit.JULIAN_DAYS),
     Case(
         "interval",
         ["interval", "interval(0)", "interval(3)"],
@@ -135,7 +138,8 @@ async def compare(databases, session, row):
         for n, (name, (case, kind)) in enumerate(COLUMNS.items(), 1)
     ]
     fits = ", ".join(f"{value}::{kind}::{wide} = {value} AS {name}" for name, value, kind, wide in casts)
-    lossy = {name for name, kept in (await session.fetchrow(f"SELECT {fits}", *values)).items() if not kept}
+    fits_by_column = await session.fetchrow(f"SELECT {fits}", *values)
+    lossy = {name for name, is_exact in fits_by_column.items() if not is_exact}
 
     outcome, findings = await move(databases, [])
 
@@ -152,10 +156,8 @@ async def compare(databases, session, row):
 
 def test_values_arrive_as_plain_sql_stores_them_or_are_refused(databases):
     databases.sqlite(f"CREATE TABLE t ({', '.join(COLUMNS)})")
-    databases.postgres(
-        "CREATE DOMAIN cents AS numeric(8,2)",
-        f"CREATE TABLE t ({', '.join(f'{name} {kind}' for name, (_, kind) in COLUMNS.items())})",
-    )
+    definitions = ", ".join(f"{name} {kind}" for name, (_, kind) in COLUMNS.items())
+    databases.postgres("CREATE DOMAIN cents AS numeric(8,2)", f"CREATE TABLE t ({definitions})")
 
     @seed(1)
     @settings(max_examples=30, deadline=None, phases=[Phase.generate], suppress_health_check=list(HealthCheck))

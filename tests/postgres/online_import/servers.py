@@ -71,9 +71,9 @@ class LocalServer(Postgres):
         return self
 
     def replica(self, folder: Path) -> LocalServer:
-        other = LocalServer(folder, self.programs)
-        other._run("pg_basebackup", "-Rcfast", "-d", f"host={self.folder} port={self.port} user=postgres")
-        return other.configure("cluster_name = replica").start()
+        standby = LocalServer(folder, self.programs)
+        standby._run("pg_basebackup", "-Rcfast", "-d", f"host={self.folder} port={self.port} user=postgres")
+        return standby.configure("cluster_name = replica").start()
 
     def configure(self, settings: str = "") -> LocalServer:
         with (self.folder / "data/postgresql.conf").open("a") as file:
@@ -247,7 +247,12 @@ class Load:
 
 async def wait_until(condition: Callable[[], Any]) -> None:
     deadline = time.monotonic() + 30
-    while not (await result if inspect.isawaitable(result := condition()) else result):
+    while True:
+        result = condition()
+        if inspect.isawaitable(result):
+            result = await result
+        if result:
+            return
         assert time.monotonic() < deadline
         await asyncio.sleep(0.05)
 

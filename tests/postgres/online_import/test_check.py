@@ -40,7 +40,9 @@ async def test_every_obstacle_is_named_and_nothing_changes(pair):
     await pair.target.execute("CREATE TABLE occupied ()", "postgres")
     pair.target.login = "web"
     before = pair.source.dump("--create"), pair.target.dump("--create")
-    findings = json.loads("{" + (await pair.command("check", "-o", "json", code=1)).partition("{")[2])["findings"]
+    output = await pair.command("check", "-o", "json", code=1)
+    json_start = output.index("{")  # the output includes stderr
+    findings = json.loads(output[json_start:])["findings"]
     for severity, reason, name in [
         ("obstacle", "RowSecurity", "rls"),
         ("consent", "ReplicaIdentity", "tok"),
@@ -106,16 +108,10 @@ async def test_wrong_urls_and_wrong_order(pair, new_pair):
     assert await refusal_reason(pair.importer(offline=True).start()) == WRONG_PHASE
     other = new_pair(source.server, target.server)
     for wrong in (Pair(target, source), Pair(source, other.target), Pair(other.source, target)):
-        assert (
-            await refusal_reason(wrong.importer().start())
-            == await refusal_reason(wrong.importer().cutover())
-            == WRONG_PHASE
-        )
-    assert (
-        await refusal_reason(pair.importer().finish())
-        == await refusal_reason(pair.importer().rollback())
-        == WRONG_PHASE
-    )
+        assert await refusal_reason(wrong.importer().start()) == WRONG_PHASE
+        assert await refusal_reason(wrong.importer().cutover()) == WRONG_PHASE
+    assert await refusal_reason(pair.importer().finish()) == WRONG_PHASE
+    assert await refusal_reason(pair.importer().rollback()) == WRONG_PHASE
     await pair.importer().cutover()
     for operation in (pair.importer().cancel, pair.importer().start, Pair(source, other.target).importer().cancel):
         assert await refusal_reason(operation()) == WRONG_PHASE

@@ -77,13 +77,14 @@ def test_the_version_check_agrees_with_the_running_server(image: rootfs.Rootfs, 
     outdated = find_outdated(server, dict(row.split("|") for row in rows))
     report = image.run(["/usr/local/bin/check-versions"])
     assert re.findall(rf"version {major}: (.*)", report) == list(map(str, outdated))
-    assert major.number == 17 or {each.name for each in outdated} <= {"PostgreSQL"}
+    assert major.number == 17 or {component.name for component in outdated} <= {"PostgreSQL"}
 
 
 @pytest.mark.parametrize("major", MAJOR_VERSIONS, ids=str)
 def test_the_extension_versions_of_earlier_images_still_work(image: rootfs.Rootfs, major: MajorVersion) -> None:
+    vector_version = "0.8.0" if major.number == 17 else "0.8.1"
     sql = f"""
-        CREATE EXTENSION vector VERSION '{"0.8.0" if major.number == 17 else "0.8.1"}';
+        CREATE EXTENSION vector VERSION '{vector_version}';
         CREATE TABLE t AS SELECT n, ARRAY[n, 1]::vector(2) AS v FROM generate_series(1, 99) n;
         CREATE INDEX ON t USING hnsw (v vector_l2_ops);
         SET enable_seqscan = off; SELECT n FROM t ORDER BY v <-> '[7,1]' LIMIT 1;
@@ -135,18 +136,20 @@ def run_job(image: rootfs.Rootfs, module: str, spec: JobSpec, folder: Path) -> R
 
 def test_the_image_drills_and_recovers_backups_of_17(image: rootfs.Rootfs, source: Postgres, tmp_path: Path) -> None:
     store = local_store(tmp_path / "store")
-    inside = StoreSpec(local=LocalStore(path="/tmp/job/store"))
+    mounted_store = StoreSpec(local=LocalStore(path="/tmp/job/store"))
     physical = physical_backup(store, source)
     logical = make_backup(store, source)
     for name in ("drill", "volume"):
         (tmp_path / name).mkdir()
     for backup in (physical, logical):
-        result = run_job(image, "matriarch.drill.job", drill_job_spec(inside, Path("/tmp/job/drill"), backup), tmp_path)
+        result = run_job(
+            image, "matriarch.drill.job", drill_job_spec(mounted_store, Path("/tmp/job/drill"), backup), tmp_path
+        )
         assert result.drill.backup_id == backup.body.id
     task = RecoverTask(
         backup=physical.body.file, restore_id=str(uuid.uuid4()), volume="/tmp/job/volume", moment=RecoveryTarget()
     )
-    spec = JobSpec(task="recover", cluster=CLUSTER, store=inside, keys=("k",), recover=task)
+    spec = JobSpec(task="recover", cluster=CLUSTER, store=mounted_store, keys=("k",), recover=task)
     result = run_job(image, "matriarch.recovery.job", spec, tmp_path)
     assert result.recover.system_identifier != physical.body.origin.system_identifier
     assert (tmp_path / "volume/pgdata/PG_VERSION").read_text() == f"{physical.body.origin.major}\n"
@@ -186,12 +189,12 @@ def test_a_backup_of_another_timescaledb_is_refused_and_not_called_damaged(
 
 def test_the_main_extension_tests_pass_on_18(image: rootfs.Rootfs) -> None:
     """Their version is fixed when they are imported, so they need a process of their own."""
-    every = "tests/postgres/backup/extensions/test_every_extension.py"
+    extension_tests = "tests/postgres/backup/extensions/test_every_extension.py"
     databases = "tests/postgres/databases"
     tests = (
-        f"{every}::test_every_extension_in_the_image_has_data",
-        f"{every}::test_logical_restore[plain]",
-        f"{every}::test_drill[physical]",
+        f"{extension_tests}::test_every_extension_in_the_image_has_data",
+        f"{extension_tests}::test_logical_restore[plain]",
+        f"{extension_tests}::test_drill[physical]",
         f"{databases}/test_contents.py::test_the_owner_can_use_the_extensions_that_need_a_library",
     )
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}

@@ -17,13 +17,14 @@ NUMBERS = "CREATE TABLE t (id int PRIMARY KEY, a int, b int); INSERT INTO t SELE
 
 
 def test_every_kind_of_table_and_statement_is_reverted_exactly(site):
+    storage = "STORED" if POSTGRES_VERSION == "17" else "VIRTUAL"
     site.create(rf"""
         CREATE EXTENSION citext;
         CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE TYPE pair AS (a int, b text);
         CREATE DOMAIN positive AS int NOT NULL CHECK (VALUE > 0);
         CREATE TABLE typed (gone int, id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, j json, p point, f float8,
             n numeric, c citext UNIQUE, s text, t pair, old positive, at timestamptz, live interval, x xml, l text[],
-            big text, twice int GENERATED ALWAYS AS (id * 2) {"STORED" if POSTGRES_VERSION == "17" else "VIRTUAL"}
+            big text, twice int GENERATED ALWAYS AS (id * 2) {storage}
             CHECK (twice < 100));
         ALTER TABLE typed DROP gone;
         INSERT INTO typed (j, p, f, n, c, t, old, at, live, x, l, big)
@@ -72,8 +73,15 @@ def test_every_kind_of_table_and_statement_is_reverted_exactly(site):
     site.commit("UPDATE events SET note = 'later' WHERE id = 11; UPDATE t SET b = 7 WHERE id = 10")
     site.sql("VACUUM FULL typed")
     damaged = site.rows()
-    odd = {"extra_float_digits": -5, "IntervalStyle": "sql_standard", "xmloption": "document", "array_nulls": "off"}
-    site.sql(*(f"ALTER DATABASE app SET {name} = {value}" for name, value in (odd | {"role": "app"}).items()))
+    unusual_settings = {
+        "extra_float_digits": -5,
+        "IntervalStyle": "sql_standard",
+        "xmloption": "document",
+        "array_nulls": "off",
+    }
+    site.sql(
+        *(f"ALTER DATABASE app SET {name} = {value}" for name, value in (unusual_settings | {"role": "app"}).items())
+    )
 
     result = site.undo(xid)
 
@@ -84,15 +92,15 @@ def test_every_kind_of_table_and_statement_is_reverted_exactly(site):
     assert site.rows() == before
     assert all(name in " ".join(result.warnings) for name in ("public.total", "public.cache"))
 
-    ((of_undo,),) = site.sql(f"SELECT xmin FROM pg_replication_origin WHERE roname = 'matriarch_undo_{xid}'")
-    assert site.undo(of_undo).outcome == "Applied"
+    ((undo_xid,),) = site.sql(f"SELECT xmin FROM pg_replication_origin WHERE roname = 'matriarch_undo_{xid}'")
+    assert site.undo(undo_xid).outcome == "Applied"
     assert site.rows() == damaged
 
 
 def test_a_long_prepared_transaction_with_subtransactions_among_others(site, monkeypatch):
     monkeypatch.setattr(commits, "OPEN_IN_MEMORY", 10)
     site.create(NUMBERS)
-    with site.client() as mistake, site.client() as other:
+    with site.client() as mistake, site.client() as other_client:
         mistake("""BEGIN; DO $$BEGIN FOR n IN 1..200 LOOP BEGIN
                        UPDATE t SET a = 1 WHERE id = n; PERFORM 1 / (n % 4);
                    EXCEPTION WHEN division_by_zero THEN END; END LOOP; END$$""")
@@ -102,11 +110,11 @@ def test_a_long_prepared_transaction_with_subtransactions_among_others(site, mon
         site.postgres.sql("CHECKPOINT")
         site.switch_wal()
         since = datetime.now(UTC)
-        other("BEGIN; UPDATE t SET a = 3 WHERE id = 8; SELECT FROM t WHERE id = 250 FOR KEY SHARE")
+        other_client("BEGIN; UPDATE t SET a = 3 WHERE id = 8; SELECT FROM t WHERE id = 250 FOR KEY SHARE")
         mistake("UPDATE t SET a = 1 WHERE id = 250; PREPARE TRANSACTION 'line\nbreak'")
         site.commit("UPDATE t SET a = 4 WHERE id = 12")
         mistake("COMMIT PREPARED 'line\nbreak'")
-        other("UPDATE t SET b = 3 WHERE id = 1; COMMIT")
+        other_client("UPDATE t SET b = 3 WHERE id = 1; COMMIT")
     site.postgres.sql("CREATE TABLE elsewhere AS SELECT generate_series(1, 20)")
     site.sql("VACUUM FULL t")
     site.backup()
@@ -117,8 +125,8 @@ def test_a_long_prepared_transaction_with_subtransactions_among_others(site, mon
         site.undo(xid + 1)
     assert site.undo(xid, skip_conflicts=True).reverted == 150
     assert site.conflicts() == {"t 1 Edited"}  # because of the rewrite
-    kept = [(1, 1, 3), (4, 2, 0), (8, 3, 0), (12, 4, 0), (250, 2, 0)]
-    assert site.sql("SELECT * FROM t WHERE a + b > 0 ORDER BY id") == kept
+    concurrent_changes = [(1, 1, 3), (4, 2, 0), (8, 3, 0), (12, 4, 0), (250, 2, 0)]
+    assert site.sql("SELECT * FROM t WHERE a + b > 0 ORDER BY id") == concurrent_changes
 
 
 @pytest.mark.parametrize(

@@ -267,14 +267,14 @@ def interruptible() -> Iterator[None]:
     signal.signal(signal.SIGINT, before)
 
 
-@pytest.mark.parametrize("before", [(), ("sh", "-c", 'trap "" INT; exec "$@"', "sh")], ids=["", "background"])
-@pytest.mark.parametrize("how", [(), ("-n", "1")], ids=["alone", "worker"])
+@pytest.mark.parametrize("wrapper", [(), ("sh", "-c", 'trap "" INT; exec "$@"', "sh")], ids=["", "background"])
+@pytest.mark.parametrize("options", [(), ("-n", "1")], ids=["alone", "worker"])
 @pytest.mark.usefixtures("interruptible")
 def test_no_server_outlives_a_stage_that_is_ended(
-    runner: Runner, tmp_path: Path, how: tuple[str, ...], before: tuple[str, ...]
+    runner: Runner, tmp_path: Path, options: tuple[str, ...], wrapper: tuple[str, ...]
 ) -> None:
     (tmp_path / "test_it.py").write_text(SERVER)
-    words = (*before, sys.executable, "-m", "pytest", "-q", "-p", "tests.conftest", *how)
+    command = (*wrapper, sys.executable, "-m", "pytest", "-q", "-p", "tests.conftest", *options)
     begun = tmp_path / "begun"
 
     def interrupt() -> None:
@@ -284,7 +284,7 @@ def test_no_server_outlives_a_stage_that_is_ended(
 
     threading.Thread(target=interrupt, daemon=True).start()
     with pytest.raises(KeyboardInterrupt):
-        runner.run(Stage("one", words, tests=("test_it.py",)))
+        runner.run(Stage("one", command, tests=("test_it.py",)))
     servers = Processes(tmp_path)
     try:
         assert servers.names() == ["server"]

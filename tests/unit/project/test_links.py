@@ -24,18 +24,20 @@ NOT_CHECKED = ("tests/compat/", "tests/fuzz/", "tests/unit/project/test_links.py
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 CODE_SPAN = re.compile(r"`[^`]*`")
 LINK = re.compile(r"\]\(([^)\s]+)[^)]*\)|^\[[^\]]+\]: +(\S+)", re.MULTILINE)
+HEADING = re.compile(r"^#+ +(.+)", re.MULTILINE)
 CITED_PAGE = re.compile(r"(?<![\w/.-])docs/[\w/-]+\.md(?:#[\w-]+)?")
 
 
 def anchors(page: Path) -> set[str]:
     """Return the anchors of a page's headings, as GitHub derives them."""
     found = set()
-    seen: Counter[str] = Counter()
-    for heading in re.findall(r"^#+ +(.+)", FENCED_CODE.sub("", page.read_text(encoding="utf-8")), re.MULTILINE):
+    occurrences: Counter[str] = Counter()
+    prose = FENCED_CODE.sub("", page.read_text(encoding="utf-8"))
+    for heading in HEADING.findall(prose):
         text = re.sub(r"\]\([^)]*\)", "", heading).strip().lower()
         anchor = re.sub(r"[^\w -]", "", text).replace(" ", "-")
-        found.add(f"{anchor}-{seen[anchor]}" if seen[anchor] else anchor)
-        seen[anchor] += 1
+        found.add(f"{anchor}-{occurrences[anchor]}" if occurrences[anchor] else anchor)
+        occurrences[anchor] += 1
     return found
 
 

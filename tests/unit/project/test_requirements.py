@@ -8,13 +8,15 @@ import tomllib
 from dev.host import PROJECT
 
 ROWS_PER_GROUP = {"A": 5, "B": 5, "C": 7, "D": 6, "E": 3, "F": 3, "G": 5, "H": 3, "I": 5, "J": 7}
+REQUIREMENT_ROW = re.compile(r"^\| ([A-J]\d) \|(.*)$", re.MULTILINE)
+CITED_TEST = re.compile(r"`([^`]+)::([^`]+)`")
 
 
 def test_every_requirement_names_tests_that_exist() -> None:
-    rows = dict(re.findall(r"^\| ([A-J]\d) \|(.*)$", (PROJECT / "tests" / "requirements.md").read_text(), re.MULTILINE))
+    rows = dict(REQUIREMENT_ROW.findall((PROJECT / "tests" / "requirements.md").read_text()))
     assert list(rows) == [f"{group}{n + 1}" for group, count in ROWS_PER_GROUP.items() for n in range(count)]
     for row, text in rows.items():
-        tests = re.findall(r"`([^`]+)::([^`]+)`", text)
+        tests = CITED_TEST.findall(text)
         assert tests, row
         for path, name in tests:
             assert f"def {name}(" in (PROJECT / path).read_text(), f"{row}: {path} has no {name}"
@@ -32,6 +34,13 @@ def test_the_chosen_libraries_are_dependencies() -> None:
         re.split(r"[^\w-]", line)[0] for line in (*project["dependencies"], *extras["operator"], *extras["dev"])
     }
     assert declared >= {
-        *("kopf", "kubernetes", "asyncpg", "boto3", "google-cloud-storage", "cryptography", "pydantic"),
-        *("pytest", "pytest-asyncio"),
+        "kopf",
+        "kubernetes",
+        "asyncpg",
+        "boto3",
+        "google-cloud-storage",
+        "cryptography",
+        "pydantic",
+        "pytest",
+        "pytest-asyncio",
     }

@@ -164,8 +164,10 @@ def test_no_part_of_a_password_is_shown(template: str, password: str) -> None:
 @settings(deadline=None)
 @given(PASSWORDS)
 def test_a_password_arrives_whole(password: str) -> None:
-    typed = [quote(password, safe=""), *([] if "%" in password else [password])]
-    for text in typed:
+    spellings = [quote(password, safe="")]
+    if "%" not in password:
+        spellings.append(password)
+    for text in spellings:
         found = Server.from_url(f"postgresql://u:{text}@db/app?schema=public")
         assert (dict(found.settings), found.password) == (APP, password)
 

@@ -15,7 +15,6 @@ import pytest
 from dev.servers.gcs import GcsServer
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.stores import gcs as gcs_module
-from matriarch.repository.stores import gcs as stores_gcs
 from matriarch.repository.stores.gcs import Gcs
 from tests.postgres.backup import faultproxy
 from tests.postgres.backup.faultbed import FastRetries, fault_rounds
@@ -32,14 +31,14 @@ STATUS_ONLY_CALLS = {"delete"}
 @pytest.fixture
 def google(gcsserver: GcsServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Google]:
     monkeypatch.setattr(gcs_module, "READ_TIMEOUT", READ_TIMEOUT)
-    monkeypatch.setattr(stores_gcs, "PART", 5 << 20)
+    monkeypatch.setattr(gcs_module, "PART", 5 << 20)
     with faultproxy.in_front_of(gcsserver, Google) as found:
         assert isinstance(found, Google)
         yield found
 
 
 @pytest.fixture
-def fresh(google: Google, gcsserver: GcsServer, tmp_path: Path) -> Callable[[], tuple[Gcs, Gcs]]:
+def create_stores(google: Google, gcsserver: GcsServer, tmp_path: Path) -> Callable[[], tuple[Gcs, Gcs]]:
     """Each call fills a new prefix with two objects, and returns a direct store and a proxied one."""
     created: list[Gcs] = []
 
@@ -64,22 +63,24 @@ def contents(store: Gcs) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("name", [n for n in CALLS if n != "unfinished"])
-def test_transient_fault_changes_no_result(name: str, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
+def test_transient_fault_changes_no_result(
+    name: str, google: Google, create_stores: Callable[[], tuple[Gcs, Gcs]]
+) -> None:
     call: Callable[[Any], Any] = CALLS[name]
-    direct, store = fresh()
+    direct, store = create_stores()
     google.clear_faults()
     expected = call(store)
     requests = len(google.seen)
     objects = contents(direct)
     assert requests >= 1
-    for at, fault in fault_rounds(requests, TRANSIENT):
-        direct, store = fresh()
-        google.inject(at, fault)
+    for request_number, fault in fault_rounds(requests, TRANSIENT):
+        direct, store = create_stores()
+        google.inject(request_number, fault)
         outcome = call(store)
-        assert len(google.faulted) == 1, (at, fault)
+        assert len(google.faulted) == 1, (request_number, fault)
         google.clear_faults()
-        assert outcome == expected, (at, fault)
-        assert contents(direct) == objects, (at, fault)
+        assert outcome == expected, (request_number, fault)
+        assert contents(direct) == objects, (request_number, fault)
 
 
 # If the status line alone confirms a call, a response that is truncated after it is not a fault.
@@ -93,9 +94,9 @@ OUTAGES = [
 
 @pytest.mark.parametrize(("name", "fault"), OUTAGES, ids=lambda v: getattr(v, "name", v))
 def test_lasting_outage_is_reported(
-    name: str, fault: Fault, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]
+    name: str, fault: Fault, google: Google, create_stores: Callable[[], tuple[Gcs, Gcs]]
 ) -> None:
-    direct, store = fresh()
+    direct, store = create_stores()
     google.inject(1, fault, persistent=True)
     call: Callable[[Any], Any] = CALLS[name]
     with pytest.raises(Unavailable) as error:
@@ -106,8 +107,10 @@ def test_lasting_outage_is_reported(
 
 
 @pytest.mark.parametrize("name", ["check", "get", "put if absent", "upload in parts", "read", "list", "delete"])
-def test_denial_is_reported_without_a_retry(name: str, google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
-    direct, store = fresh()
+def test_denial_is_reported_without_a_retry(
+    name: str, google: Google, create_stores: Callable[[], tuple[Gcs, Gcs]]
+) -> None:
+    direct, store = create_stores()
     before = contents(direct)
     google.inject(1, Fault.DENIED)
     call: Callable[[Any], Any] = CALLS[name]
@@ -128,12 +131,12 @@ def test_object_of_another_writer_is_not_mistaken_for_our_own(
     key: str,
     fault: Fault,
     google: Google,
-    fresh: Callable[[], tuple[Gcs, Gcs]],
+    create_stores: Callable[[], tuple[Gcs, Gcs]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The outcome of the write is unknown, and another writer stores its object under the key before the retry."""
-    direct, store = fresh()
-    other = SMALL[::-1]
+    direct, store = create_stores()
+    rival_content = SMALL[::-1]
     pass_on = Google._pass_on
     finished = threading.Event()
 
@@ -141,25 +144,26 @@ def test_object_of_another_writer_is_not_mistaken_for_our_own(
         answer = pass_on(proxy, request)
         if proxy.faulted and not finished.is_set():
             finished.set()
-            direct.put(key, other)
+            direct.put(key, rival_content)
         return answer
 
     monkeypatch.setattr(Google, "_pass_on", replaced)
     google.inject(1, fault, matching=creates_object)
     assert upload(key, SMALL)(store) == "exists"  # type: ignore[arg-type]  # works with any store
     assert finished.is_set()
-    assert direct.get(key) == other
+    assert direct.get(key) == rival_content
 
 
 def test_retry_recognizes_its_own_object_after_a_failed_check(
-    google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]
+    google: Google, create_stores: Callable[[], tuple[Gcs, Gcs]]
 ) -> None:
     """The response is lost, and the check for the object fails too. The retry finds the first attempt's object."""
-    direct, store = fresh()
+    direct, store = create_stores()
     requests: list[Request] = []
 
     def first_write_and_its_checks(request: Request) -> bool:
-        requests.extend([request] if request.method == "POST" else [])
+        if request.method == "POST":
+            requests.append(request)
         return len(requests) == 1
 
     google.inject(1, Fault.LOST, persistent=True, matching=first_write_and_its_checks)
@@ -168,8 +172,8 @@ def test_retry_recognizes_its_own_object_after_a_failed_check(
     assert direct.get("new") == SMALL
 
 
-def test_abort_deletes_the_upload_session(google: Google, fresh: Callable[[], tuple[Gcs, Gcs]]) -> None:
-    direct, store = fresh()
+def test_abort_deletes_the_upload_session(google: Google, create_stores: Callable[[], tuple[Gcs, Gcs]]) -> None:
+    direct, store = create_stores()
     before = contents(direct)
     google.inject(0, Fault.RESET, matching=lambda r: r.method == "DELETE")
     abort_upload(store)  # type: ignore[arg-type]  # works with any store
@@ -178,15 +182,17 @@ def test_abort_deletes_the_upload_session(google: Google, fresh: Callable[[], tu
 
 
 def test_upload_altered_in_transit_is_not_kept(
-    google: Google, fresh: Callable[[], tuple[Gcs, Gcs]], monkeypatch: pytest.MonkeyPatch
+    google: Google, create_stores: Callable[[], tuple[Gcs, Gcs]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """One bit flips on the way to the store, in the middle of an upload."""
-    direct, store = fresh()
+    direct, store = create_stores()
     pass_on = Google._pass_on
 
     def altered(proxy: Google, request: bytes) -> bytes:
         if len(request) > 5 << 20:
-            request = request[: 2 << 20] + bytes([request[2 << 20] ^ 1]) + request[(2 << 20) + 1 :]
+            damaged = bytearray(request)
+            damaged[2 << 20] ^= 1
+            request = bytes(damaged)
         return pass_on(proxy, request)
 
     monkeypatch.setattr(Google, "_pass_on", altered)

@@ -45,7 +45,7 @@ def big(source: Postgres) -> Iterator[str]:
     source.sql("DROP DATABASE big WITH (FORCE)")
 
 
-def text_of(folder: Path, source: Postgres, *databases: str) -> str:
+def dump_text(folder: Path, source: Postgres, *databases: str) -> str:
     store = local_store(folder)
     opened = make_backup(
         store, source, key=None, task={"databases": databases, "compression": False, "encryption": False}
@@ -68,9 +68,9 @@ def split_dump(text: str) -> tuple[dict[str, str], Counter[str]]:
 def test_the_text_is_what_pg_dump_would_have_written(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    our_dump = split_dump(text_of(tmp_path / "apart", source, name))
+    our_dump = split_dump(dump_text(tmp_path / "apart", source, name))
     monkeypatch.setattr(large_tables, "LEAST", 1 << 60)
-    pg_dumps = split_dump(text_of(tmp_path / "alone", source, name))
+    pg_dumps = split_dump(dump_text(tmp_path / "alone", source, name))
     assert our_dump == pg_dumps
     assert our_dump[0]
 
@@ -105,7 +105,7 @@ def test_interleaved_tables_are_restored_completely(
 ) -> None:
     """One table has a row that is larger than an interleaved piece."""
     monkeypatch.setattr(copy_interleave, "BUFFER_BYTES", 0)  # switch to any reader that has rows
-    heads = [head for head, _ in _ROWS.findall(text_of(tmp_path / "text", source, big))]
+    heads = [head for head, _ in _ROWS.findall(dump_text(tmp_path / "text", source, big))]
     assert heads.count('"public"."a" ("i", "w")') > 1
     assert len(set(heads)) == 2
     store = local_store(tmp_path / "store")
@@ -228,13 +228,13 @@ def test_malicious_rows_cannot_run_psql_commands(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str
 ) -> None:
     """Any text that psql reads after a forged end of data is inside a `\\restrict` with a secret key."""
-    text = text_of(tmp_path / "store", source, big)
+    text = dump_text(tmp_path / "store", source, big)
     depth = 0
     keys: set[str] = set()
     for line in text.splitlines():
         if line.startswith("\\restrict "):
-            depth = depth + 1
-            keys = keys | {line.split()[1]}
+            depth += 1
+            keys.add(line.split()[1])
         elif line.startswith("\\unrestrict "):
             depth -= 1
         elif line.startswith(("COPY ", "CREATE TABLE ", "ALTER TABLE ")):
@@ -259,24 +259,25 @@ def failed_backup(source: Postgres, folder: Path, name: str, **more: Any) -> Ref
     raise AssertionError("a backup session is still open")
 
 
-@pytest.mark.parametrize("which", ["rows 1", "1", "2"])
+@pytest.mark.parametrize("session_name", ["rows 1", "1", "2"])
 def test_terminated_session_leaves_no_partial_backup(
-    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, which: str
+    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, session_name: str
 ) -> None:
     """The backup either fails and leaves nothing, or is complete.
 
     A pg_dump writes ahead of its reader, so its session may have no work left by the time it is terminated.
     """
-    end = f"""SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
-              WHERE application_name ~ '^matriarch backup [0-9a-f]+ {which}$'"""
-    at_first_rows(monkeypatch, lambda: source.sql(end))
+    terminate = f"""SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
+              WHERE application_name ~ '^matriarch backup [0-9a-f]+ {session_name}$'"""
+    at_first_rows(monkeypatch, lambda: source.sql(terminate))
     store = local_store(tmp_path / "store")
     reason = ""
     try:
         make_backup(store, source, task={"databases": (big,)})
     except Unavailable as error:
         reason = error.reason
-    assert reason == "SourceChanged" or (reason == "" and which != "rows 1")  # "rows 1" is still reading its table
+    # "rows 1" is still reading its table
+    assert reason == "SourceChanged" or (reason == "" and session_name != "rows 1")
     if reason:
         assert keys_in(store, "logical") == keys_in(store, "manifests") == []
     assert make_backup(store, source, task={"databases": (big,)}).body.rows == 20002

@@ -21,10 +21,13 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import manifest_reader
+from matriarch.sql import server as server_module
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, Postgres, in_loop, local_store, make_backup, restore_backup
 
 pytestmark = pytest.mark.usefixtures("all_tables_large")
+
+CREATE_ROLES = ("CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data", "CREATE ROLE app LOGIN")
 
 
 @pytest.fixture
@@ -88,9 +91,9 @@ def test_recovery_conflict_on_the_standby_falls_back_to_the_primary(
     roles: list[str] = []
 
     async def slow(session: Any, *dump_args: Any) -> Any:
-        standby_here = await session.fetchval("SELECT pg_is_in_recovery()")
-        roles.append("standby" if standby_here else "primary")
-        if standby_here:
+        is_standby = await session.fetchval("SELECT pg_is_in_recovery()")
+        roles.append("standby" if is_standby else "primary")
+        if is_standby:
             await asyncio.to_thread(
                 primary.sql, "DELETE FROM t WHERE i > 4000", "VACUUM t", "SELECT pg_switch_wal()", database="app"
             )
@@ -165,12 +168,12 @@ def test_backup_under_load_is_consistent(source: Postgres, target: Postgres, tmp
         "CREATE TABLE filler AS SELECT i, repeat('x', 500) AS w FROM generate_series(1, 60000) i",
         database="busy",
     )
-    end = threading.Event()
+    stop = threading.Event()
 
     async def client(seed: int) -> None:
         session = await asyncpg.connect(host=str(source.folder), user="postgres", database="busy")
         step = seed
-        while not end.is_set():
+        while not stop.is_set():
             step += 1
             a = step * 7 % 1000 + 1
             b = step * 13 % 1000 + 1
@@ -187,7 +190,7 @@ def test_backup_under_load_is_consistent(source: Postgres, target: Postgres, tmp
                 await session.execute("SET lock_timeout = 0")
         await session.close()
 
-    clients = [threading.Thread(target=lambda n=n: asyncio.run(client(n * 100_000))) for n in range(3)]  # type: ignore[misc]  # a bound default
+    clients = [threading.Thread(target=lambda n=n: asyncio.run(client(n * 100_000))) for n in range(3)]  # type: ignore[misc]
     for thread in clients:
         thread.start()
     try:
@@ -197,7 +200,7 @@ def test_backup_under_load_is_consistent(source: Postgres, target: Postgres, tmp
             restore_backup(store, target, restore_id=str(number), mode="in-place", amcheck=False)
             assert target.sql("SELECT sum(money), count(*) FROM account", database="busy") == [(100_000, 1000)]
     finally:
-        end.set()
+        stop.set()
         for thread in clients:
             thread.join()
         source.sql("DROP DATABASE busy WITH (FORCE)")
@@ -243,9 +246,11 @@ def test_omitted_extension_tables_get_a_warning(target: Postgres, tmp_path: Path
         opened = make_backup(store, target, servers=[target.server()])
     finally:
         target.sql("DROP EXTENSION pg_stat_statements")
-    maintenance, own = (w for w in opened.body.warnings if "not in the backup" in w)
-    assert maintenance.startswith("Tables of extensions in the database postgres are not in the backup: public.jobs. ")
-    assert own.startswith("Tables in app that belong to extensions are not in the backup: public.queue. ")
+    postgres_warning, app_warning = (w for w in opened.body.warnings if "not in the backup" in w)
+    assert postgres_warning.startswith(
+        "Tables of extensions in the database postgres are not in the backup: public.jobs. "
+    )
+    assert app_warning.startswith("Tables in app that belong to extensions are not in the backup: public.queue. ")
 
 
 def test_objects_that_only_a_superuser_can_dump_get_a_warning(source: Postgres, tmp_path: Path) -> None:
@@ -274,7 +279,7 @@ def test_objects_that_only_a_superuser_can_dump_get_a_warning(source: Postgres, 
 
 
 @pytest.mark.parametrize(
-    ("instead", "refused"),
+    ("replacement", "refused"),
     [
         ("CREATE VIEW a.s AS SELECT a.f() AS last_value, true AS is_called", "non-system view"),
         ("CREATE FOREIGN TABLE a.s (last_value bigint, is_called bool) SERVER far", "non-system foreign table"),
@@ -282,14 +287,13 @@ def test_objects_that_only_a_superuser_can_dump_get_a_warning(source: Postgres, 
     ids=["view", "foreign table"],
 )
 def test_relation_swapped_in_for_a_sequence_runs_no_code(
-    target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, instead: str, refused: str
+    target: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, replacement: str, refused: str
 ) -> None:
     """A view's functions would run as the backup role, which can read everything.
 
     A foreign table would connect as that role, and a superuser needs no password to connect back to this server.
     """
-    fill_roles = "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data", "CREATE ROLE app LOGIN"
-    target.sql(*fill_roles, "CREATE DATABASE swapped OWNER app")
+    target.sql(*CREATE_ROLES, "CREATE DATABASE swapped OWNER app")
     wrapper = "CREATE FOREIGN DATA WRAPPER w", "GRANT USAGE ON FOREIGN DATA WRAPPER w TO app"
     target.sql(*wrapper, database="swapped")
     statements = "CREATE SCHEMA a", "CREATE SEQUENCE a.s", "CREATE SERVER far FOREIGN DATA WRAPPER w"
@@ -303,7 +307,7 @@ def test_relation_swapped_in_for_a_sequence_runs_no_code(
             """CREATE FUNCTION a.f() RETURNS bigint LANGUAGE plpgsql AS
                $$BEGIN RAISE EXCEPTION 'run by %', current_user; END$$""",
             "DROP SEQUENCE a.s",
-            instead,
+            replacement,
             database="swapped",
             user="app",
         )
@@ -317,8 +321,7 @@ def test_relation_swapped_in_for_a_sequence_runs_no_code(
 
 def test_user_defined_cast_is_not_executed(target: Postgres, tmp_path: Path) -> None:
     """The owner of a type can define its cast to text, which `::text` would run as the backup role."""
-    fill_roles = "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data", "CREATE ROLE app LOGIN"
-    target.sql(*fill_roles, "CREATE DATABASE casting OWNER app")
+    target.sql(*CREATE_ROLES, "CREATE DATABASE casting OWNER app")
     target.sql(
         "CREATE SCHEMA a",
         "CREATE DOMAIN a.d AS regclass",
@@ -337,8 +340,7 @@ def test_user_defined_cast_is_not_executed(target: Postgres, tmp_path: Path) -> 
 
 def test_backup_ignores_the_role_setting_of_a_database(target: Postgres, tmp_path: Path) -> None:
     """The backup role is allowed to switch to that role, which cannot bypass row security."""
-    fill_roles = "CREATE ROLE matriarch_backup LOGIN BYPASSRLS IN ROLE pg_read_all_data", "CREATE ROLE app LOGIN"
-    target.sql(*fill_roles, "CREATE DATABASE owned OWNER app")
+    target.sql(*CREATE_ROLES, "CREATE DATABASE owned OWNER app")
     target.sql(
         "CREATE SCHEMA a",
         "CREATE TABLE a.t AS SELECT 1 AS i",
@@ -352,9 +354,9 @@ def test_backup_ignores_the_role_setting_of_a_database(target: Postgres, tmp_pat
     assert [t.rows for t in opened.details.databases[0].tables] == [1]
 
 
-@pytest.mark.parametrize("sign", ["\n", "\r"])
-def test_name_that_would_inject_a_psql_command_is_refused(target: Postgres, tmp_path: Path, sign: str) -> None:
-    target.sql(f'CREATE DATABASE "a{sign}\\! true"', "CREATE DATABASE b")
+@pytest.mark.parametrize("line_break", ["\n", "\r"])
+def test_name_that_would_inject_a_psql_command_is_refused(target: Postgres, tmp_path: Path, line_break: str) -> None:
+    target.sql(f'CREATE DATABASE "a{line_break}\\! true"', "CREATE DATABASE b")
     with pytest.raises(Refused, match="has a line break") as error:
         make_backup(local_store(tmp_path / "store"), target, servers=[target.server()])
     assert error.value.reason == "BadSpec"
@@ -362,8 +364,6 @@ def test_name_that_would_inject_a_psql_command_is_refused(target: Postgres, tmp_
 
 
 def test_wait_for_a_locked_table_times_out(source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    from matriarch.sql import server as server_module
-
     monkeypatch.setitem(server_module._SESSION, "lock_timeout", "500")
     source.sql("CREATE DATABASE held")
     source.sql("CREATE TABLE t (i int)", database="held")

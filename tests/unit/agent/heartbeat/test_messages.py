@@ -20,13 +20,33 @@ from matriarch.decide.ha.member import Member
 
 A = Member("orders-1", "aa")
 B = Member("orders-2", "bb")
-STATE = HeartbeatState(7, "holder", A, 3, A, (B,), 1, {"orders-2": "10.0.0.2"}, 2, fence=True, lease_renewed=9)
-VIEW = HeartbeatView(7, 5, (PeerView("orders-2", heard=5, presence="refused", closed_at=4),), 10, 3, 11, 4)
+STATE = HeartbeatState(
+    sequence=7,
+    role="holder",
+    me=A,
+    epoch=3,
+    holder=A,
+    voters=(B,),
+    k=1,
+    addresses={"orders-2": "10.0.0.2"},
+    promised=2,
+    fence=True,
+    lease_renewed=9,
+)
+VIEW = HeartbeatView(
+    sequence=7,
+    started=5,
+    peers=(PeerView("orders-2", heard=5, presence="refused", closed_at=4),),
+    granted_until=10,
+    granted_epoch=3,
+    deadline=11,
+    promise_heard=4,
+)
 
 
 def test_state_and_view_round_trip() -> None:
     assert parse_state(json.loads(encode_state(STATE))) == STATE
-    bare = HeartbeatState(1, "none", A)
+    bare = HeartbeatState(sequence=1, role="none", me=A)
     assert parse_state(json.loads(encode_state(bare))) == bare
     assert decode_view(json.dumps(view_fields(VIEW, 123)).encode()) == (VIEW, 123)
 

@@ -51,7 +51,7 @@ ROW_TRIGGER = AuditTrigger(
     NOTES,
     "matriarch_audit",
     "audit",
-    29,
+    29,  # pg_trigger.tgtype: for each row, after INSERT, DELETE or UPDATE
     ("notes", "app.user_id", "secret", "", "id", "", "secret"),
     unconditional=True,
     inherited=False,
@@ -130,10 +130,8 @@ def test_a_policy_that_the_operator_did_not_create_is_dropped(policies, switch):
     ],
 )
 def test_the_database_and_the_roles_that_it_needs(desired, exists, expected):
-    assert (
-        outline(plan_server(replace(DESIRED, **desired), SERVER if exists else replace(SERVER, database=None)))
-        == expected
-    )
+    server = SERVER if exists else replace(SERVER, database=None)
+    assert outline(plan_server(replace(DESIRED, **desired), server)) == expected
 
 
 @pytest.mark.parametrize("drift", [{"login": False}, {"superuser": True}, {"member_of": ("ann", "admin")}])
