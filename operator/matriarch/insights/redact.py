@@ -31,6 +31,12 @@ _SIZED_TYPES = frozenset(
 _NUMBERED = ("subplan", "initplan")
 _ENDS_ORDERING = frozenset({"limit", "offset", "fetch", "having", "window", "union", "intersect", "except", "for", ";"})
 _ENDS_ITEM = _ENDS_ORDERING | {"", ",", ")", "asc", "desc", "nulls", "order"}
+_MAY_HAVE_UNQUOTED_VALUE = re.compile("true|false|set(?<!offset)|password")
+_BACKSLASHES_BEFORE_QUOTE = re.compile(r"(\\++)'")
+_SMALL_NUMBER = re.compile("[0-9]{1,4}")
+_EMPTY_LITERAL = " $$$$"  # takes the place of an unquoted value, which is then redacted like any literal
+_MAX_PARAMETER_LENGTH = len("$65535")
+_SET_LOOKBACK = 6  # words before `=` or `TO` among which `SET` marks a setting
 
 
 def command(sql: str) -> str:
@@ -53,7 +59,7 @@ def redact_running(sql: str) -> str:
 
     Booleans and the unquoted values of settings are values too.
     """
-    if not re.search("true|false|set(?<!offset)|password", sql.lower()):
+    if not _MAY_HAVE_UNQUOTED_VALUE.search(sql.lower()):
         return _redact(sql, keep_syntax=is_query(sql))
     parts: list[str] = []
     words: list[str] = []  # of the current statement
@@ -71,11 +77,11 @@ def redact_running(sql: str) -> str:
                 or (in_setting and kind in ("word", "name"))
                 or (is_utility and kind == "name" and words[-1] == "password")
             )
-            in_setting |= is_utility and word in ("=", "to") and "set" in words[-6:]
+            in_setting |= is_utility and word in ("=", "to") and "set" in words[-_SET_LOOKBACK:]
             if words[-1:] == ["."]:  # A name with any number of dots counts as one word.
                 del words[-2:]
             words.append(word)
-        parts.append(" $$$$" if is_value else text)
+        parts.append(_EMPTY_LITERAL if is_value else text)
     return _redact("".join(parts), keep_syntax=is_query(sql))
 
 
@@ -86,9 +92,9 @@ def redact_expression(expression: str) -> str:
 
 def _redact(sql: str, *, keep_syntax: bool, placeholder: str | None = None) -> str:
     tokens = list(tokenize(sql))
-    parameters = [int(token.text[1:]) for token in tokens if token.kind == "parameter" and len(token.text) < 7]
+    parameters = [int(text[1:]) for kind, text in tokens if kind == "parameter" and len(text) <= _MAX_PARAMETER_LENGTH]
     numbers = itertools.count(max(parameters, default=0) + 1)
-    kept = _syntactic_numbers(tokens) if keep_syntax else set()
+    syntax_positions = _syntactic_numbers(tokens) if keep_syntax else set()
     parts: list[str] = []
     previous = ""
     for index, (kind, text) in enumerate(tokens):
@@ -96,9 +102,8 @@ def _redact(sql: str, *, keep_syntax: bool, placeholder: str | None = None) -> s
             if parts and parts[-1] != " ":
                 parts.append(" ")
             continue
-        is_value = (
-            kind == "literal" and index not in kept and not (placeholder and previous in _NUMBERED and text.isdigit())
-        )
+        is_subplan_number = placeholder and previous in _NUMBERED and text.isdigit()
+        is_value = kind == "literal" and index not in syntax_positions and not is_subplan_number
         # A password in double quotes is a mistake, but one that people make.
         if is_value or (kind == "name" and previous == "password" and not keep_syntax):
             gap = " " if parts and (parts[-1][-1].isalnum() or parts[-1][-1] in "_$") else ""
@@ -113,13 +118,13 @@ def _redact(sql: str, *, keep_syntax: bool, placeholder: str | None = None) -> s
 
 def _is_ambiguous(literal: str) -> bool:
     """Return whether the string would end elsewhere in a session with `standard_conforming_strings = off`."""
-    return literal[0] in "'nN" and any(len(run) % 2 for run in re.findall(r"(\\++)'", literal))
+    return literal[0] in "'nN" and any(len(run) % 2 for run in _BACKSLASHES_BEFORE_QUOTE.findall(literal))
 
 
 def _syntactic_numbers(tokens: list[Token]) -> set[int]:
     """Find the small numbers that are syntax and not values: `ORDER BY 2` and `::numeric(10, 2)`."""
     code = [(index, token.text.lower()) for index, token in enumerate(tokens) if token.kind not in ("space", "comment")]
-    texts = ["", "", *(text for _, text in code), ""]
+    texts = ["", "", *(text for _, text in code), ""]  # padded, so that the first and last tokens have neighbors
     positions = set()
     allowed = [False]  # for each open parenthesis, whether its list consists of such numbers
     for position, (index, text) in enumerate(code):
@@ -132,6 +137,6 @@ def _syntactic_numbers(tokens: list[Token]) -> set[int]:
             allowed = allowed[:-1] or [False]
         elif text == "by" or text in _ENDS_ORDERING or text in ("returning", "on"):
             allowed[-1] = text == "by" and last in ("order", "group")
-        elif allowed[-1] and re.fullmatch("[0-9]{1,4}", text) and last in ("by", ",", "(") and following in _ENDS_ITEM:
+        elif allowed[-1] and _SMALL_NUMBER.fullmatch(text) and last in ("by", ",", "(") and following in _ENDS_ITEM:
             positions.add(index)
     return positions

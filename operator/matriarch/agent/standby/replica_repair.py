@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable
 from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, Literal
 
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.config import ClusterConfig
@@ -88,7 +88,7 @@ class ReplicaRepair:
             return None
         if instance.config is not self._config:  # earlier crashes do not predict a start with different settings
             self._config = instance.config
-            instance.postgres.crashes = [e for e in instance.postgres.crashes if e[1]]
+            self._forget_standby_crashes()
         if now - self._polled_at < POLL_INTERVAL and self._planned_clone is None:
             return self._pause_between_starts(now)
         self._polled_at = now
@@ -110,11 +110,8 @@ class ReplicaRepair:
         """Return the remaining back-off of a crashing standby, so that wake-ups cannot cause a restart loop."""
         if self._instance.server_role != "stopped":
             return None
-        left = (
-            rules.start_pause([end for end, was_primary in self._instance.postgres.crashes if not was_primary], now)
-            / SECOND
-        )
-        return left if left > 0 else None
+        seconds = rules.start_pause(self._standby_crash_times(), now) / SECOND
+        return seconds if seconds > 0 else None
 
     async def _record_healthy(self, history: RepairHistory, now: int) -> None:
         """Record that the standby is healthy, and forget its crashes once it has stayed so."""
@@ -124,7 +121,14 @@ class ReplicaRepair:
         self._healthy_since = self._healthy_since or now
         await self._save_history(rules.record_healthy(history, time.time()))
         if now - self._healthy_since >= rules.STABLE_AFTER:
-            self._instance.postgres.crashes = [e for e in self._instance.postgres.crashes if e[1]]
+            self._forget_standby_crashes()
+
+    def _standby_crash_times(self) -> tuple[int, ...]:
+        return tuple(end for end, was_primary in self._instance.postgres.crashes if not was_primary)
+
+    def _forget_standby_crashes(self) -> None:
+        postgres = self._instance.postgres
+        postgres.crashes = [(end, was_primary) for end, was_primary in postgres.crashes if was_primary]
 
     def unreadable(self, reason: Corrupt) -> bool:
         """Return whether to give up on an unreadable data directory: never on the first poll or on the Lease holder."""
@@ -140,17 +144,15 @@ class ReplicaRepair:
 
     async def _observe(self, status: ServerStatus | None, now: int) -> None:
         instance = self._instance
-        before = self._observation
         lease = instance.lease
         server = instance.server_role
+        may_have_failed_to_start = status is None and bool(instance.postgres.crashes)
         observation = replace(
-            before,
+            self._observation,
             now=now,
-            server="standby" if status is not None else "starting" if server != "stopped" else "stopped",
-            crashes=tuple(end for end, was_primary in instance.postgres.crashes if not was_primary),
-            changed=await last_good_config.changed_parameters(instance)
-            if status is None and instance.postgres.crashes
-            else (),
+            server=_server_state(status, server),
+            crashes=self._standby_crash_times(),
+            changed=await last_good_config.changed_parameters(instance) if may_have_failed_to_start else (),
             unreadable_since=0,
             frozen_since=instance.standby.frozen_since,
             waits=self.waits,
@@ -162,36 +164,47 @@ class ReplicaRepair:
             space=instance.volume.space,
         )
         if status is None:
-            title, cpu_seconds = instance.server.repair.startup_process()
-            stalled = title == self._startup[0] and 0 <= cpu_seconds - self._startup[1] < rules.PROGRESS_CPU_SECONDS
-            still = before.start_still_since if stalled and observation.server == "starting" else now
-            self._startup = self._startup if stalled else (title, cpu_seconds)
-            # A running server can also miss a query, and a delayed replica sleeps on old WAL on purpose.
-            receives = server == "starting" and instance.server.repair.has_wal_receiver()
-            awaited = (
-                instance.server.waldump.awaited_segment()
-                if server == "starting" and stalled and not instance.delay
-                else None
-            )
-            self._observation = replace(
-                observation,
-                start_still_since=still if observation.server == "starting" else 0,
-                has_wal_receiver=receives,
-                awaits_wal_since=before.awaits_wal_since or now if awaited is not None else 0,
-                wanted_lsn=segment_start(awaited[1]) if awaited is not None else 0,
-                no_stream_since=0,
-                receiver_still_since=0,
-                paused_since=0,
-                held=False,
-                replay_still_since=0,
-            )
-            return
+            self._observation = self._with_startup_progress(observation, is_starting=server == "starting")
+        else:
+            self._observation = await self._with_replay_progress(observation, status)
+
+    def _with_startup_progress(self, before: StandbyObservation, *, is_starting: bool) -> StandbyObservation:
+        """Update the symptoms of a server that does not answer queries."""
+        instance = self._instance
+        now = before.now
+        title, cpu_seconds = instance.server.repair.startup_process()
+        last_title, last_cpu_seconds = self._startup
+        stalled = title == last_title and 0 <= cpu_seconds - last_cpu_seconds < rules.PROGRESS_CPU_SECONDS
+        if not stalled:
+            self._startup = (title, cpu_seconds)
+        progressed_at = before.start_still_since if stalled else now
+
+        # A running server can also miss a query, and a delayed replica sleeps on old WAL on purpose.
+        has_wal_receiver = is_starting and instance.server.repair.has_wal_receiver()
+        awaited = instance.server.waldump.awaited_segment() if is_starting and stalled and not instance.delay else None
+        return replace(
+            before,
+            start_still_since=progressed_at if before.server == "starting" else 0,
+            has_wal_receiver=has_wal_receiver,
+            awaits_wal_since=(before.awaits_wal_since or now) if awaited is not None else 0,
+            wanted_lsn=segment_start(awaited[1]) if awaited is not None else 0,
+            no_stream_since=0,
+            receiver_still_since=0,
+            paused_since=0,
+            held=False,
+            replay_still_since=0,
+        )
+
+    async def _with_replay_progress(self, before: StandbyObservation, status: ServerStatus) -> StandbyObservation:
+        """Update the symptoms of a running standby: whether it receives WAL, and whether it replays it."""
+        instance = self._instance
+        now = before.now
         received = status.position.lsn
         replayed = status.replayed_lsn
         streaming = status.receiver is not None and status.receiver.status == "streaming"
         # PostgreSQL starts streaming only after it has replayed all local WAL. After a restart or a lost connection
         # that can take long, and longer on a delayed replica.
-        behind = instance.delay > 0
+        is_delayed = instance.delay > 0
         paused = before.paused_since
         too_low = before.settings_below_primary
         max_delay = before.max_replay_delay
@@ -200,22 +213,25 @@ class ReplicaRepair:
         at_end = False
         with contextlib.suppress(Unavailable):
             replay = await instance.server.repair.replay_status()
-            replaying, at_end = replay.replaying, replay.at_end
+            replaying = replay.replaying
+            at_end = replay.at_end
             max_delay = None if replay.max_delay_ms is None else replay.max_delay_ms * 1_000_000
             too_low = await instance.server.repair.settings_below_primary() if replay.paused else ()
-            held = replay.paused and behind and not too_low
+            held = replay.paused and is_delayed and not too_low
             paused = (paused or now) if replay.paused and not held else 0
+
+        last_received, last_replayed = self._lsns
         has_more = status.received_lsn is None or replayed < received
         # One record can take long, such as a database copy.
-        moves = replayed > self._lsns[1] or (replaying and has_more)
+        moves = replayed > last_replayed or (replaying and has_more)
         catches_up = status.receiver is None and moves
         # A stream that ended in the middle of a record leaves received WAL that is never replayed.
-        excused = streaming or catches_up or (behind and has_more and not at_end)
-        receives_wal = received > self._lsns[0] or received >= self._goal
+        excused = streaming or catches_up or (is_delayed and has_more and not at_end)
+        receives_wal = received > last_received or received >= self._goal
         replays_wal = moves or replayed >= received
         self._lsns = (received, replayed)
-        self._observation = replace(
-            observation,
+        return replace(
+            before,
             has_wal_receiver=False,
             start_still_since=0,
             awaits_wal_since=0,
@@ -225,7 +241,7 @@ class ReplicaRepair:
             paused_since=paused,
             held=held,
             settings_below_primary=too_low,
-            replay_still_since=0 if replays_wal or behind else before.replay_still_since or now,
+            replay_still_since=0 if replays_wal or is_delayed else before.replay_still_since or now,
             max_replay_delay=max_delay,
             received_lsn=received,
         )
@@ -237,7 +253,7 @@ class ReplicaRepair:
         holder = lease.holder if lease is not None else None
         if lease is None or holder is None:
             return
-        seen = replication_stall.StallFacts(
+        facts = replication_stall.StallFacts(
             now=now,
             waits=self._observation.no_stream_since > 0,
             renewed=instance.leases.renewal_seen,
@@ -245,7 +261,8 @@ class ReplicaRepair:
             holder_serves=lease.mode == "follow" or instance.routing.routes_to("rw", holder.instance),
             has_readers=instance.routing.routes_to("ro", instance.env.instance),
         )
-        self._stalled_since = since = replication_stall.stall_start(self._stalled_since, seen)
+        since = replication_stall.stall_start(self._stalled_since, facts)
+        self._stalled_since = since
         if not replication_stall.is_stalled(since, now):
             instance.standby.stalled_since = None
         elif instance.standby.stalled_since is None:
@@ -262,9 +279,8 @@ class ReplicaRepair:
             or self._planned_clone is not None
             or observation.server != "standby"
         )
-        if now - self._requested_at < (UNHEALTHY_POLL_INTERVAL if unhealthy else ASK_INTERVAL) or (
-            self._request_task and not self._request_task.done()
-        ):
+        interval = UNHEALTHY_POLL_INTERVAL if unhealthy else ASK_INTERVAL
+        if now - self._requested_at < interval or (self._request_task and not self._request_task.done()):
             return
         self._requested_at = now
         self._request_task = asyncio.create_task(self._poll_primary())
@@ -353,10 +369,10 @@ class ReplicaRepair:
 
     async def may_clone(self) -> None:
         """Check the rate limit and get a permit before replacing existing data. Raises Unavailable if it must wait."""
-        left = rules.clone_pause(await self._load_history(), time.time())
-        if left > 0:
+        pause = rules.clone_pause(await self._load_history(), time.time())
+        if pause > 0:
             raise Unavailable(
-                f"the next re-clone is allowed in {left:.0f} s (at most {rules.MAX_CLONES_PER_DAY} a day, "
+                f"the next re-clone is allowed in {pause:.0f} s (at most {rules.MAX_CLONES_PER_DAY} a day, "
                 "with back-off)"
             )
         await self._join(again=True)
@@ -442,6 +458,12 @@ class ReplicaRepair:
         if (message := f"{diagnosis.fault} {repair} {diagnosis.why}") != self._last_message and repair == "wait":
             log.warning("%s: %s (%s)", diagnosis.fault, diagnosis.why, cause)
         self._last_message = message
+
+
+def _server_state(status: ServerStatus | None, role: str) -> Literal["stopped", "starting", "standby"]:
+    if status is not None:
+        return "standby"
+    return "stopped" if role == "stopped" else "starting"
 
 
 def _parse(doc: dict[str, Any] | None) -> RepairHistory:

@@ -44,12 +44,12 @@ def update_saved_state(facts: ClusterSnapshot, now: datetime) -> SavedState:
         memory = replace(memory, system_identifier=lease.system_identifier or memory.system_identifier)
     running = memory.switchover
     if running is not None and running.state == "running":
-        seen = _progress(facts, running, now)
-        memory = replace(memory, switchover=seen)
-        if seen.state == "done" and seen.why == BY_SPEC:
+        updated = _progress(facts, running, now)
+        memory = replace(memory, switchover=updated)
+        if updated.state == "done" and updated.why == BY_SPEC:
             # Do this even if spec.primary has changed since, for example back to the old primary. That is then a new
             # request.
-            memory = replace(memory, primary_handled=seen.to)
+            memory = replace(memory, primary_handled=updated.to)
     if facts.holder is not None and facts.holder != memory.holder:
         requested = running is not None and running.state == "running" and running.to == facts.holder
         if memory.holder is not None and not requested:
@@ -105,11 +105,16 @@ def _progress(facts: ClusterSnapshot, running: Switchover, now: datetime) -> Swi
         return replace(running, state="done", finished=now, message=f"{running.to} is primary.")
     holder = facts.primary
     report = holder.agent.switchover if holder is not None and holder.agent is not None else None
-    ended = report is not None and report[0] == running.to and report[1] != "running" and facts.serving
-    if report is not None and ended and (report[1] == "aborted" or now - running.started >= RECLAIMED_AFTER):
-        message = report[2] or f"{running.to} did not take over in time; {facts.holder} resumed as primary."
-        return replace(running, state="aborted", finished=now, message=message)
-    limit = RUNNING_TIMEOUT if report is not None and report[:2] == (running.to, "running") else TIMEOUT
+    limit = TIMEOUT
+    if report is not None:
+        reported_target, state, detail = report
+        is_this_switchover = reported_target == running.to
+        has_ended = is_this_switchover and state != "running" and facts.serving
+        if has_ended and (state == "aborted" or now - running.started >= RECLAIMED_AFTER):
+            message = detail or f"{running.to} did not take over in time; {facts.holder} resumed as primary."
+            return replace(running, state="aborted", finished=now, message=message)
+        if is_this_switchover and state == "running":
+            limit = RUNNING_TIMEOUT
     if now - running.started >= limit:
         message = f"The primary did not change within {limit.seconds} s; the Lease still names {facts.holder}."
         return replace(running, state="aborted", finished=now, message=message)
@@ -122,11 +127,11 @@ def change_events(before: SavedState, after: SavedState) -> list[Action]:
     if after.failed_over != before.failed_over:
         message = f"Failed over from {before.holder} to {after.holder}. {after.failover_cause}"
         events.append(RecordEvent("FailedOver", message.strip(), warning=True))
-    was = before.switchover
-    now = after.switchover
-    if was is not None and now is not None and was.state == "running" and now.state != "running":
-        reason = "SwitchedOver" if now.state == "done" else "SwitchoverAborted"
-        events.append(RecordEvent(reason, now.message, warning=now.state != "done"))
+    old = before.switchover
+    new = after.switchover
+    if old is not None and new is not None and old.state == "running" and new.state != "running":
+        reason = "SwitchedOver" if new.state == "done" else "SwitchoverAborted"
+        events.append(RecordEvent(reason, new.message, warning=new.state != "done"))
     return events
 
 

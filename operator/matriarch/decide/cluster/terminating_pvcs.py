@@ -71,10 +71,13 @@ def must_keep_pod(facts: ClusterSnapshot, instance: Instance) -> bool:
         return True
     if _can_clone_from_source(facts):
         return False
-    have = facts.streaming_voters | ({facts.holder} if facts.serving else set())
+    with_data = facts.streaming_voters | ({facts.holder} if facts.serving else set())
     return not any(
-        o.name in have and o.name != instance.name and o.claim is not None and not has_terminating_pvc(o)
-        for o in _electable_instances(facts)
+        peer.name in with_data
+        and peer.name != instance.name
+        and peer.claim is not None
+        and not has_terminating_pvc(peer)
+        for peer in _electable_instances(facts)
     )
 
 
@@ -83,9 +86,10 @@ def verdict(facts: ClusterSnapshot) -> Verdict | None:
     electable = _electable_instances(facts)
     if not electable or not all(has_terminating_pvc(i) for i in electable) or _can_clone_from_source(facts):
         return None
-    several = len(electable) > 1
+    subject = "The PVCs were" if len(electable) > 1 else "The PVC was"
+    names = ", ".join(instance.name for instance in electable)
     message = (
-        f"{'The PVCs were' if several else 'The PVC was'} deleted ({', '.join(i.name for i in electable)}), which "
+        f"{subject} deleted ({names}), which "
         "cannot be undone. The data is deleted when the Pod terminates, and no other volume has it, so no "
         "Pod is replaced. Do not delete a Pod or drain a node. Set the reclaim policy of the "
         "PersistentVolume to Retain; "

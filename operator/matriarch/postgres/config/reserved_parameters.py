@@ -145,22 +145,54 @@ OWNED: Mapping[str, str] = MappingProxyType({name: reason for reason, names in G
 """Maps each lowercase parameter name to the reason why users cannot change it."""
 
 _ON = (
-    "fsync", "full_page_writes", "hot_standby", "hot_standby_feedback", "recovery_target_inclusive", "ssl",
-    "ssl_prefer_server_ciphers", "sync_replication_slots", "synchronous_commit", "syslog_sequence_numbers",
-    "syslog_split_messages", "update_process_title", "wal_log_hints",
-)  # fmt: skip
+    "fsync",
+    "full_page_writes",
+    "hot_standby",
+    "hot_standby_feedback",
+    "recovery_target_inclusive",
+    "ssl",
+    "ssl_prefer_server_ciphers",
+    "sync_replication_slots",
+    "synchronous_commit",
+    "syslog_sequence_numbers",
+    "syslog_split_messages",
+    "update_process_title",
+    "wal_log_hints",
+)
 _OFF = (
-    "allow_alter_system", "bonjour", "data_sync_retry", "exit_on_error", "gss_accept_delegation",
-    "ignore_checksum_failure", "ignore_invalid_pages", "krb_caseins_users", "log_truncate_on_rotation",
-    "logging_collector", "restart_after_crash", "ssl_passphrase_command_supports_reload",
-    "wal_receiver_create_temp_slot", "zero_damaged_pages",
-)  # fmt: skip
+    "allow_alter_system",
+    "bonjour",
+    "data_sync_retry",
+    "exit_on_error",
+    "gss_accept_delegation",
+    "ignore_checksum_failure",
+    "ignore_invalid_pages",
+    "krb_caseins_users",
+    "log_truncate_on_rotation",
+    "logging_collector",
+    "restart_after_crash",
+    "ssl_passphrase_command_supports_reload",
+    "wal_receiver_create_temp_slot",
+    "zero_damaged_pages",
+)
 _EMPTY = (
-    "archive_cleanup_command", "archive_library", "bonjour_name", "oauth_validator_libraries", "recovery_end_command",
-    "recovery_target", "recovery_target_lsn", "recovery_target_name", "recovery_target_time", "recovery_target_xid",
-    "restore_command", "ssl_crl_dir", "ssl_crl_file", "ssl_dh_params_file", "ssl_passphrase_command",
+    "archive_cleanup_command",
+    "archive_library",
+    "bonjour_name",
+    "oauth_validator_libraries",
+    "recovery_end_command",
+    "recovery_target",
+    "recovery_target_lsn",
+    "recovery_target_name",
+    "recovery_target_time",
+    "recovery_target_xid",
+    "restore_command",
+    "ssl_crl_dir",
+    "ssl_crl_file",
+    "ssl_dh_params_file",
+    "ssl_passphrase_command",
     "unix_socket_group",
-)  # fmt: skip
+)
 IN_FORCE: Mapping[str, str] = {
     **dict.fromkeys(_ON, "on"),
     **dict.fromkeys(_OFF, "off"),
@@ -203,9 +235,13 @@ ALSO_IN_FORCE: Mapping[str, str] = {
     "wal_sender_timeout": "5s",  # between instances
 }
 LOG_FILE_SETTINGS = (
-    "log_directory", "log_file_mode", "log_filename", "log_rotation_age", "log_rotation_size",
+    "log_directory",
+    "log_file_mode",
+    "log_filename",
+    "log_rotation_age",
+    "log_rotation_size",
     "log_truncate_on_rotation",
-)  # fmt: skip
+)
 """Accepted at any valid value, because PostgreSQL ignores them while `logging_collector` is off."""
 
 MIN_REPLICATION_LIMIT = 20
