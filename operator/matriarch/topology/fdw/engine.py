@@ -176,7 +176,9 @@ async def _check_shards(
         for shard in joined:
             await shards.update_address(coordinator, catalog, topology, shard)
     problems = [
-        _mismatch(f"The coordinator uses shard {name}, which this cluster lacks. Raise spec.sharded.shards.")
+        _mismatch(
+            f"The coordinator uses shard {name}, which this cluster lacks. Raise spec.replication.sharded.shards."
+        )
         for name in sorted(set(catalog.placement.values()) - {shard.name for shard in joined})
     ]
     for shard, problem in zip(joined, await asyncio.gather(*map(check, joined)), strict=True):
@@ -197,7 +199,7 @@ def _changed_keys(catalog: Catalog, topology: Topology) -> list[Problem]:
         Problem(
             "ShardKeyChanged",
             f"Table {table.schema}.{table.name} is sharded by {table.key}, which cannot change. Undo the change of "
-            "spec.sharded.tables, and copy the rows to a new table instead.",
+            "spec.replication.sharded.tables, and copy the rows to a new table instead.",
             needs_user=True,
         )
         for table in catalog.tables
