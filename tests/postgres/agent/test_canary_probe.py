@@ -57,10 +57,10 @@ async def test_a_fault_of_the_canarys_own_backend_is_no_stall(box, fault):
     primary = await box.primary()
     with closing(CanaryProbe(primary.server, 0, boottime())) as probe:
         assert await polls_show_state(probe)
-        backend = probe._kept.pid
+        backend = probe._persistent_session.pid
         await asyncio.sleep(0.3)  # its commit must not be holding a lock
         os.kill(backend, fault)
         assert await polls_show_state(probe, times=10)
-        assert probe._kept.pid != backend
+        assert probe._persistent_session.pid != backend
         if fault == signal.SIGSTOP:
             os.kill(backend, signal.SIGCONT)

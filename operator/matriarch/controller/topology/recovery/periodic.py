@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from datetime import datetime
 
 import asyncpg
 
@@ -38,13 +39,13 @@ _MAX_ERROR_LENGTH = 900  # characters; the whole message must fit in a status fi
 KIND = "RestorePoints"  # the kind of a queue key; its name is the parent's
 MANAGER = "matriarch-restore-points"
 OPERATION = Operation("backup", "restore-point")
-POLL = 8.0  # seconds
-WHILE_PENDING = 2.0  # the same while a point waits to be archived
-STEP_LIMIT = 45.0
+POLL_SECONDS = 8.0
+PENDING_POLL_SECONDS = 2.0  # while a point waits to be archived
+STEP_TIMEOUT_SECONDS = 45.0
 
 
 def wake(env: Env, cluster: Object) -> None:
-    env.queue.add_after(Key(KIND, cluster["metadata"]["namespace"], cluster["metadata"]["name"]), POLL)
+    env.queue.add_after(Key(KIND, cluster["metadata"]["namespace"], cluster["metadata"]["name"]), POLL_SECONDS)
 
 
 @reconciles(KIND)
@@ -57,94 +58,144 @@ async def reconcile_restore_points(key: Key, env: Env) -> float | None:
     statuses = {member["metadata"]["name"]: status_of(member) for member in member_clusters}
     if not any("walArchive" in status for status in statuses.values()):
         return None
-    holders = {m["name"]: statuses.get(m["cluster"], {}) for m in listed_members(cluster) if m["state"] != "Joining"}
-    before = cluster["status"].get("restorePoints") or {}
-    state = dict(before)
+
+    # By member name, for the members that can hold data.
+    member_statuses = {
+        m["name"]: statuses.get(m["cluster"], {}) for m in listed_members(cluster) if m["state"] != "Joining"
+    }
+    is_sharded = COORDINATOR in member_statuses
+
+    # A step edits `next_status` in place, so that its changes survive an exception. The keys are the fields of
+    # RestorePointsStatus, and None removes a field.
+    previous_status = cluster["status"].get("restorePoints") or {}
+    next_status = dict(previous_status)
     try:
         with env.worker_slots.waiting():
-            async with asyncio.timeout(STEP_LIMIT):
-                advance = _advance_points if COORDINATOR in holders else _record_writers
-                await advance(cluster, holders, state, env)
+            async with asyncio.timeout(STEP_TIMEOUT_SECONDS):
+                if is_sharded:
+                    await _advance_points(cluster, member_statuses, next_status, env)
+                else:
+                    await _record_writers(cluster, member_statuses, next_status, env)
     except (points.PointLostError, Refused) as error:
-        state |= {"pending": None, "digest": None, "message": str(error)}
+        next_status |= {"pending": None, "digest": None, "message": str(error)}
     except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
         cause = safe_error_text(error) or "A member did not respond"
-        state["message"] = cause[:_MAX_ERROR_LENGTH].rstrip(".") + "."
-    state = without_none(state)
-    if state != before:
-        await apply_status(env, cluster, {"restorePoints": state}, manager=MANAGER, if_same="uid")
-        if state.get("coveredUntil") != before.get("coveredUntil"):
+        next_status["message"] = cause[:_MAX_ERROR_LENGTH].rstrip(".") + "."
+
+    next_status = without_none(next_status)
+    if next_status != previous_status:
+        await apply_status(env, cluster, {"restorePoints": next_status}, manager=MANAGER, if_same="uid")
+        if next_status.get("coveredUntil") != previous_status.get("coveredUntil"):
             env.enqueue(OF_CLUSTER, key.namespace, key.name)  # for ObjectivesMet
-    return WHILE_PENDING if "pending" in state else POLL
+    return PENDING_POLL_SECONDS if "pending" in next_status else POLL_SECONDS
 
 
-async def _advance_points(cluster: Object, holders: dict[str, Object], state: Object, env: Env) -> None:
-    """Take the next step, and note it in `state`. `holders` has the status of each member that can hold data."""
-    known = RestorePointsStatus.model_validate(state)
+async def _advance_points(cluster: Object, member_statuses: dict[str, Object], next_status: Object, env: Env) -> None:
+    """Take the first of these steps that applies, and note the result in `next_status`.
+
+    1. Complete the pending point.
+    2. Wait until the next point is due.
+    3. Wait until every member has a base backup.
+    4. If nothing has changed, extend the time that the latest point covers.
+    5. Create a point, which is pending until all members have archived it.
+    """
+    previous = RestorePointsStatus.model_validate(next_status)
     now = env.now()
-    members = points.only(await read_members(cluster, env), holders)
-    if known.pending is not None:
-        state["message"] = await points.awaited_segment(members, known.pending)
-        if state["message"] is None:
-            await points.record(cluster, known.pending, env)
-            state |= {"latest": state.pop("pending"), "coveredUntil": known.checked_at}
+    members = points.only(await read_members(cluster, env), member_statuses)
+    if previous.pending is not None:
+        await _complete_pending_point(cluster, members, previous, next_status, env)
         return
-    checked = parse_time(known.checked_at)
-    if checked is not None and abs(now - checked) < POINT_INTERVAL and not await _has_new_layout(members, known):
+
+    checked = parse_time(previous.checked_at)
+    is_due = checked is None or abs(now - checked) >= POINT_INTERVAL  # abs, because the clock may have been set back
+    if not is_due and not await _has_new_layout(members, previous):
         return
-    if waiting := await _without_base_backup(cluster, holders, known, env):
-        state["message"] = f"Member {waiting} needs a physical backup beside its WAL archive."
+
+    if member := await _member_without_base_backup(cluster, member_statuses, previous, env):
+        # That reconcile takes the backup (backup/base_backup.py).
+        env.enqueue(OF_CLUSTER, cluster["metadata"]["namespace"], _member_cluster_name(cluster, member))
+        next_status["message"] = f"Member {member} needs a physical backup beside its WAL archive."
         return
+
     activity = await restore_points.read_activity(members)
     layout = await restore_points.read_layout(members)
-    digest = _digest(activity, layout, spec_to_restore(cluster, holders))
-    if digest == known.digest:
+    digest = _digest(activity, layout, spec_to_restore(cluster, member_statuses))
+    if digest == previous.digest:
         covered = now - restore_points.STATISTICS_DELAY
-        state |= {"checkedAt": rfc3339(now), "coveredUntil": rfc3339(covered), "message": None}
-    elif await journal.acquire(env, cluster["metadata"]["namespace"], cluster["metadata"]["name"], OPERATION):
-        state["checkedAt"] = rfc3339(now)  # an attempt delays writes, so a failed one is not repeated at once
-        point = await points.create(cluster, members, _new_name(env), OPERATION, env)
-        state |= {"pending": point.model_dump(by_alias=True), "digest": digest, "message": None}
+        next_status |= {"checkedAt": rfc3339(now), "coveredUntil": rfc3339(covered), "message": None}
     else:
-        state["message"] = "Waiting for the operation in progress to end."
+        await _create_point(cluster, members, digest, now, next_status, env)
 
 
-async def _has_new_layout(members: Members, known: RestorePointsStatus) -> bool:
+async def _complete_pending_point(
+    cluster: Object, members: Members, previous: RestorePointsStatus, next_status: Object, env: Env
+) -> None:
+    """Record the pending point in the store and make it the latest, once all members have archived it."""
+    assert previous.pending is not None
+    waiting_for = await points.awaited_segment(members, previous.pending)
+    next_status["message"] = waiting_for
+    if waiting_for is None:
+        await points.record(cluster, previous.pending, env)
+        next_status["latest"] = next_status.pop("pending")
+        next_status["coveredUntil"] = previous.checked_at
+
+
+async def _create_point(
+    cluster: Object, members: Members, digest: str, now: datetime, next_status: Object, env: Env
+) -> None:
+    if not await journal.acquire(env, cluster["metadata"]["namespace"], cluster["metadata"]["name"], OPERATION):
+        next_status["message"] = "Waiting for the operation in progress to end."
+        return
+    next_status["checkedAt"] = rfc3339(now)  # an attempt delays writes, so a failed one is not repeated at once
+    point = await points.create(cluster, members, _new_name(env), OPERATION, env)
+    next_status |= {"pending": point.model_dump(by_alias=True), "digest": digest, "message": None}
+
+
+async def _has_new_layout(members: Members, previous: RestorePointsStatus) -> bool:
     """After a move or a migration, no shard can be restored alone until there is a new point."""
-    checked = parse_time(known.checked_at)
-    covered = parse_time(known.covered_until)
-    if not (known.latest and checked and covered) or checked - covered > restore_points.STATISTICS_DELAY:
-        return False  # the last attempt failed
-    return await restore_points.read_layout(members) != known.latest.layout
+    checked = parse_time(previous.checked_at)
+    covered = parse_time(previous.covered_until)
+    # Success leaves the two times at most STATISTICS_DELAY apart, while a failed attempt advances only `checked`. The
+    # next attempt then waits for the full interval.
+    if not (previous.latest and checked and covered) or checked - covered > restore_points.STATISTICS_DELAY:
+        return False
+    return await restore_points.read_layout(members) != previous.latest.layout
 
 
-async def _without_base_backup(
-    cluster: Object, holders: dict[str, Object], known: RestorePointsStatus, env: Env
+async def _member_without_base_backup(
+    cluster: Object, member_statuses: dict[str, Object], previous: RestorePointsStatus, env: Env
 ) -> str | None:
-    """Return a member that could not be recovered to a new point. `backup/base_backup.py` backs it up."""
-    positions = known.latest.positions if known.latest else None
+    """Return a member that could not be recovered to a new point."""
+    positions = previous.latest.positions if previous.latest else None
     covered = {position.system for position in positions or ()}
-    for member, status in holders.items():
+    for member, status in member_statuses.items():
         if status.get("systemIdentifier") not in covered:
-            context = await gather(cluster["metadata"]["namespace"], f"{cluster['metadata']['name']}-{member}", env)
+            context = await gather(cluster["metadata"]["namespace"], _member_cluster_name(cluster, member), env)
             if not any(is_good_backup(backup) and is_base(context, backup) for backup in context.own):
-                env.enqueue(OF_CLUSTER, context.namespace, context.name)
                 return member
     return None
 
 
-async def _record_writers(cluster: Object, holders: dict[str, Object], state: Object, env: Env) -> None:
+def _member_cluster_name(cluster: Object, member: str) -> str:
+    return f"{cluster['metadata']['name']}-{member}"
+
+
+async def _record_writers(cluster: Object, member_statuses: dict[str, Object], next_status: Object, env: Env) -> None:
     """Write the record to the folder of every writer that archives. A writer that returns changes the digest."""
     active = [m["name"] for m in listed_members(cluster) if (m["role"], m["state"]) == ("writer", "Active")]
-    systems = {name: system for name in active if (system := holders[name].get("systemIdentifier"))}
-    stores = {name: holders[name]["walArchive"].get("store") for name in systems if _is_archiving(holders[name])}
+    systems = {name: system for name in active if (system := member_statuses[name].get("systemIdentifier"))}
+    stores = {
+        name: member_statuses[name]["walArchive"].get("store")
+        for name in systems
+        if _is_archiving(member_statuses[name])
+    }
     spec = spec_to_restore(cluster, systems)
-    if (digest := _digest(systems, stores, spec)) != state.get("digest"):
+    if (digest := _digest(systems, stores, spec)) != next_status.get("digest"):
         positions = tuple(MemberPosition(name=name, system=system) for name, system in systems.items())
         record = PointRecord(name=_new_name(env), created=points.exact_time(env), members=positions, spec=spec)
         for name in stores:
             await points.store_record(cluster, name, record, env)
-    state |= {"digest": digest, "message": None}
+    next_status |= {"digest": digest, "message": None}
 
 
 def _is_archiving(status: Object) -> bool:
