@@ -25,6 +25,8 @@ _OWNERS = """
         (SELECT mode() WITHIN GROUP (ORDER BY relowner) FROM pg_class WHERE relkind = 'r' AND oid >= 16384), datdba))
     FROM pg_database WHERE datname = current_database()
 """
+# The settings from ALTER ROLE and ALTER DATABASE for all roles, the owners $1 and the owners of relations. Later rows
+# override earlier ones. $2 is whether this database's settings count.
 _STORED = """
     SELECT rolname, name, substr(item, length(name) + 2)
     FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole,
@@ -36,6 +38,7 @@ _STORED = """
 """
 # The application may log in as a member of an owner. A person's login is a member too, so membership alone counts only
 # if the owner cannot log in, and only the settings on which all such logins agree.
+# `setting` has each role's effective stored values. `member` has each owner's logins, and their number.
 _OF_MEMBERS = """
     WITH setting AS (
         SELECT DISTINCT ON (setrole, name) setrole, name, substr(item, length(name) + 2) AS value
@@ -50,7 +53,7 @@ _OF_MEMBERS = """
     )
     SELECT rolname, name, value FROM member JOIN setting ON setrole = oid
     WHERE name NOT IN (SELECT s.name FROM pg_settings s WHERE context <> 'user')
-    GROUP BY 1, 2, 3, members HAVING count(*) = members
+    GROUP BY rolname, name, value, members HAVING count(*) = members
 """
 _IN_FILES = """
     SELECT s.name, f.setting FROM pg_file_settings f JOIN pg_settings s ON lower(s.name) = lower(f.name)

@@ -36,12 +36,15 @@ ON_PARAMETERS = """
 
 # Several grantors can have given the same privilege.
 _GRANTS = """
-    SELECT kind || ' ' || name, pg_get_userbyid(nullif(grantee, 0)), privilege_type, bool_or(is_grantable), column_name
+    SELECT kind || ' ' || name AS granted_on, pg_get_userbyid(nullif(grantee, 0)) AS grantee_name, privilege_type,
+           bool_or(is_grantable), column_name
     FROM {objects} object (kind, name, column_name, owner, acl),
          aclexplode(nullif(acl, '{{}}'))
     WHERE {condition}
-    GROUP BY 1, 2, 3, 5 ORDER BY 1, 2 NULLS FIRST, 3, 5
+    GROUP BY granted_on, grantee_name, privilege_type, column_name
+    ORDER BY granted_on, grantee_name NULLS FIRST, privilege_type, column_name
 """
+# An entry for all schemas replaces PostgreSQL's own defaults, so those are listed too, with `is_built_in`.
 _DEFAULT_GRANTS = """
     SELECT CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'FUNCTIONS'
                               WHEN 'T' THEN 'TYPES' WHEN 'n' THEN 'SCHEMAS' WHEN 'L' THEN 'LARGE OBJECTS' END,

@@ -30,17 +30,19 @@ _SEQUENCES = """
     FROM pg_sequence JOIN pg_class c ON c.oid = seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE c.relkind = 'S' AND ({condition})
       AND NOT (c.relpersistence = 'u' AND pg_is_in_recovery())  -- A standby cannot read these.
-    ORDER BY 2, 3
+    ORDER BY n.nspname, c.relname
 """
+# One row for each column of the tables $1 and each sequence that feeds it.
 _USES = f"""
-    SELECT relation, sequence, attname, atttypid::regtype::text,
-           typoutput = ANY ('{{int2out,int4out,int8out}}'::regproc[]),  -- also of a domain
+    SELECT relation, sequence, attname, atttypid::regtype::text AS column_type,
+           typoutput = ANY ('{{int2out,int4out,int8out}}'::regproc[]) AS is_integer,  -- also of a domain
            bool_or(link <> 'n') AS is_owned, bool_or(link = 'i')
     FROM ({FED_COLUMNS}) fed, LATERAL (
         SELECT attname, atttypid, typoutput FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
         WHERE attrelid = relation AND attnum = number OFFSET 0) a
     WHERE relation = ANY ($1::oid[]) AND (SELECT true FROM pg_sequence WHERE seqrelid = sequence)
-    GROUP BY 1, 2, 3, 4, 5, number ORDER BY is_owned DESC, number, sequence DESC
+    GROUP BY relation, sequence, attname, column_type, is_integer, number
+    ORDER BY is_owned DESC, number, sequence DESC
 """
 # By OID, because the sequence's owner could put a view under its name, whose functions would run as the caller.
 _IF_BEHIND = """

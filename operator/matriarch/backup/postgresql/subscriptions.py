@@ -44,7 +44,7 @@ async def disable(
             WHERE d.oid = s.subdbid AND (s.subenabled OR s.subslotname IS NOT NULL)
               AND ($2::text[] IS NULL OR d.datname = ANY ($2))
             RETURNING d.datname::text, s.subname::text)
-        SELECT * FROM changed ORDER BY 1, 2
+        SELECT * FROM changed ORDER BY datname, subname
         """,
         own,
         databases,
@@ -56,14 +56,14 @@ async def disable_replaced(session: asyncpg.Connection, old: str, new: str) -> N
     """Disable the subscriptions of database `old`, which `new` replaces, and clear slot names that `new` also uses."""
     await session.execute(
         """
-        WITH those AS (
+        WITH named AS (
             SELECT s.oid, datname, subslotname FROM pg_catalog.pg_subscription s
             JOIN pg_catalog.pg_database d ON d.oid = s.subdbid)
         UPDATE pg_catalog.pg_subscription s
         SET subenabled = false, subslotname = CASE
-            WHEN NOT EXISTS (SELECT FROM those n WHERE n.datname = $2 AND n.subslotname = s.subslotname)
+            WHEN NOT EXISTS (SELECT FROM named n WHERE n.datname = $2 AND n.subslotname = s.subslotname)
             THEN s.subslotname END
-        FROM those WHERE those.oid = s.oid AND those.datname = $1
+        FROM named WHERE named.oid = s.oid AND named.datname = $1
         """,
         old,
         new,

@@ -56,6 +56,7 @@ _EXTENSIONS = """
            v.trusted
     FROM pg_available_extensions e JOIN versions v ON (v.name, v.version) = (e.name, e.default_version)
 """
+# The schemas in which only superusers can create objects, and only they own functions, operators and types.
 _PRIVATE_SCHEMAS = """
     WITH superusers AS (SELECT oid FROM pg_roles WHERE rolsuper)
     SELECT nspname FROM pg_namespace WHERE nspowner IN (TABLE superusers)
@@ -65,6 +66,7 @@ _PRIVATE_SCHEMAS = """
               UNION SELECT oprnamespace FROM pg_operator WHERE oprowner NOT IN (TABLE superusers)
               UNION SELECT typnamespace FROM pg_type WHERE typowner NOT IN (TABLE superusers))
 """
+# The columns of table `c` with one of the audit's marks, each of which is a grantable column privilege.
 _MARKED = f"""ARRAY(
     SELECT attname FROM pg_attribute, aclexplode(attacl) WHERE attrelid = c.oid AND NOT attisdropped
        AND grantee = to_regrole('{AUDIT_OWNER}') AND is_grantable AND privilege_type = '{{}}')
@@ -83,6 +85,7 @@ _POLICIES = f"""
     SELECT polrelid, polname, coalesce(obj_description(oid, 'pg_policy'), ''), {DEFINITION}
     FROM pg_policy WHERE polrelid = ANY ($1)
 """  # noqa: S608 - made of constants
+# The functions' sources, provided that their owner and settings ($1) are intact and the event triggers $2 are enabled.
 _PARTITION_FUNCTIONS = f"""
     SELECT proname, prosrc FROM pg_proc JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_roles r ON r.oid = proowner
     WHERE nspname = '{ROW_SECURITY_SCHEMA}' AND rolsuper AND nspowner = proowner AND proconfig = $1
@@ -92,9 +95,10 @@ _PARENTS = """
     SELECT c.oid, nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE format('%s.%s', nspname, relname) = ANY ($1) AND (relhassubclass OR c.oid = ANY ($2))
 """
+# For each table: whether a partition needs a repair that the owner can make, and the partitions that it cannot alter.
 _REPAIRS = f"""
     SELECT root, bool_or(is_alterable), array_agg(DISTINCT oid::regclass::text) FILTER (WHERE NOT is_alterable)
-    FROM ({partitions.REPAIRS}) repairs GROUP BY 1
+    FROM ({partitions.REPAIRS}) repairs GROUP BY root
 """  # noqa: S608 - made of constants
 # In tgargs, each argument is in the database's encoding and ends with a zero byte.
 _TRIGGERS = """
@@ -107,6 +111,11 @@ _TRIGGERS = """
     JOIN pg_proc p ON p.oid = tgfoid JOIN pg_namespace f ON f.oid = pronamespace
     WHERE tgname = ANY ($1) AND relpersistence <> 't'
 """
+# One row if the log exists in schema $1. Its columns are:
+#   1. the trigger function's source, or NULL if that function or the redacting one is not as it was installed
+#   2. whether the log has the right owner, the writer can insert, and the role $2 can read
+#   3. the other roles that can change the log
+#   4. the log's comment
 _AUDIT_LOG = f"""
     SELECT (SELECT prosrc FROM pg_proc WHERE pronamespace = n.oid AND proname = '{audit.FUNCTION}' AND pronargs = 0
               AND prosecdef AND proconfig = $3 AND proowner = '{AUDIT_WRITER}'::regrole AND EXISTS (
@@ -199,12 +208,13 @@ async def _read_partitions(
     parents = {row[0]: TableName(*row[1:]) for row in await connection.fetch(_PARENTS, names, hypertables)}
     if not parents:
         return {}
+
     async with connection.transaction():
         set_statements = [f"SET LOCAL {name} = {value}" for name, value in partitions.SETTINGS.items()]
         await connection.execute("; ".join(set_statements))
         rows = await connection.fetch(_REPAIRS, list(parents), names, hypertables, owner)
-    outdated = {row[0] for row in rows if row[1]}
-    unprotectable = {row[0]: row[2] for row in rows}
+    outdated = {root for root, is_repairable, _ in rows if is_repairable}
+    unprotectable = {root: unalterable for root, _, unalterable in rows}
     return {
         name: replace(
             tables[name],
@@ -224,5 +234,6 @@ async def _read_audit_log(connection: Connection, settings: Audit, owner: str) -
     if row is None:
         return None
     expired = settings.retention_days > 0 and bool(await connection.fetch(audit.expired_entries(settings, 1)))
-    _, _, recorded = row[3].partition(audit.EXPECTED_PREFIX)
-    return AuditLog(row[0], row[1], tuple(row[2]), expired, json.loads(recorded or "{}"))
+    function_source, has_privileges, writers, comment = row
+    _, _, recorded = comment.partition(audit.EXPECTED_PREFIX)
+    return AuditLog(function_source, has_privileges, tuple(writers), expired, json.loads(recorded or "{}"))

@@ -17,10 +17,13 @@ _JOBS = """
     SELECT coalesce(jobname, jobid::text), username, left(command, 10000) FROM cron.job
     WHERE active AND database = $1 ORDER BY jobid LIMIT 500
 """
+# The tables with the schemas $1 and the names $2.
 _LISTED = """
     SELECT c.*, nspname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE (nspname, relname) IN (SELECT * FROM unnest($1::name[], $2::name[]))
 """
+# Each of the roles $3, with the listed tables of which it cannot see all rows. `applicable` has a row for each role,
+# policy and command (r, w and d in pg_policy). Role 0 is PUBLIC.
 # A role sees all rows if, for SELECT, UPDATE and DELETE, a policy allows them all and no restrictive one applies.
 _FILTERED = f"""
     WITH applicable AS (
@@ -33,18 +36,20 @@ _FILTERED = f"""
         SELECT count(DISTINCT command) FILTER (WHERE polpermissive AND allows_all) = 3
                AND count(*) FILTER (WHERE NOT polpermissive AND NOT allows_all) = 0
         FROM applicable WHERE role = r.oid AND polrelid = t.oid)
-    ORDER BY 2, 3
+    ORDER BY nspname, relname
 """  # noqa: S608 - made of constants
 _POLICY_CODE = f"""
     SELECT pg_get_expr(polqual, polrelid) FROM pg_policy WHERE polrelid IN (SELECT oid FROM ({_LISTED}) t)
 """  # noqa: S608 - made of constants
+# The custom variables, such as app.tenant, that each of the roles $1 gets at login, as `; SET name`.
 _ROLE_SETTINGS = """
     SELECT rolname, string_agg('; SET ' || split_part(item, '=', 1), '') FROM pg_db_role_setting
     JOIN pg_roles r ON setrole IN (0, r.oid), unnest(setconfig) item
     WHERE rolname = ANY ($1) AND item ~ '^[^=]+[.][^=]+=.'
       AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
-    GROUP BY 1
+    GROUP BY rolname
 """
+# The code of the user-defined functions and views with the names $1. A function's settings follow as SET statements.
 # Code that runs as an owner who bypasses the policies is left out, and so is that of extensions.
 _DEFINITIONS = """
     WITH exempt AS (SELECT oid FROM pg_roles WHERE rolsuper OR rolbypassrls), objects (name, class, id, code) AS (
@@ -57,7 +62,7 @@ _DEFINITIONS = """
         WHERE lower(relname) = ANY ($1) AND oid >= 16384 AND relkind IN ('v', 'm') AND relowner NOT IN (TABLE exempt))
     SELECT name, left(string_agg(code, ';'), 50000) FROM objects
     WHERE NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (class, id, 'e'))
-    GROUP BY 1 LIMIT 200
+    GROUP BY name LIMIT 200
 """
 
 

@@ -19,6 +19,7 @@ FROM pg_database d WHERE datname = current_database()
 
 _SCHEMAS = "SELECT nspname, pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = ANY($1)"
 
+# The last column is the table that owns a sequence.
 _RELATIONS = """
 SELECT c.oid, CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, nspname, relname, pg_get_userbyid(relowner),
        (SELECT min(t.relname) FROM pg_depend JOIN pg_class t ON t.oid = refobjid
@@ -41,10 +42,12 @@ _RELATION_PRIVILEGES = """
 SELECT rolname, privileges, array_agg(oid) FROM (
     SELECT rolname, c.oid, array_agg(privilege_type ORDER BY privilege_type) AS privileges
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, aclexplode(relacl) JOIN pg_roles r ON r.oid = grantee
-    WHERE nspname = ANY($1) AND rolname = ANY($2) AND grantor = relowner AND grantee <> relowner GROUP BY 1, 2
-) held GROUP BY 1, 2
+    WHERE nspname = ANY($1) AND rolname = ANY($2) AND grantor = relowner AND grantee <> relowner
+    GROUP BY rolname, c.oid
+) held GROUP BY rolname, privileges
 """
 
+# Privileges on schemas, and default privileges in them. For the latter, `name` is the role that creates the objects.
 _OTHER_PRIVILEGES = """
 SELECT rolname, kind, nspname, name, array_agg(privilege_type) FROM (
     SELECT 'SCHEMA' AS kind, nspname, '' AS name, nspowner AS owner, nspacl AS acl FROM pg_namespace
@@ -53,7 +56,8 @@ SELECT rolname, kind, nspname, name, array_agg(privilege_type) FROM (
            defaclrole, defaclacl
     FROM pg_default_acl JOIN pg_namespace n ON n.oid = defaclnamespace WHERE defaclobjtype IN ('r', 'S')
 ) objects, aclexplode(acl) JOIN pg_roles r ON r.oid = grantee
-WHERE nspname = ANY($1) AND rolname = ANY($2) AND grantor = owner AND grantee <> owner GROUP BY 1, 2, 3, 4
+WHERE nspname = ANY($1) AND rolname = ANY($2) AND grantor = owner AND grantee <> owner
+GROUP BY rolname, kind, nspname, name
 """
 
 
@@ -87,11 +91,13 @@ async def read_database(connection: Connection, roles: Collection[str], schemas:
         on_others = await connection.fetch(_OTHER_PRIVILEGES, schemas, roles)
         delegated = {oid: frozenset(held) for oid, held in await connection.fetch(EXTENSION_RELATIONS)}
         extension_schemas = await connection.fetch(EXTENSION_SCHEMAS)
+
     targets = {row[0]: Target("TABLE", *row[1:3]) for row in partition_rows}
     relations: dict[str, list[Relation]] = defaultdict(list)
     for oid, kind, schema, name, relation_owner, table in relation_rows:
         targets[oid] = Target(kind, schema, name)
         relations[schema].append(Relation(targets[oid], relation_owner, table, delegated.get(oid)))
+
     privileges: dict[str, dict[Target, frozenset[str]]] = defaultdict(dict)
     for role, held, oids in on_relations:
         privileges[role] |= dict.fromkeys((targets[oid] for oid in oids if oid in targets), frozenset(held))

@@ -31,12 +31,13 @@ SET pg_stat_statements.track = none
 _CONNECTION_LOST = ("08", "57P", "25006")  # SQLSTATE prefixes that `open_session` reports as Unavailable
 _CONTENTION = ("55P03", "57014", "40", "XX000")  # timeouts, deadlocks and "tuple concurrently updated"
 
+# The databases in which the roles $1 have objects or privileges, and whether they own anything there.
 # Default privileges count as owned objects, but contain no data.
 _DEPENDENCIES = """
 SELECT datname, bool_or(deptype = 'o' AND classid <> 'pg_default_acl'::regclass) AS owns
 FROM pg_shdepend JOIN pg_roles r ON r.oid = refobjid
 LEFT JOIN pg_database d ON d.oid = CASE classid WHEN 'pg_database'::regclass THEN objid ELSE dbid END
-WHERE refclassid = 'pg_authid'::regclass AND rolname = ANY($1) GROUP BY 1
+WHERE refclassid = 'pg_authid'::regclass AND rolname = ANY($1) GROUP BY datname
 """
 _FAIL_IF_OWNER = """
 BEGIN
@@ -74,6 +75,7 @@ async def apply_roles(
         outcomes[role.name].absences.append(set())
     async with connect(home) as connection:
         await _define(connection, desired, outcomes)
+
     by_database = defaultdict(list)
     for role in desired:
         if outcomes[role.name].is_defined:
@@ -105,6 +107,7 @@ async def drop_role(connect: Connect, home: str, name: str) -> None:
         )
     if not names:
         return
+
     roles = ", ".join(map(quote, names))
     # An object that was created since the check keeps its owner: a SECURITY DEFINER function or a view would act with
     # the privileges of any role that took it over. DROP OWNED then removes only privileges.
@@ -120,6 +123,7 @@ async def drop_role(connect: Connect, home: str, name: str) -> None:
 
 
 async def _define(connection: Connection, desired: Sequence[DesiredRole], outcomes: Mapping[str, Outcome]) -> None:
+    """Create or alter the roles, and then set their memberships."""
     roles = await read_roles(connection)
     plans = await asyncio.to_thread(lambda: [definition_changes(role, roles) for role in desired])  # hashes passwords
     if any(plans):
@@ -131,6 +135,8 @@ async def _define(connection: Connection, desired: Sequence[DesiredRole], outcom
             outcome.failure = Verdict.stalled("SuperuserRefused", refusal)
         elif not await _apply(connection, changes, outcome):
             outcome.is_defined = False
+
+    # Read the roles again, because a membership can name one that was just created.
     if any(plans):
         roles = await read_roles(connection)
     for role in desired:
@@ -191,6 +197,7 @@ async def _apply(connection: Connection, changes: list[Change], outcome: Outcome
 
 
 async def _execute(connection: Connection, sql: str) -> Verdict | None:
+    """Run the SQL, and return why it failed, or None. A lost connection raises."""
     try:
         await connection.execute(sql)
     except asyncpg.PostgresError as error:

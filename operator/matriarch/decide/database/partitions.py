@@ -44,68 +44,113 @@ HYPERTABLES = """ARRAY(
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     JOIN _timescaledb_catalog.hypertable ON (schema_name, table_name) = (nspname, relname))"""
 
-_IS_COPY = "polname ~ '^matriarch_[0-9a-f]{16}_[0-9]+$'"
+_HASH_LENGTH = 16  # hexadecimal digits in a copy's name, which is matriarch_<hash>_<OID>
+_PREFIX_LENGTH = len("matriarch_") + _HASH_LENGTH
+_IS_COPY = f"polname ~ '^matriarch_[0-9a-f]{{{_HASH_LENGTH}}}_[0-9]+$'"
 _HAS_PARTMAN = "EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_partman')"
-# A subquery refers to the table by its name, so that name must stand for the partition's row. The whole row of a
-# partition has another type.
-_EXPRESSION = f"""
+
+
+def _policy_expression(qual: str) -> str:
+    """Return SQL that prints the column `qual` of pg_policy `p` as an expression that is valid on a partition.
+
+    The two patterns match the column's pg_node_tree text. `:varattno 0` is a reference to the whole row, which has
+    another type in a partition, so the copy raises an error instead. `SUBLINK` is a subquery. It refers to the table
+    by its name, so that name must stand for the partition's row.
+    """
+    return f"""
     CASE WHEN NOT polpermissive AND {_HAS_PARTMAN} THEN '(SELECT {SCHEMA}.in_pg_partman()) OR ' ELSE '' END ||
-    CASE WHEN {{0}}::text ~ ':varattno 0 ' THEN '{SCHEMA}.refuse_partition()'
-         WHEN {{0}}::text ~ 'SUBLINK' THEN format('(SELECT %s FROM (SELECT %s) %I)', pg_get_expr({{0}}, polrelid), (
+    CASE WHEN {qual}::text ~ ':varattno 0 ' THEN '{SCHEMA}.refuse_partition()'
+         WHEN {qual}::text ~ 'SUBLINK' THEN format('(SELECT %s FROM (SELECT %s) %I)', pg_get_expr({qual}, polrelid), (
              SELECT string_agg(quote_ident(attname), ', ' ORDER BY attname) FROM pg_attribute
              WHERE attrelid = polrelid AND attnum IN (
                  SELECT refobjsubid FROM pg_depend WHERE (classid, objid, refobjid) = (p.tableoid, p.oid, polrelid))
          ), (SELECT relname FROM pg_class WHERE oid = polrelid))
-         ELSE pg_get_expr({{0}}, polrelid) END"""
+         ELSE pg_get_expr({qual}, polrelid) END"""
 
-REPAIRS = f"""
-WITH RECURSIVE roots AS (
+
+# The CTEs of REPAIRS follow. Their text is stored in a function, so any edit replaces that in every database.
+#   $1  the tables that have changed
+#   $2  the names of the tables that the spec lists
+#   $3  the hypertables
+#   $4  the role that would run the statements
+
+# The tables whose row security is passed down: those in the spec, and those with a policy from the operator.
+_ROOTS = f"""roots AS (
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE format('%s.%s', nspname, relname) = ANY ($2::text[])
     UNION SELECT polrelid FROM pg_policy p JOIN pg_description ON (classoid, objoid) = (p.tableoid, p.oid)
     WHERE description ^@ {literal(POLICY_MARK)}
-), with_own_policies AS (
+)"""
+
+_WITH_OWN_POLICIES = f"""with_own_policies AS (
     SELECT polrelid FROM pg_policy WHERE NOT {_IS_COPY}
-), tree (root, oid, source, is_affected) AS (
+)"""
+
+# Each root and its descendants. `source` is the nearest ancestor with policies of its own, or else the root.
+# `is_affected` means that the table or one of its ancestors has changed.
+_TREE = """tree (root, oid, source, is_affected) AS (
     SELECT oid, oid, oid, oid = ANY ($1::oid[]) FROM roots WHERE oid <> ALL ($3::oid[])
     UNION
     SELECT root, inhrelid, CASE WHEN oid IN (TABLE with_own_policies) THEN oid ELSE source END,
            is_affected OR inhrelid = ANY ($1)
     FROM tree JOIN pg_inherits ON inhparent = oid WHERE inhrelid NOT IN (TABLE roots)
-), partitions AS MATERIALIZED (
+)"""
+
+# One row for each affected descendant. It can have several sources through multiple inheritance. `is_enabled` and
+# `is_forced` (columns 6 and 7) are its current flags, while `enable` and `force` are those of its roots.
+_PARTITIONS = """partitions AS MATERIALIZED (
     SELECT c.oid, min(root) AS root, array_agg(source) AS sources, c.oid IN (TABLE with_own_policies) AS has_own,
            c.relkind <> 'f' AND pg_has_role($4::name, c.relowner, 'USAGE') AS is_alterable,
            c.relrowsecurity AS is_enabled, c.relforcerowsecurity AS is_forced,
            bool_or(r.relrowsecurity) AS enable, bool_or(r.relforcerowsecurity) AS force
     FROM tree JOIN pg_class c USING (oid) JOIN pg_class r ON r.oid = root WHERE c.oid <> root
     GROUP BY 1, c.relkind, c.relowner, 6, 7 HAVING bool_or(is_affected)
-), definitions AS MATERIALIZED (
+)"""
+
+# Each policy of a source, as the text that follows `CREATE POLICY name ON table`.
+_DEFINITIONS = f"""definitions AS MATERIALIZED (
     SELECT polrelid, concat(
         'AS ', CASE WHEN polpermissive THEN 'PERMISSIVE' ELSE 'RESTRICTIVE' END,
         ' FOR ', CASE polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE'
                              WHEN 'd' THEN 'DELETE' ELSE 'ALL' END,
         ' TO ', (SELECT string_agg(role, ', ' ORDER BY role) FROM unnest(polroles) id,
                      coalesce(nullif(id, 0)::regrole::text, 'PUBLIC') role),
-        ' USING (' || {_EXPRESSION.format("polqual")} || ')',
-        ' WITH CHECK (' || {_EXPRESSION.format("polwithcheck")} || ')') AS definition
+        ' USING (' || {_policy_expression("polqual")} || ')',
+        ' WITH CHECK (' || {_policy_expression("polwithcheck")} || ')') AS definition
     FROM pg_policy p WHERE polrelid IN (SELECT unnest(sources) FROM partitions) AND NOT {_IS_COPY}
-), desired AS (
-    SELECT oid, definition, 'matriarch_' || left(encode(sha256(textsend(definition)), 'hex'), 16) AS prefix FROM (
+)"""
+
+# The copies that each partition should have: its sources' policies unless it has its own, and one for pg_partman.
+_DEFINITION_HASH = f"left(encode(sha256(textsend(definition)), 'hex'), {_HASH_LENGTH})"
+_DESIRED = f"""desired AS (
+    SELECT oid, definition, 'matriarch_' || {_DEFINITION_HASH} AS prefix FROM (
         SELECT oid, definition FROM partitions JOIN definitions ON polrelid = ANY (sources) WHERE NOT has_own
         UNION SELECT oid, 'USING ((SELECT {SCHEMA}.in_pg_partman()))' FROM partitions WHERE enable AND {_HAS_PARTMAN}
     ) each
-), copies AS (
-    SELECT polrelid AS oid, polname, left(polname, 26) AS prefix,
-           row_number() OVER (PARTITION BY polrelid, left(polname, 26) ORDER BY oid) > 1 AS is_duplicate
+)"""
+
+# The copies that exist. Equal prefixes mean equal definitions.
+_COPIES = f"""copies AS (
+    SELECT polrelid AS oid, polname, left(polname, {_PREFIX_LENGTH}) AS prefix,
+           row_number() OVER (PARTITION BY polrelid, left(polname, {_PREFIX_LENGTH}) ORDER BY oid) > 1 AS is_duplicate
     FROM pg_policy WHERE {_IS_COPY} AND polrelid IN (SELECT oid FROM partitions)
-), flags (oid, enable, force) AS (
+)"""
+
+# The flags that each partition should have: those of its roots, and its current ones too if it keeps them.
+_WAS_CHANGED = "oid = ANY ($1)"
+_KEEPS_FLAGS = f"(has_own OR {_WAS_CHANGED})"
+_IS_PROTECTED = "(has_own OR oid IN (SELECT oid FROM copies) OR oid NOT IN (SELECT oid FROM desired))"
+_FLAGS = f"""flags (oid, enable, force) AS (
     -- A migration may lift FORCE on a partition that is already protected. One with its own policies loses no flag.
-    SELECT oid, enable OR is_enabled AND (has_own OR oid = ANY ($1)),
-           CASE WHEN oid = ANY ($1) AND is_enabled
-                     AND (has_own OR oid IN (SELECT oid FROM copies) OR oid NOT IN (SELECT oid FROM desired))
-                THEN is_forced ELSE force OR is_forced AND (has_own OR oid = ANY ($1)) END
+    SELECT oid, enable OR is_enabled AND {_KEEPS_FLAGS},
+           CASE WHEN {_WAS_CHANGED} AND is_enabled
+                     AND {_IS_PROTECTED}
+                THEN is_forced ELSE force OR is_forced AND {_KEEPS_FLAGS} END
     FROM partitions
-), repairs (oid, statement) AS (
+)"""
+
+# The statements that correct the flags, drop obsolete and duplicate copies, and create the missing ones.
+_STATEMENTS = """repairs (oid, statement) AS (
     SELECT oid, format('ALTER TABLE %s %s ROW LEVEL SECURITY, %s ROW LEVEL SECURITY', oid::regclass,
                        CASE WHEN f.enable THEN 'ENABLE' ELSE 'DISABLE' END,
                        CASE WHEN f.force THEN 'FORCE' ELSE 'NO FORCE' END)
@@ -116,11 +161,16 @@ WITH RECURSIVE roots AS (
     UNION ALL
     SELECT oid, format('CREATE POLICY %s_%s ON %s %s', prefix, oid, oid::regclass, definition)
     FROM desired LEFT JOIN copies USING (oid, prefix) WHERE polname IS NULL
+)"""
+
+_CTES = ", ".join(
+    (_ROOTS, _WITH_OWN_POLICIES, _TREE, _PARTITIONS, _DEFINITIONS, _DESIRED, _COPIES, _FLAGS, _STATEMENTS)
 )
+REPAIRS = f"""
+WITH RECURSIVE {_CTES}
 SELECT root, oid, is_alterable, statement FROM repairs JOIN partitions USING (oid) ORDER BY oid, statement
 """
-"""The statements for the partitions at and below the tables $1. The spec lists the tables $2, $3 are the hypertables,
-and the role $4 would run the statements."""
+"""Selects the statements that repair the partitions at and below the changed tables."""
 
 _PROTECT = """
 DECLARE
@@ -202,19 +252,29 @@ def listed_tables(desired: DesiredDatabase) -> list[str]:
 
 
 def plan_partition_triggers(desired: DesiredDatabase, facts: DatabaseFacts) -> Plan:
-    """An empty database stays empty, so that a backup can still be restored into it."""
+    """Return the change that installs or updates the functions and event triggers, if one is needed.
+
+    An empty database stays empty, so that a backup can still be restored into it.
+    """
     exists = SCHEMA in facts.schemas
     if not exists and not any(entry.policies and entry.table in facts.tables for entry in desired.row_security):
         return []
+
     protect = _PROTECT.format(
         has_timescaledb=HAS_TIMESCALEDB,
         hypertables=HYPERTABLES,
         repairs=literal(REPAIRS),
         tables=", ".join(map(literal, listed_tables(desired))),
     )
-    sources = dict(zip(_SIGNATURES, (protect, _ON_DDL, _IN_PARTMAN, _REFUSE), strict=True))
+    sources = {
+        "protect_partitions": protect,
+        "on_ddl": _ON_DDL,
+        "in_pg_partman": _IN_PARTMAN,
+        "refuse_partition": _REFUSE,
+    }
     if sources.items() <= facts.partition_functions.items():
         return []
+
     statements = [
         f"CREATE SCHEMA IF NOT EXISTS {SCHEMA}",
         f"ALTER SCHEMA {SCHEMA} OWNER TO CURRENT_USER",

@@ -19,6 +19,9 @@ MAX_TEXT_BYTES = 4096
 
 _SYSTEM = f"(NOT {CLIENT_SESSION} OR {OWN_SESSION})"
 
+# The sessions that wait for a lock (`waiting`), block another (`blocking`), run a statement, or have been idle in a
+# transaction for a second. Those at the head of a chain of waits come first, so that the limit $1 keeps them.
+#
 # pg_locks shows the waits of all roles, while pg_stat_activity hides those of other roles. A parallel worker's wait
 # counts as its leader's. The text is read as bytes, because it has the encoding of the session's own database.
 # A statement that may have failed gets no text: after a misplaced quote, as in 'O'Brien', values look like names.
@@ -26,7 +29,8 @@ _SESSIONS = rf"""
     WITH waiting AS MATERIALIZED (
         SELECT pid, pg_blocking_pids(pid) AS blocked_by, extract(epoch FROM clock_timestamp() - since) AS seconds
         FROM (SELECT coalesce(leader_pid, pid) AS pid, min(waitstart) AS since
-              FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted GROUP BY 1 ORDER BY 2 LIMIT 500) l),
+              FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted
+              GROUP BY coalesce(leader_pid, pid) ORDER BY since LIMIT 500) l),
     blocking AS (SELECT unnest(blocked_by) FROM waiting)
     SELECT pid, {ID} AS id, datname AS database, usename AS role, application_name AS application, state,
            round(extract(epoch FROM clock_timestamp() - since)::numeric, 3)::float8 AS age_seconds,
@@ -46,6 +50,7 @@ _SESSIONS = rf"""
            OR state NOT IN ('idle', 'disabled') AND since < now() - interval '1 second'))
     ORDER BY pid IN (TABLE blocking) AND w.pid IS NULL DESC, state = 'active' DESC, since LIMIT $1
 """
+# Counts the sessions that this role may not see, and those with track_activities off.
 _UNSEEN = f"""
     SELECT count(*) FILTER (WHERE backend_type IS NULL), count(*) FILTER (WHERE state = 'disabled')
     FROM pg_stat_activity WHERE NOT {_SYSTEM}

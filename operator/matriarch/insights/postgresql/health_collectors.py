@@ -30,12 +30,13 @@ _CONNECTION_LIMITS = f"""
     FROM clients
     UNION ALL
     SELECT 'database', d.datname::text, count(*), datconnlimit FROM clients JOIN pg_database d ON d.oid = datid
-    WHERE datconnlimit > 0 GROUP BY 2, 4
+    WHERE datconnlimit > 0 GROUP BY d.datname::text, datconnlimit
     UNION ALL
     SELECT 'role', rolname::text, count(*), rolconnlimit FROM clients JOIN pg_roles r ON r.oid = usesysid
-    WHERE rolconnlimit > 0 AND NOT rolsuper GROUP BY 2, 4
+    WHERE rolconnlimit > 0 AND NOT rolsuper GROUP BY rolname::text, rolconnlimit
     LIMIT 1000
 """
+# A connection limit of -2 marks a database whose DROP was interrupted.
 _AGES = """
     SELECT datname AS database, counter, age, current_setting(setting)::int AS freeze_max_age,
            datallowconn AS allows_connections
@@ -72,7 +73,7 @@ _DEAD_ROWS = f"""
                                                pg_stat_get_last_autovacuum_time(c.oid)))::float8 AS seconds_since_vacuum
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE relkind IN ('r', 'm') AND {USER_SCHEMA} AND pg_stat_get_dead_tuples(c.oid) > 0
-    ORDER BY 2 DESC LIMIT 100
+    ORDER BY dead_rows DESC LIMIT 100
 """
 _LARGE_RELATIONS = f"""
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_am m ON m.oid = relam
@@ -81,6 +82,7 @@ _LARGE_RELATIONS = f"""
     ORDER BY relpages DESC LIMIT 200
 """
 # A row needs its data, a header, a line pointer and padding. Relations with a column without statistics are left out.
+# That overhead is taken as 16 bytes in an index and 32 in a table. Their default fill factors are 90 and 100.
 _RELATION_SIZES = """
     SELECT c.oid::regclass::text AS name, c.relkind = 'i' AS is_index,
            c.relpages::bigint * current_setting('block_size')::int AS size_bytes,
@@ -108,6 +110,7 @@ _SEQUENCES = f"""
 """
 # A sequence feeds a column through its default or as its identity. `OFFSET 0` fixes the join order, which the planner
 # gets wrong when thousands of tables were created after the catalogs were last analyzed.
+# `fed` is the narrowest integer column among those `uses`, because it overflows first.
 _SEQUENCE_USES = """
     SELECT seqrelid::regclass::text AS name, seqstart AS start, seqincrement AS increment, seqmin AS minimum,
            seqmax AS maximum, seqcycle AS cycles, fed.*, pg_sequence_last_value(seqrelid) AS last_value

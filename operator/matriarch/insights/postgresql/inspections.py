@@ -31,24 +31,41 @@ _SIZES = f"""
 _WAL_SIZE = "SELECT 'pg_wal', 'wal', sum(size)::bigint FROM pg_ls_waldir()"
 
 _CONNECTION_COLUMNS = (
-    *("database", "role", "application", "state", "connections", "waitingForLock", "oldestTransactionSeconds"),
+    "database",
+    "role",
+    "application",
+    "state",
+    "connections",
+    "waitingForLock",
+    "oldestTransactionSeconds",
 )
 _CONNECTIONS = f"""
     SELECT datname, usename, application_name, state, count(*),
            count(*) FILTER (WHERE pid IN (SELECT pid FROM pg_locks WHERE NOT granted)),
            round(extract(epoch FROM now() - min(xact_start))::numeric, 1)::float8
     FROM ({CLIENTS} AND pid <> pg_backend_pid()) clients
-    GROUP BY 1, 2, 3, 4 ORDER BY 5 DESC, 1, 2, 3, 4 LIMIT {MAX_ROWS}
+    GROUP BY datname, usename, application_name, state
+    ORDER BY count(*) DESC, datname, usename, application_name, state LIMIT {MAX_ROWS}
 """
 
 # Measuring a relation opens it, which takes memory in the backend and waits for exclusive locks. Therefore estimates
 # select the largest relations, and only those that are not locked are measured.
 _LOCKED = f"locked AS MATERIALIZED ({LOCKED_TABLES})"
 _TABLE_COLUMNS = (
-    *("database", "table", "sizeBytes", "indexBytes", "estimatedRows", "deadRows", "sequentialScans"),
-    *("sinceVacuumSeconds", "sinceAnalyzeSeconds", "vacuum", "locked"),
+    "database",
+    "table",
+    "sizeBytes",
+    "indexBytes",
+    "estimatedRows",
+    "deadRows",
+    "sequentialScans",
+    "sinceVacuumSeconds",
+    "sinceAnalyzeSeconds",
+    "vacuum",
+    "locked",
 )
-_OPTION = "coalesce(options ->> '{0}', current_setting('{0}'))::float8"
+_OPTION = "coalesce(options ->> '{0}', current_setting('{0}'))::float8"  # a table's option, or the server's
+# relpages can be stale, so `largest` also estimates pages from live rows: 100 per table page, 400 per index page.
 _TABLES = f"""
     WITH {_LOCKED}, largest AS MATERIALIZED (
         SELECT c.oid, c.reltuples, c.reloptions, c.relpages::bigint + coalesce(toast.relpages, 0) AS pages,

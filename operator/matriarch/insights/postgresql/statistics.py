@@ -82,6 +82,8 @@ SELECT current_setting('max_connections')::int - current_setting('superuser_rese
        - coalesce(current_setting('reserved_connections', true)::int, 0),
        current_setting('autovacuum_freeze_max_age')::int"""
 
+# `ranges` has each sequence's bounds, capped by its column if that is a smallint (type 21) or an integer (type 23).
+# `uses` reads how much of each range is used.
 # Each read takes an entry in the shared lock table, which is why only the 500 smallest ranges are read.
 FULLEST_SEQUENCES = f"""
 WITH ranges AS MATERIALIZED (
@@ -156,7 +158,7 @@ async def read_snapshot(connection: Connection, server: Server, now: float) -> S
     query = f"""SELECT d.datname, s.queryid::text, sum(s.calls)::bigint, sum(s.total_exec_time),
                        sum(s.rows)::bigint, sum(s.shared_blks_hit + s.shared_blks_read)::bigint
                 {_STATEMENTS.format(schema=schema, with_text="false")}
-                GROUP BY 1, 2 ORDER BY 4 DESC LIMIT {MAX_STATEMENTS}"""
+                GROUP BY d.datname, s.queryid::text ORDER BY sum(s.total_exec_time) DESC LIMIT {MAX_STATEMENTS}"""
     try:
         async with savepoint(connection):
             rows = await connection.fetch(query, server.databases)
@@ -179,9 +181,10 @@ async def read_snapshot(connection: Connection, server: Server, now: float) -> S
 async def read_texts(connection: Connection, server: Server, keys: Collection[Key]) -> dict[Key, StatementText]:
     """Read the texts of some statements. They can still contain literal values."""
     source = _STATEMENTS.format(schema=await _statements_schema(connection, server), with_text="true")
-    query = f"""SELECT DISTINCT ON (1, 2) d.datname, s.queryid::text, coalesce(r.rolname, ''), left(s.query, 20000)
+    query = f"""SELECT DISTINCT ON (d.datname, s.queryid::text)
+                       d.datname, s.queryid::text, coalesce(r.rolname, ''), left(s.query, 20000)
                 {source} AND s.queryid::text = ANY ($2) AND s.query IS NOT NULL
-                ORDER BY 1, 2, s.total_exec_time DESC"""
+                ORDER BY d.datname, s.queryid::text, s.total_exec_time DESC"""
     try:
         async with savepoint(connection):
             rows = await connection.fetch(query, server.databases, [id_ for _, id_ in keys])

@@ -38,11 +38,12 @@ SELECT datname, xact_commit + xact_rollback,
 
 # Only the statements of this session's role can be Matriarch's, so those of other roles are summed.
 _CALLS = r"""
-SELECT d.datname, CASE WHEN r.rolname = current_user THEN s.queryid::text ELSE '' END, sum(s.calls)::bigint
+SELECT d.datname, CASE WHEN r.rolname = current_user THEN s.queryid::text ELSE '' END AS own_query_id,
+       sum(s.calls)::bigint
   FROM {schema}.pg_stat_statements(false) s JOIN pg_database d ON d.oid = s.dbid
   LEFT JOIN pg_roles r ON r.oid = s.userid
  WHERE s.toplevel AND coalesce(r.rolname, '') NOT LIKE 'matriarch\_%' AND ($1::text[] IS NULL OR d.datname = ANY ($1))
- GROUP BY 1, 2"""
+ GROUP BY d.datname, own_query_id"""
 
 
 class _Reading(NamedTuple):
@@ -84,6 +85,8 @@ class Traffic:
         counts = {name: count - before.transactions.get(name, 0) for name, count in after.transactions.items()}
         if min(counts.values(), default=0) < 0:
             return None
+
+        # Cap each database's count at the application's statements, if the two readings of those are comparable.
         if after.generation is not None and after.generation == before.generation:
             changes = {key: new for key, calls in after.calls.items() if (new := calls - before.calls.get(key, 0)) > 0}
             statements: Counter[str] = Counter()
@@ -94,6 +97,7 @@ class Traffic:
                 # Statements that fail are not recorded, and a role can have tracking switched off.
                 is_untracked = not limits[name] and after.last_statement[name] > before.last_statement.get(name, 0)
                 counts[name] = count if is_untracked else min(count, limits[name])
+            # Carry over the statements without a transaction, but at most this interval's (`&` is the minimum).
             self._unmatched = (limits - Counter(counts)) & statements
         return sum(counts.values()) / (now - before.time)
 

@@ -34,15 +34,16 @@ _PLAIN_SESSIONS = """
     SELECT a.usename, host(a.client_addr), count(*)
     FROM pg_stat_activity a JOIN pg_stat_ssl s USING (pid) LEFT JOIN pg_stat_gssapi g USING (pid)
     WHERE NOT s.ssl AND g.encrypted IS NOT TRUE AND a.client_addr IS NOT NULL AND a.usename IS NOT NULL
-    GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2
+    GROUP BY a.usename, host(a.client_addr) ORDER BY count(*) DESC, a.usename, host(a.client_addr)
 """
+# OID 10 is the bootstrap superuser. `groups` has the role itself and all roles of which it is a member, at any depth.
 _ROLES = """
     SELECT rolname, rolsuper, rolcanlogin, oid = 10,
            ARRAY(WITH RECURSIVE held (id) AS (
                      SELECT r.oid UNION SELECT roleid FROM pg_auth_members JOIN held ON member = id)
                  SELECT pg_get_userbyid(id) FROM held) AS groups,
            oid IN (SELECT usesysid FROM pg_stat_activity WHERE pid <> pg_backend_pid()) IS TRUE AS is_connected
-    FROM pg_roles r WHERE rolcanlogin OR rolsuper ORDER BY 1
+    FROM pg_roles r WHERE rolcanlogin OR rolsuper ORDER BY rolname
 """
 # A rotation's login role has the setting `role`, and uses only the privileges of that role.
 _DATABASE_USERS = """
@@ -51,10 +52,12 @@ _DATABASE_USERS = """
         SELECT coalesce((SELECT substr(item, 6) FROM unnest(rolconfig) item WHERE item ^@ 'role='), rolname)
         FROM pg_stat_activity JOIN pg_roles login ON login.oid = usesysid
         WHERE datid = d.oid AND pid <> pg_backend_pid()))
-    ORDER BY 1
+    ORDER BY rolname
 """
 _VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolcanlogin"
 
+# `objects` has the ACL of each relation, column and routine. `grants` has what PUBLIC (grantee 0) was granted on them
+# after their installation, and its CREATE privilege on schemas and on the database.
 # pg_init_privs has the privileges that initdb and extensions set. Functions are executable by PUBLIC by default, so
 # only those that started with other privileges are of interest.
 _PUBLIC_GRANTS = """
@@ -84,15 +87,16 @@ _PUBLIC_GRANTS = """
     )
     SELECT kind, name, array_agg(DISTINCT privilege_type), is_catalog, pg_get_userbyid(owner),
            array_agg(DISTINCT privilege_type || columns)
-    FROM grants GROUP BY 1, 2, 4, 5 ORDER BY 1, 2
+    FROM grants GROUP BY kind, name, is_catalog, pg_get_userbyid(owner) ORDER BY kind, name
 """
 _PUBLIC_DEFAULTS = """
-    SELECT defaclrole::regrole::text, nullif(defaclnamespace, 0)::regnamespace::text,
-           CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' ELSE 'SCHEMAS' END,
+    SELECT defaclrole::regrole::text AS creator, nullif(defaclnamespace, 0)::regnamespace::text AS schema_name,
+           CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' ELSE 'SCHEMAS' END AS kind,
            array_agg(DISTINCT privilege_type)
     FROM pg_default_acl, aclexplode(defaclacl) WHERE grantee = 0 AND defaclobjtype IN ('r', 'S', 'n')
-    GROUP BY 1, 2, 3 ORDER BY 1, 2, 3
+    GROUP BY creator, schema_name, kind ORDER BY creator, schema_name, kind
 """
+# The columns are the fields of DefinerFunction. `substr(setting, 13)` is the value after `search_path=`.
 _DEFINER_FUNCTIONS = """
     SELECT p.oid::regprocedure::text, quote_ident(nspname), rolname, rolsuper,
            has_function_privilege('public', p.oid, 'EXECUTE')
@@ -116,14 +120,15 @@ _PROTECTED_TABLES = """
 """
 # The owner cannot do without its partitions. A member of a role with BYPASSRLS, such as its rotated login, is exempt.
 _UNPROTECTED_PARTITIONS = f"""
-    SELECT protected::regclass::text, count(DISTINCT c.oid), min(c.oid::regclass::text), array_agg(DISTINCT rolname)
+    SELECT protected::regclass::text AS table_name, count(DISTINCT c.oid), min(c.oid::regclass::text),
+           array_agg(DISTINCT rolname)
     FROM ({UNPROTECTED_PARTITIONS}) found JOIN pg_class c ON c.oid = partition, pg_roles r
     WHERE rolname !~ '^(pg|matriarch)_' AND NOT pg_has_role(r.oid, relowner, 'MEMBER')
       AND NOT EXISTS (SELECT FROM pg_roles exempt WHERE rolbypassrls AND pg_has_role(r.oid, exempt.oid, 'MEMBER'))
       AND has_schema_privilege(r.oid, relnamespace, 'USAGE')
       AND (has_any_column_privilege(r.oid, c.oid, 'SELECT, INSERT, UPDATE')
            OR has_table_privilege(r.oid, c.oid, 'DELETE'))
-    GROUP BY 1 ORDER BY 1
+    GROUP BY table_name ORDER BY table_name
 """  # noqa: S608 - made of constants
 _EXTENSIONS = """
     SELECT extname, coalesce(default_version, extversion), extversion

@@ -118,7 +118,7 @@ SERVER_COLLECTORS = (
              CROSS JOIN unnest(ARRAY['active', 'idle', 'idle in transaction', 'idle in transaction (aborted)',
                                      'fastpath function call', 'disabled']) s(state)
               LEFT JOIN pg_stat_activity a ON a.datid = d.oid AND a.state = s.state AND backend_type = 'client backend'
-             GROUP BY 1, 2""",
+             GROUP BY d.datname, s.state""",
         ("datname", "state"),
     ),
     Collector(
@@ -138,7 +138,7 @@ SERVER_COLLECTORS = (
                                      'sireadlock']) m(mode)
               LEFT JOIN pg_locks l ON l.database = d.oid AND lower(l.mode) = m.mode
                                   AND pid IS DISTINCT FROM pg_backend_pid()
-             GROUP BY 1, 2""",
+             GROUP BY datname, m.mode""",
         ("datname", "mode"),
     ),
     Collector(

@@ -13,6 +13,7 @@ from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Obstacle, Problem
 from matriarch.topology.fdw.templates import read_sharded
 
+# Precedes each of the queries below. `router` is the relation that now has the table's name.
 _TABLES = """
 WITH sharded AS (
     SELECT t.*, c.oid AS router, c.relrowsecurity, c.relowner, attnum AS key_number
@@ -21,6 +22,8 @@ WITH sharded AS (
     JOIN pg_attribute ON attrelid = t.id AND attname = t.key
 )
 """
+# The triggers and rules (`hooks`) of a child table for an event that a foreign key's action causes. The actions are
+# CASCADE (c), SET NULL (n) and SET DEFAULT (d). A rule's event is converted to a trigger's bit.
 # In tgtype, 8 is DELETE and 16 is UPDATE. ON UPDATE is ignored for the shard key alone, which must not change.
 _SKIPPED_TRIGGERS = """
 SELECT child.schema, child.name, label, conname FROM pg_constraint
@@ -32,13 +35,14 @@ JOIN (SELECT tgrelid, 'trigger ' || tgname, tgtype FROM pg_trigger
 WHERE confkey[array_position(conkey, child.key_number)] = parent.key_number
     AND (events & 8 > 0 AND confdeltype = 'c' OR events & 16 > 0
         AND (confdeltype IN ('n', 'd') OR confupdtype IN ('c', 'n', 'd') AND cardinality(conkey) > 1))
-ORDER BY 1, 2, 3, 4
+ORDER BY child.schema, child.name, label, conname
 """
+# The logins to which policies apply, but which can access every bucket through a predefined role.
 _UNFILTERED_ROLES = """
 SELECT rolname, string_agg(name, ', ' ORDER BY name) FROM pg_roles r, sharded
 WHERE relrowsecurity AND rolcanlogin AND NOT rolbypassrls AND NOT pg_has_role(r.oid, relowner, 'MEMBER')
     AND (pg_has_role(r.oid, 'pg_read_all_data', 'MEMBER') OR pg_has_role(r.oid, 'pg_write_all_data', 'MEMBER'))
-GROUP BY 1 ORDER BY 1
+GROUP BY rolname ORDER BY rolname
 """
 
 

@@ -14,6 +14,7 @@ from matriarch.sql.sessions import Connection
 from matriarch.topology.fdw.installation import TEMPLATES
 from matriarch.topology.fdw.migration_rules import SpecChangeNeededError, unenforced_message
 
+# The last column is the part of the definition after the referenced columns, such as `ON DELETE CASCADE`.
 _KEYS_TO_TEMPLATES = """
 SELECT conrelid, conrelid::regclass::text, conname, referenced.relname, convalidated, conkey, confrelid, confkey,
     coalesce(substring(pg_get_constraintdef(k.oid)
@@ -26,6 +27,7 @@ _RECORD = """
 INSERT INTO matriarch_fdw.foreign_keys SELECT oid, $3, $4, $5, $6, $7 FROM pg_constraint
 WHERE (conrelid, conname) = ($1, $2)
 """
+# Rebuilds the recorded keys of the tables $1 with the columns' current names. A key that lost a column is left out.
 _RECORDED = """
 SELECT conrelid::regclass::text, relname, conname, validated, format('FOREIGN KEY (%s) REFERENCES %s (%s) %s',
     string_agg(quote_ident(own.attname), ', ' ORDER BY position), referenced::regclass,
@@ -34,7 +36,7 @@ FROM matriarch_fdw.foreign_keys JOIN pg_constraint k ON k.oid = placeholder JOIN
 CROSS JOIN unnest(columns, referenced_columns) WITH ORDINALITY AS pair(own_number, other_number, position)
 JOIN pg_attribute own ON (own.attrelid, own.attnum) = (conrelid, own_number)
 JOIN pg_attribute other ON (other.attrelid, other.attnum) = (referenced, other_number)
-WHERE conrelid = ANY($1) GROUP BY 1, 2, 3, 4, referenced, options
+WHERE conrelid = ANY($1) GROUP BY conrelid::regclass::text, relname, conname, validated, referenced, options
 HAVING NOT bool_or(own.attisdropped OR other.attisdropped)
 """
 

@@ -35,10 +35,11 @@ from matriarch.topology.fdw.templates import Template, read_sharded, read_templa
 _DROP_CASCADE = r".*\bDROP\b.*(?<!DELETE)(?<!UPDATE) CASCADE\b"  # not the action of a foreign key
 _RUNS_CODE = r"(DO|CALL|SELECT)\b"
 
+# The sharded tables whose router has other columns than its template, or has gained an index or a check.
 _CHANGED_ROUTERS = """
 WITH definitions AS (
     SELECT attrelid, array_agg((attname, atttypid, atttypmod, attnotnull)::text ORDER BY attnum) AS columns
-    FROM pg_attribute WHERE attnum > 0 AND NOT attisdropped GROUP BY 1
+    FROM pg_attribute WHERE attnum > 0 AND NOT attisdropped GROUP BY attrelid
 )
 SELECT name FROM matriarch_fdw.tables
 LEFT JOIN definitions router ON router.attrelid = to_regclass(format('%I.%I', schema, name))
@@ -89,7 +90,7 @@ class StepTransaction:
     templates: Mapping[str, Template] = field(default_factory=dict)
     is_sharing: bool = False  # The shards get no types and schemas before the first sharded table.
     _is_locked: bool = False
-    _skipped_before: Sequence[Obstacle] = ()
+    _skipped_before: Sequence[Obstacle] = ()  # triggers that foreign keys' actions skipped even before this step
 
     async def start(self) -> None:
         self.templates = await read_templates(self.session)
@@ -102,10 +103,12 @@ class StepTransaction:
             )
 
     async def run(self, statement: Statement) -> None:
+        """Run one statement on the coordinator, and pass on to the shards whatever concerns them."""
         tables = rules.mentioned(statement, self.templates)
         is_shared = statement.match(rules.SHARED)
         if tables or is_shared:
             await self.lock_routers()
+
         if self.templates and rules.changes_structure(statement):
             before = self.templates
             conversions = rules.conversions(statement, before)
@@ -116,6 +119,7 @@ class StepTransaction:
             for change in ddl.router_statements(before, self.templates, self.catalog.placement, cascade=cascade):
                 await self.session.execute(change)
             return
+
         if self.is_sharing and (is_shared or statement.match(_RUNS_CODE)):
             await self._run_and_share(statement)
         else:
@@ -158,6 +162,7 @@ class StepTransaction:
                 f"ALTER TABLE {table.router} SET SCHEMA {SCRATCH};"
                 f"ALTER TABLE {quote(TEMPLATES, table.name)} SET SCHEMA {quote(table.schema)}"
             )
+
         postponed = bool(tables) and await self._checks_rows_against_template(statement)
         try:
             await session.execute(f"{statement.text}\nNOT VALID" if postponed else statement.text)
@@ -167,6 +172,8 @@ class StepTransaction:
             raise UnsupportedError(
                 "A foreign key from existing rows to a sharded table needs its own ALTER TABLE"
             ) from error
+
+        # Swap the routers back. `has_its_name` is None if the statement has dropped the table.
         for table in tables:
             query = "SELECT oid IS NOT DISTINCT FROM to_regclass($2) FROM pg_class WHERE oid = $1"
             has_its_name = await session.fetchval(query, table.id, table.router)
@@ -177,6 +184,8 @@ class StepTransaction:
             else:
                 raise UnsupportedError(f"Sharded table {table.name} cannot be renamed, only copied to a new table")
             await session.execute(f"ALTER TABLE {quote(SCRATCH, table.name)} SET SCHEMA {quote(table.schema)}")
+
+        # Refuse what the shards cannot follow or enforce.
         self.templates = await read_templates(session)
         unsharded = await read_unsharded(session, self.topology.tables)
         if refused := list(rules.refusals(statement, before, self.templates)):
@@ -186,6 +195,7 @@ class StepTransaction:
         await foreign_keys.set_aside(session, self.topology, unsharded, validate_later=postponed)
 
     async def _checks_rows_against_template(self, statement: Statement) -> bool:
+        """Return whether the statement adds a foreign key from an ordinary table to a template, which has no rows."""
         if (tables := rules.added_foreign_key(statement)) is None:
             return False
         query = """SELECT relkind = 'r' AND oid <> ALL($3) AND to_regclass($2)::oid = ANY($3)
@@ -239,6 +249,7 @@ class StepTransaction:
             raise rules.SpecChangeNeededError(". ".join(skipped))
         await guard_reference_tables(session)
         await enforce_policies(session)
+
         shared = await session.fetchval("SELECT count(*) FROM matriarch_fdw.shared")
         values = f"({self.catalog.version + 1}, {literal(digest)}, {shared})"
         record = f"UPDATE matriarch_fdw.state SET (version, digest, shared) = {values}"  # noqa: S608

@@ -18,14 +18,17 @@ from matriarch.topology.fdw.shared_objects import read_shared_objects
 from matriarch.topology.fdw.templates import Template, describe_tables
 
 _KINDS_WITH_INDEX = "ipux"  # index, primary key, unique and exclusion constraint
+# The foreign keys to the tables $1 from tables other than $2.
 _INCOMING_KEYS = """
 SELECT confrelid, array_agg(conname::text ORDER BY conname) FROM pg_constraint
-WHERE confrelid = ANY($1) AND conrelid <> ALL($2) AND conparentid = 0 GROUP BY 1
+WHERE confrelid = ANY($1) AND conrelid <> ALL($2) AND conparentid = 0 GROUP BY confrelid
 """
+# The roles whose objects the role $1 cannot alter.
 _OTHER_OWNERS = """
 SELECT other.oid FROM pg_roles other, pg_roles own
 WHERE own.rolname = $1 AND NOT pg_has_role(own.oid, other.oid, 'USAGE')
 """
+# Of the tables $1 and those that refer to them, the ones that the roles $2 own.
 _OWNED_BY = """
 SELECT oid FROM pg_class WHERE relowner = ANY($2)
     AND (oid = ANY($1) OR oid IN (SELECT conrelid FROM pg_constraint WHERE confrelid = ANY($1)))
@@ -64,6 +67,7 @@ def _table_obstacles(
         names.update(constraint.name for constraint in table.constraints if constraint.kind in _KINDS_WITH_INDEX)
     for name in (name for name, count in names.items() if count > 1):
         yield Obstacle(f"Two sharded tables or their indexes have the name {name}, in different schemas. Rename one")
+
     for table in tables:
         if table.id in unsharded:
             yield from map(Obstacle, table_refusals(table))
@@ -86,6 +90,7 @@ async def _can_hash_key(session: Connection, table: Template) -> bool:
 
 
 async def _dependency_obstacles(session: Connection, owner: str, unsharded: Mapping[int, Table]) -> AsyncIterator[str]:
+    """Yield a message for each object that shards cannot have, that cannot be recreated, or that has another owner."""
     shared = await read_shared_objects(session)
     dependencies = shared.dependencies
     other_owners = [row[0] for row in await session.fetch(_OTHER_OWNERS, owner)]
@@ -97,6 +102,7 @@ async def _dependency_obstacles(session: Connection, owner: str, unsharded: Mapp
                 f"A column, check or index of sharded table {table.name} uses {await describe(session, used)}, which "
                 "shards cannot have: your functions and reference tables stay on the coordinator. Remove that use"
             )
+
         keys = {part for part in dependencies.parts[table_id] if part.catalog == "pg_constraint"}
         for object_id, dependent in (await find_dependents(session, dependencies, [table_id])).items():
             if dependent is None:
@@ -110,6 +116,7 @@ async def _dependency_obstacles(session: Connection, owner: str, unsharded: Mapp
                 )
             elif dependent.owner in other_owners:
                 not_owned.add(object_id)
+
     for object_id in sorted(not_owned):
         description = await describe(session, object_id)
         yield f"Sharding must change {description}, which {owner} does not own. Change its owner"

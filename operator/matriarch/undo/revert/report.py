@@ -19,6 +19,7 @@ _UPDATE_TRIGGERS = """
 
 
 async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> UndoResult:
+    """Return `result` with this table's changes, conflicts and warnings added."""
     name = table.root.name
     ((total, inserted, deleted, reverted, unchanged),) = await session.fetch(f"""
         SELECT count(*), count(*) - count(old_rel), count(*) - count(new_rel),
@@ -27,7 +28,7 @@ async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> 
     changes = TableChanges(table=name, inserted=inserted, updated=total - inserted - deleted, deleted=deleted)
     conflicts = await session.fetch(f"""
         SELECT kind, subject, count(*) AS rows FROM {table.plan} JOIN undo_conflicts USING (id)
-        GROUP BY 1, 2 ORDER BY 1, 2""")
+        GROUP BY kind, subject ORDER BY kind, subject""")
     return replace(
         result,
         tables=(*result.tables, changes),
@@ -76,7 +77,8 @@ async def read_samples(session: Session, tables: Sequence[LiveTable], limit: int
     others: list[RowSample] = []
     for table in tables:
         conflicts += await _samples(session, table, "kind IS NOT NULL", limit - len(conflicts))
-        others += await _samples(session, table, "kind IS NULL AND action IS NOT NULL", -(-limit // len(tables)))
+        per_table = -(-limit // len(tables))  # rounded up
+        others += await _samples(session, table, "kind IS NULL AND action IS NOT NULL", per_table)
     return (*conflicts, *others)
 
 

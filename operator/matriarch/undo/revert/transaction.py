@@ -68,10 +68,13 @@ async def revert(
         return replace(result, outcome="AlreadyUndone"), ()
     for changed in difference:
         await load_difference(session, changed)
+
+    # Plan the undo. Reading the WAL and locking a table must not begin while rows are locked, so the transaction is
+    # rolled back and starts over if either turns out to be needed.
     has_later_wal = False
     missing_wal = ""
-    exclusive = set[int]()
-    while True:  # Reading the WAL and locking a table must not begin while rows are locked.
+    exclusive = set[int]()  # the tables to lock exclusively in the next attempt
+    while True:
         tracker.step("Comparing", tables_total=len(difference))
         tables, keys, overrides = await _begin(session, difference, exclusive, lock=lock)
         for table in tables:
@@ -83,6 +86,7 @@ async def revert(
             missing_wal = await load_later_writes()
             has_later_wal = True
             continue
+
         tracker.step("Checking")
         for table in written_again:
             await identity.follow_rows(session, table, has_gap=bool(missing_wal))
@@ -93,6 +97,8 @@ async def revert(
             break
         await session.execute("ROLLBACK")
         exclusive.update(replaced)
+
+    # Report the plan.
     warnings = []
     writes = request.apply and not is_stopped
     if missing_wal:
@@ -112,6 +118,7 @@ async def revert(
         return replace(result, outcome="Conflicts" if request.apply else "Previewed"), samples
 
     restore_point = await _apply_plans(session, name, tables, keys, overrides, tracker)
+    # An undo that reverted nothing leaves no marker if other options could give another result.
     can_repeat = not result.reverted and (result.conflicts or request.skip_tables or is_span)
     if not can_repeat:
         await session.execute("SELECT pg_replication_origin_create($1)", undo_marker(name))
@@ -161,6 +168,7 @@ def _leaves(tables: Sequence[LiveTable]) -> list[int]:
 async def _begin(
     session: Session, difference: Sequence[TableDifference], exclusive: Collection[int], *, lock: bool
 ) -> tuple[list[LiveTable], list[ForeignKey], CatalogOverrides]:
+    """Begin the transaction, lock the tables, and lift forced row security from them and their related tables."""
     isolation = "READ COMMITTED" if lock else "REPEATABLE READ"
     await session.execute(f"""
         BEGIN ISOLATION LEVEL {isolation};
@@ -196,13 +204,16 @@ async def _mark_replacements(session: Session, table: LiveTable) -> bool:
 
 
 async def _write(session: Session, table: LiveTable) -> None:
+    """Execute one table's plan. Raises Corrupt if a statement writes another number of rows than planned."""
     stored = [column.name for column in table.columns if not column.generated]
     assignments = ", ".join(
         f"{c.name} = CASE WHEN {position} = ANY (p.reverts) THEN (p.target).{c.name} ELSE t.{c.name} END"
         for position, c in enumerate(table.columns, 1)
         if not c.generated and not c.is_always_identity
     )
-    counts = await session.fetch(f"SELECT action, live_rel, old_rel, count(*) FROM {table.plan} GROUP BY 1, 2, 3")
+    counts = await session.fetch(
+        f"SELECT action, live_rel, old_rel, count(*) FROM {table.plan} GROUP BY action, live_rel, old_rel"
+    )
     for leaf in (partition.relation for partition in table.leaves):
         delete = f"DELETE FROM {leaf.scan} t USING {table.plan} p WHERE t.ctid = p.at AND"
         update = f"UPDATE {leaf.scan} t SET {assignments} FROM {table.plan} p WHERE t.ctid = p.at AND"

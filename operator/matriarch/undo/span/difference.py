@@ -26,12 +26,20 @@ from matriarch.undo.span.tables import NamedTable, TableState, read_state
 from matriarch.undo.wal import ArchivedWal
 
 _DROPPED_LEAF = 0  # stands for the OID of a table or partition that no longer exists
+# The span's writes in WAL order (`n`), each with the row version's address before and after it.
 _WRITES = "CREATE TEMP TABLE writes (n bigint, kind text, file oid, old tid, new tid, new_file oid)"
 _TABLES = """
     CREATE TEMP TABLE after_values ({new});
     CREATE TEMP TABLE after (rel oid, file oid, at tid, LIKE after_values);
     CREATE TEMP TABLE before (rel oid, file oid, at tid, is_emptied boolean, {old})
 """
+# Pairs each row before the span with the same row after it, and keeps the pairs that differ. A row version's address
+# is (file, at).
+#   versions  each old row that was written, followed from its `origin` through every later write
+#   last      the end of each such chain
+#   new       the rows after the span, with the text of their key, of the columns on both sides, and of all columns
+#   old       the same before the span. `later_key` is the row's key afterwards. A deleted row has one only if an
+#             identical row (`twin`) was inserted again.
 _CHANGES = """
     ANALYZE before (file, at), after (file, at);
     CREATE TEMP TABLE changes AS WITH RECURSIVE
@@ -56,7 +64,8 @@ _CHANGES = """
     FROM old FULL JOIN new ON new.key = old.later_key
     WHERE old.shared IS DISTINCT FROM new.shared OR {refills}
 """
-_CHANGED_COLUMNS = "SELECT number, count(*) FROM changes, unnest(changed) number GROUP BY 1 ORDER BY 1"
+_CHANGED_COLUMNS = "SELECT number, count(*) FROM changes, unnest(changed) number GROUP BY number ORDER BY number"
+# The changes to revert: inserts on request, all deletes, and updates of named or refilled columns.
 _SELECTED = """
     FROM changes WHERE CASE WHEN old IS NULL THEN {deletes} ELSE new IS NULL OR {refills} OR changed && {named} END
 """
@@ -162,6 +171,7 @@ class _Comparison:
             )
         if unknown := named - {column.name for column in self.old}:
             raise cannot_undo(f"{live.root.name}.{min(unknown)} is generated, or did not exist before the span.")
+
         files = {leaf.file_number for leaf in live.leaves.values()}
         is_rewritten = bool(self.rewritten) or any(leaf.file_number not in files for leaf in self.after.leaves.values())
         for current, old in self.old.items():
@@ -199,6 +209,8 @@ def _names(columns: Iterable[Column], suffix: str = "") -> list[str]:
 
 @dataclass(slots=True)
 class _Writer:
+    """Compares one table after another, and collects their files and warnings."""
+
     session: Session
     span: SpanFootprint
     folder: Path
@@ -209,6 +221,7 @@ class _Writer:
     rows: int = 0
 
     async def add(self, comparison: _Comparison) -> None:
+        """Compare one table, and write the rows that are to be reverted to a file."""
         comparison.check(delete_inserted=self.delete_inserted)
         session = self.session
         live = comparison.table.live
@@ -219,6 +232,8 @@ class _Writer:
         await self._load_before(comparison)
         leaves = await self._load_after(comparison)
         await session.execute(comparison.changes_sql())
+
+        # Select the changes to revert. Each needs a partition that still exists.
         numbers = [column.number for column in live.columns if column.name in named]
         selected = _SELECTED.format(
             deletes=self.delete_inserted, refills=bool(comparison.refilled), named=f"ARRAY{numbers}::int[]"
@@ -231,6 +246,7 @@ class _Writer:
                 leaf.printed_name for leaf in former if comparison.live_oid(leaf) == _DROPPED_LEAF
             )
             raise cannot_undo(f"{live.root.name} lacks the partitions {missing_partitions}. Create them again first.")
+
         if changed_leaves:
             file = self.folder / f"rows-{live.root.oid}"
             query = f"SELECT {self.rows} + row_number() OVER (), old_rel, new_rel, at, old, new {selected}"
@@ -244,6 +260,7 @@ class _Writer:
             )
             leaves = [leaf for leaf in leaves if leaf.relation.oid in changed_leaves]
             self.tables.append(TableDifference(live.root, live.columns, leaves, file, columns))
+
         await self._report_what_stays(comparison)
         await session.execute("DROP TABLE before, after, after_values, changes")
 

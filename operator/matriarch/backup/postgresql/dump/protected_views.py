@@ -19,6 +19,8 @@ from matriarch.postgres.sql import quote
 from matriarch.sql.server import Session
 from matriarch.sql.user_objects import USER_RELATION
 
+# `reads` pairs each view with the relations in its SELECT rule. `filtered` has the views that read a table whose
+# policies apply to the view's owner, and then the views that read those.
 _VIEWS = f"""
     WITH RECURSIVE reads AS (
         SELECT r.ev_class AS reader, d.refobjid AS source
@@ -37,7 +39,7 @@ _VIEWS = f"""
     WHERE c.relkind = 'm' AND c.relispopulated AND {USER_RELATION}
       AND pg_catalog.has_table_privilege(c.oid, 'SELECT') AND pg_catalog.has_schema_privilege(n.oid, 'USAGE')
       AND pg_catalog.getdatabaseencoding() <> 'SQL_ASCII'  -- The rows are read as UTF-8.
-    ORDER BY 1, 2
+    ORDER BY n.nspname, c.relname
 """  # noqa: S608 - made of constants
 _TABLE = "matriarch_view_rows"  # part of the stored format
 
