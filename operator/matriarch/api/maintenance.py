@@ -24,6 +24,11 @@ from matriarch.api.status import AGE, MESSAGE, READY, Status
 from matriarch.common.time_columns import PAST_COLUMN
 
 Identifier = Annotated[str, Field(min_length=1, max_length=63, pattern=r"^[^\x00]+$")]
+TimeOfDay = Annotated[
+    str,
+    Field(max_length=5, pattern=r"^([01]?[0-9]|2[0-3]):[0-5][0-9]$"),
+    Expected("must be a time of day from 00:00 to 23:59, such as 02:30"),
+]
 Weekday = Literal["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"]
 TaskName = Literal[
     "health",
@@ -51,14 +56,7 @@ TaskName = Literal[
 class MaintenanceWindow(Model):
     """When scheduled maintenance runs. Defaults to every day from 02:00 to 05:00 UTC."""
 
-    start: (
-        Annotated[
-            str,
-            Field(max_length=5, pattern=r"^([01]?[0-9]|2[0-3]):[0-5][0-9]$"),
-            Expected("must be a time of day from 00:00 to 23:59, such as 02:30"),
-        ]
-        | None
-    ) = None
+    start: TimeOfDay | None = None
     """Local time at which the window opens, in quotes. Defaults to `"02:00"`."""
     hours: Annotated[int, Field(ge=1, le=24)] | None = None
     """How long it stays open. Defaults to 3."""

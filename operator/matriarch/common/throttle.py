@@ -6,6 +6,8 @@ import threading
 import time
 from collections.abc import Callable
 
+_BURST_SECONDS = 1.0
+
 
 class Throttle:
     """A thread-safe limiter to an average of `rate` bytes per second, with a burst of one second's worth after a pause.
@@ -18,13 +20,13 @@ class Throttle:
         self._sleep = sleep
         self._clock = clock
         self._lock = threading.Lock()
-        self._free_at = clock()
+        self._free_at = clock()  # when the bytes granted so far will have been transferred
 
     def __call__(self, size: int) -> None:
         """Wait until `size` bytes may be transferred. The time that they use up delays the next caller."""
         with self._lock:
             now = self._clock()
-            start = max(self._free_at, now - 1.0)
+            start = max(self._free_at, now - _BURST_SECONDS)
             self._free_at = start + size / self.rate
         if start > now:
             self._sleep(start - now)

@@ -10,7 +10,10 @@ import zlib
 from dataclasses import dataclass
 
 PAGE = 1800
-"""Characters of the packed spec in one result, which must fit a termination message beside 33 members."""
+"""Characters of the packed spec in one result. A longer spec is fetched page by page.
+
+A result is a termination message, which must also have space for the sources of a coordinator and 32 shards.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -36,11 +39,11 @@ class PointRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocateTask:
-    """The Job's cluster is the parent, and its store is the root above the members' folders."""
+    """What to search for. The Job's cluster is the parent, and its store is the root above the members' folders."""
 
     folder: str | None = None  # of the coordinator or a writer, if several clusters had this name
-    time: str | None = None
-    name: str | None = None
+    time: str | None = None  # the recovery target
+    name: str | None = None  # of a restore point or record
     shards: int | None = None  # how many a backup without a record must have
     shard: MemberPosition | None = None  # find only this shard, whose archive must reach the position
     page: int = 0  # above 0: return only this page of the spec in the record `name`
@@ -48,6 +51,8 @@ class LocateTask:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Located:
+    """The Job's result: the backup of each member, and the parent's spec."""
+
     folder: str = ""  # where the record is
     name: str = ""  # of the restore point or record
     time: str = ""  # of the restore point; for a writer or a lone shard, when its newest WAL was archived

@@ -25,9 +25,11 @@ Object = dict[str, Any]
 
 INACTIVITY_TIMEOUT = 90.0  # seconds; the API server sends a bookmark every 60 s, with up to 25% jitter
 _WATCH_LIFETIME = 290  # seconds after which the server ends a watch; the next one starts with a list
-_MIN_RETRY_DELAY, _MAX_RETRY_DELAY = 0.1, 5.0  # seconds
+_MIN_RETRY_DELAY = 0.1  # seconds
+_MAX_RETRY_DELAY = 5.0
+_RELIST_AFTER_FAILURES = 3
 _STABLE_AFTER = 10.0  # seconds; a connection that lasted this long is retried without backoff
-_VALUE = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
+_LABEL_VALUE = re.compile(r"([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?")
 
 log = logging.getLogger(__name__)
 
@@ -59,7 +61,7 @@ async def watch_objects(
     name: str | None = None,
 ) -> AsyncIterator[tuple[str, Object]]:
     """Implement `Kube.watch`."""
-    known: dict[tuple[str, str], Object] = {}
+    known: dict[tuple[str, str], Object] = {}  # the last reported metadata, by namespace and name
 
     async def relist() -> tuple[list[tuple[str, Object]], str]:
         items, version = await kube.list_with_version(kind, namespace, labels=labels, name=name)
@@ -109,7 +111,7 @@ async def _events(
     A restored etcd has lower resource versions, and a watch from one that it has not reached is rejected or receives
     nothing. So the list is repeated after three attempts without an event and, if it `is_cheap`, after every timeout.
     """
-    version: str | None = None
+    version: str | None = None  # where to resume; None means that a list is needed
     failures = 0  # attempts since the last event or bookmark
     while True:
         started = time.monotonic()
@@ -126,6 +128,8 @@ async def _events(
                     failures = 0
                     if event != "BOOKMARK":
                         yield event, obj
+
+            # The server has ended the watch.
             if is_cheap and time.monotonic() - started > 1.0:
                 version = None
                 failures = 0
@@ -137,12 +141,12 @@ async def _events(
         except (Unavailable, ApiError) as e:
             if failures in {2, 10, 100}:  # one or two failures are normal when the API server restarts
                 log.warning("watch of %s in %s: %s; retrying", kind, namespace or "all namespaces", e)
+
         failures += 1
-        if failures >= 3:
+        if failures >= _RELIST_AFTER_FAILURES:
             version = None
-        pause = backoff(
-            1 if time.monotonic() - started > _STABLE_AFTER else failures, _MIN_RETRY_DELAY, _MAX_RETRY_DELAY
-        )
+        was_stable = time.monotonic() - started > _STABLE_AFTER
+        pause = backoff(1 if was_stable else failures, _MIN_RETRY_DELAY, _MAX_RETRY_DELAY)
         await asyncio.sleep(pause * random.uniform(0.5, 1.0))  # noqa: S311 - jitter, not security
 
 
@@ -155,7 +159,7 @@ def selectors(
     """
     query: dict[str, str] = {}
     for value in (labels or {}).values():
-        if not _VALUE.fullmatch(value):  # a comma would inject another selector
+        if not _LABEL_VALUE.fullmatch(value):  # a comma would inject another selector
             raise Refused(f"{value!r} is not a valid label value.", reason="BadName")
     if labels:
         query["labelSelector"] = ",".join(f"{k}={v}" if v else k for k, v in sorted(labels.items()))

@@ -19,6 +19,8 @@ from matriarch.sql.roles import StoredSetting, read_stored_settings
 
 Privileges = dict[str, set[str]]  # by object
 
+# What the login $1 may do with each object: the database, schemas, relations, columns, functions, and roles other than
+# $2. An object on which it has no privilege is listed too.
 # The arguments of an extension's functions change between versions, so those are identified by name.
 _PRIVILEGES = f"""
     SELECT name, array_agg(privilege) FILTER (WHERE is_held) FROM (
@@ -71,9 +73,11 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
     used = await used_roles(run, on_source)
     admitted = on_source.keys() & await names(source.session, _LOGINS)
     privileged = await _privileged_logins(target, on_target)
+
+    # Compare each login of the source with its counterpart.
     differences = []
     missing = []
-    logins = {}
+    logins = {}  # the target's name for each login that is compared
     for name in sorted(admitted):
         old = on_source[name]
         new = on_target.get(renamed.get(name, name))
@@ -90,6 +94,8 @@ async def compare_logins(run: ImportRun) -> list[Finding]:
             if changes:
                 label = name if name == new.name else f"{name}, as {new.name},"
                 differences.append(Finding("warning", "LoginRights", f"On the target, {label} {'; '.join(changes)}."))
+
+    # Report the logins that work on only one side.
     fix = "Create those that the application needs."
     differences += about(Finding("warning", "MissingLogins", "These roles can log in only to the source", fix), missing)
     extra = sorted(privileged - admitted - {target.login, *renamed.values()})
@@ -135,6 +141,7 @@ def _changed_privileges(old: Privileges, new: Privileges) -> list[str]:
 
 
 async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[Finding]:
+    """Report the settings whose effective values differ. Losing a stored one that any user may set needs consent."""
     source = run.source
     target = run.target
     source_settings = await _stored_settings(run, source)
@@ -142,6 +149,8 @@ async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[F
     old_defaults, new_defaults = await together(server_defaults(source), server_defaults(target))
     restricted = await names(target.session, "SELECT name FROM pg_settings WHERE context <> 'user'")
     shared_defaults = old_defaults.keys() & new_defaults.keys()
+
+    # Group the logins by the change that they would see.
     changes = defaultdict(list)
     for login, counterpart in logins.items():
         old = {setting.name: setting.value for setting in source_settings if setting.role in ("", login)}
@@ -152,6 +161,7 @@ async def _compare_settings(run: ImportRun, logins: Mapping[str, str]) -> list[F
             expected = run.state.renamed_roles.get(before, before) if name == "role" else before
             if not same_value(expected, after):
                 changes[name, before, after, name in old].append(counterpart)
+
     differences = []
     for (name, before, after, was_stored), roles in changes.items():
         message = f"For {', '.join(dict.fromkeys(roles))}, {name} changes"

@@ -8,8 +8,14 @@ from matriarch.online_import.catalog import IMPORTED_RELATION, READABLE
 from matriarch.online_import.guard import ROUTE_SETTING
 from matriarch.sql.sequences import FED_COLUMNS
 
-_LINK = "'^import_[0-9a-f]{12}(_back)?$'"
+_LINK = "'^import_[0-9a-f]{12}(_back)?$'"  # matches an import's slots, publications and subscriptions
 
+# The procedure's steps:
+#   1. Refuse while the import is replicating, or if the copy is incomplete.
+#   2. Reset the settings that the import gave the database.
+#   3. Drop the subscriptions, without contacting the other side, and the publications.
+#   4. On a closed side, advance each sequence (`counter`) past the values in the columns that it feeds (`fed`).
+#   5. Drop the import's schema and its slots. The slots are last, because a rollback would not bring them back.
 CREATE = f"""
     CREATE PROCEDURE matriarch_import.reopen() LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
     SET row_security = off SET lock_timeout = '10s' SET client_min_messages = warning AS $$

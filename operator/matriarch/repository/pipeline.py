@@ -38,24 +38,24 @@ class TextDigest:
 
     def __init__(self) -> None:
         self._digest = hashlib.sha256()
-        self._sum = self._filled = 0
+        self._chunk_crc = self._chunk_bytes = 0
 
     def update(self, text: bytes | memoryview) -> None:
         remaining = memoryview(text)
         while remaining:
-            part = remaining[: CHUNK - self._filled]
-            self._sum = isal_zlib.crc32(part, self._sum)
-            self._filled += len(part)
+            part = remaining[: CHUNK - self._chunk_bytes]
+            self._chunk_crc = isal_zlib.crc32(part, self._chunk_crc)
+            self._chunk_bytes += len(part)
             remaining = remaining[len(part) :]
-            if self._filled == CHUNK:
-                self._digest.update(self._sum.to_bytes(4, "big"))
-                self._sum = self._filled = 0
+            if self._chunk_bytes == CHUNK:
+                self._digest.update(self._chunk_crc.to_bytes(4, "big"))
+                self._chunk_crc = self._chunk_bytes = 0
 
     def hexdigest(self) -> str:
         """Return the digest of the text so far."""
         digest = self._digest.copy()
-        if self._filled:
-            digest.update(self._sum.to_bytes(4, "big"))
+        if self._chunk_bytes:
+            digest.update(self._chunk_crc.to_bytes(4, "big"))
         return digest.hexdigest()
 
 
@@ -64,6 +64,9 @@ _PIECE_BYTES = 1 << 20
 _SLICE_BYTES = 256 << 10  # bytes per compression call; 64 KiB was 10% slower and 1 MiB no faster
 _HEADER_READ_BYTES = 1 << 20  # Bytes to read, enough for any object header.
 _THREADS = 2
+_HEADER_LENGTH_FIELD = slice(16, 20)  # its position in an encrypted object
+_GZIP_WBITS = 31  # a 32 KiB window, with gzip's header and trailer
+_RAW_WBITS = -15  # the same window, without them
 _GZIP_HEADER = b"\x1f\x8b\x08\0\0\0\0\0\0\xff"  # RFC 1952: deflate, without a name or a time
 _LAST_BLOCK = b"\x03\0"  # RFC 1951: an empty final block
 
@@ -85,7 +88,7 @@ class Packer:
     ) -> None:
         self._path = path
         self._codec = codec
-        self._deflate = isal_zlib.compressobj(_LEVEL, wbits=31) if codec == "gzip" else None
+        self._deflate = isal_zlib.compressobj(_LEVEL, wbits=_GZIP_WBITS) if codec == "gzip" else None
         self._sealer: Sealer | None = None
         self._object_id: str | None = None
         self._text = TextDigest()
@@ -125,6 +128,8 @@ class Packer:
             for chunk in chunks:
                 self.write(chunk)
             return
+
+        # This method writes the gzip header and trailer itself, so `finish` must not flush a compressor.
         self._deflate = None
         crc = 0
         self._seal(_GZIP_HEADER)
@@ -185,7 +190,7 @@ class Packer:
 
 def _deflate_blocks(chunk: bytes) -> bytes:
     """Return deflate blocks that end on a byte boundary and are not final, so that another chunk's can follow."""
-    deflate = isal_zlib.compressobj(_LEVEL, wbits=-15)
+    deflate = isal_zlib.compressobj(_LEVEL, wbits=_RAW_WBITS)
     return deflate.compress(chunk) + deflate.flush(isal_zlib.Z_SYNC_FLUSH)
 
 
@@ -237,6 +242,7 @@ def unpack(store: Store, expected: DataObject, dek: Dek | None, context: dict[st
             raise  # an error from the store
         # The manifest is authentic and has the right key and version, so the object must have been altered.
         raise _corrupt(expected, str(error)) from error
+
     if stored_size != expected.stored_size:
         raise _corrupt(expected, f"it has {stored_size} bytes instead of {expected.stored_size}")
     if stored.hexdigest() != expected.stored_sha256:
@@ -252,7 +258,7 @@ def is_whole(store: Store, expected: DataObject) -> bool:
     if expected.object_id is None:
         return True
     head = read_head(store, expected.path, _HEADER_READ_BYTES)
-    length = int.from_bytes(head[16:20], "big")
+    length = int.from_bytes(head[_HEADER_LENGTH_FIELD], "big")
     return Header.parse(head[:length]).object_id == expected.object_id
 
 
@@ -271,7 +277,7 @@ def _wrong_digest(path: str) -> Corrupt:
 
 
 def _inflate(packed: Iterator[bytes], expected: DataObject) -> Iterator[bytes]:
-    inflate = isal_zlib.decompressobj(wbits=31)
+    inflate = isal_zlib.decompressobj(wbits=_GZIP_WBITS)
     try:
         for piece in packed:
             if inflate.eof and piece:

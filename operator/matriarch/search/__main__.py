@@ -27,6 +27,8 @@ async def serve(worker: Worker, address: str, port: int) -> None:
     runner = web.AppRunner(application, access_log=None)
     await runner.setup()
     await web.TCPSite(runner, address, port).start()
+
+    # With MATRIARCH_DELETE_INDEX set, the worker deletes the index instead of keeping it up to date.
     running = asyncio.create_task(worker.run(delete=bool(os.environ.get("MATRIARCH_DELETE_INDEX"))))
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, running.cancel)
     with suppress(asyncio.CancelledError):

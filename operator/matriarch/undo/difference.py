@@ -89,6 +89,8 @@ READER = """
     SET enable_nestloop = off
 """
 _LINKS = "CREATE TEMP TABLE links (n bigint GENERATED ALWAYS AS IDENTITY (CACHE 10000), file oid, old tid, new tid)"
+# Maps the address (file, at) of each updated row version to that of the next one. A move to another partition is two
+# consecutive links, of which each has only one address.
 _SUCCESSORS = """
     CREATE TEMP TABLE successors AS
         SELECT file, old AS at, file AS next_file, new AS next_at FROM links
@@ -99,7 +101,11 @@ _SUCCESSORS = """
     CREATE INDEX ON successors (at, file);
     ANALYZE successors (at), before (at), after (at)
 """
-# A row that was deleted and inserted again with the same key counts as updated.
+# The changed rows, in the format of `TableDifference.file`.
+#   old, new  the row versions that only the snapshot before, or only the one after, can see
+#   chain     each version from before, with every later version of that row
+#   pairs     the chains that end in a visible version, numbered
+# Other rows are matched by key, so a row that was deleted and inserted again with the same key counts as updated.
 _PAIRS = """
     WITH RECURSIVE
     old AS (SELECT * FROM before b WHERE NOT EXISTS (SELECT FROM after a WHERE (a.file, a.at) = (b.file, b.at))),
@@ -129,11 +135,13 @@ async def write_difference(
         warnings.append(
             f"The WAL omits unlogged and foreign tables, so any changes to {_abbreviate(invisible)} remain."
         )
+
     await after.execute(f"{READER}; {_LINKS}")
     # Files pass through this process, because the server may run as another user.
     await after.copy_to_table("links", columns=["file", "old", "new"], source=footprint.links)
     # An open transaction notices new catalog entries, such as that function, only when it takes a new lock.
     await snapshots.before.execute("LOCK pg_roles IN ACCESS SHARE MODE")
+
     tables = []
     rows = 0
     for oid in dict.fromkeys(leaf.relation.root for leaf in leaves):
@@ -150,6 +158,7 @@ async def write_difference(
 async def _classify(
     snapshots: Snapshots, footprint: Footprint, skip_tables: Collection[str]
 ) -> tuple[list[WrittenLeaf], list[str]]:
+    """Return the written tables that can be reverted, and warnings about other relations. Raises Refused."""
     after = snapshots.after
     leaves = []
     warnings = []
@@ -185,6 +194,7 @@ async def _classify(
                 problems.append(f"{root.name} has no primary key or NOT NULL unique index (--skip-table leaves it out)")
             else:
                 leaves.append(WrittenLeaf(relation, keys[0].expressions, file, blocks))
+
     if altered:
         problems.insert(0, f"it changed the schema or truncated a table ({_abbreviate(sorted(altered))})")
     if problems:
@@ -222,6 +232,7 @@ def _spellings(table: str) -> set[str]:
 
 
 def in_blocks(select: str, table: str, blocks: BlockSet) -> str:
+    """Return a query for `select` over these blocks of a table `t`, with one TID range scan for each range."""
     return f"""
         SELECT found.* FROM unnest('{blocks.multirange()}'::int8multirange) r (blocks), LATERAL (
             SELECT {select} FROM ONLY {table} t WHERE t.ctid >= format('(%s,0)', lower(r.blocks))::tid
@@ -236,6 +247,8 @@ async def _digests(session: Session, name: str, blocks: BlockSet) -> set[tuple[s
 
 
 async def _write_rows(snapshots: Snapshots, table: TableDifference, xid: int, first_id: int) -> int:
+    """Write the table's changed rows to its file, with IDs after `first_id`. Return their number."""
+
     def versions(is_candidate: str) -> str:
         """Select every visible row version, but the values of only those that the transaction may have written."""
 

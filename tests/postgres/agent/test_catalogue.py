@@ -71,10 +71,10 @@ class Case:
 
 
 def _numeric_values(parameter: Parameter) -> list[str]:
-    assert parameter.least is not None
-    assert parameter.greatest is not None
+    assert parameter.minimum is not None
+    assert parameter.maximum is not None
     step = 1
-    values = [parameter.least - step, parameter.least, parameter.greatest, parameter.greatest + step]
+    values = [parameter.minimum - step, parameter.minimum, parameter.maximum, parameter.maximum + step]
     unit = parameter.unit if not parameter.unit[:1].isdigit() else "kB"
     larger_unit = {"kB": "MB", "B": "kB", "MB": "GB", "ms": "s", "s": "min", "min": "h"}.get(unit, "x")
     extra = [
@@ -104,7 +104,7 @@ def _cases() -> list[Case]:
             case "bool":
                 values = ["on", "OFF", "tr", "f", "y", "no", "1", "0", "o", "of", "", "2", "maybe"]
             case "enum":
-                values = [*parameter.words, parameter.words[0].upper(), "maybe", "", "true", "0", "debug"]
+                values = [*parameter.enum_values, parameter.enum_values[0].upper(), "maybe", "", "true", "0", "debug"]
             case "integer" | "real":
                 values = _numeric_values(parameter)
             case _:

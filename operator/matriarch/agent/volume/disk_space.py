@@ -33,7 +33,7 @@ DISK_TIMEOUT = 5.0
 HAND_OVER_INTERVAL = 60 * SECOND
 PRIMARY_POLL_INTERVAL = 2 * SECOND
 RESTARTPOINT_PAUSE = 1.0
-ENDED_WITHIN = 300 * SECOND
+ENDED_WITHIN = 300 * SECOND  # how long a crash of PostgreSQL counts as recent
 
 
 class DiskSpaceMonitor:
@@ -43,12 +43,12 @@ class DiskSpaceMonitor:
         self._instance = instance
         self._reserve = reserve
         self._events = events
-        self._handed_over = 0
-        self._asked_primary = 0
-        self._stopped_since = 0
+        self._handed_over_at = 0
+        self._asked_primary_at = 0
+        self._stopped_since = 0  # when writes were stopped, or 0; all three times are from `boottime`
         self._has_agent_reserve = False
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="volume")
-        self._stuck: asyncio.Future[Any] | None = None
+        self._last_disk_call: asyncio.Future[Any] | None = None
         self._restartpoint: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
@@ -70,6 +70,8 @@ class DiskSpaceMonitor:
             self._reserve.is_read_only
         )
         now = await self._disk(self._measure, before)
+
+        # Release the ballast in an emergency, and restore the reserves once there is space.
         ended = instance.server.postmaster() is None and any(
             boottime() - end < ENDED_WITHIN for end, _ in instance.postgres.crashes
         )
@@ -89,11 +91,14 @@ class DiskSpaceMonitor:
             self._has_agent_reserve = True
         instance.volume.space = now
         self._stopped_since = (self._stopped_since or boottime()) if now.writes_stopped else 0
+
+        # Limit what fills the volume.
         if rules.should_stop_autovacuum(now):
             self._stop_autovacuum()
         is_filling = now.used_bytes > before.used_bytes and rules.should_remove_wal_early(now)
         if is_filling and instance.server_role == "standby" and (not self._restartpoint or self._restartpoint.done()):
             self._restartpoint = asyncio.create_task(self._force_restartpoint())
+
         await self._report(before, now)
         if now.writes_stopped and instance.is_holder and instance.server_role == "primary":
             await self._hand_over()
@@ -110,12 +115,12 @@ class DiskSpaceMonitor:
         """Return whether this is a full standby whose primary has stopped writes or will soon."""
         instance = self._instance
         holder = instance.lease.holder if instance.lease is not None else None
-        if holder is None or instance.is_holder or boottime() - self._asked_primary < PRIMARY_POLL_INTERVAL:
+        if holder is None or instance.is_holder or boottime() - self._asked_primary_at < PRIMARY_POLL_INTERVAL:
             return False
         if space.state != "full" or not space.ballast_bytes:
             return False
         primary = await self._space_of(holder.instance)
-        self._asked_primary = boottime()
+        self._asked_primary_at = boottime()
         return primary is not None and rules.standby_needs_ballast(primary)
 
     def _stop_autovacuum(self) -> None:
@@ -134,13 +139,13 @@ class DiskSpaceMonitor:
 
     async def _disk(self, call: Callable[..., T], *args: Any, timeout: float = DISK_TIMEOUT) -> T:
         """Run `call` in its own thread, so that a hung disk blocks no shared one. Raises Unavailable while it hangs."""
-        if self._stuck is not None and not self._stuck.done():
+        if self._last_disk_call is not None and not self._last_disk_call.done():
             raise Unavailable("the volume is not responding")
-        self._stuck = asyncio.get_running_loop().run_in_executor(self._thread, partial(call, *args))
-        await asyncio.wait({self._stuck}, timeout=timeout)
-        if not self._stuck.done():
+        self._last_disk_call = asyncio.get_running_loop().run_in_executor(self._thread, partial(call, *args))
+        await asyncio.wait({self._last_disk_call}, timeout=timeout)
+        if not self._last_disk_call.done():
             raise Unavailable(f"the volume did not respond within {timeout:g} s")
-        result: T = self._stuck.result()
+        result: T = self._last_disk_call.result()
         return result
 
     async def _report(self, before: Space, now: Space) -> None:
@@ -167,7 +172,10 @@ class DiskSpaceMonitor:
         lease = instance.lease
         if lease is None or lease.mode == "alone" or instance.gate.state != "open" or instance.busy:
             return
-        if instance.primary.switchover.get("state") == "running" or boottime() - self._handed_over < HAND_OVER_INTERVAL:
+        if (
+            instance.primary.switchover.get("state") == "running"
+            or boottime() - self._handed_over_at < HAND_OVER_INTERVAL
+        ):
             return
         if await self._recovers_by_itself():
             return
@@ -175,7 +183,7 @@ class DiskSpaceMonitor:
         to = rules.successor(dict(zip((v.instance for v in lease.voters), spaces, strict=True)))
         if to is None:
             return
-        self._handed_over = boottime()
+        self._handed_over_at = boottime()
         try:
             target = await demotion.check_switchover_target(instance, to)
             message = (
@@ -193,7 +201,7 @@ class DiskSpaceMonitor:
         The files are measured first, so that any deleted between the two measurements count as free space in the
         second.
         """
-        temporary = await self._disk(_temporary, self._instance.server.paths.pgdata)
+        temporary = await self._disk(_temporary_file_bytes, self._instance.server.paths.pgdata)
         now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.measure))
         return rules.recovers_by_itself(now, temporary, (boottime() - self._stopped_since) / SECOND)
 
@@ -213,11 +221,12 @@ async def suspend_streaming(instance: Instance) -> float:
             await instance.server.following.cut_stream()
             instance.standby.following = None
         log.warning("the volume is full: stopped receiving WAL")
-    instance.report.state, instance.report.reason = "waiting", rules.advice(instance.volume.space, leads=False)
+    instance.report.state = "waiting"
+    instance.report.reason = rules.advice(instance.volume.space, leads=False)
     return 1.0
 
 
-def _temporary(pgdata: Path) -> int:
+def _temporary_file_bytes(pgdata: Path) -> int:
     """Return the total size in bytes of the temporary files of queries, such as large sorts."""
     total = 0
     # Unlike pathlib, os.walk skips directories that vanish.

@@ -78,7 +78,7 @@ def _drill(
         tracker.step("Comparing")
         with failed_checks.recording(store, opened.manifest, Depth.DRILL), database.translate_errors(body.name):
             connection = copy.open(stop)
-            if require_intact(connection, body.name).incomplete:
+            if require_intact(connection, body.name).incomplete_reason:
                 tracker.warnings.append(
                     "The integrity check was incomplete, because the schema needs functions, collations or "
                     "tokenizers that only the application has."

@@ -50,7 +50,7 @@ def replace_database(path: Path, checked: Path, *, keep_old: bool = True) -> Pat
 
 
 def _unused_name(path: Path) -> Path:
-    stamp = f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]
+    stamp = f"{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3]  # to the millisecond
     return path.with_name(f"{path.name}.before-restore-{stamp}Z")
 
 
@@ -96,7 +96,8 @@ def _keep(path: Path, kept_path: Path) -> None:
         if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS):
             raise
         # The file system has no hard links. Another process copies, because closing the file here would unlock it.
-        if subprocess.run(["cp", "-p", path, kept_path], capture_output=True, timeout=3600, check=False).returncode:
+        copy = subprocess.run(["cp", "-p", path, kept_path], capture_output=True, timeout=3600, check=False)
+        if copy.returncode:
             kept_path.unlink(missing_ok=True)
             raise OSError(f"it cannot be copied to {kept_path}") from None
         fsync(kept_path)

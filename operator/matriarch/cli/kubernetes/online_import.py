@@ -128,6 +128,8 @@ async def _find(kube: Kube, namespace: str, arguments: ImportArguments) -> Objec
             return None
         advice = f"Create one with `matriarch import start {name} --url URL`."
         raise Refused(f"{name} has no Import in namespace {namespace}. {advice}", reason="NotFound")
+
+    # Prefer an unfinished Import, and then one that has this name itself.
     chosen = min(named, key=lambda candidate: (is_finished(candidate), candidate["metadata"]["name"] != name))
     import_name = chosen["metadata"]["name"]
     phase = status_of(chosen).get("phase", "NotStarted")
@@ -147,8 +149,9 @@ async def _source_of(kube: Kube, namespace: str, resource: Object) -> str:
 
 
 async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, existing: Object | None) -> Object:
+    """Carry out the action, and return the Import once it has settled. A cancellation returns an empty object."""
     action = arguments.action
-    token = str(time.time_ns() // 1000)
+    token = str(time.time_ns() // 1000)  # the status repeats it once the controller has seen this request
     name = existing["metadata"]["name"] if existing else arguments.name
     if existing is not None and action == "status":
         return existing
@@ -159,6 +162,7 @@ async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, exist
         return await _wait(
             kube, namespace, name, lambda obj: status_of(obj).get("verification", {}).get("request") == token
         )
+
     change = {"spec": _spec(arguments), "metadata": {"annotations": {RETRY: token}}}
     if existing:
         await kube.patch("Import", namespace, name, change)
@@ -172,7 +176,7 @@ async def _execute(kube: Kube, namespace: str, arguments: ImportArguments, exist
     try:
         return await _wait(kube, namespace, name, is_settled)
     finally:
-        if existing is None and action == "check":
+        if existing is None and action == "check":  # the Import was created only for this check
             await kube.delete("Import", namespace, name)
             await _wait(kube, namespace, name, lambda resource: not resource, is_quiet=True)
 
@@ -191,7 +195,7 @@ def _spec(arguments: ImportArguments) -> Object:
 
 
 async def _create(kube: Kube, namespace: str, arguments: ImportArguments, initial: Object) -> None:
-    """A URL goes into a Secret that is deleted with the Import."""
+    """Create the Import. A source URL goes into a Secret that is deleted with it."""
     name = arguments.name
     source = arguments.source or ""
     secret = None if names.NAME.fullmatch(source) else f"{name}-source-{time.time_ns() // 1000:x}"
@@ -212,15 +216,16 @@ async def _cancel(kube: Kube, namespace: str, resource: Object) -> Object:
     uid = resource["metadata"]["uid"]
     await kube.delete("Import", namespace, name, uid=uid)
     await _wait(kube, namespace, name, lambda current: not current)
-    for event in await kube.list("Event", namespace, fields={"involvedObject.uid": uid, "reason": "CleanupIncomplete"}):
-        raise Refused(terminal.printable(event["message"]), reason="CleanupIncomplete")
+    events = await kube.list("Event", namespace, fields={"involvedObject.uid": uid, "reason": "CleanupIncomplete"})
+    if events:
+        raise Refused(terminal.printable(events[0]["message"]), reason="CleanupIncomplete")
     return {}
 
 
 async def _wait(
     kube: Kube, namespace: str, name: str, is_done: Callable[[Object], bool], *, is_quiet: bool = False
 ) -> Object:
-    """`is_done` receives an empty object once the Import is deleted."""
+    """Poll the Import until `is_done` accepts it. `is_done` receives an empty object once the Import is deleted."""
     deadline = time.monotonic() + STALL_TIMEOUT
     progress = ProgressNotes()
     while time.monotonic() < deadline:

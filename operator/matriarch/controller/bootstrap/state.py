@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import StrEnum
+from typing import NamedTuple
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.decide.conditions import Condition
@@ -16,12 +17,22 @@ AWAITING_DATA = "AwaitingData"
 
 
 class BootstrapPhase(StrEnum):
-    SEARCHING = "Searching"
+    SEARCHING = "Searching"  # for a predecessor in the stores
     EMPTY = "Empty"
     RESTORING = "Restoring"
     BACKING_UP = "BackingUp"
     RESTORED = "Restored"
     NOT_REQUESTED = "NotRequested"
+
+
+class AwaitedRestore(NamedTuple):
+    name: str
+    uid: str
+
+
+class InitialLoad(NamedTuple):
+    uid: str
+    description: str
 
 
 def is_requested(cluster: DatabaseCluster) -> bool:
@@ -37,26 +48,26 @@ def is_searching(cluster: DatabaseCluster) -> bool:
     return is_requested(cluster) and undecided and status.leadership is None and status.system_identifier is None
 
 
-def awaited_restore(cluster: DatabaseCluster, method: str | None = None) -> tuple[str, str] | None:
+def awaited_restore(cluster: DatabaseCluster, method: str | None = None) -> AwaitedRestore | None:
     """Return the name and UID of the Restore that has yet to provide the data, even if it has failed or is gone."""
     status = cluster.status.bootstrap
     if status is None or status.phase != BootstrapPhase.RESTORING or method not in (None, status.method):
         return None
-    return status.restore or "", status.restore_uid or ""
+    return AwaitedRestore(name=status.restore or "", uid=status.restore_uid or "")
 
 
-def initial_load(cluster: Object) -> tuple[str, str] | None:
+def initial_load(cluster: Object) -> InitialLoad | None:
     """Return the UID and description of the logical Restore for which clients are refused. The spec may be invalid."""
     status = (cluster.get("status") or {}).get("bootstrap") or {}
     if (status.get("phase"), status.get("method")) != (BootstrapPhase.RESTORING, "logical"):
         return None
-    return status["restoreUid"], f"Restore {status['restore']}"
+    return InitialLoad(uid=status["restoreUid"], description=f"Restore {status['restore']}")
 
 
 def unavailable_while_empty(cluster: DatabaseCluster, conditions: Iterable[Condition]) -> list[Condition]:
     """Withhold `Available` during a logical restore. Databases, roles, Migrations and maintenance all wait for it."""
     if (restore := awaited_restore(cluster, "logical")) is None:
         return list(conditions)
-    message = f"Clients are refused until Restore {restore[0]} has loaded the data."
+    message = f"Clients are refused until Restore {restore.name} has loaded the data."
     withheld = Condition("Available", "False", AWAITING_DATA, message)
     return [withheld if (c.type, c.status) == ("Available", "True") else c for c in conditions]

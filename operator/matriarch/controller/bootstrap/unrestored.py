@@ -1,4 +1,4 @@
-"""Report a predecessor in the stores of a cluster that started empty.
+"""Report a predecessor, an earlier cluster of the same name, in the stores of a cluster that started empty.
 
 The stores are listed once, after the cluster has started and under a separate queue key, so that nothing waits for it.
 """
@@ -28,7 +28,8 @@ CONDITION = "PredecessorFound"
 IGNORE = "matriarch.dev/ignore-predecessor"
 MAX_CLUSTER_AGE = timedelta(days=1)
 """Older clusters are not checked, so that an upgrade of the operator does not start a Job for each."""
-_POLL = 30.0  # seconds; the end of a Job also causes a reconcile
+_POLL_SECONDS = 30.0  # the end of a Job also causes a reconcile
+_MAX_LISTED = 4  # predecessors in one message
 
 
 def wake(env: Env, cluster: Object) -> None:
@@ -42,7 +43,8 @@ def _needs_check(cluster: Object, now: datetime) -> bool:
     status = status_of(cluster)
     return (
         bool(spec.get("backup") and status.get("systemIdentifier"))
-        and (status.get("bootstrap") or {}).get("phase") in (None, BootstrapPhase.SEARCHING)  # the option was removed
+        # The phase remains Searching if `bootstrap.fromStore` was removed during the search.
+        and (status.get("bootstrap") or {}).get("phase") in (None, BootstrapPhase.SEARCHING)
         and now - creation_time(cluster) < MAX_CLUSTER_AGE
         and not spec.get("replica")
         and RESTORED_BY not in (metadata.get("annotations") or {})
@@ -63,10 +65,12 @@ async def check_for_predecessor(key: Key, env: Env) -> float | None:
         return None
     if not _needs_check(cluster, context.now):
         return None
+
     listed = await search.run_jobs(env, context, "list")
     choices = [choice for choice in merge(listed.results) if choice.candidate.method is not None]
     if listed.obstacle is not None and not choices:
-        return _POLL  # a failed Job is repeated when its time to live ends, or its store or Secret changes
+        return _POLL_SECONDS  # a failed Job is repeated when its time to live ends, or its store or Secret changes
+
     if choices and not _is_resolved(cluster, context):
         message = _advice(context, choices)
         status = status.model_copy(update={"store": choices[0].store, "folder": choices[0].candidate.folder})
@@ -90,7 +94,7 @@ def _is_resolved(cluster: Object, context: BackupContext) -> bool:
 
 
 def _advice(context: BackupContext, found: list[Choice]) -> str:
-    listed = "; ".join(f"{choice.candidate} in store {choice.store}" for choice in found[:4])
+    listed = "; ".join(f"{choice.candidate} in store {choice.store}" for choice in found[:_MAX_LISTED])
     folder = found[0].candidate.folder if len(found) == 1 else "the folder"
     latest = ", recoveryTarget.to: latest" if all(choice.candidate.method == "physical" for choice in found) else ""
     next_time = "" if context.is_sqlite else " spec.bootstrap.fromStore does this for a new cluster."

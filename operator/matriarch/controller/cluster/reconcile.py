@@ -72,10 +72,12 @@ async def _reconcile(key: Key, env: Env) -> float | None:
         env.upgrades.seen(key, None)
         env.settled.pop(key, None)
         return await sweep(key, env)
+
     autoscaler.wake(env, resource)
     cache.wake(env, resource)
     unrestored.wake(env, resource)
     dependants.wake(env, resource)
+
     resource = with_autoscaling(resource)
     try:
         if resource["spec"].get("engine") == "sqlite":
@@ -87,12 +89,15 @@ async def _reconcile(key: Key, env: Env) -> float | None:
     except Unreadable as e:
         await refuse(resource, Verdict.stalled("InvalidSpec", str(e)), env)
         return None
+
     health.wake(env, resource)
     view.sync = await advance_sync(view, env)
     if upgrade.unfinished(view.facts) or volume_replacement.is_running(view.facts):
         windows = await read_windows(env.kube, key.namespace, key.name, holding_restarts=True)
         held_until = closed_until(windows, view.now)
         view.facts = replace(view.facts, restarts_held_until=held_until, has_restart_window=bool(windows))
+
+    # Plan, and plan again if other operations are found when a step would stop instances.
     plan = decide(view.facts, view.now)
     async with admission(env, key.namespace, key.name, needed=_may_stop_instances(view, plan)) as operations:
         if operations:
@@ -115,22 +120,28 @@ async def _execute_plan(key: Key, resource: Object, view: ClusterView, plan: Pla
     plan = replace(plan, verdict=rollout.note_hold(view.facts, plan.verdict))
     plan = await advance_bootstrap(view, plan, env)
     plan = await advance_upgrade(resource, view, plan, env)
+
+    # Execute. These steps return a refused write instead of raising it, so that the later ones still run.
     try:
-        if (without := await archive_key.ensure(view, env)) is not None:
+        if (archive_key_error := await archive_key.ensure(view, env)) is not None:
             plan = archive_key.postpone_archiving(plan, view)
-        unkept = (
+        pruning_error = (
             await encryption_key.protect_from_pruning(env.kube, view.authority, labels(key.name))
             if view.authority
             else None
         )
-        unpatched = None if view.facts.refusals else await sync_metadata(view.blueprint.cluster, view.existing, env)
+        metadata_error = (
+            None if view.facts.refusals else await sync_metadata(view.blueprint.cluster, view.existing, env)
+        )
         memory, refused = await execute(plan, view, env)
-        refused = refused or without or unkept or unpatched
+        refused = refused or archive_key_error or pruning_error or metadata_error
     except Conflict:
         raise  # a concurrent write won; this is retried and not reported
     except (ApiError, Corrupt, Refused) as e:
         await report(view, plan, view.facts.memory, env, failed=write_refused(e))
         raise
+
+    # Report the first refusal, and choose when to reconcile again.
     failed = None
     if refused is not None:
         failed = (

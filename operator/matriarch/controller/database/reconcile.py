@@ -47,6 +47,7 @@ async def reconcile_database(key: Key, env: Env) -> float | None:
         await set_finalizer(env, resource, FINALIZER, present=False)
     if database.metadata.deletion_timestamp:
         return await _delete(env, resource, cluster)
+
     if database.status.observed_generation != database.metadata.generation:
         env.enqueue("DatabaseCluster", key.namespace, database.spec.cluster)  # it may need other libraries or poolers
     if cluster is None:
@@ -55,16 +56,20 @@ async def reconcile_database(key: Key, env: Env) -> float | None:
     else:
         outcome = await _apply(env, resource, cluster)
     await report(env, resource, outcome)
+
     verdict = overall_verdict(outcome)
     is_slow = verdict.readiness is Readiness.STALLED or verdict.reason in _SLOW_REASONS
     return WAITING_POLL if outcome.expiry_unfinished or (outcome.pending and not is_slow) else IDLE_POLL
 
 
 async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
+    """Apply the spec to PostgreSQL, or return an outcome that names the obstacle."""
     database = Database.model_validate(resource)
     cluster = DatabaseCluster.model_validate(stored_cluster)
     desired = desired_database(database, cluster)
     databases = await list_databases(env, cluster)
+
+    # The spec must be valid, and this resource must be the one that manages the database.
     if problems := refusals(database.spec, "spec") + spec_problems(desired):
         return _blocked(Verdict.stalled("InvalidSpec", " ".join(problems)))
     manager = managers(databases).get(desired.name, database).metadata.name
@@ -74,6 +79,8 @@ async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
     if desired.has_policies and not unsupported(cluster):
         stored_cluster = await record_row_security(env, stored_cluster)
         cluster = DatabaseCluster.model_validate(stored_cluster)
+
+    # The cluster must accept writes, and no operation may hold the database.
     if (
         obstacle := unsupported(cluster)
         or applied_before_hibernation(database, cluster)
@@ -86,6 +93,7 @@ async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
         held = await database_hold(env, cluster.metadata.namespace, cluster.name, desired.name)
     if held:
         return _blocked(held)
+
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
         await set_finalizer(env, resource, FINALIZER, present=True)
     uses = extension_uses(cluster, databases)

@@ -62,6 +62,7 @@ def _stop_cause(gathered: Gathered, run: MaintenanceRun) -> str | None:
 
 
 async def _advance_job(env: Env, gathered: Gathered, run: MaintenanceRun, name: str) -> MaintenanceRun:
+    """Start or watch the run's Job. In the returned run, `job` is None once the Job and its Pods have ended."""
     namespace = gathered.cluster.namespace
     now = gathered.cluster.now
     job = await read_job(env, namespace, name, gathered.schedule.metadata.uid, now)
@@ -71,6 +72,8 @@ async def _advance_job(env: Env, gathered: Gathered, run: MaintenanceRun, name: 
         await clean_up(env, job, delete=run.stopped is not None)
         progress = awaited.message or (await _report_data(env, namespace, name)).get(PROGRESS_KEY) or "Starting the Job"
         return run.model_copy(update={"job_seen": True, "progress": progress[:MAX_STATUS_TEXT]})
+
+    # The Job has ended, or does not exist. Create it only if it never did.
     failure = f"Job {name} did not run to its end."  # explains the tasks of which the Job reported nothing
     if awaited.state is WaitState.FAILED:
         failure = f"Job {name} failed: {awaited.message[:_MAX_ERROR_LENGTH]}"
@@ -81,6 +84,7 @@ async def _advance_job(env: Env, gathered: Gathered, run: MaintenanceRun, name: 
             failure = f"Job {name} could not be created: {error}."
         else:
             return run.model_copy(update={"job_seen": True})
+
     for pod in await env.kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": name}):
         if status_of(pod).get("phase") == "Running" and not is_stuck(pod, now):
             return run  # The Pod of a deleted Job still saves its results.
@@ -97,6 +101,7 @@ def _drills(gathered: Gathered, run: MaintenanceRun) -> Drills:
 
 
 async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Drills) -> RunReport:
+    """Combine the results of the Job, the drills and the reviews, and store the report in a ConfigMap."""
     name = gathered.run_name(run.number)
     cluster = gathered.cluster
     dry_run = bool(run.dry_run)
@@ -104,6 +109,8 @@ async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Dri
     parts: list[TaskResult] = []
     with contextlib.suppress(KeyError, ValueError):
         parts += from_document(_JobResults, {"tasks": json.loads(data[RESULTS_KEY])}).tasks
+
+    # Add a result for each task that the Job did not complete, or that runs outside it.
     reported = {part.name for part in parts if part.is_complete or run.stopped is None}
     if run.stopped is not None or cluster.cluster_object is None:
         done = set(of_kind(reported, "heavy"))
@@ -121,6 +128,7 @@ async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Dri
                 parts = with_log_reviews(parts, await logs)
         finally:
             logs.cancel()
+
     report = build_report(
         cluster.name, parts, started_at=run.started_at, finished_at=rfc3339(env.now()), dry_run=dry_run
     )

@@ -40,28 +40,36 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
         forget(METRICS.migrations, key.namespace, key.name)
         await application.restart_workloads(env, key.namespace)
         return None
+
     migration = Migration.model_validate(resource)
     gathered = await gather(migration, env)
-    busy = await topology.hold_operation(migration, gathered.facts.run, gathered.cluster, env)
+    other_operation = await topology.hold_operation(migration, gathered.facts.run, gathered.cluster, env)
     run = gathered.facts.run
     if run is not None and run.step is MigrationStep.REHEARSE:
         file = status_of(gathered.cluster.backup_named(gathered.facts.backup.name)).get("backupName")
         await record_attempt(env, key.namespace, file, gathered.job.report, "A rehearsal")
+
+    # Plan and record under admission, so that two operations cannot both take their turn.
     may_wait = run is not None and asks_for_turn(run) and not gathered.job.active
     async with admission(env, key.namespace, migration.spec.cluster, needed=may_wait) as operations:
-        gathered = replace(gathered, facts=replace(gathered.facts, other_operation=busy, operations=operations))
+        gathered = replace(
+            gathered, facts=replace(gathered.facts, other_operation=other_operation, operations=operations)
+        )
         plan = plan_migration(gathered.facts)
         resource = await _record(env, resource, gathered, plan)
+
     try:
         await _execute_action(env, resource, migration, gathered, plan)
     except REFUSALS as error:
         plan = plan_migration(replace(gathered.facts, refused=str(error)))
         await _record(env, resource, gathered, plan)
-    moved_on = _position(gathered.facts) != _position(plan)
-    await clean_up(env, gathered.job, delete=gathered.job.active and (moved_on or plan.action is Action.DELETE_JOB))
-    if moved_on and gathered.job.manifest is not None:
+
+    # Clean up the Job of a step that has ended.
+    has_advanced = _position(gathered.facts) != _position(plan)
+    await clean_up(env, gathered.job, delete=gathered.job.active and (has_advanced or plan.action is Action.DELETE_JOB))
+    if has_advanced and gathered.job.manifest is not None:
         await expire_soon(env, gathered.job.manifest)
-    if moved_on:
+    if has_advanced:
         return 0.0
     if plan.run is not None and plan.run.step is not None:
         return RUNNING_POLL
@@ -118,4 +126,5 @@ async def _record(env: Env, resource: Object, gathered: Gathered, plan: Migratio
 
 
 def _position(state: MigrationFacts | MigrationPlan) -> tuple[int, str | None] | None:
+    """Return the run's number and step, or None without a run."""
     return (state.run.number, state.run.step) if state.run is not None else None

@@ -65,6 +65,7 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         if resource["spec"].get("inPlace"):
             await application.restart_workloads(env, key.namespace)
         return None
+
     restore = Restore.model_validate(resource)
     is_whole = not restore.spec.is_live and restore.spec.database is None  # otherwise the check refuses members
     if is_whole and is_conversion(restore):
@@ -79,6 +80,7 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
 async def _advance(
     key: Key, resource: Object, restore: Restore, operations: tuple[Operation, ...], env: Env, *, is_whole: bool
 ) -> float | None:
+    """Take one step, and return the seconds until the next. `is_whole` means that the whole cluster is restored."""
     target = restore.spec.target.cluster
     context = await gather(key.namespace, target, env)
     source = await source_of(restore, env)
@@ -91,6 +93,8 @@ async def _advance(
     facts = await restore_gather.facts(
         resource, restore, mode, context, source, name if step in _JOB_STEPS else None, job_status, env
     )
+
+    # Before the check starts, ask the source how far its writes reach.
     if (
         step is RestoreStep.VERIFY
         and _is_physical_recovery(mode, source)
@@ -103,6 +107,7 @@ async def _advance(
         shipped_until, unsettled = await litestream_restore.ask_source(env, restore, source)
         facts = replace(facts, unsettled=unsettled)
         source = replace(source, shipped_until=shipped_until)
+
     plan = plan_restore(replace(facts, operations=operations))
     # With a recovery target or another copy of the store, a failure need not be the Backup's.
     if (
@@ -112,6 +117,8 @@ async def _advance(
         and (plan.finished or plan.step is not step)
     ):
         await record_attempt(env, key.namespace, source.backup, job_status.report, f"Restore {key.name}")
+
+    # Record the plan before acting on it, so that a restarted controller continues from the same step.
     is_copy = (
         mode in (Mode.NEW, Mode.RECOVER) and restore.status.target_uid and BOOTSTRAP_OF not in restore.metadata.labels
     )
@@ -130,6 +137,7 @@ async def _advance(
         status["sourceWal"] = restore.status.source_wal.model_dump(by_alias=True)
     await _write(env, resource, status)
     await _record_events(env, resource, status, plan, step)
+
     try:
         await _execute_action(RestoreJobs(env, resource, restore, context, source, name), mode, plan)
     except REFUSALS as e:
@@ -137,6 +145,8 @@ async def _advance(
         status = restore_status(resource, plan, mode, now=context.now, job=name, safety=facts.safety_name, report=None)
         await _write(env, resource, status)
         await _record_events(env, resource, status, plan, step)
+
+    # Clean up after a step that has ended, and wake the reconcilers that wait for it.
     if job_status.manifest is not None and (plan.step is not step or plan.finished):
         await release_volume(env, job_status.manifest)
         if mode.is_live and not context.is_sqlite:

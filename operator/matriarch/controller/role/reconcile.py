@@ -73,9 +73,12 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
         return None
     if not resources:
         return None
+
     now = env.now().replace(microsecond=0)
     cluster = await env.kube.get("DatabaseCluster", key.namespace, key.name)
     obstacle = cluster_obstacle(key.name, cluster) or await import_hold(env, key.namespace, key.name, DECLARATIONS)
+
+    # Decide which resource manages each role, and which ones need a finalizer.
     views = _resolve_claims([RoleView(resource, DatabaseRole.model_validate(resource)) for resource in resources])
     can_drop = obstacle is None or obstacle.reason not in _NOTHING_TO_DROP
     await _for_each(
@@ -83,6 +86,8 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
         lambda view: set_finalizer(env, view.resource, FINALIZER, present=_needs_finalizer(view, can_drop=can_drop)),
     )
     views = [view for view in views if not _is_released(view)]
+
+    # Apply the roles. An obstacle in the cluster becomes the verdict of each role that has none yet.
     if cluster is not None and obstacle is None:
         try:
             await _synchronize(env, cluster, [view for view in views if view.verdict is None], now)
@@ -94,6 +99,7 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
             view.verdict = view.verdict or obstacle
             view.desired = None
             view.secret = None
+
     views = [view for view in views if not _is_released(view)]
     await _for_each(views, lambda view: report(env, view, now))
     return min((_next_poll(view, now) for view in views), default=IDLE_POLL)
@@ -124,6 +130,8 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
     application = existing[cluster.app_secret]
     if application is None or not password_of(application):
         raise Unavailable(f"Secret {cluster.app_secret} has no password yet")
+
+    # Drop the deleted roles, and plan the others. A refusal affects only its own role.
     guard = SecretGuard(env.kube, cluster.namespace)
     for view in views:
         role = view.role
@@ -140,6 +148,8 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
             view.desired = desired_role(role, cluster, view.secret.credentials if view.secret else None)
         except (Refused, Unavailable) as error:
             view.verdict = Verdict.from_error(error)
+
+    # Apply the roles first, so that no Secret has a password that does not work yet.
     desired = [view.desired for view in views if view.desired is not None]
     if desired:
         for connect in servers:
@@ -166,6 +176,7 @@ async def _read_secrets(env: Env, cluster: Cluster, views: list[RoleView]) -> di
 
 
 async def _publish(env: Env, view: RoleView, cluster: Cluster) -> None:
+    """Write the role's Secret, provided that PostgreSQL has the role."""
     if view.secret is None or not view.outcome.is_defined:
         view.secret = None
         return

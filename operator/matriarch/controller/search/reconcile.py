@@ -55,6 +55,7 @@ async def reconcile_search_index(key: Key, env: Env) -> float | None:
     cluster = await env.kube.get("DatabaseCluster", key.namespace, index.spec.cluster)
     if cluster is not None and "deletionTimestamp" in cluster["metadata"]:
         cluster = None
+
     try:
         if index.metadata.deletion_timestamp:
             await _delete(env, resource, index, cluster)
@@ -72,6 +73,7 @@ async def reconcile_search_index(key: Key, env: Env) -> float | None:
         observed.obstacle = Verdict.working("DatabaseBusy", f"A statement will be retried: {error.message}.")
     except asyncpg.PostgresError as error:
         observed.obstacle = Verdict.working("QueryFailed", f"A statement failed: {error.message}.")
+
     if observed.is_blocked and not index.metadata.deletion_timestamp:
         await worker.stop(env, index)
     verdict = await report(env, resource, observed)
@@ -89,7 +91,9 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
     if cluster.spec.hibernate:
         raise Unavailable(f"Waiting for DatabaseCluster {name} to wake up.", reason="ClusterHibernated")
     if (restore := awaited_restore(cluster)) is not None:
-        raise Unavailable(f"Waiting for Restore {restore[0]}.", reason="ClusterUnavailable")
+        raise Unavailable(f"Waiting for Restore {restore.name}.", reason="ClusterUnavailable")
+
+    # The states in which the index is not maintained, and must have no slot.
     source = _source(index, cluster)
     if cluster.is_replica:
         with suppress(Unavailable):  # a demotion waits until the slot is gone
@@ -112,6 +116,8 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
         with suppress(Unavailable):  # without a worker, the slot would retain WAL
             await _remove(env, stored, source)
         raise
+
+    # Drop a slot that is lost or over its cap, and publish the table.
     async with sql.connect(env, stored, source.database) as connection:
         if await connection.fetchval("SHOW wal_level") != "logical":
             raise Refused(f"{name} cannot have a SearchIndex: wal_level is not logical.", reason="UnsupportedCluster")
@@ -129,11 +135,13 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
             await publication.remove(connection, source)
             observed.slot = None
             raise
+
     await worker.apply(env, index, cluster, source)
     observed.report = await worker.read_report(env, index)
 
 
 def _unsupported(cluster: Object) -> str:
+    """Return why the cluster cannot have a SearchIndex, or an empty string."""
     if cluster["spec"].get("engine") == "sqlite":
         return "it is a SQLite cluster, which has no logical replication"
     if has_members(cluster) or PARENT_LABEL in labels_of(cluster):
@@ -182,6 +190,7 @@ async def _delete(env: Env, resource: Object, index: SearchIndex, stored: Object
 
 
 async def _remove(env: Env, cluster: Object, source: Source) -> None:
+    """Remove the index's objects from PostgreSQL. Raises Unavailable unless the primary can be reached."""
     try:
         async with sql.connect(env, cluster, source.database) as connection:
             if not await connection.fetchval("SELECT pg_is_in_recovery()"):

@@ -51,6 +51,10 @@ _RUN = TypeAdapter(ComparisonState)
 
 
 async def reconcile_comparison(view: TopologyView, journal: StoredJournal, env: Env) -> None:
+    """Start or advance a run, and write `status.comparison`.
+
+    Its keys are `run` (the current or last ComparisonState), `result` (of the last comparison) and `lastScheduledAt`.
+    """
     if view.mode != "multi-primary" or "engine" not in journal.state:
         return
     before = status_of(view.resource)
@@ -59,6 +63,7 @@ async def reconcile_comparison(view: TopologyView, journal: StoredJournal, env: 
     due, refusal = _scheduled(view, status)
     run = _RUN.validate_python({to_snake(k): v for k, v in status["run"].items()}) if status.get("run") else None
     now = view.now.replace(microsecond=0)
+
     if new := next_run(run, now, repair=requests.get(REPAIR), compare=requests.get(COMPARE), due=due):
         if run is not None and run.is_running:  # A repair replaces a comparison, whose result would be outdated.
             await env.kube.delete("Job", view.blueprint.namespace, _job_name(view, run))
@@ -72,8 +77,9 @@ async def reconcile_comparison(view: TopologyView, journal: StoredJournal, env: 
             run = fail_comparison(run, now, "ObjectRefused", f"Cannot create its Backup or Job: {error}").run
         else:
             _record_result(view, status, job)
-    elif journal.operation == OPERATION:
+    elif journal.operation == OPERATION:  # a repair has ended
         await journal.end()
+
     if run is not None:
         status["run"] = {to_camel(k): v for k, v in _RUN.dump_python(run, mode="json", exclude_none=True).items()}
     await _report(view, status, refusal, env)
@@ -125,6 +131,7 @@ async def _advance(
         job = await read_job(env, blueprint.namespace, name, blueprint.cluster.metadata.uid, view.now)
     else:
         outcomes = [backup_outcome(n, await env.kube.get("Backup", blueprint.namespace, n)) for n in run.backups or ()]
+
     facts = ComparisonFacts(
         now=view.now.replace(microsecond=0),
         writers=writers,
@@ -137,6 +144,7 @@ async def _advance(
         result=job.result,
     )
     plan = plan_comparison(run, facts)
+
     await clean_up(env, job, delete=plan.action is ComparisonAction.DELETE_JOB)
     if plan.action is ComparisonAction.BACK_UP:
         if not await journal.begin(OPERATION):
@@ -152,6 +160,7 @@ async def _advance(
 
 
 def _record_result(view: TopologyView, status: Object, job: JobStatus) -> None:
+    """Update `status["result"]` from a Job that has ended."""
     if job.active or job.report is None:
         return
     if job.report.comparison is not None:
@@ -180,6 +189,7 @@ def _job_name(view: TopologyView, run: ComparisonState) -> str:
 
 
 async def _report(view: TopologyView, status: Object, refusal: str | None, env: Env) -> None:
+    """Write the status and its condition, and record an Event if a run has just finished."""
     resource = view.resource
     before = status_of(view.resource)
     desired = consistency(view.blueprint.name, status, refusal)

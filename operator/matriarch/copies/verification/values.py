@@ -21,6 +21,7 @@ _WORD = re.compile(rf"[^\W_{_UNSPACED}]+|[^\W_]")
 _ASCII_SEPARATORS = {code: " " for code in range(128) if not chr(code).isalnum()}
 _ESCAPE = re.compile(r"\\+(?:u(?P<code>[0-9a-fA-F]{4})|[bfnrt])")
 _ADDRESS = re.compile(r"(?<![\w.+-])[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
+# Text that ends in a letter or digit, and perhaps a dot, is part of an address that follows it directly.
 _ADDRESS_START = re.compile(r"[a-z0-9]\.?\Z")
 _DATE_OR_AMOUNT = re.compile(r"\d{4}-\d\d-\d\d(?:[t ][\d:.+z -]*)?|-?\d+\.\d+")
 # An element of JSON, an array, a composite value or an hstore. Unlike a parser, this accepts truncated text.
@@ -51,9 +52,9 @@ def distinctive_values(text: str) -> list[Value]:
         words = tuple(_words(part)[:_MAX_WORDS])
         size = len("".join(words).encode())
         if words and part in addresses:
-            values.append(Value(words, part, part == field_text))
+            values.append(Value(words, address=part, is_whole_field=part == field_text))
         elif _MIN_BYTES <= size <= _MAX_BYTES and not _DATE_OR_AMOUNT.fullmatch(part):
-            values.append(Value(words, None, part == field_text))
+            values.append(Value(words, address=None, is_whole_field=part == field_text))
     return list(dict.fromkeys(values))
 
 
@@ -85,6 +86,7 @@ def _ends_another(value: Value, text: str) -> bool:
     """Return whether the text has ann@example.com only as the end of an address such as mary.ann@example.com."""
     if value.address is None or value.address not in text:
         return False
+    # The pattern matches at most two characters, so the rest need not be searched.
     return all(_ADDRESS_START.search(before[-2:]) for before in text.split(value.address)[:-1])
 
 

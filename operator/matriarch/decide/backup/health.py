@@ -54,6 +54,8 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
             "NotConfigured",
             "This cluster has no backup store: set spec.backup.stores and create a BackupSchedule.",
         )
+
+    # The newest attempt failed, or has a defect.
     if facts.last_failure is not None and (facts.last_success is None or facts.last_failure > facts.last_success):
         return "False", "LastBackupFailed", f"Backup {facts.last_failure_name} failed: {facts.last_failure_message}"
     if facts.last_suspect is not None and (facts.last_success is None or facts.last_suspect > facts.last_success):
@@ -68,6 +70,8 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
                 "Check the source instance's disk."
             ),
         )
+
+    # No backup leads to the current data.
     if facts.replaced:
         until = f"Backup {facts.running_name} is complete" if facts.running_name else "there is a new Backup"
         return (
@@ -78,6 +82,8 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
     if facts.archive_problem is not None:
         until = f"Backup {facts.running_name} is complete" if facts.running_name else "there is a new physical Backup"
         return "False", "NoBaseBackup", f"{facts.archive_problem} New writes cannot be restored until {until}."
+
+    # A schedule does not produce its backups.
     late = sorted(
         (due, name)
         for name, due in facts.due.items()
@@ -95,20 +101,21 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
     if facts.broken:  # manual backups and those of other schedules do not make up for this one
         name = min(facts.broken)
         return "False", "InvalidSchedule", f"BackupSchedule {name} makes no backups: {facts.broken[name]}"
+
     if facts.last_success is None:
         if not facts.due:
             return "False", "NoBackup", "This cluster has never been backed up: create a BackupSchedule or a Backup."
         return "Unknown", "NoBackupYet", "The first scheduled backup has not completed yet."
-    lost = ""
+    advice = ""
     if facts.archives is False:
-        lost = (
+        advice = (
             " Later writes would be lost with the volumes. A physical Backup to the first store starts "
             "WAL archiving, which reduces that loss to a minute."
         )
     if not facts.due:
-        message = f"The newest backup is from {rfc3339(facts.last_success)}; no further backups are scheduled.{lost}"
+        message = f"The newest backup is from {rfc3339(facts.last_success)}; no further backups are scheduled.{advice}"
         return "True", "BackedUpByHand", message
-    return "True", "BackedUp", f"The newest backup is from {rfc3339(facts.last_success)}.{lost}"
+    return "True", "BackedUp", f"The newest backup is from {rfc3339(facts.last_success)}.{advice}"
 
 
 def newest(times: Iterable[datetime | None]) -> datetime | None:

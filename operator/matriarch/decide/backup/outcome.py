@@ -77,6 +77,7 @@ def blames_backup(reason: str, message: str) -> bool:
 
 def can_attempt_restore(backup: Mapping[str, Any]) -> bool:
     """Return whether a backup is good apart from a failed restore, whose cause may have been corrected since."""
+    # The failure is recorded in an annotation, so leaving out the metadata ignores it.
     return is_good_backup({"status": backup.get("status")})
 
 
@@ -84,9 +85,14 @@ def backup_chain(backup: B, backups: Sequence[B]) -> list[B]:
     """Return a backup and those among `backups` that it depends on, newest first."""
     by_id = {status_of(b).get("id") or "": b for b in backups}
     chain = [backup]
-    while (parent := ((chain[-1].get("status") or {}).get("physical") or {}).get("parent")) in by_id:
+    while (parent := _parent_id(chain[-1])) in by_id:
         chain.append(by_id.pop(parent))
     return chain
+
+
+def _parent_id(backup: Mapping[str, Any]) -> str | None:
+    physical = (backup.get("status") or {}).get("physical") or {}
+    return physical.get("parent")
 
 
 def needs_full_backup(backups: Sequence[Mapping[str, Any]], store: str) -> bool:

@@ -39,20 +39,24 @@ class Cascade:
 
 def find_cascades(table: str, condition: str, references: Sequence[Reference]) -> list[Cascade]:
     """Return each foreign key that deleting the rows with `condition` reaches, nearest first."""
-    conditions = {table: condition}
+    conditions = {table: condition}  # by table: selects the rows that would be deleted
     queue = deque([table])
     reached: list[tuple[Reference, str]] = []
-    incomplete: set[str] = set()
+    incomplete: set[str] = set()  # tables that may lose more rows than their condition selects
     while queue:
         parent = queue.popleft()
         for key in (key for key in references if key.parent == parent):
-            rows = f"({key.child_columns}) IN (SELECT {key.parent_columns} FROM {parent} WHERE {conditions[parent]})"
-            reached.append((key, f"SELECT count(*) FROM {key.child} WHERE {rows}"))
+            child_condition = (
+                f"({key.child_columns}) IN (SELECT {key.parent_columns} FROM {parent} WHERE {conditions[parent]})"
+            )
+            reached.append((key, f"SELECT count(*) FROM {key.child} WHERE {child_condition}"))
             if key.on_delete == "CASCADE" and key.child in conditions:
                 incomplete.add(key.child)
             elif key.on_delete == "CASCADE":
-                conditions[key.child] = rows
+                conditions[key.child] = child_condition
                 queue.append(key.child)
+
+    # If a table's count is only a lower bound, so are the counts of the tables that it cascades to.
     for key, _ in reached:
         if key.parent in incomplete and key.on_delete == "CASCADE":
             incomplete.add(key.child)

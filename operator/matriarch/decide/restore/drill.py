@@ -126,11 +126,13 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
     cron = plan_cron(facts, after=[facts.since or facts.now]) if facts.asked else CronPlan()
     due = cron.due
     next_run = cron.next_run
+
+    # Finish the active drill, or else begin one that is due or requested.
     if facts.active is not None:
         ended = _finished_drill(facts, facts.active)
-    elif due is not None or _requested(facts):
+    elif due is not None or _is_requested(facts):
         last_run = due or last_run
-        handled = facts.request if _requested(facts) else handled
+        handled = facts.request if _is_requested(facts) else handled
         if (cause := _drill_blocker(facts)) is not None:
             name = facts.newest.name if facts.newest is not None else None
             ended = FinishedDrill(
@@ -139,8 +141,9 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
         else:
             assert facts.newest is not None
             begin = StartDrill(backup=facts.newest.name, scheduled=due)
+
     overdue = facts.active is None and begin is None and ended is None and cron.missed
-    at_work = begin is not None or (facts.active is not None and ended is None)
+    is_running = begin is not None or (facts.active is not None and ended is None)
     return DrillPlan(
         begin=begin,
         ended=ended,
@@ -151,16 +154,17 @@ def plan_drill(facts: DrillFacts) -> DrillPlan:
         next_run=next_run,
         handled=handled,
         overdue=overdue,
-        restorable=_restorable(facts, ended, next_run, overdue=overdue, at_work=at_work),
+        restorable=_restorable(facts, ended, next_run, overdue=overdue, is_running=is_running),
         requeue=_requeue(facts, begin, ended, cron),
     )
 
 
-def _requested(facts: DrillFacts) -> bool:
+def _is_requested(facts: DrillFacts) -> bool:
     return bool(facts.request) and facts.request != facts.handled
 
 
 def _drill_blocker(facts: DrillFacts) -> tuple[str, str] | None:
+    """Return the reason and the message if no drill can run now."""
     if facts.newest is None:
         return "NoBackup", "This schedule has no good backup to restore: check its Backups."
     if facts.blocked is not None:
@@ -185,6 +189,7 @@ def _finished_drill(facts: DrillFacts, active: ActiveDrill) -> FinishedDrill | N
 
 
 def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | None:
+    """Return whether the drill passed, the reason and the message, or None while it is running."""
     job = facts.job
     result = facts.result
     if job is None:
@@ -216,8 +221,9 @@ def _outcome(facts: DrillFacts, active: ActiveDrill) -> tuple[bool, str, str] | 
 
 
 def _restorable(
-    facts: DrillFacts, ended: FinishedDrill | None, next_run: datetime | None, *, overdue: bool, at_work: bool
+    facts: DrillFacts, ended: FinishedDrill | None, next_run: datetime | None, *, overdue: bool, is_running: bool
 ) -> Condition | None:
+    """Return the Restorable condition from the first case that applies, or None if drills are not in use."""
     last = facts.last
     if ended is not None:
         last = LastDrill(passed=ended.passed, backup=ended.backup or "", reason=ended.reason, message=ended.message)
@@ -236,7 +242,7 @@ def _restorable(
         )
     if last is not None:
         return Condition("Restorable", "True", "DrillPassed", f"Backup {last.backup}: {last.message}")
-    if at_work:
+    if is_running:
         return Condition("Restorable", "Unknown", "Drilling", "The first drill is running.")
     if facts.asked:
         return Condition("Restorable", "Unknown", "NotDrilled", f"No drill has run yet; {when}.")

@@ -68,6 +68,8 @@ def stop(facts: RestoreFacts) -> RestorePlan:
         if hold.lifted:
             message = f"{name} is starting on the data from another Restore: create a new Restore when it is available."
         return failed(facts, RestoreStep.STOP, "AnotherRestore", message)
+
+    # The hold is not set yet. Check what it needs, and then set it.
     if hold.restore != facts.uid:
         if not hold.volume:
             message = f"The target volume, that of {hold.instance}, is gone or being deleted. {unchanged(facts)}"
@@ -87,6 +89,8 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             )
         verdict = Verdict.working("Stopping", f"DatabaseCluster {name} is being stopped.")
         return in_progress(facts, RestoreStep.STOP, verdict, suspend=hold.instance, again=POLL_INTERVAL)
+
+    # The hold is set. Wait for the Pods to end.
     if not facts.pods:
         return done(facts, RestoreStep.STOP)
     since = facts.stopping_since
@@ -165,9 +169,9 @@ def start(facts: RestoreFacts) -> RestorePlan:
     hold = facts.hold
     name = facts.target_name
     target = facts.target
-    counts = hold is not None and ((hold.restore == facts.uid and hold.lifted) or hold.system == facts.system)
+    has_switched = hold is not None and ((hold.restore == facts.uid and hold.lifted) or hold.system == facts.system)
     if (lost := target_lost(facts, RestoreStep.START)) is not None:
-        if not counts:
+        if not has_switched:
             return lost
         message = (
             f"DatabaseCluster {name} was deleted after it switched to the restored data. If its volumes were "
@@ -175,6 +179,8 @@ def start(facts: RestoreFacts) -> RestorePlan:
         )
         return failed(facts, RestoreStep.START, "TargetDeleted", message)
     assert target is not None
+
+    # Lift the hold, and then wait until the cluster is ready on the restored data.
     verdict = Verdict.working("WaitingForCluster", f"DatabaseCluster {name} is starting on the restored data.")
     if hold is not None and hold.restore == facts.uid and not hold.lifted:
         return in_progress(facts, RestoreStep.START, verdict, lift=True, again=POLL_INTERVAL)

@@ -52,6 +52,7 @@ def find_gaps(
     history file exists but cannot be read here, each with the reason.
     """
     stored = SegmentRanges.of(stored)
+    # The newest segments that have been stored for that long, as (timeline, segment number).
     settled = next((at for at in stored.newest_first() if now - stored[at] >= SETTLED_AFTER), _NO_SEGMENT)
     overdue = next((at for at in stored.newest_first() if now - stored[at] >= OVERDUE_AFTER), _NO_SEGMENT)
     bases = sorted(bases, key=lambda b: b.stop)
@@ -59,32 +60,36 @@ def find_gaps(
         return "The archive's store has no good physical backup, and WAL alone cannot be restored: take one."
     if overdue == _NO_SEGMENT:
         return ()
+
+    # Find the backups from which recovery can reach the newest timeline.
     timeline = max(settled[0], *(b.timeline for b in bases))
     if timeline in unread:
         return (
             f"{history_file(timeline)} cannot be read ({unread[timeline]}), so the archive cannot be checked for gaps."
         )
-    line = histories.get(timeline, ())
-    led = [b for b in bases if b.timeline == timeline or leads(b, line)]
-    if not led:
+    history = histories.get(timeline, ())
+    usable_bases = [b for b in bases if b.timeline == timeline or leads(b, history)]
+    if not usable_bases:
         own = reach(bases[-1], bases[-1].timeline, histories.get(bases[-1].timeline, ()), stored)
-        cause = f"no backup leads to timeline {timeline}." if line else f"{history_file(timeline)} is missing."
+        cause = f"no backup leads to timeline {timeline}." if history else f"{history_file(timeline)} is missing."
         return (WalGap(since=own.last_time, until=None, lacking=cause),)
-    ranges = [reach(b, timeline, line, stored) for b in led]
-    begun = min(segments.first for segments in stored.ranges)
-    ends: dict[int, WalGap] = {}
-    for base, base_range in zip(led, ranges, strict=True):
+
+    # Follow the WAL from each of them. Backups whose WAL ends at the same position share one gap.
+    ranges = [reach(b, timeline, history, stored) for b in usable_bases]
+    first_archived = min(segments.first for segments in stored.ranges)
+    gaps_by_lsn: dict[int, WalGap] = {}
+    for base, base_range in zip(usable_bases, ranges, strict=True):
         if not base_range.gap:
             continue
         first = base_range.last // SEGMENT_SIZE  # the first missing segment
         following = bisect_right(ranges, base_range.last, key=lambda span: span.first)
         until = ranges[following].first_time if following < len(ranges) else None
-        missing = (timeline_at(timeline_starts(base, line), first), first)
+        missing = (timeline_at(timeline_starts(base, history), first), first)
         if missing > (settled if until is None else overdue):  # it may be in flight
             continue
-        if until is None or first >= begun:  # WAL from before archiving began is not a gap
-            ends[base_range.last] = WalGap(since=base_range.last_time, until=until, lacking=base_range.gap)
-    return tuple(ends.values())
+        if until is None or first >= first_archived:  # WAL from before archiving began is not a gap
+            gaps_by_lsn[base_range.last] = WalGap(since=base_range.last_time, until=until, lacking=base_range.gap)
+    return tuple(gaps_by_lsn.values())
 
 
 def condition(found: Sequence[WalGap] | str) -> Condition:
@@ -93,16 +98,16 @@ def condition(found: Sequence[WalGap] | str) -> Condition:
         return Condition(TYPE, "Unknown", "NotKnown", found)
     if not found:
         return Condition(TYPE, "True", "NoGap", "The archive has no gap in the WAL that follows its physical backups.")
-    hole = found[-1]
-    if hole.until is None:
+    gap = found[-1]
+    if gap.until is None:
         message = (
-            f"Writes after {hole.since:{_TIME}} cannot be restored from physical backups and WAL: in the "
-            f"archive, {hole.lacking} Take a physical backup now; point-in-time recovery is possible again "
+            f"Writes after {gap.since:{_TIME}} cannot be restored from physical backups and WAL: in the "
+            f"archive, {gap.lacking} Take a physical backup now; point-in-time recovery is possible again "
             "from its end."
         )
         return Condition(TYPE, "False", "WalGap", message)
     message = (
-        f"Times between {hole.since:{_TIME}} and {hole.until:{_TIME}} cannot be restored from physical "
-        f"backups and WAL: in the archive, {hole.lacking} Any later time can be restored."
+        f"Times between {gap.since:{_TIME}} and {gap.until:{_TIME}} cannot be restored from physical "
+        f"backups and WAL: in the archive, {gap.lacking} Any later time can be restored."
     )
     return Condition(TYPE, "True", "EarlierGap", message)

@@ -108,10 +108,10 @@ def _check_structure(connection: apsw.Connection) -> list[_Row]:
     result = check_integrity(connection)
     if result.faults:
         return [("integrity_check", "failed", None, fault) for fault in result.faults]
-    if not result.incomplete:
+    if not result.incomplete_reason:
         return [("integrity_check", "ok", None, None)]
     return [
-        ("integrity_check", "skipped", None, result.incomplete),
+        ("integrity_check", "skipped", None, result.incomplete_reason),
         ("quick_check", "ok" if result.pages_checked else "skipped", None, None),
     ]
 

@@ -33,15 +33,15 @@ _NUMBER = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Parameter:
-    """A parameter as described by `pg_settings`. The bounds `least` and `greatest` are in `unit`."""
+    """A parameter as described by `pg_settings`. The bounds `minimum` and `maximum` are in `unit`."""
 
     name: str
     type: Literal["bool", "integer", "real", "enum", "string"]
     unit: str
     context: Literal["internal", "postmaster", "sighup", "superuser-backend", "backend", "superuser", "user"]
-    least: Decimal | None
-    greatest: Decimal | None
-    words: tuple[str, ...]
+    minimum: Decimal | None
+    maximum: Decimal | None
+    enum_values: tuple[str, ...]
 
     @property
     def needs_restart(self) -> bool:
@@ -78,18 +78,18 @@ class Parameter:
             return "its value must be on one line"
         match self.type:
             case "bool":
-                return None if truth(value) is not None else f"{value!r} is neither on nor off"
+                return None if parse_bool(value) is not None else f"{value!r} is neither on nor off"
             case "enum":
-                return None if self._is_word(value) else f"{value!r} is not one of {', '.join(self.words)}"
+                return None if self._is_word(value) else f"{value!r} is not one of {', '.join(self.enum_values)}"
             case "integer" | "real":
                 return self._number_problem(value)
             case _:
                 return None
 
     def _is_word(self, value: str) -> bool:
-        words = {word.lower() for word in self.words}
+        words = {word.lower() for word in self.enum_values}
         word = value.lower()
-        hidden = {"debug"} if "debug2" in words else set()
+        hidden = {"debug"} if "debug2" in words else set()  # an alias of debug2 that pg_settings does not list
         if {"on", "off"} <= words:  # these were once booleans, and still accept the other boolean spellings
             hidden |= {"true", "false", "yes", "no", "1", "0"}
         return word in words or word in hidden
@@ -101,8 +101,8 @@ class Parameter:
             return str(error)
         if self.type == "integer":
             number = number.to_integral_value(ROUND_HALF_EVEN)
-        if (self.least is not None and number < self.least) or (self.greatest is not None and number > self.greatest):
-            return f"{value} is outside its range of {self.least}{self._suffix} to {self.greatest}{self._suffix}"
+        if (self.minimum is not None and number < self.minimum) or (self.maximum is not None and number > self.maximum):
+            return f"{value} is outside its range of {self.minimum}{self._suffix} to {self.maximum}{self._suffix}"
         return None
 
     @property
@@ -128,19 +128,19 @@ def _read(text: str) -> Mapping[str, Parameter]:
 
 
 def _parse_row(line: str) -> Parameter:
-    name, kind, unit, context, least, greatest, words = line.split("|")
+    name, kind, unit, context, minimum, maximum, words = line.split("|")
     return Parameter(
         name=name,
         type=kind,  # type: ignore[arg-type] # a test checks every row against the literals
         unit=unit,
         context=context,  # type: ignore[arg-type] # as above
-        least=Decimal(least) if least else None,
-        greatest=Decimal(greatest) if greatest else None,
-        words=tuple(words.split(",")) if words else (),
+        minimum=Decimal(minimum) if minimum else None,
+        maximum=Decimal(maximum) if maximum else None,
+        enum_values=tuple(words.split(",")) if words else (),
     )
 
 
-def truth(value: str) -> bool | None:
+def parse_bool(value: str) -> bool | None:
     """Parse a boolean as PostgreSQL does, or return None if it is invalid.
 
     Valid values are any prefix of `true`, `false`, `yes` or `no`, and `on`, `of`, `off`, `1` and `0`.

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
 
-from matriarch.postgres.config.catalogue import Parameter, catalogue, truth
+from matriarch.postgres.config.catalogue import Parameter, catalogue, parse_bool
 from matriarch.postgres.config.parameter_rules import special_problem
 from matriarch.postgres.config.reserved_parameters import (
     ALSO_IN_FORCE,
@@ -205,8 +205,8 @@ def _check_together(parameters: Mapping[str, str], definitions: Mapping[str, Par
                 f"{MAX_PROCESSES}: lower them",
             )
         )
-    enabled_stages = [n for n in _STAGES if truth(parameters.get(n, "off"))]
-    if enabled_stages and truth(parameters.get("log_statement_stats", "off")):
+    enabled_stages = [n for n in _STAGES if parse_bool(parameters.get(n, "off"))]
+    if enabled_stages and parse_bool(parameters.get("log_statement_stats", "off")):
         findings.append(
             Finding(
                 "log_statement_stats",
@@ -228,13 +228,13 @@ def _normalize(parameter: Parameter, value: str) -> object:
     """Normalize a value for comparison, so that 64MB equals 65536kB and `on` equals `true`."""
     match parameter.type:
         case "bool":
-            return truth(value)
+            return parse_bool(value)
         case "integer":
             return round(parameter.number(value))
         case "real":
             return parameter.number(value)
         case "enum":
-            return value.lower() if truth(value) is None else truth(value)
+            return value.lower() if parse_bool(value) is None else parse_bool(value)
         case _ if parameter.name in ("listen_addresses", "log_destination"):
             return {item.strip().strip('"') for item in value.lower().split(",")}
         case _:

@@ -21,6 +21,8 @@ from matriarch.sql.reindex.indexes import find_unstable_indexes, rebuild_index
 from matriarch.sql.reindex.stored_results import stored_result_warnings
 from matriarch.sql.server import Server, Session, restore_parameters
 
+# Whether ICU is the database's provider, or an ICU collation was created, is used, or is named in a function. `trees`
+# has the stored expressions as pg_node_tree text, in which `:collOid` is a COLLATE clause.
 # pg_depend omits the collation `unicode`, and whatever a function's source text refers to.
 _USES_ICU = r"""
     WITH icu AS (SELECT oid FROM pg_collation WHERE collprovider = 'i'),
@@ -79,6 +81,7 @@ async def adopt_icu_version(server: Server, before_index: Callable[[str], Awaita
     async with server.session("postgres", name=CLIENT_NAME) as session:
         if not await session.fetchval(ICU_CHANGED):
             return []
+
     affected = []
     async with _all_databases_open(server):
         for database in ["template0", *await read_databases(server)]:  # New databases copy template0's versions.
@@ -93,6 +96,8 @@ async def adopt_icu_version(server: Server, before_index: Callable[[str], Awaita
                 if database != "postgres":
                     await session.execute(_RECORD_COLLATIONS)
         warnings = await stored_result_warnings(server, affected)
+
+    # Only this transaction clears ICU_CHANGED.
     async with server.session("postgres", name=CLIENT_NAME) as session, session.transaction():
         await session.execute(_RECORD_DATABASES)
         await session.execute(_RECORD_COLLATIONS)

@@ -12,6 +12,10 @@ from dataclasses import dataclass
 
 from matriarch.sql.server import Session
 
+# One row with the fields of StableObjects.
+#   here     the database's locale provider: builtin (b), libc (c) or ICU (i)
+#   members  the objects of the extensions that are known to be stable
+#   types    enums, those extensions' types, built-in base and range types, and then domains and arrays of them
 _CATALOG = """
     WITH RECURSIVE here AS (SELECT datlocprovider AS provider FROM pg_database WHERE datname = current_database()),
     members AS (

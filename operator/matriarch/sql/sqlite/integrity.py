@@ -28,7 +28,7 @@ _STRUCTURAL = "*** in database"  # SQLite reports damaged pages first, before an
 class Integrity:
     faults: tuple[str, ...] = ()
     pages_checked: bool = True
-    incomplete: str = ""  # why the values and indexes of some tables were not checked
+    incomplete_reason: str = ""  # why the values and indexes of some tables were not checked
 
 
 def check_integrity(connection: apsw.Connection, *, quick: bool = False) -> Integrity:
@@ -36,7 +36,9 @@ def check_integrity(connection: apsw.Connection, *, quick: bool = False) -> Inte
     try:
         return Integrity(_run(connection, "quick_check" if quick else "integrity_check"))
     except apsw.SQLError as error:
-        incomplete = str(error)
+        incomplete_reason = str(error)
+
+    # Something of the application's is missing. Check the pages, and then each table that does not need it.
     try:
         faults = page_faults(connection)
         pages_checked = True
@@ -47,7 +49,7 @@ def check_integrity(connection: apsw.Connection, *, quick: bool = False) -> Inte
         for (table,) in connection.execute("SELECT name FROM sqlite_schema WHERE type = 'table'").fetchall():
             with contextlib.suppress(apsw.SQLError):
                 faults += _run(connection, f"integrity_check({quote(str(table))})")
-    return Integrity(faults[:_MAX_FAULTS], pages_checked, incomplete)
+    return Integrity(faults[:_MAX_FAULTS], pages_checked, incomplete_reason)
 
 
 def require_intact(connection: apsw.Connection, what: Path | str, *, quick: bool = False) -> Integrity:
@@ -83,12 +85,16 @@ def page_faults(connection: apsw.Connection, table: str | None = None) -> tuple[
 
 
 def _define_placeholders(connection: apsw.Connection, statement: str, cleanup: contextlib.ExitStack) -> None:
+    """Define a placeholder for each collation and function that `statement` lacks. `cleanup` removes them."""
+
     def define_collation(_: apsw.Connection, name: str) -> None:
         connection.create_collation(name, lambda _a, _b: 0)
         cleanup.callback(connection.create_collation, name, None)
 
     connection.collation_needed(define_collation)
     cleanup.callback(connection.collation_needed, None)
+
+    # SQLite has no such callback for functions, and reports one at a time. Compile until none is missing.
     defined: set[str] = set()
     while True:
         try:

@@ -49,11 +49,14 @@ _DEFINITIONS = {
 }
 _GRANTS = {"pg_class": (ON_RELATIONS, "c.oid = $1"), "pg_proc": (ON_ROUTINES, "p.oid = $1")}
 _IDENTITY = "SELECT identity FROM pg_identify_object($1::text::regclass, $2, 0)"
+# Dependents that are not carried over: foreign keys, TOAST tables and the operator's own trigger.
 _STAYS = """
 SELECT 'pg_constraint', oid FROM pg_constraint WHERE contype = 'f'
 UNION ALL SELECT 'pg_class', oid FROM pg_class WHERE relnamespace = 'pg_toast'::regnamespace
 UNION ALL SELECT 'pg_trigger', oid FROM pg_trigger WHERE tgname = 'matriarch_guard'
 """
+# The numbered statements that restore the properties of the object with catalog $1, OID $2, name $3 and keyword $4. $5
+# lists the grantees of default privileges. `object` has a row only if the object can have privileges.
 # Default privileges apply to the new object, so they are revoked before the old privileges are granted.
 _PROPERTIES = """
 WITH object(kind, owner) AS (

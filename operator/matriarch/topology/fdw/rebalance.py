@@ -1,7 +1,11 @@
 """Take the steps that spread the buckets evenly over the shards, and give up a rebalance that keeps failing.
 
-The journal's data has `move`, the move in progress, `blockedSince` while transactions postpone its cutover, and
-`failures` since the last progress.
+The journal's data has these keys:
+
+- `move`: the Move in progress.
+- `blockedSince`: the Unix time since which transactions have postponed its cutover.
+- `failures`: those since the last progress. It has their `count`, the time of the first (`since`), the `seconds` from
+  then to the latest, the latest `cause` and `reason`, and the subscription's total of `errors`.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ BLOCKED_SECONDS = 600.0
 async def advance(
     members: Members, journal: Journal, coordinator: Connection, catalog: Catalog, *, is_healthy: bool
 ) -> Outcome:
-    """Raises Unavailable, Refused or asyncpg's errors."""
+    """Take one step, and count it if it fails. Raises Unavailable, Refused or asyncpg's errors."""
     if is_failing(journal):
         # Not in the step that failed: only the catalog of a new step shows whether a cutover has committed.
         if "move" in journal.data:
@@ -100,6 +104,8 @@ async def _next_step(
     """Take the next step of the set-up or of a rebalance."""
     if "move" in journal.data:
         return await _advance_move(members, journal, coordinator, catalog)
+
+    # Find what is left to do. The first member is the coordinator.
     topology = members.topology
     staying = [shard for shard in topology.members[1:] if not shard.leaving]
     names = [shard.name for shard in staying]
@@ -109,6 +115,7 @@ async def _next_step(
     has_work = joining or planned or not catalog.placement
     if not has_work and not emptied:
         await _forget_failures(journal)
+
     can_proceed = emptied or (has_work and is_healthy and all(shard.ready for shard in staying))
     if not can_proceed or not stalls.may_retry(journal, inputs=_inputs(members, catalog)):
         if journal.operation is not None:  # Backups and migrations need not wait for a shard that is not ready.
@@ -116,6 +123,8 @@ async def _next_step(
         return Outcome(members={}, requeue=2.0 if joining or planned else 5.0)
     if catalog.placement and journal.operation is None and not await journal.begin(REBALANCE):
         return Outcome(members={})
+
+    # Do one piece of it.
     if emptied:
         await shards.leave(coordinator, emptied[0])
         progress = f"Removed shard {emptied[0]}"
@@ -145,6 +154,7 @@ async def _place_buckets(members: Members, coordinator: Connection, placement: M
 
 
 async def _advance_move(members: Members, journal: Journal, coordinator: Connection, catalog: Catalog) -> Outcome:
+    """Clean up after a move that is complete or obsolete, start its copy, or try its cutover."""
     move = Move(**journal.data["move"])
     if catalog.placement[move.buckets[0]] == move.target or members.topology.member(move.target).leaving:
         await moves.clean_up(members, coordinator, catalog, move)

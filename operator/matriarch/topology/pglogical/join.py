@@ -6,6 +6,13 @@
 
 The pause also makes every later write newer than the copied rows, which would otherwise win conflicts. A join that
 fails starts again from an empty database, because the new writer has no data of its own until the end.
+
+The journal's entry `join`, called `state` here, has these keys:
+
+- `source`: the writer that is copied.
+- `started`, `copies`: the Unix time at which the latest copy began, and the number of attempts.
+- `progress`, `progressAt`: the copy's last observed position, and when it was last seen to work.
+- `positions`: each other writer's LSN during the pause. Its presence means that step 2 is complete.
 """
 
 from __future__ import annotations
@@ -31,7 +38,10 @@ _CATCH_UP_TIMEOUT = 2.0  # seconds; writes are paused only for links that drain 
 _RETRY_INTERVAL = 15.0  # seconds between the starts of two copies
 _MAX_COPIES = 3
 _LONG_QUERY_TIMEOUT = 10.0  # seconds in one step for queries that read whole tables
-_PHASES = {"s": "the schema", "d": "the rows", "c": "the indexes and constraints"}  # by pglogical's sync status
+_SYNC_INITIALIZING = "i"  # values of pglogical's sync status
+_SYNC_READY = "r"
+_PHASES = {"s": "the schema", "d": "the rows", "c": "the indexes and constraints"}  # by sync status
+_WORKER_START_SECONDS = 3  # a younger worker may still be connecting
 _STALL_TIMEOUT = 300.0  # seconds in which a running copy must make progress
 
 _COPY_SESSIONS = """
@@ -79,6 +89,7 @@ async def _abandon(context: Context) -> None:
 
 
 async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
+    """Start, watch or repeat the copy (step 1). Once it is complete and its link is up, continue with step 2."""
     source = state["source"]
     session = context.sessions[name]
     link = links.copy_name(source, name)
@@ -87,21 +98,27 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
     subscription = context.writers[name].subscriptions.get(link) if "started" in state else None
     context.progress = f"Writer {name} is copying the data of {source}."
     await links.ensure_password(session, context.members)
-    if subscription and subscription.sync_status != "r" and subscription.worker_age is not None:
+
+    # The copy is running.
+    if subscription and subscription.sync_status != _SYNC_READY and subscription.worker_age is not None:
         await _watch_copy(context, name, state)
         return
-    if subscription and subscription.sync_status == "r" and context.writers[source].has_slot(link):
+
+    # The copy is complete, and the new writer mirrors the source.
+    if subscription and subscription.sync_status == _SYNC_READY and context.writers[source].has_slot(link):
         context.progress = f"Writer {name} is catching up with {source}."
         await writer.install(session)  # The source may have been upgraded during the copy.
         if is_link_up(link, context.writers[source], context.writers[name]):
             await _record_positions(context, name, state)
             return
-        if subscription.worker_age is None or subscription.worker_age > 3:
+        if subscription.worker_age is None or subscription.worker_age > _WORKER_START_SECONDS:
             await links.end_sender(context.sessions[source], link)
             await links.restart(session, link, dsn)
         raise Unavailable(f"Link {link} is down; see the PostgreSQL log of {name}.", reason="LinkDown")
+
+    # The copy has not begun, or has failed.
     if abs(time.time() - state.get("started", 0)) < _RETRY_INTERVAL:
-        if subscription and subscription.sync_status != "i":
+        if subscription and subscription.sync_status != _SYNC_INITIALIZING:
             message = f"Writer {name} failed to copy {source}, and will start again. Its PostgreSQL log has the cause."
             raise Unavailable(message, reason="CopyFailed")
         return
@@ -109,6 +126,8 @@ async def _copy(context: Context, name: str, state: dict[str, Any]) -> None:
         phase = _PHASES.get(subscription.sync_status if subscription else "", "the database")
         cause = await _find_orphans(context.sessions[source]) or f"The PostgreSQL log of {name} has the error."
         raise Refused(f"Copying {phase} of {source} failed {_MAX_COPIES} times. {cause}", reason="CopyFailed")
+
+    # Start from an empty database.
     await writer.disconnect_clients(session)  # including the sessions of an earlier copy
     await drop_slot(context.sessions[source], link)
     await writer.create_node(session, name, context.topology, context.writers[name])
@@ -171,6 +190,7 @@ async def _fill_views(source: Connection, target: Connection) -> None:
 
 
 async def _record_positions(context: Context, name: str, state: dict[str, Any]) -> None:
+    """Pause writes, drain all links, stop mirroring, and record each writer's position (step 2)."""
     others = {other: context.sessions[other] for other in context.active}
     session = context.sessions[name]
     source = others[state["source"]]
@@ -196,6 +216,7 @@ async def _record_positions(context: Context, name: str, state: dict[str, Any]) 
 
 
 async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
+    """Subscribe in both directions, and record the new writer as active (step 3)."""
     context.progress = f"Writer {name} is connecting to the other writers."
     topology = context.topology
     session = context.sessions[name]
@@ -204,6 +225,8 @@ async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
         return
     if (settings := settings_in_effect(context.active, context.writers)) is None:
         raise Unavailable("It waits for a home writer to move.", reason="HomeMoveWaiting")
+
+    # Replace the mirror's set-up with that of a writer.
     await links.ensure_password(session, context.members)
     await links.unsubscribe(session, links.copy_name(state["source"], name))
     await copy_settings(context.sessions[state["source"]], session)
@@ -214,6 +237,7 @@ async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
             raise Unavailable(f"Table {table} has lost its setting during the join.", reason="TableRefused")
         for other in context.active:
             await writer.advance_sequences(session, await writer.read_sequences(context.sessions[other]))
+
     for other in context.active:
         incoming = links.link_name(other, name)
         outgoing = links.link_name(name, other)
@@ -221,6 +245,7 @@ async def _link(context: Context, name: str, state: dict[str, Any]) -> None:
         await links.subscribe(context.sessions[other], outgoing, links.conninfo(topology, topology.member(name)), 0)
         dsn = links.conninfo(topology, topology.member(other))
         await links.subscribe(session, incoming, dsn, state["positions"][other])
+
     # The journal comes first: once the writer accepts a write, nothing may erase it.
     context.journal.data["writers"] = sorted([*context.active, name])
     context.mark_erasable(name, erasable=False)

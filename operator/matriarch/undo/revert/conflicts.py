@@ -23,6 +23,8 @@ _TABLES = """
     CREATE TEMP TABLE undo_conflicts (id bigint PRIMARY KEY, kind text, subject text, skips_row boolean) ON COMMIT DROP;
     GRANT INSERT ON undo_obstacles TO PUBLIC
 """
+# `skipped` starts with the obstacles that nothing removes, and adds the rows that wait for a skipped row. A row's own
+# conflict is reported in preference to DependsOnSkipped.
 _SPREAD = """
     CREATE INDEX ON undo_obstacles (removed_by);
     INSERT INTO undo_conflicts
@@ -45,6 +47,8 @@ async def find_conflicts(
 
     await session.execute(_TABLES)
     by_root = {table.root.oid: table for table in tables}
+
+    # Check constraints, and unique and exclusion indexes.
     for table in tables:
         for leaf in table.leaves:
             await check(
@@ -52,6 +56,8 @@ async def find_conflicts(
             )
             for index in leaf.indexes:
                 await check(leaf.relation, _taken_values(table, leaf.relation, index))
+
+    # Foreign keys, from the child's side and then from the parent's.
     for key in keys:
         child = by_root.get(key.child.root)
         parent = by_root.get(key.parent.root)
@@ -67,6 +73,8 @@ async def find_conflicts(
             parent_keys = await share_plan(session, parent, key.parent_columns, key.child)
             await check(key.child, _remaining_children(key, own_child, parent_keys))
     await session.execute(_SPREAD)
+
+    # Later edits and deletes are reported too, but do not exclude the rest of the row.
     for table in tables:
         await session.execute(
             f"""INSERT INTO undo_conflicts
@@ -133,6 +141,10 @@ def _taken_values(table: LiveTable, leaf: Relation, index: UniqueIndex) -> str:
     stored_columns = {column.name for column in table.columns if not column.generated}
     if stored_columns.issuperset(index.expressions) and index.predicate == "true":
         may_change = f"(p.old_rel IS DISTINCT FROM p.live_rel OR p.reverts && {table.positions(index.expressions)})"
+
+    # `changing` has the planned rows whose index entry differs between `now` and `later`. `is_merged` marks a row that
+    # combines old values with later edits. The first SELECT finds the live row that holds the entry, which may itself
+    # be changing. The second finds two planned rows that need the same entry.
     return f"""
         WITH changing AS MATERIALIZED (
             SELECT p.id, p.action, CASE WHEN {_has_live_row(leaf)} THEN p.at END AS at,

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from dev.host import PROJECT
 from matriarch.common.errors import Refused
-from matriarch.postgres.config.catalogue import Parameter, catalogue, truth
+from matriarch.postgres.config.catalogue import Parameter, catalogue, parse_bool
 from matriarch.postgres.config.parameter_rules import LANGUAGES
 from matriarch.postgres.config.parameters import Change, change, merge, needs_restart, validate
 from matriarch.postgres.config.reserved_parameters import GROUPS, IN_FORCE, LOG_FILE_SETTINGS, OWNED
@@ -229,8 +229,8 @@ def test_the_whole_catalogue_is_well_formed() -> None:
         assert name == name.lower() == parameter.name
         assert parameter.type in get_args(hints["type"])
         assert parameter.context in get_args(hints["context"])
-        assert (parameter.least is None) == (parameter.type not in {"integer", "real"})
-        assert bool(parameter.words) == (parameter.type == "enum")
+        assert (parameter.minimum is None) == (parameter.type not in {"integer", "real"})
+        assert bool(parameter.enum_values) == (parameter.type == "enum")
     assert len(catalogue("17")) > 400
 
 
@@ -261,7 +261,7 @@ def test_a_memory_size_means_the_same_in_every_unit(size: int) -> None:
 def test_validation_never_raises(text: str) -> None:
     for name in ("work_mem", "jit", "wal_compression", "random_page_cost", "timezone", "datestyle", "search_path"):
         assert isinstance(validate({name: text}, "17"), list)
-    assert truth(text) in {True, False, None}
+    assert parse_bool(text) in {True, False, None}
 
 
 def test_changes_are_classified_as_reload_or_restart() -> None:

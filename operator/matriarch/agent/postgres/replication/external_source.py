@@ -27,25 +27,26 @@ class ExternalSource:
 
         Raise Unavailable with the error message from the server or libpq.
         """
-        present = await self._cloning.copy_source_keys()
+        key_files = await self._cloning.copy_source_keys()
         conninfo = replication_conninfo(
-            source, purpose="look", folder=str(self._handle.paths.source_keys), present=present
+            source, purpose="look", folder=str(self._handle.paths.source_keys), present=key_files
         )
-        words = (await self._query(conninfo, "IDENTIFY_SYSTEM", source, timeout)).split("|")
+        columns = (await self._query(conninfo, "IDENTIFY_SYSTEM", source, timeout)).split("|")
         try:
-            identifier = str(int(words[0]))
-            timeline = int(words[1])
+            identifier = str(int(columns[0]))
+            timeline = int(columns[1])
             if timeline == 1:
                 return SourceStatus(identifier, timeline)
-            _, bar, text = (await self._query(conninfo, f"TIMELINE_HISTORY {timeline}", source, timeout)).partition("|")
-            line = parse_history(timeline, text)
+            history_row = await self._query(conninfo, f"TIMELINE_HISTORY {timeline}", source, timeout)
+            _file_name, separator, text = history_row.partition("|")
+            history = parse_history(timeline, text)
         except (IndexError, ValueError) as e:
             msg = f"{source.hostname} sent a response that is not valid for PostgreSQL: {e}"
             raise Unavailable(msg) from e
-        if not bar or not line:
+        if not separator or not history:
             msg = f"{source.hostname} has no history file for its timeline {timeline}"
             raise Unavailable(msg)
-        return SourceStatus(identifier, timeline, line)
+        return SourceStatus(identifier, timeline, history)
 
     async def _query(self, conninfo: str, command: str, source: Upstream, timeout: float) -> str:
         argv = [self._handle.tool("psql"), "-XAtq", "--no-password", "-c", command, conninfo]

@@ -23,7 +23,11 @@ MAY_NAME_LOCALE = re.compile(rb'COLLATE |COLLATION | collation = |SET "?lc_')
 
 _LOCALE = re.compile(r"(?P<language>[^.@]*)(?:\.(?P<codeset>[^@]*))?(?P<modifier>@.*)?", re.DOTALL)
 _SETTING = r"""(?P<setting>SET\ "?lc_(?:messages|monetary|numeric|time)"?\ TO\ )'(?P<value>[^']+)'"""
-# The last alternative skips strings, names and comments, so that their contents stay as they are.
+# The first three alternatives match, for example:
+#   COLLATE pg_catalog."en_US"
+#   SET lc_time TO 'en_US.utf8'
+#   (provider = libc, locale = 'en_US.utf8')
+# The others skip strings, names and comments, so that their contents stay as they are.
 _USES = re.compile(
     rf"""(?P<reference>(?:COLLATE|collation\ =)\ (?:pg_catalog\.)?)"(?P<collation>[^"]+)"(?![."])
     | {_SETTING}
@@ -75,8 +79,8 @@ class TargetLocales:
         self._collations: set[str] = set()
 
     async def adapt_properties(self, properties: Properties) -> Properties:
-        collate = await self._locale(properties.collate)
-        properties = replace(properties, collate=collate, ctype=await self._locale(properties.ctype))
+        collate = await self._resolve_locale(properties.collate)
+        properties = replace(properties, collate=collate, ctype=await self._resolve_locale(properties.ctype))
         if properties.provider == "i" and await self._replaces_icu():
             self._warn(f"{properties.locale} (ICU)", collate)
             return replace(properties, provider="c", locale=None, icu_rules=None)
@@ -101,21 +105,21 @@ class TargetLocales:
 
     async def _adapt_use(self, use: re.Match[str]) -> str:
         if use["reference"]:
-            return use["reference"] + quote(await self._collation(use["collation"]))
+            return use["reference"] + quote(await self._resolve_collation(use["collation"]))
         if use["setting"] and not await self._is_installed(use["value"]):
-            return use["setting"] + literal(await self._locale(use["value"]))
+            return use["setting"] + literal(await self._resolve_locale(use["value"]))
         text = use[0]
         names = re.findall(r"'([^']*)'", use["options"] or "")
         if use["provider"] == "libc":
             for name in names:
-                text = text.replace(literal(name), literal(await self._locale(name)))
+                text = text.replace(literal(name), literal(await self._resolve_locale(name)))
         elif use["provider"] == "icu" and await self._replaces_icu():
             default = await self._default()
             self._warn(f"{names[0]} (ICU)", default)
             text = f"(provider = libc, locale = {literal(default)})"
         return text
 
-    async def _locale(self, name: str) -> str:
+    async def _resolve_locale(self, name: str) -> str:
         collations = await self._read_collations()
         unsuitable = await self._session.fetchval(_NOT_UTF8) if self._encoding == "UTF8" else []
         for spelling in spellings(name, self._encoding, collations):
@@ -127,7 +131,7 @@ class TargetLocales:
         self._warn(name, default)
         return default
 
-    async def _collation(self, name: str) -> str:
+    async def _resolve_collation(self, name: str) -> str:
         collations = await self._read_collations()
         if name in collations:
             return name
@@ -146,6 +150,7 @@ class TargetLocales:
         return self._collations
 
     async def _is_installed(self, locale: str) -> bool:
+        """Return whether the server's system has the locale. No catalog shows that, so set it and roll back."""
         trial = self._session.transaction()
         await trial.start()
         try:

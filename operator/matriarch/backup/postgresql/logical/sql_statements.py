@@ -82,9 +82,9 @@ class Statements:
         """Return the next statement, or None at the end. After COPY … FROM stdin, consume `rows` first."""
         outline: list[bytes] = []
         at = self._from
-        start = 0
-        depth = 0
-        bodies = 0
+        start = 0  # of the first token, within the statement's text
+        depth = 0  # of parentheses
+        bodies = 0  # the depth of BEGIN ATOMIC bodies, in which a semicolon does not end the statement
         while True:
             match = _TOKEN.match(self._data, at)
             if match is None or match.end() == len(self._data):  # The token may continue in the next chunk.
@@ -96,6 +96,7 @@ class Statements:
                     if outline or at != len(self._data):
                         raise _not_understood(self._data[at:] or b"its end")
                     return None
+
             kind = match.lastgroup
             token = match[0]
             at = match.end()
@@ -107,11 +108,14 @@ class Statements:
                 if outline:
                     raise _not_understood(token)
                 return self._cut(at, token.split()[0], start)
+
+            # Only tokens outside parentheses enter the outline, or can end the statement.
             if token == b")":
                 depth -= 1
             if depth == 0:
                 outline.append({"value": b"'", "name": b'""'}.get(kind or "", token))
-                bodies += _opened(outline, bodies) if kind == "word" else 0
+                if kind == "word":
+                    bodies += _body_depth_change(outline, bodies)
             if token == b"(":
                 depth += 1
             if token == b";" and depth == 0 and bodies == 0:
@@ -124,6 +128,7 @@ class Statements:
         self._data = b""
         self._from = 0
         while True:
+            # Find the position after the end-of-data line, or 0 if this chunk has none.
             if at_line_start and data.startswith(_ROWS_END):
                 end = len(_ROWS_END)
             else:
@@ -134,6 +139,7 @@ class Statements:
                 self._data = data[end:]
                 yield data[:end]
                 return
+
             cut = max(len(data) - len(_ROWS_END), 0)  # The end-of-data line may span two chunks.
             if cut:
                 yield data[:cut]
@@ -169,7 +175,7 @@ class Statements:
         return Statement(self._data[begin:end], outline, start)
 
 
-def _opened(outline: list[bytes], bodies: int) -> int:
+def _body_depth_change(outline: list[bytes], bodies: int) -> int:
     """Return how the last word changes the nesting depth of BEGIN ATOMIC … END bodies, counted as psql does."""
     word = outline[-1].upper()
     if word not in (b"BEGIN", b"CASE", b"END") or not _FUNCTION.match(b" ".join(outline[:5]).upper()):

@@ -64,39 +64,41 @@ class Fetcher:
         self._open_repository = open_repository
         self._own_system = own_system
         self._spool = spool
-        self._ahead = max(0, prefetch // SEGMENT_SIZE)
+        self._prefetch_segments = max(0, prefetch // SEGMENT_SIZE)
         self._patience = patience
         self._repository: WalRepository | None = None
-        self._downloads: dict[str, asyncio.Task[bool]] = {}
+        self._downloads: dict[str, asyncio.Task[bool]] = {}  # those in progress, by file name
         self._slots = asyncio.Semaphore(parallel)
         self._threads = ThreadPoolExecutor(parallel + 1, thread_name_prefix="fetch")
-        self._ready = False
+        self._is_spool_prepared = False
 
     async def fetch(self, text: str) -> FetchResult:
+        """Put the named file into the spool, and return its path. Retry for `patience` seconds during an outage."""
         name = parse(text)
         if name is None:
             return FetchResult("no", f"{text} is not a valid WAL archive file name")
-        end = time.monotonic() + self._patience
+        deadline = time.monotonic() + self._patience
         pauses = backoffs(0.5, 10.0)
         while True:
             try:
-                result = await self._get(name)
+                is_spooled = await self._get(name)
             except Unavailable as error:
                 log.warning("%s: %s", name, error)
-                if time.monotonic() + (pause := next(pauses)) > end:
+                if time.monotonic() + (pause := next(pauses)) > deadline:
                     return FetchResult("no", str(error))
                 await asyncio.sleep(pause)
                 continue
             except (Refused, Corrupt) as error:
                 log.error("%s: %s", name, error)
                 return FetchResult("no", str(error), error.reason)
-            if not result:
+            if not is_spooled:
                 return FetchResult("missing", f"{name} is not in the archive")
             if name.kind == "segment":
                 await self._start_prefetch(name)
             return FetchResult("ok", str(self._spool / name.text))
 
     async def _get(self, name: WalName) -> bool:
+        """Ensure that the file is in the spool. Return False if the archive does not have it."""
         await self._prepare()
         await self._in_thread(self._own_system)
         if (self._spool / name.text).exists() and name.text not in self._downloads:
@@ -104,6 +106,7 @@ class Fetcher:
         return await asyncio.shield(self._begin(name))
 
     def _begin(self, name: WalName) -> asyncio.Task[bool]:
+        """Return the file's download, which is started unless it is in progress."""
         task = self._downloads.get(name.text)
         if task is None:
             task = asyncio.create_task(self._download(name))
@@ -122,6 +125,7 @@ class Fetcher:
             return await self._in_thread(lambda: self._place(name))
 
     def _place(self, name: WalName) -> bool:
+        """Download the file into the spool atomically. Return False if the archive does not have it."""
         assert self._repository is not None
         data = self._repository.get(name)
         if data is None:
@@ -146,7 +150,7 @@ class Fetcher:
 
     async def _start_prefetch(self, name: WalName) -> None:
         """Start prefetching the segments after `name`, and delete other spooled files, which are no longer needed."""
-        upcoming = following(name, self._ahead)
+        upcoming = following(name, self._prefetch_segments)
         keep = {n.text for n in (name, *upcoming)}
         for file in await self._in_thread(lambda: sorted(self._spool.iterdir())):
             if file.name not in keep and not file.name.startswith("."):
@@ -157,9 +161,9 @@ class Fetcher:
                 self._begin(segment)
 
     async def _prepare(self) -> None:
-        if not self._ready:
+        if not self._is_spool_prepared:
             await self._in_thread(lambda: _empty(self._spool))
-            self._ready = True
+            self._is_spool_prepared = True
         if self._repository is None:
             self._repository = await self._in_thread(self._open_repository)
 

@@ -17,7 +17,7 @@ import logging
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
 from matriarch.backup.postgresql.wal_archive.idle_record import read_idle_record
@@ -40,6 +40,14 @@ IDLE_RECORD_AGE = 35.0  # Seconds before the source may have replaced its idle r
 GAP_AFTER = 60.0  # Seconds before a missing segment counts as a gap. Uploads can finish a few seconds out of order.
 
 
+class _AbsentSegment(NamedTuple):
+    """The segment that PostgreSQL waits for, and that the store does not have."""
+
+    name: str
+    since: float  # monotonic time
+    backoff: Backoff  # when to ask the store again
+
+
 class ArchiveFollower(Fetcher):
     """A Fetcher for a standby. `own_system` must also return the local system identifier."""
 
@@ -56,19 +64,19 @@ class ArchiveFollower(Fetcher):
         self._system = own_system
         self.closed = False
         """If True, no more files are delivered, so PostgreSQL promotes with exactly the WAL that it has."""
-        self._timeline = 0
-        self._line = tuple[Switch, ...]()
+        self._timeline = 0  # The newest timeline in the archive, or 0 before the first read.
+        self._line = tuple[Switch, ...]()  # That timeline's history.
         self._history_read_at = -HISTORY_INTERVAL
         self._line_of: float | None = None  # When the timeline history was last read from the store.
         self._history_lock = asyncio.Lock()
         self._last_offered = ""
-        self._absent: tuple[str, float, Backoff] | None = None  # The missing segment, since when, and when to retry.
-        self._at_end: float | None = None
-        self._gap = ""
-        self._idle_until: float | None = None
+        self._absent: _AbsentSegment | None = None
+        self._at_end: float | None = None  # When the store last lacked the next segment; None after a delivery.
+        self._gap = ""  # The absent segment, if the archive has WAL after it.
+        self._idle_until: float | None = None  # The Unix time until which the source is known to have been idle.
         # The latest error of each kind, and when the failures began.
         self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}
-        self._last = ""  # The segment that was delivered from its partial file.
+        self._last_partial = ""  # The segment that was delivered from its partial file.
 
     async def fetch(self, text: str) -> FetchResult:
         name = parse(text)
@@ -110,6 +118,7 @@ class ArchiveFollower(Fetcher):
         )
 
     async def _offer(self, name: WalName) -> bool:
+        """Put the file into the spool if it can be delivered now, and return whether it is there."""
         await self._ensure_history()
         if name.kind == "history":
             return await self._history(name)
@@ -118,9 +127,10 @@ class ArchiveFollower(Fetcher):
         if not is_in_history(name.timeline, name.end, self._timeline, self._line):
             self._errors.pop("file", None)  # The error concerns a file that is no longer needed.
             return False
+
         now = time.monotonic()
-        absent = self._absent if self._absent is not None and self._absent[0] == name.text else None
-        if absent is not None and now < absent[2].until:
+        absent = self._absent if self._absent is not None and self._absent.name == name.text else None
+        if absent is not None and now < absent.backoff.until:
             return False
         if await self._get(name):
             self._absent = None
@@ -130,18 +140,21 @@ class ArchiveFollower(Fetcher):
             self._errors.pop("file", None)
             await self._start_prefetch(name)
             return True
-        if self._last != name.text and await self._deliver_partial(name):
-            self._last = self._last_offered = name.text
+        if self._last_partial != name.text and await self._deliver_partial(name):
+            self._last_partial = self._last_offered = name.text
             return True
+
+        # The segment is absent. Unless a new timeline explains that, this is the end of the archive for now.
         if not await self._is_still_in_history(name):
             return False
-        since, pause = (absent[1], absent[2]) if absent is not None else (now, Backoff())
-        self._absent = (name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=MAX_PAUSE))
+        since, pause = (absent.since, absent.backoff) if absent is not None else (now, Backoff())
+        self._absent = _AbsentSegment(name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=MAX_PAUSE))
         self._at_end = time.monotonic()
         self._errors.pop("file", None)
         return False
 
     async def _history(self, name: WalName) -> bool:
+        """Spool a history file, or a tombstone for an unused timeline number. Return whether either is there."""
         if name.timeline > self._timeline:
             return False
         if await self._get(name):
@@ -190,6 +203,7 @@ class ArchiveFollower(Fetcher):
             self._errors.pop("line", None)
 
     def _refresh_history(self) -> None:
+        """Find the newest timeline, and whether a gap or an idle source explains an absent segment."""
         repository = self._repository
         assert repository is not None
         if not self._timeline:
@@ -202,14 +216,15 @@ class ArchiveFollower(Fetcher):
                 self._timeline, self._line = next_timeline, parse_history(next_timeline, history.decode())
             elif not self._timeline:
                 self._timeline = next_timeline
+
         absent = self._absent
-        if absent is not None and time.monotonic() - absent[1] > GAP_AFTER:
-            name = parse(absent[0])
+        if absent is not None and time.monotonic() - absent.since > GAP_AFTER:
+            name = parse(absent.name)
             assert name is not None
             self._gap = name.text if self._has_wal_after(repository, name) else ""
         if absent is not None and time.time() - (self._idle_until or 0.0) > IDLE_RECORD_AGE:
             idle = read_idle_record(repository)
-            if idle is not None and idle.segment == absent[0]:
+            if idle is not None and idle.segment == absent.name:
                 self._idle_until = idle.until.timestamp()
 
     def _has_wal_after(self, repository: WalRepository, segment: WalName) -> bool:

@@ -32,6 +32,8 @@ _EXPLICIT_DROPS = {
 
 # Each object has a place (its table, domain or schema), and may also belong to columns of that table. Copies on
 # partitions, the indexes of constraints, and what extensions and the operator manage are left out.
+# `p` looks up the place's schema and name. `links` has the object's columns, and whether it is part of another object.
+# $1 limits the result to these OIDs, unless it is NULL. OIDs below 16384 are built in.
 _OBJECTS = """
     WITH objects(kind, class, id, place, name) AS (
         SELECT 'Trigger', tableoid, oid, tgrelid, tgname FROM pg_trigger WHERE tgname !~ '^matriarch_'
@@ -89,7 +91,7 @@ _IDENTITY_COLUMNS = "SELECT attrelid, attname FROM pg_attribute WHERE attidentit
 class _SchemaObject:
     kind: LossKind
     oid: int
-    place: int
+    place: int  # the OID of its table, domain or schema
     name: str
     label: str  # of its table or domain, or of a view itself
     columns: list[int] | None
@@ -100,6 +102,7 @@ class _SchemaObject:
         return self.kind, self.place, self.name
 
     def is_dropped_by_name(self, code: str) -> bool:
+        """Return whether the code drops this object explicitly, and not only through a cascade."""
         pattern = _EXPLICIT_DROPS.get(self.kind, rf"\bDROP\s+(?:MATERIALIZED\s+)?{self.kind}\b{_NAMES}")
         named = rf"(?<!\w){re.escape(self.name)}(?!\w)|^\s*[%']"  # Dynamic SQL may lack the name.
         return any(re.search(named, names, re.IGNORECASE) for names in re.findall(pattern, code, re.IGNORECASE))
@@ -168,6 +171,8 @@ class CascadeWatch:
         drops_others = drops_schema or statement.match(r"DROP (TYPE|DOMAIN|FUNCTION|PROCEDURE)\b")
         names = possible_names(statement.code) if drops_others else set()
         rows = await self._session.fetch(_NAMED_OBJECTS, relations, names, drops_schema)
+
+        # Follow pg_depend from the named objects until nothing new appears.
         dependents: set[tuple[int, int]] = set()
         while added := {(catalog, oid) for catalog, oid in rows} - dependents:
             dependents |= added

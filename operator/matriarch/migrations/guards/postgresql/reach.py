@@ -24,6 +24,10 @@ _CHILDREN = """
 """
 # The code that can run when the functions $1 and the relations $2 are used. Other objects appear as quoted names.
 # A function in another procedural language counts as dynamic SQL that catches errors. A view runs as its owner.
+#   functions  the user-defined functions with these names, except those of the role $3
+#   parts      what can call code: the relations' triggers, rules, defaults and other parts, those functions, the
+#              checks and defaults of domains, and the user-defined operators that occur in the text $4
+#   needed     the objects on which those parts depend
 _REACHED_CODE = """
     WITH functions AS (
         SELECT p.oid, prosrc, prosecdef, proconfig, lanname FROM pg_proc p JOIN pg_language l ON l.oid = prolang
@@ -73,6 +77,7 @@ class Reach:
     bodies: str = ""  # the part of the code that comes from the catalog
 
     def has(self, pattern: str) -> bool:
+        """Return whether the pattern occurs in the code, apart from comment lines, policies, REVOKE and RAISE."""
         return re.search(pattern, _NOT_EXECUTED.sub("", self.code), re.IGNORECASE) is not None
 
     @property
@@ -120,6 +125,7 @@ async def with_children(session: Session, oids: Collection[int]) -> set[int]:
 
 
 async def _tables_of_checked_keys(session: Session, alter: Statement) -> set[int]:
+    """Return the tables that an ALTER TABLE reads to validate foreign keys."""
     adds_key = alter.match(r".*\bREFERENCES\b(?![^,]*\bNOT VALID$)")
     checks_keys = alter.match(r".*\b(VALIDATE|TYPE|ATTACH|DETACH)\b")
     if not (adds_key or checks_keys):
