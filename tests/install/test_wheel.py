@@ -61,7 +61,9 @@ def test_the_demo_needs_only_the_package(scripts: Path, tmp_path: Path) -> None:
 def test_a_key_is_generated(scripts: Path, tmp_path: Path) -> None:
     result = execute(scripts / "matriarch", "keys", "make", "--private", "key", "--public", "key.pub", home=tmp_path)
     assert result.returncode == 0, result.stderr
-    assert b"" != (tmp_path / "key").read_bytes() != (tmp_path / "key.pub").read_bytes()
+    private_key = (tmp_path / "key").read_bytes()
+    public_key = (tmp_path / "key.pub").read_bytes()
+    assert b"" != private_key != public_key
 
 
 def test_a_local_store_is_listed(scripts: Path, tmp_path: Path) -> None:
@@ -104,6 +106,7 @@ def test_the_released_extras_stay_valid(wheel: Path) -> None:
 
 
 def test_directory_backup_reports_missing_c_library(scripts, tmp_path):
+    """The library is built into the image, and is not part of the wheel."""
     url = f"postgresql:///app?host={tmp_path}"  # no server listens there
     options = ("--store", tmp_path, "--format", "directory")
     assert "C library" in execute(scripts / "matriarch", "backup", "--url", url, *options, home=tmp_path).stderr

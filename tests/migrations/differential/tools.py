@@ -30,6 +30,7 @@ def run_drizzle(folder: Path, database: Project) -> None:
 def run_dbmate(folder: Path, database: Project) -> None:
     (program,) = npm_packages().modules.glob("@dbmate/*/bin/dbmate")
     file = sqlite_file(database.url)
+    # dbmate takes the directory of a Unix socket as `socket`, where libpq uses `host`.
     url = f"sqlite:{file}" if file else database.url.replace("?host=", "?socket=")
     run(program, "--url", url, "--migrations-dir", folder, "--no-dump-schema", "migrate", cwd=folder.parent, env={})
 

@@ -27,6 +27,13 @@ from tests.postgres.backup.bed import Postgres
 KEY = Kek.of(bytes(range(32)))
 CLUSTER = ClusterIdentity(namespace="prod", name="orders", uid="0000-1111")
 CLIENT = "/usr/local/bin/matriarch-wal"
+SEGMENT_NAME_LENGTH = 24  # history files have shorter names; partial segments and backup labels have longer ones
+
+# Folders below a test's own. Each holds a Unix socket, whose path must be short.
+SERVER_DIR = "p"
+ARCHIVER_DIR = "a"
+FETCHER_DIR = "f"
+RESTORED_DIR = "r"
 
 
 @dataclass
@@ -39,6 +46,7 @@ class Archiver:
 
     @classmethod
     def create(cls, folder: Path, store: StoreSpec, pgdata: Path, *, encrypted: bool = True, **kwargs: Any) -> Archiver:
+        """Prepare an archiver in a new folder, without starting it. `kwargs` are further fields of its config."""
         folder.mkdir(parents=True)
         (folder / "keys").mkdir()
         (folder / "keys" / "k").write_bytes(KEY.secret)
@@ -83,9 +91,11 @@ class Archiver:
 
     @property
     def log(self) -> str:
+        """The end of the process's output, for failure messages."""
         return (self.folder / "log").read_text()[-4000:]
 
     def request(self, line: str) -> str:
+        """Send one line to the archiver's socket, and return its reply."""
         with socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(60)
             connection.connect(self.config.socket)
@@ -93,12 +103,13 @@ class Archiver:
             return connection.makefile().readline().strip()
 
     def status(self) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self.request("status"))
-        return found
+        report: dict[str, Any] = json.loads(self.request("status"))
+        return report
 
     def command(self, verb: str, *options: str) -> str:
-        parts = "push %p %f" if verb == "push" else "fetch %f %p"
-        return " ".join((CLIENT, "--socket", self.config.socket, *options, parts))
+        """Return the `archive_command` for the verb "push", or the `restore_command` for "fetch"."""
+        arguments = "push %p %f" if verb == "push" else "fetch %f %p"
+        return " ".join((CLIENT, "--socket", self.config.socket, *options, arguments))
 
     @property
     def store(self) -> Store:
@@ -122,19 +133,19 @@ class Archiver:
         return Archiver(config, folder)
 
 
-def configure_archiving(server: Postgres, archiver: Archiver, *more: str, mode: str = "on") -> None:
+def configure_archiving(server: Postgres, archiver: Archiver, *settings: str, mode: str = "on") -> None:
     """Configure the server to archive through `archiver`. This takes effect at its next start."""
     with (server.folder / "data" / "postgresql.conf").open("a") as file:
         file.write(f"archive_mode = {mode}\narchive_command = '{archiver.command('push', '--timeout', '20')}'\n")
         file.write("wal_level = replica\nwal_keep_size = 0\n")
         file.write("autovacuum = off\n")  # on a slow machine it fills segments that tests do not expect
-        file.write("\n".join(more) + "\n")
+        file.write("\n".join(settings) + "\n")
 
 
 def wait_until(condition: Callable[[], object], what: str, *, within: float = 60.0) -> None:
-    end = time.monotonic() + within
+    deadline = time.monotonic() + within
     while not condition():
-        assert time.monotonic() < end, f"timed out waiting until: {what}"
+        assert time.monotonic() < deadline, f"timed out waiting until: {what}"
         time.sleep(0.05)
 
 
@@ -168,11 +179,12 @@ def base_backup(server: Postgres, folder: Path) -> None:
         file.write(f"unix_socket_directories = '{folder}'\narchive_mode = off\n")
 
 
-def start_recovery(folder: Path, archiver: Archiver, *more: str) -> Postgres:
+def start_recovery(folder: Path, archiver: Archiver, *settings: str) -> Postgres:
+    """Configure the base backup in `folder` to recover through `archiver`. The caller starts the returned server."""
     data = folder / "data"
     (data / "recovery.signal").touch()
     with (data / "postgresql.conf").open("a") as file:
-        file.write(f"restore_command = '{archiver.command('fetch', '--timeout', '30')}'\n" + "\n".join(more) + "\n")
+        file.write(f"restore_command = '{archiver.command('fetch', '--timeout', '30')}'\n" + "\n".join(settings) + "\n")
     return Postgres(folder)
 
 
@@ -183,5 +195,6 @@ def archived_wal_files(server: Postgres) -> set[str]:
 
 
 def pending_wal_files(server: Postgres) -> set[str]:
+    """Return the WAL files that wait to be archived."""
     folder = server.folder / "data" / "pg_wal" / "archive_status"
     return {f.name.removesuffix(".ready") for f in folder.glob("*.ready")}

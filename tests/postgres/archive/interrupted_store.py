@@ -16,20 +16,20 @@ class InterruptedStore:
 
     def __init__(self, store: Store, calls: int) -> None:
         self._store = store
-        self._left = calls
+        self._changes_until_kill = calls
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._store, name)
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
         self._store.put(key, data, if_absent=if_absent)
-        self._count()
+        self._count_change()
 
     def delete(self, key: str) -> None:
         self._store.delete(key)
-        self._count()
+        self._count_change()
 
-    def _count(self) -> None:
-        self._left -= 1
-        if self._left == 0:
+    def _count_change(self) -> None:
+        self._changes_until_kill -= 1
+        if self._changes_until_kill == 0:
             raise Killed

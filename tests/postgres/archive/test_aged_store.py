@@ -31,7 +31,7 @@ from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, KnownManifest, LocalStore, S3Store, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.undo.wal import ArchivedWal
-from tests.postgres.archive.archivebed import KEY
+from tests.postgres.archive.archivebed import KEY, SEGMENT_NAME_LENGTH
 from tests.postgres.archive.volumes import UID, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
@@ -45,10 +45,14 @@ pytestmark = pytest.mark.timeout(300)
 KEYS = (KEY,)
 FOLDER = "prod/orders-1"
 TO_LATEST = RecoveryTarget(kind="latest")
+MEMORY_TOLERANCE_BYTES = 500_000
+MAX_BISECTION_READS = 100  # the old store has 480 manifests
+MAX_BYTES_PER_SEGMENT = 20  # less than one Python object
 
 
 @pytest.fixture(scope="module")
 def real(tools, short_folder):
+    """The backup of a real server, from which the aged stores are derived."""
     return back_up_old_server(short_folder / "aged")
 
 
@@ -59,11 +63,13 @@ def young(real):
 
 @pytest.fixture(scope="module")
 def old(real):
+    """A store with ten times the history of `young`."""
     return AgedStore(real.store, KEY, backups=480, segments=20_000)
 
 
 @pytest.fixture
 def changeable(real):
+    """A store that a test may modify, with ten segments per backup and a full backup every 24 backups."""
     return AgedStore(real.store, KEY, backups=72, segments=720)
 
 
@@ -91,6 +97,7 @@ def bucket_spec(server, prefix):
 
 
 def run_job(real, store, task, prefix=FOLDER):
+    """Run a Job against the store, served over S3. Return its result and the HTTP requests that it made."""
     name = kind_of(task).task
     cluster = ClusterIdentity(namespace="prod", name="orders", uid="new")
     with serving(store, FOLDER) as server:
@@ -121,7 +128,7 @@ def test_cost_does_not_grow_with_age(young, old, reader):
     requests, memory = measure(READERS[reader], young)
     later_requests, later_memory = measure(READERS[reader], old)
     assert later_requests == requests
-    assert later_memory < memory + 500_000
+    assert later_memory < memory + MEMORY_TOLERANCE_BYTES
 
 
 @pytest.mark.parametrize(
@@ -138,10 +145,12 @@ def test_jobs_find_the_folder_and_the_backup_with_the_same_requests(real, young,
 
 
 def assert_reads_only_the_newest(requests):
+    """Assert that no listing needed a second page, and that none of the oldest backups was read."""
     assert not [request for request in requests if "continuation-token" in request or "aged0000" in request]
 
 
 def test_recovered_server_writes_and_backs_up_again(real, old, place):
+    # Recover from the old store.
     volume = volume_in(place)
     result, requests = run_job(
         real, old, RecoverTask(backup="latest", restore_id=UID, volume=str(volume), moment=TO_LATEST)
@@ -149,6 +158,8 @@ def test_recovered_server_writes_and_backs_up_again(real, old, place):
     assert result.ok, result.message
     assert_reads_only_the_newest(requests)
     assert inspect_volume(volume)[0] == MARKS
+
+    # Write to the recovered server, and back it up to a new store.
     store = open_store(StoreSpec(local=LocalStore(path=str(place), prefix="next")))
     server = Postgres(volume / "s").start()
     try:
@@ -157,6 +168,8 @@ def test_recovered_server_writes_and_backs_up_again(real, old, place):
     finally:
         server.stop()
     assert overview.read_recent(store, KEYS)[1].backups[0].is_good
+
+    # That backup restores the old rows and the new one.
     second_volume = volume_in(place)
     physical_restore(store, second_volume / "data")
     server = start_restored_server(second_volume)
@@ -174,6 +187,7 @@ def test_drill_fails_if_a_restore_would_lack_memory(real, old, place, monkeypatc
     assert result.reason == "OutOfMemory", result.message
     assert_reads_only_the_newest(requests)
     assert not any(old.list(catalog.CHECKS)), "the backup is not at fault"
+
     monkeypatch.setenv(drill_memory.ENVIRONMENT, str(64 << 30))
     drill_memory.require_restore_fits()
 
@@ -196,14 +210,17 @@ def test_an_old_target_is_found_by_bisection(old, number):
     for target in (Target("time", body.finished), Target("lsn", body.physical.stop_lsn)):
         old.requests.clear()
         assert chosen_backup_id(old, target) == body.id
-        assert old.requests["get manifests"] < 100
+        assert old.requests["get manifests"] < MAX_BISECTION_READS
+
+    # A backup is also found by its date and ID, and by its resource name.
     old.requests.clear()
     assert catalog.find(old, f"{body.started[:10]}-{body.id}").body.id == body.id
-    assert old.requests["get manifests"] < 100
+    assert old.requests["get manifests"] < MAX_BISECTION_READS
     assert catalog.find(old, body.resource).body.id == body.id
 
 
 def test_choice_passes_any_number_of_bad_backups(changeable):
+    # Break the two newer chains at their full backups. Backup 23 ends the first chain.
     for manifest in (changeable.manifests[24], changeable.manifests[48], changeable.manifests[-1]):
         changeable.delete(manifest.body.object.path)
     assert chosen_backup_id(changeable, LATEST) == changeable.manifests[23].body.id
@@ -220,12 +237,13 @@ def test_a_backup_without_data_is_neither_recommended_nor_chosen_by_from_store(r
 
 
 def test_an_old_gap_is_listed_and_recoveries_start_after_it(changeable):
-    changeable.delete(gap := changeable.key_of(changeable.segments[305]))
+    missing_key = changeable.key_of(changeable.segments[305])  # between backups 30 and 31
+    changeable.delete(missing_key)
     assert chosen_backup_id(changeable, LATEST) == changeable.manifests[-1].body.id
     assert chosen_backup_id(changeable, Target("name", "release")) == changeable.manifests[31].body.id
     _, found = overview.read_everything(changeable, KEYS)
     assert len(found.windows) == 2
-    assert [each.lacking.split()[0] in gap for each in found.gaps] == [True]
+    assert [gap.lacking.split()[0] in missing_key for gap in found.gaps] == [True]
 
 
 def test_a_full_listing_reads_each_manifest_once(old):
@@ -241,26 +259,30 @@ def test_expiry_keeps_no_object_for_each_segment(real, monkeypatch):
     for segments in (2_000, 20_000):
         store = AgedStore(real.store, KEY, backups=1, segments=segments)
         peaks.append(measure(lambda store: expire.plan_expiry(store, KEYS, None), store)[1])
-    assert (peaks[1] - peaks[0]) / 18_000 < 20
+    assert (peaks[1] - peaks[0]) / (20_000 - 2_000) < MAX_BYTES_PER_SEGMENT
 
 
 def test_expiry_deletes_the_oldest_batch_unless_the_store_was_rolled_back(changeable, monkeypatch):
     monkeypatch.setattr(expire, "MAX_DELETIONS", 100)
-    for manifest in changeable.manifests[:24]:
+    for manifest in changeable.manifests[:SEGMENT_NAME_LENGTH]:
         catalog.delete_backup(changeable, manifest)
 
     def maintain(**expected):
+        # An old mark that covers all WAL lets the run delete at once.
         changeable.put(expire.MARK, b'{"before": "FFFFFFFF/0"}', age=timedelta(hours=2))
         return maintain_store(
             changeable, KEYS, MaintenanceTask(expected=ExpectedStore(**expected), wal=True, delete=True)
         )
 
+    # The store lacks a segment or a manifest that an earlier run saw.
     for lost in (
         maintain(wal="000000090000000000000001"),
         maintain(head=KnownManifest(id="x", sha256="0", sequence=99)),
     ):
         assert lost.lost
         assert not lost.wal.deleted
+
+    # The deleted backups leave 240 expired segments, of which one run deletes 100.
     wal = maintain().wal
     assert (wal.deleted, wal.going, wal.going_bytes) == (100, 140, 140 * SEGMENT_BYTES)
     assert wal.again

@@ -14,6 +14,7 @@ from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, parse_lsn
 from tests.postgres.backup.bed import Postgres
 from tests.unit.support.archive_world import DataFolder, MemoryStore, parse_wal_name, wal_repository
 
+# Each function returns a damaged copy of a segment.
 DAMAGE = {
     "header": lambda data: bytes(512) + data[512:],
     "truncated": lambda data: data[: 3 * PAGE_SIZE],
@@ -43,15 +44,16 @@ def emit_message(server, size):
 
 def fill_segment(server, leave):
     """Write WAL until exactly `leave` bytes of a segment are left."""
-    message_overhead = 54
+    message_overhead = 54  # the bytes of a logical message's record besides its payload
     for _ in range(30):
         bytes_left = -insert_lsn(server) % SEGMENT_SIZE
         if bytes_left == leave:
             return
         is_last_page = 500 < bytes_left < PAGE_SIZE
-        emit_message(
-            server, bytes_left - leave - message_overhead if is_last_page else max(bytes_left * 99 // 100 - 4000, 1000)
-        )
+        exact_size = bytes_left - leave - message_overhead
+        # Page headers take space too, so approach the last page in steps that fall short of the end.
+        approach_size = max(bytes_left * 99 // 100 - 4000, 1000)
+        emit_message(server, exact_size if is_last_page else approach_size)
     pytest.fail("other WAL was always written in between")
 
 

@@ -18,7 +18,16 @@ from matriarch.cli.settings.store_url import parse_store
 from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.repository.crypto.keys import Kek
-from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
+from tests.postgres.archive.archivebed import (
+    ARCHIVER_DIR,
+    FETCHER_DIR,
+    KEY,
+    SERVER_DIR,
+    Archiver,
+    configure_archiving,
+    pending_wal_files,
+    wait_until,
+)
 from tests.postgres.archive.volumes import World, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
@@ -31,10 +40,11 @@ SWITCH = "SELECT pg_switch_wal()"
 
 @pytest.fixture
 def source(place):
+    """A running server and its archiver."""
     (place / "store").mkdir()
-    server = Postgres(place / "p").create()
+    server = Postgres(place / SERVER_DIR).create()
     server.stop()
-    archiver = Archiver.create(place / "a", parse_store(str(place / "store"), None), server.folder / "data")
+    archiver = Archiver.create(place / ARCHIVER_DIR, parse_store(str(place / "store"), None), server.folder / "data")
     configure_archiving(
         server, archiver, "track_commit_timestamp = on", "max_prepared_transactions = 1", "wal_log_hints = on"
     )
@@ -49,6 +59,7 @@ def source(place):
 
 
 def inspect_open_segment(server):
+    """Write a canary. Return the idle record for the open segment, or None if the segment has other activity."""
     ((name, size),) = server.sql(_CANARY, "SELECT * FROM pg_walfile_name_offset(pg_current_wal_flush_lsn())")
     until = idle_until(parse(name), WalDirectory(server.folder / "data").read_beginning(parse(name), size))
     return until and IdleRecord(name, until)
@@ -68,6 +79,7 @@ def test_only_the_canary_reads_and_checkpoints_are_idle(source):
     ):
         server.sql(*statements)
         assert inspect_open_segment(server) is None, statements
+
     server.sql(SWITCH, *[_CANARY] * 200, "CHECKPOINT", "SELECT * FROM marks")
     assert datetime.now(UTC) <= inspect_open_segment(server).until <= datetime.now(UTC)
 
@@ -92,35 +104,45 @@ def backup_of_a_replica(server, store, folder):
 def test_recovery_into_the_idle_period_from_the_store_alone(source, place, base):
     server, archiver = source
     store = archiver.store
-    opened = physical_backup(archiver.store, server)
-    ((between,),) = server.sql("INSERT INTO marks VALUES (1)", "SELECT clock_timestamp()")
+
+    # Archive two commits. The server is idle afterwards.
+    backup = physical_backup(archiver.store, server)
+    ((between_commits,),) = server.sql("INSERT INTO marks VALUES (1)", "SELECT clock_timestamp()")
     server.sql("INSERT INTO marks VALUES (2)", SWITCH)
     if base == "replica":
-        opened = backup_of_a_replica(server, store, place / "s")
+        backup = backup_of_a_replica(server, store, place / "s")
     wait_until(lambda: not pending_wal_files(server), "all is archived")
-    idle = datetime.now(UTC)
+    idle_time = datetime.now(UTC)
     record = inspect_open_segment(server)
-    world = World(place, archiver, opened, {}, None)
+    world = World(place, archiver, backup, {}, None)
 
     def recover(time, volume=None):
         return world.run(RecoveryTarget(kind="time", value=time.isoformat()), volume)
 
+    # A record that cannot be trusted does not extend the recovery window.
     write_idle_record(archiver.repository(keys=()), record)
-    assert recover(idle).reason == "TargetTooLate", "an unencrypted record may be forged"
+    assert recover(idle_time).reason == "TargetTooLate", "an unencrypted record may be forged"
     store.put(IDLE_RECORD.key(encrypted=True), b"damaged")
-    assert recover(idle).reason == "TargetTooLate"
+    assert recover(idle_time).reason == "TargetTooLate"
     write_idle_record(archiver.repository(), replace(record, segment=f"{record.segment[:-2]}FF"))
-    assert recover(idle).reason == "TargetTooLate", "segments before the record are missing"
+    assert recover(idle_time).reason == "TargetTooLate", "segments before the record are missing"
+
+    # A valid record extends it up to the record's time, and no further.
     write_idle_record(archiver.repository(), record)
     assert recover(record.until + timedelta(seconds=1)).reason == "TargetTooLate"
-    assert recover(idle, volume := volume_in(place)).ok
+    volume = volume_in(place)
+    assert recover(idle_time, volume).ok
     assert inspect_volume(volume)[0] == [1, 2]
-    rotate(store, [KEY], new := Kek.generate())
-    assert restorable(store, [new]).windows[-1][1] == record.until
 
-    fetcher = archiver.fetch_mode(place / "f", server.folder / "data").start()
+    # The record survives a key rotation.
+    new_key = Kek.generate()
+    rotate(store, [KEY], new_key)
+    assert restorable(store, [new_key]).windows[-1][1] == record.until
+
+    # Directories that the command has restored stop at their targets, even if more WAL is archived before they start.
+    fetcher = archiver.fetch_mode(place / FETCHER_DIR, server.folder / "data").start()
     try:
-        for name, time in (("idle", idle), ("between", between)):
+        for name, time in (("idle", idle_time), ("between", between_commits)):
             restore_options = (
                 "--store",
                 str(place / "store"),
@@ -153,7 +175,8 @@ def test_a_drill_does_not_count_the_idle_period_as_lost(source, place, tmp_path)
     opened = physical_backup(archiver.store, server)
     server.sql("INSERT INTO marks VALUES (1)", SWITCH, "SELECT pg_sleep(0.1)")
     wait_until(lambda: not pending_wal_files(server), "all is archived")
-    write_idle_record(archiver.repository(), record := inspect_open_segment(server))
+    record = inspect_open_segment(server)
+    write_idle_record(archiver.repository(), record)
     result = run_checked_drill(parse_store(str(place / "store"), None), tmp_path / "drill", opened, archive=True)
     assert result.ok, result.message
     expected = datetime.fromisoformat(result.drill.started) - record.until
@@ -164,9 +187,13 @@ def test_the_archiver_returns_its_memory_after_a_burst(source):
     server, archiver = source
 
     def private_mib():
-        return int(Path(f"/proc/{archiver.process.pid}/status").read_text().partition("RssAnon:")[2].split()[0]) >> 10
+        status = Path(f"/proc/{archiver.process.pid}/status").read_text()
+        private_kib = int(status.partition("RssAnon:")[2].split()[0])
+        return private_kib >> 10
 
     before = private_mib()
     server.sql(*["INSERT INTO marks VALUES (1)", SWITCH] * 8)
     wait_until(lambda: not pending_wal_files(server), "all is archived")
+
+    # The margin is less than the 16 MiB of one segment.
     wait_until(lambda: private_mib() < before + 12, "the buffers are freed", within=15)

@@ -21,7 +21,17 @@ from matriarch.repository import catalog, expire
 from matriarch.repository.spec import ExpectedStore, KnownManifest, ObjectLock, Retention, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
+from tests.postgres.archive.archivebed import (
+    ARCHIVER_DIR,
+    FETCHER_DIR,
+    KEY,
+    RESTORED_DIR,
+    SERVER_DIR,
+    Archiver,
+    configure_archiving,
+    pending_wal_files,
+    wait_until,
+)
 from tests.postgres.archive.interrupted_store import InterruptedStore, Killed
 from tests.postgres.backup.bed import Postgres, s3_spec
 from tests.postgres.backup.physbed import physical_backup, physical_restore
@@ -31,9 +41,9 @@ def maintain(store: Store, expected: ExpectedStore, *, delete: bool = True) -> M
     return maintenance.maintain_store(store, (KEY,), MaintenanceTask(expected=expected, wal=True, delete=delete))
 
 
-def expected_state(found: MaintenanceResult) -> ExpectedStore:
+def expected_state(report: MaintenanceResult) -> ExpectedStore:
     """Return what the controller would record for the next maintenance run."""
-    return ExpectedStore(head=found.head, wal=found.wal.newest if found.wal is not None else None)
+    return ExpectedStore(head=report.head, wal=report.wal.newest if report.wal is not None else None)
 
 
 def segment_names(store: Store) -> list[str]:
@@ -42,9 +52,9 @@ def segment_names(store: Store) -> list[str]:
 
 def fill_store(place: Path, store: StoreSpec) -> tuple[Postgres, Archiver, list[KnownManifest]]:
     """Take two physical backups with WAL before, between and after them. Then stop the server and the archiver."""
-    server = Postgres(place / "p").create()
+    server = Postgres(place / SERVER_DIR).create()
     server.stop()
-    archiver = Archiver.create(place / "a", store, server.folder / "data")
+    archiver = Archiver.create(place / ARCHIVER_DIR, store, server.folder / "data")
     configure_archiving(server, archiver)
     server.start()
     archiver.start()
@@ -70,6 +80,8 @@ def test_wal_expiry_survives_kills_and_pauses_while_an_object_is_lost(
 ) -> None:
     _, archiver, backups = fill_store(place, store)
     repository = archiver.store
+
+    # The first run only marks the WAL that precedes the first backup.
     report = maintain(repository, ExpectedStore(backups=tuple(backups)))
     assert report.lost == ()
     assert report.wal is not None
@@ -87,21 +99,23 @@ def test_wal_expiry_survives_kills_and_pauses_while_an_object_is_lost(
     expected = replace(expected_state(report), backups=tuple(backups))
 
     # While an object is missing, no WAL is deleted and the mark is removed.
-    hidden = repository.get(f"manifests/{backups[1].sequence:010d}-{backups[1].id}.json")
-    assert hidden is not None
-    repository.delete(f"manifests/{backups[1].sequence:010d}-{backups[1].id}.json")
+    manifest_key = f"manifests/{backups[1].sequence:010d}-{backups[1].id}.json"
+    manifest_bytes = repository.get(manifest_key)
+    assert manifest_bytes is not None
+    repository.delete(manifest_key)
     after_loss = maintain(repository, expected)
     assert any(backups[1].id in text for text in after_loss.lost)
     assert after_loss.wal is not None
     assert (after_loss.wal.step, after_loss.wal.deleted) == ("Unmark", 0)
     assert backups[1].id in (after_loss.wal.frozen or "")
     assert segment_names(repository) == all_names
-    repository.put(f"manifests/{backups[1].sequence:010d}-{backups[1].id}.json", hidden)
+    repository.put(manifest_key, manifest_bytes)
 
+    # With the object back, the expiry completes although each run is killed after its first change.
     deleted = kills = 0
     for _ in range(100):
         try:
-            found = maintenance.maintain_store(
+            result = maintenance.maintain_store(
                 InterruptedStore(repository, 1),  # type: ignore[arg-type]  # a store, by delegation
                 (KEY,),
                 MaintenanceTask(expected=expected, wal=True, delete=True),
@@ -109,22 +123,25 @@ def test_wal_expiry_survives_kills_and_pauses_while_an_object_is_lost(
         except Killed:
             kills += 1
             continue
-        assert found.lost == ()
-        assert found.wal is not None
-        deleted += found.wal.deleted
-        if found.wal.step in ("Nothing", "Unmark"):
+        assert result.lost == ()
+        assert result.wal is not None
+        deleted += result.wal.deleted
+        if result.wal.step in ("Nothing", "Unmark"):
             break
+
+    # Only the oldest segments are gone, and the second backup reaches as far as before.
     remaining = segment_names(repository)
-    begin = restorable(repository, [KEY]).recovery.reaches
-    assert begin == tuple(r for r in reaches if r.backup == backups[1].id)
+    remaining_reaches = restorable(repository, [KEY]).recovery.reaches
+    assert remaining_reaches == tuple(reach for reach in reaches if reach.backup == backups[1].id)
     assert kills > 1
     assert 2 <= len(remaining) < len(all_names)
     assert remaining == all_names[-len(remaining) :]
-    assert all(backups[1].id == r.backup for r in begin)
+    assert all(backups[1].id == reach.backup for reach in remaining_reaches)
+
     # A dry run changes nothing.
-    dry = maintain(repository, expected, delete=False)
-    assert dry.wal is not None
-    assert (dry.wal.step, dry.wal.going) == ("Nothing", 0)
+    dry_run = maintain(repository, expected, delete=False)
+    assert dry_run.wal is not None
+    assert (dry_run.wal.step, dry_run.wal.going) == ("Nothing", 0)
 
 
 def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
@@ -143,13 +160,17 @@ def test_two_clusters_in_one_folder_delete_nothing_until_one_is_gone(
 
     all_names = segment_names(repository)
     assert expiry_step("uid-a") == ("Mark", "")
-    for uid, other, step in (("uid-b", "uid-a", "Unmark"), ("uid-a", "uid-b", "Nothing")):
+
+    # Once the second cluster appears, each one puts its WAL expiry and its retention on hold.
+    for uid, other_uid, step in (("uid-b", "uid-a", "Unmark"), ("uid-a", "uid-b", "Nothing")):
         found, frozen_reason = expiry_step(uid)
         assert found == step
-        assert f"(UID {other})" in frozen_reason
+        assert f"(UID {other_uid})" in frozen_reason
         result = expire.retain(repository, (KEY,), Retention(count=1), None, uid)
         assert (result.deleted, result.frozen) == ((), frozen_reason)
     assert segment_names(repository) == all_names
+
+    # Deletions resume when the first cluster counts as gone.
     monkeypatch.setattr(sharing, "GONE_AFTER", timedelta(minutes=-1))
     assert [expiry_step("uid-b")[0] for _ in range(2)] == ["Mark", "Delete"]
     assert len(segment_names(repository)) < len(all_names)
@@ -165,28 +186,34 @@ def test_missing_segment_is_an_open_gap_until_a_later_backup_exists(
     repository = archiver.store
 
     def gaps() -> list[tuple[str, bool]]:
+        """Return each gap's description, and whether it is still open."""
         found = maintain(repository, ExpectedStore(), delete=False)
         assert found.wal is not None
         assert found.wal.gaps is not None, found.wal.unsure
         return [(gap.lacking, gap.until is None) for gap in found.wal.gaps]
 
     assert gaps() == []
-    files = {s.name.text: s.key for s in read_listing(repository).segment_files}
+
+    # Delete the segment that follows each backup in turn. The gap after the first backup stays.
+    segment_keys = {s.name.text: s.key for s in read_listing(repository).segment_files}
     for backup, is_open in ((backups[1], True), (backups[0], False)):
         manifest = next(m for m in catalog.read_catalog(repository).manifests if m.body.id == backup.id)
         assert manifest.body.physical is not None
-        after = min(name for name in files if name > manifest.body.physical.wal[-1])
-        original = repository.get(files[after])
+        next_segment = min(name for name in segment_keys if name > manifest.body.physical.wal[-1])
+        original = repository.get(segment_keys[next_segment])
         assert original is not None
-        repository.delete(files[after])
-        assert gaps() == [(f"{after} is missing.", is_open)]
+        repository.delete(segment_keys[next_segment])
+        assert gaps() == [(f"{next_segment} is missing.", is_open)]
         if is_open:
-            repository.put(files[after], original)
+            repository.put(segment_keys[next_segment], original)
+
     # The gap is no longer reported once the backup that precedes it is deleted.
     catalog.delete_backup(
         repository, next(m for m in catalog.read_catalog(repository).manifests if m.body.id == backups[0].id)
     )
     assert gaps() == []
+
+    # Without any backup, the gaps are reported as unknown.
     catalog.delete_backup(repository, next(iter(catalog.read_catalog(repository).manifests)))
     found = maintain(repository, ExpectedStore(), delete=False).wal
     assert found is not None
@@ -203,8 +230,10 @@ def test_emptied_bucket_is_detected_and_restored_from_object_versions(
     repository = archiver.store
     expected = replace(expected_state(maintain(repository, ExpectedStore())), backups=tuple(backups))
     assert maintain(repository, expected).lost == ()
+
+    # Note a time at which the bucket is intact, then delete every object.
     time.sleep(2.1)  # the server's Date header has whole seconds, and is refreshed once per second
-    moment = repository.now()
+    intact_at = repository.now()
     time.sleep(1.1)
     client = s3server.client()
     for entry in list(repository.list("")):
@@ -215,18 +244,19 @@ def test_emptied_bucket_is_detected_and_restored_from_object_versions(
     assert "had backups" in after_loss.lost[0]
     assert after_loss.wal is None
 
-    before = StoreSpec(s3=replace(spec, lock=None, as_of=moment.isoformat()))
-    earlier_view = open_store(before)
+    # The bucket as of that time lacks nothing, and restores every commit.
+    earlier_spec = StoreSpec(s3=replace(spec, lock=None, as_of=intact_at.isoformat()))
+    earlier_view = open_store(earlier_spec)
     assert maintain(earlier_view, expected, delete=False).lost == ()
-    fetcher = replace(archiver, config=replace(archiver.config, store=before)).fetch_mode(
-        place / "f", place / "r" / "data"
+    fetcher = replace(archiver, config=replace(archiver.config, store=earlier_spec)).fetch_mode(
+        place / FETCHER_DIR, place / RESTORED_DIR / "data"
     )
     fetch = fetcher.command("fetch", "--timeout", "30")
-    physical_restore(earlier_view, place / "r" / "data", keys=(KEY,), restore_command=fetch)
-    with (place / "r" / "data" / "postgresql.conf").open("a") as file:
-        file.write(f"unix_socket_directories = '{place / 'r'}'\narchive_mode = off\n")
+    physical_restore(earlier_view, place / RESTORED_DIR / "data", keys=(KEY,), restore_command=fetch)
+    with (place / RESTORED_DIR / "data" / "postgresql.conf").open("a") as file:
+        file.write(f"unix_socket_directories = '{place / RESTORED_DIR}'\narchive_mode = off\n")
     fetcher.start()
-    restored = Postgres(place / "r")
+    restored = Postgres(place / RESTORED_DIR)
     try:
         restored.start()
         wait_until(lambda: restored.sql("SELECT NOT pg_is_in_recovery()") == [(True,)], "the recovery ends")

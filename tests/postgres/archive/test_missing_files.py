@@ -11,7 +11,16 @@ from matriarch.backup.postgresql.wal_archive.restorable import read_archive, req
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.restore.pitr import Target
 from matriarch.repository.spec import StoreSpec
-from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
+from tests.postgres.archive.archivebed import (
+    ARCHIVER_DIR,
+    KEY,
+    SEGMENT_NAME_LENGTH,
+    SERVER_DIR,
+    Archiver,
+    configure_archiving,
+    pending_wal_files,
+    wait_until,
+)
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
 
@@ -19,14 +28,15 @@ STORE_CLOCK_TICK = 2.2  # at least one second on the store's clock, which has wh
 
 
 def test_missing_segment_or_history_file_blocks_recovery(place: Path, store: StoreSpec) -> None:
-    server = Postgres(place / "p").create()
+    # Archive a backup, and WAL on two timelines.
+    server = Postgres(place / SERVER_DIR).create()
     server.stop()
-    archiver = Archiver.create(place / "a", store, server.folder / "data").start()
+    archiver = Archiver.create(place / ARCHIVER_DIR, store, server.folder / "data").start()
     configure_archiving(server, archiver, "track_commit_timestamp = on")
     server.start()
     try:
         server.sql("CREATE TABLE marks (n int)")
-        opened = physical_backup(archiver.store, server, key=KEY)
+        backup = physical_backup(archiver.store, server, key=KEY)
         for n in range(4):
             server.sql(f"INSERT INTO marks VALUES ({n})", "SELECT pg_switch_wal()")
         server.stop()
@@ -36,7 +46,7 @@ def test_missing_segment_or_history_file_blocks_recovery(place: Path, store: Sto
         wait_until(lambda: not pending_wal_files(server), "the rest of the old timeline is archived")
         time.sleep(STORE_CLOCK_TICK)
         server.sql("INSERT INTO marks VALUES (9)")
-        ((last,),) = server.sql("SELECT max(pg_xact_commit_timestamp(xmin)) FROM marks")
+        ((last_commit,),) = server.sql("SELECT max(pg_xact_commit_timestamp(xmin)) FROM marks")
         time.sleep(STORE_CLOCK_TICK)
         server.sql("SELECT pg_switch_wal()", "INSERT INTO marks VALUES (10)", "SELECT pg_switch_wal()")
         wait_until(lambda: not pending_wal_files(server), "all is archived")
@@ -47,26 +57,33 @@ def test_missing_segment_or_history_file_blocks_recovery(place: Path, store: Sto
 
     def refusal(target: Target) -> str:
         with pytest.raises(MatriarchError) as error:
-            require_route(read_archive(repository, (KEY,)), opened.body, target)
+            require_route(read_archive(repository, (KEY,)), backup.body, target)
         return str(error.value)
 
+    # The intact archive reaches both targets.
     keys = sorted(e.key for e in repository.list("wal"))
     assert restorable(repository, [KEY]).recovery.gaps == ()
-    targets = (Target("latest"), Target("time", last.isoformat()))
+    targets = (Target("latest"), Target("time", last_commit.isoformat()))
     for target in targets:
-        require_route(read_archive(repository, (KEY,)), opened.body, target)
-    segments = [k for k in keys if k.startswith("wal/00000001/") and len(Path(k).name.partition(".")[0]) == 24]
-    history = next(k for k in keys if k.endswith("00000002.history.zst.enc"))
-    full_segments = [k for k in segments if "backup" not in k and "partial" not in k]
+        require_route(read_archive(repository, (KEY,)), backup.body, target)
+
+    # Each file blocks both targets while it is missing, and neither once it is back.
+    segments = [
+        key
+        for key in keys
+        if key.startswith("wal/00000001/") and len(Path(key).name.partition(".")[0]) == SEGMENT_NAME_LENGTH
+    ]
+    history = next(key for key in keys if key.endswith("00000002.history.zst.enc"))
+    full_segments = [key for key in segments if "backup" not in key and "partial" not in key]
     # Test the history file first: a rewritten object gets a newer timestamp, which moves the archive's apparent end.
-    for victim in (history, full_segments[-2]):
-        original = repository.get(victim)
+    for missing_key in (history, full_segments[-2]):
+        original = repository.get(missing_key)
         assert original is not None
-        repository.delete(victim)
-        name = Path(victim).name.removesuffix(".zst.enc")
+        repository.delete(missing_key)
+        name = Path(missing_key).name.removesuffix(".zst.enc")
         assert any(name in gap for gap in restorable(repository, [KEY]).recovery.gaps), name
         for target in targets:
             assert name in refusal(target), (name, target)
-        repository.put(victim, original)
+        repository.put(missing_key, original)
         for target in targets:
-            require_route(read_archive(repository, (KEY,)), opened.body, target)
+            require_route(read_archive(repository, (KEY,)), backup.body, target)

@@ -23,7 +23,15 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec, RecoveryTarget
 from matriarch.postgres.lsn import format_lsn
 from matriarch.repository.spec import LocalStore, StoreSpec
-from tests.postgres.archive.archivebed import CLUSTER, Archiver, configure_archiving, pending_wal_files, wait_until
+from tests.postgres.archive.archivebed import (
+    ARCHIVER_DIR,
+    CLUSTER,
+    SERVER_DIR,
+    Archiver,
+    configure_archiving,
+    pending_wal_files,
+    wait_until,
+)
 from tests.postgres.archive.volumes import World, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup
@@ -37,11 +45,11 @@ LATEST = RecoveryTarget(kind="latest")
 def intact(tools, short_folder):
     """A backup, three segments, a promotion, three more segments, and the restore point `late`."""
     place = short_folder / "gaps"
-    server = Postgres(place / "p").create()
+    server = Postgres(place / SERVER_DIR).create()
     server.stop()
     (place / "store").mkdir()
     store = StoreSpec(local=LocalStore(path=str(place / "store")))
-    archiver = Archiver.create(place / "a", store, server.folder / "data").start()
+    archiver = Archiver.create(place / ARCHIVER_DIR, store, server.folder / "data").start()
     configure_archiving(server, archiver)
     try:
         server.start().sql("CREATE TABLE marks (n int)")
@@ -63,6 +71,7 @@ def intact(tools, short_folder):
 
 @pytest.fixture
 def world(intact, tmp_path, monkeypatch):
+    """A copy of the intact store that a test may damage. Recoveries do not wait for missing segments."""
     monkeypatch.setattr(plan, "GAP_WAIT", 0.0)
     copy = shutil.copytree(intact.place / "store", tmp_path / "store")
     config = replace(intact.archiver.config, store=StoreSpec(local=LocalStore(path=str(copy))))
@@ -87,10 +96,13 @@ def test_every_recovery_names_the_gap(world, place, timeline, index):
     gap = segments_on_timeline(world, timeline)[index]
     last = segments_on_timeline(world, 2)[-1]
     world.archiver.store.delete(gap.key)
+
+    # A recent gap may be an upload in flight, so a warning is enough for a restore.
     assert gap.name.text in run_drill(world, place).message
     just_lost = world.run(LATEST, None)
     assert gap.name.text in (just_lost.warnings[0] if just_lost.ok else just_lost.message)
 
+    # A segment that was stored much later proves the gap permanent. Every recovery past it fails.
     an_hour_later = time.time() + 3600
     os.utime(Path(world.archiver.store.address, last.key), (an_hour_later, an_hour_later))
     for target in (
@@ -99,7 +111,8 @@ def test_every_recovery_names_the_gap(world, place, timeline, index):
         RecoveryTarget(kind="lsn", value=format_lsn(last.name.start)),
         RecoveryTarget(kind="name", value="late"),
     ):
-        result = world.run(target, volume := volume_in(place))
+        volume = volume_in(place)
+        result = world.run(target, volume)
         assert not result.ok, target
         assert gap.name.text in result.message
         assert not (volume / "pgdata").exists()
@@ -109,8 +122,10 @@ def test_every_recovery_names_the_gap(world, place, timeline, index):
 
 def test_a_skipped_last_segment_of_an_idle_cluster_is_a_gap(world):
     last = segments_on_timeline(world, 2)[-1]
-    write_idle_record(world.archiver.repository(), IdleRecord(following(last.name, 1)[0].text, datetime.now(UTC)))
+    open_segment = following(last.name, 1)[0]
+    write_idle_record(world.archiver.repository(), IdleRecord(open_segment.text, datetime.now(UTC)))
     assert world.run(LATEST, None).ok
+
     world.archiver.store.delete(last.key)
     result = world.run(LATEST, None)
     assert result.reason == "WalMissing"

@@ -19,7 +19,17 @@ from dev.servers import azurite
 from dev.servers.gcs import GcsServer
 from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.standalone.backups.physical import wal_socket
-from tests.postgres.archive.archivebed import CLIENT, KEY, Archiver, configure_archiving, pending_wal_files, wait_until
+from tests.postgres.archive.archivebed import (
+    ARCHIVER_DIR,
+    CLIENT,
+    KEY,
+    RESTORED_DIR,
+    SERVER_DIR,
+    Archiver,
+    configure_archiving,
+    pending_wal_files,
+    wait_until,
+)
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.commands import matriarch
 from tests.postgres.backup.physbed import physical_backup, start_restored_server
@@ -33,6 +43,7 @@ def rows(server: Postgres) -> list[Any]:
 
 
 def insert(server: Postgres, numbers: range) -> None:
+    """Commit each row separately, with distinct commit times."""
     for n in numbers:
         server.sql(f"INSERT INTO marks VALUES ({n})")
         time.sleep(0.02)
@@ -52,18 +63,20 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
         monkeypatch.delenv("AZURE_STORAGE_SERVICE_ENDPOINT", raising=False)
     else:
         store_address = "gs://backups/to-a-second"
-        google: GcsServer = request.getfixturevalue("gcsserver")
-        monkeypatch.setenv("STORAGE_EMULATOR_HOST", google.endpoint)
-    server = Postgres(place / "p").create()
+        gcs_server: GcsServer = request.getfixturevalue("gcsserver")
+        monkeypatch.setenv("STORAGE_EMULATOR_HOST", gcs_server.endpoint)
+
+    # Archive a backup, rows 0 to 11, the restore point, a failover, and rows 12 to 23.
+    server = Postgres(place / SERVER_DIR).create()
     server.stop()
     store = parse_store(store_address, None)
-    archiver = Archiver.create(place / "a", store, server.folder / "data")
+    archiver = Archiver.create(place / ARCHIVER_DIR, store, server.folder / "data")
     configure_archiving(server, archiver, "track_commit_timestamp = on")
     archiver.start()
     server.start()
     try:
         server.sql("CREATE TABLE marks (n int)")
-        opened = physical_backup(archiver.store, server)
+        backup = physical_backup(archiver.store, server)
         insert(server, range(12))
         server.sql("SELECT pg_create_restore_point('half')")
         server.stop()
@@ -79,23 +92,25 @@ def test_restore_reaches_a_time_a_restore_point_and_the_end_of_wal(
         archiver.stop()
 
     def restore(folder: Path, *args: str, code: int = 0) -> str:
-        data = ["--store", store_address, "--to-directory", str(folder / "data"), "--wal-archive"]
+        options = ["--store", store_address, "--to-directory", str(folder / "data"), "--wal-archive"]
         # The client is in the image's file system, where it is not on the PATH of this machine.
         fetch = f"{CLIENT} --socket {wal_socket(folder / 'data')} --timeout 30 fetch %f %p"
-        return matriarch("restore", *data, "--restore-command", fetch, *args, code=code)
+        return matriarch("restore", *options, "--restore-command", fetch, *args, code=code)
 
-    folder = place / "r"
+    # A target outside the recovery window is refused, and nothing is written.
+    folder = place / RESTORED_DIR
     for target_time, expected_error in (
         (datetime.now(UTC) + SECOND, "after the newest archived WAL: the recovery window is"),
-        (datetime.fromisoformat(opened.body.finished) - SECOND, "the first one ended at"),
+        (datetime.fromisoformat(backup.body.finished) - SECOND, "the first one ended at"),
     ):
         assert expected_error in restore(folder, "--target-time", target_time.isoformat(), code=1)
         assert not folder.exists()
 
-    first = min(commits.values())
-    last = max(commits.values())
-    target_time = first + (last - first) * random.random()  # differs on every run
-    rows_until_target = sorted(n for n, at in commits.items() if at <= target_time)
+    # Each target inside it restores exactly the earlier rows, with `matriarch wal` serving the archive.
+    first_commit = min(commits.values())
+    last_commit = max(commits.values())
+    target_time = first_commit + (last_commit - first_commit) * random.random()  # differs on every run
+    rows_until_target = sorted(n for n, committed_at in commits.items() if committed_at <= target_time)
     for args, expected in (
         (("--target-time", f"{target_time:%Y-%m-%d %H:%M:%S.%f}+00"), rows_until_target),
         (("--target-name", "half"), list(range(12))),

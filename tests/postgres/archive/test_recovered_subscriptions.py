@@ -15,7 +15,7 @@ from matriarch.jobs.spec import JobSpec, RecoverTask
 from matriarch.repository import catalog
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.archive.archivebed import CLUSTER
+from tests.postgres.archive.archivebed import CLUSTER, SERVER_DIR
 from tests.postgres.backup.bed import KEY, Postgres
 from tests.postgres.backup.physbed import physical_backup
 
@@ -26,7 +26,7 @@ ORIGINS = 12  # more than the default limit of 10
 @pytest.fixture
 def subscribed(place: Path) -> tuple[Postgres, StoreSpec]:
     """A stopped server with an enabled subscription, and the store that has its backup."""
-    server = Postgres(place / "p").create()
+    server = Postgres(place / SERVER_DIR).create()
     server.stop()
     with (server.folder / "data" / "postgresql.conf").open("a") as file:
         file.write("wal_level = logical\nmax_replication_slots = 32\n")
@@ -71,6 +71,8 @@ def run_recovery(
     result = asyncio.run(Job(spec, str(keys)).run())
     assert result.ok, result.message
     assert asyncio.run(Job(spec, str(keys)).run()) == result  # as if the first result was lost
+
+    # Start a server on the recovered data.
     (data_directory,) = volume.glob("pgdata*")
     data_directory.rename(volume / "data")
     with (volume / "data" / "postgresql.conf").open("a") as file:
@@ -89,8 +91,8 @@ STAGING = ClusterIdentity(namespace="staging", name="orders", uid="2222-3333", s
 def test_copy_disables_subscriptions_and_detaches_them_from_their_slots(
     subscribed: tuple[Postgres, StoreSpec], place: Path, replaced: ClusterIdentity | None
 ) -> None:
-    result, found = run_recovery(subscribed[1], place, replaced=replaced)
-    assert found == [("s", False, None)]
+    result, subscriptions = run_recovery(subscribed[1], place, replaced=replaced)
+    assert subscriptions == [("s", False, None)]
     (warning,) = result.warnings
     assert "shop.s" in warning
     assert "slot_name" in warning
@@ -103,15 +105,15 @@ def test_in_place_recovery_disables_subscriptions_and_keeps_their_slots(
     store = subscribed[1]
     system = catalog.find(open_store(store), "latest").body.origin.system_identifier
     identity = replace(STAGING, system_identifier=system) if known == "system" else replace(STAGING, uid=CLUSTER.uid)
-    result, found = run_recovery(store, place, replaced=identity)
-    assert found == [("s", False, "orders")]
+    result, subscriptions = run_recovery(store, place, replaced=identity)
+    assert subscriptions == [("s", False, "orders")]
     (warning,) = result.warnings
     assert "shop.s" in warning
     assert "not sent again" in warning
 
 
 def test_a_database_that_an_import_closed_is_reported(place: Path) -> None:
-    server = Postgres(place / "p").create()
+    server = Postgres(place / SERVER_DIR).create()
     store = StoreSpec(local=LocalStore(path=str(place / "store")))
     try:
         server.sql("CREATE DATABASE shop", "ALTER DATABASE shop SET matriarch.import_closed = 'on'")

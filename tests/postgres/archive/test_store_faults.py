@@ -75,7 +75,8 @@ CALLS: dict[str, Callable[[S3], None]] = {
 
 
 @pytest.fixture
-def fresh(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[str], ProxiedPrefix]:
+def new_prefix(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[str], ProxiedPrefix]:
+    """Return a function that makes a new prefix for a call: empty for "push", and with all files for the others."""
     filled = ProxiedPrefix(proxy, s3server, tmp_path, f"{tmp_path.name}-filled")
     push(filled.direct)
     created: list[ProxiedPrefix] = []
@@ -88,52 +89,54 @@ def fresh(proxy: FaultProxy, s3server: S3Server, tmp_path: Path) -> Callable[[st
     return make
 
 
-def assert_all_files_stored(place: ProxiedPrefix) -> None:
-    place.proxy.clear_faults()
-    fetch(place.direct)
-    assert len([*place.direct.list("wal")]) == len(FILES)
+def assert_all_files_stored(prefix: ProxiedPrefix) -> None:
+    prefix.proxy.clear_faults()
+    fetch(prefix.direct)
+    assert len([*prefix.direct.list("wal")]) == len(FILES)
 
 
 @pytest.mark.parametrize("share", [25, None], ids=["some", "every"])
 @pytest.mark.parametrize("call", CALLS)
-def test_transient_fault_is_retried(call: str, share: int | None, fresh: Callable[[str], ProxiedPrefix]) -> None:
-    place = fresh(call)
-    requests = count_requests(place, lambda: CALLS[call](place.proxied()))
+def test_transient_fault_is_retried(call: str, share: int | None, new_prefix: Callable[[str], ProxiedPrefix]) -> None:
+    prefix = new_prefix(call)
+    requests = count_requests(prefix, lambda: CALLS[call](prefix.proxied()))
     assert requests >= len(FILES)
-    for at, fault in fault_rounds(requests, TRANSIENT, share):
-        place = fresh(call)
-        place.proxy.inject(at, fault)
-        CALLS[call](place.proxied())
-        assert len(place.proxy.faulted) == 1, (at, fault)
-        assert_all_files_stored(place)
+    for request_number, fault in fault_rounds(requests, TRANSIENT, share):
+        prefix = new_prefix(call)
+        prefix.proxy.inject(request_number, fault)
+        CALLS[call](prefix.proxied())
+        assert len(prefix.proxy.faulted) == 1, (request_number, fault)
+        assert_all_files_stored(prefix)
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_lasting_fault_is_reported_and_a_retry_succeeds(call: str, fresh: Callable[[str], ProxiedPrefix]) -> None:
+def test_lasting_fault_is_reported_and_a_retry_succeeds(call: str, new_prefix: Callable[[str], ProxiedPrefix]) -> None:
     """Acknowledged files stay stored, no file is reported as missing, and a retry recognizes its own uploads."""
-    place = fresh(call)
-    requests = count_requests(place, lambda: CALLS[call](place.proxied()))
-    for at, fault in fault_rounds(requests, (Fault.DENIED, Fault.SLOW_DOWN, Fault.LOST), 9):
-        place = fresh(call)
-        place.proxy.inject(at, fault, persistent=True)
-        kind, reason = (Refused, "CredentialsRefused") if fault is Fault.DENIED else (Unavailable, "StoreUnavailable")
-        with pytest.raises(kind) as error:
-            CALLS[call](place.proxied())
+    prefix = new_prefix(call)
+    requests = count_requests(prefix, lambda: CALLS[call](prefix.proxied()))
+    for request_number, fault in fault_rounds(requests, (Fault.DENIED, Fault.SLOW_DOWN, Fault.LOST), 9):
+        prefix = new_prefix(call)
+        prefix.proxy.inject(request_number, fault, persistent=True)
+        error_class, reason = (
+            (Refused, "CredentialsRefused") if fault is Fault.DENIED else (Unavailable, "StoreUnavailable")
+        )
+        with pytest.raises(error_class) as error:
+            CALLS[call](prefix.proxied())
         assert getattr(error.value, "reason", "") == reason
-        place.proxy.clear_faults()
-        CALLS[call](place.proxied())
-        assert_all_files_stored(place)
+        prefix.proxy.clear_faults()
+        CALLS[call](prefix.proxied())
+        assert_all_files_stored(prefix)
 
 
-def test_split_brain_is_detected_despite_a_lost_response(fresh: Callable[[str], ProxiedPrefix]) -> None:
+def test_split_brain_is_detected_despite_a_lost_response(new_prefix: Callable[[str], ProxiedPrefix]) -> None:
     """A writer that checks whether its upload succeeded must not accept another server's object."""
     for fault in (Fault.LATE_ERROR, Fault.LOST, Fault.STALLED, Fault.SLOW_DOWN):
-        place = fresh("fetch")
-        repository = open_repository(place.proxied())
+        prefix = new_prefix("fetch")
+        repository = open_repository(prefix.proxied())
         repository.claim()  # as the archiver does; the store then relies on conditional writes
-        place.proxy.inject(1, fault, matching=lambda r: r.method == "PUT")
+        prefix.proxy.inject(1, fault, matching=lambda r: r.method == "PUT")
         with pytest.raises(Refused) as error:
             repository.put(SEGMENT, wal_segment(1, 1, fill=b"other"))
         assert error.value.reason == "SplitBrain"
-        assert len(place.proxy.faulted) == 1
-        assert_all_files_stored(place)
+        assert len(prefix.proxy.faulted) == 1
+        assert_all_files_stored(prefix)

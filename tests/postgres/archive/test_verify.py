@@ -22,14 +22,23 @@ from matriarch.repository import lineage, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
-from tests.postgres.archive.archivebed import KEY, Archiver, configure_archiving, pending_wal_files, wait_until
+from tests.postgres.archive.archivebed import (
+    ARCHIVER_DIR,
+    KEY,
+    SEGMENT_NAME_LENGTH,
+    SERVER_DIR,
+    Archiver,
+    configure_archiving,
+    pending_wal_files,
+    wait_until,
+)
 from tests.postgres.backup.bed import Postgres, local_store, make_backup, s3_store
 from tests.postgres.backup.incrbed import incremental_backup, set_summarize_wal
 
 pytestmark = pytest.mark.timeout(240)
 ADDED_KEY = Kek.of(bytes(range(1, 33)))
 PREFIX = "prod/orders"
-SEGMENT_GLOB = "wal/00000001/" + "[0-9A-F]" * 24 + ".zst.enc"
+SEGMENT_GLOB = "wal/00000001/" + "[0-9A-F]" * SEGMENT_NAME_LENGTH + ".zst.enc"
 NEAR_END = -20  # the offset of a byte in an object's last chunk
 
 
@@ -55,10 +64,10 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
     folder = short_folder / "every"
     root = tmp_path_factory.mktemp("store")
     folder.mkdir()
-    server = Postgres(folder / "p").create()
+    server = Postgres(folder / SERVER_DIR).create()
     server.stop()
     store_spec = StoreSpec(local=LocalStore(path=str(root), prefix=PREFIX))
-    archiver = Archiver.create(folder / "a", store_spec, server.folder / "data").start()
+    archiver = Archiver.create(folder / ARCHIVER_DIR, store_spec, server.folder / "data").start()
     configure_archiving(server, archiver)
     server.start()
     try:
@@ -66,10 +75,14 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         set_summarize_wal(server)
         server.sql("CREATE DATABASE app", "CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 9000) i")
         server.sql("CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 9000) i", database="app")
+
+        # Physical backups: one full and one incremental.
         full, _ = incremental_backup(store, server)
         server.sql("UPDATE t SET w = 'x' WHERE i = 1")
         changes, increment = incremental_backup(store, server)
         assert increment.type == "incremental"
+
+        # Logical backups in both formats, and the tombstone of a deleted one.
         deleted = make_backup(store, server, servers=[server.server()])
         plain = make_backup(store, server, servers=[server.server()])
         with pytest.MonkeyPatch.context() as patched:
@@ -77,6 +90,8 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
             task = {"form": "directory", "jobs": 2}
             directory = make_backup(store, server, servers=[server.server()], task=task)
         lineage.delete(store, deleted.manifest)
+
+        # WAL on two timelines, with a partial segment and a history file.
         for _ in range(3):
             server.sql("INSERT INTO t VALUES (0, 'y')", "SELECT pg_switch_wal()")
         server.stop()
@@ -86,6 +101,8 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
         time.sleep(0.5)
         server.sql("INSERT INTO t VALUES (0, 'z')", "SELECT pg_switch_wal()")
         wait_until(lambda: not pending_wal_files(server), "all is archived")
+
+        # Slots for a second key, and the other cluster's backup.
         key_rotation.rotate(store, [KEY], ADDED_KEY)
         other_store = open_store(StoreSpec(local=LocalStore(path=str(root), prefix="prod/other")))
         make_backup(other_store, server, servers=[server.server()])
@@ -103,6 +120,7 @@ def verify(store: Path | str, *args: str, key: Kek | None = KEY) -> Result:
 
 @contextmanager
 def flipped_byte(file: Path, offset: int) -> Iterator[None]:
+    """Invert one bit of the file for the duration of the block."""
     before = file.read_bytes()
     changed = bytearray(before)
     changed[offset] ^= 1
@@ -123,6 +141,7 @@ def test_verify_reads_all_clusters_below_a_prefix(world: World) -> None:
     intact, total = re.findall(r"(\d+) of (\d+) WAL files are intact", result.stdout)[0]
     assert intact == total == str(len(list((world.folder / "wal").glob("*/*"))))
     assert "Any point in time from 20" in result.stdout
+
     (report, other_report) = json.loads(verify(world.root, "--all", "-o", "json").stdout)["clusters"]
     assert (report["whole"], len(report["backups"]), len(other_report["backups"])) == (True, 4, 1)
     assert verify(world.folder, key=ADDED_KEY).exit_code == 0, "the added key must decrypt every object"
@@ -139,10 +158,12 @@ def test_verify_works_from_the_root_of_a_bucket(
         remote_store.put(entry.key, source_store.get(entry.key) or b"")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3server.access_key)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", s3server.secret_key)
+
     store_options = ("s3://everything", "--endpoint", s3server.endpoint, "--max-rate", "900Mi")
     result = verify(*store_options)
     assert result.exit_code == 0, result.output
     assert "s3://everything/prod/other:" in result.stdout
+
     segment = world.largest(SEGMENT_GLOB).relative_to(world.root)
     with flipped_byte(bucket / segment, NEAR_END):
         result = verify(*store_options)
@@ -170,9 +191,9 @@ def test_verify_works_from_the_root_of_a_bucket(
 def test_a_changed_byte_is_found(world: World, pattern: str) -> None:
     file = world.largest(pattern)
     size = file.stat().st_size
-    slots, seal = (max(0, file.read_bytes().find(name)) for name in (b'"wrapped"', b'"hmac"'))
+    key_slot_offset, hmac_offset = (max(0, file.read_bytes().find(name)) for name in (b'"wrapped"', b'"hmac"'))
     # Adding 15 skips a field's name and reaches its value.
-    for offset in {0, slots + 15, seal + 15, random.randrange(size), size - 1}:
+    for offset in {0, key_slot_offset + 15, hmac_offset + 15, random.randrange(size), size - 1}:
         with flipped_byte(file, offset):
             result = verify(world.folder)
         assert result.exit_code == 1, f"byte {offset} of {file}: {result.output}"
@@ -181,14 +202,17 @@ def test_a_changed_byte_is_found(world: World, pattern: str) -> None:
 
 
 def test_report_shows_how_damage_limits_recovery(world: World) -> None:
+    # A damaged segment limits how far both physical backups can be recovered.
     names = sorted(p for p in (world.folder / "wal/00000001").iterdir() if re.fullmatch(r"[0-9A-F]{24}\..*", p.name))
-    segments = [p for p in names if p.name.count(".") == 2]
+    segments = [p for p in names if p.name.count(".") == 2]  # without partial segments and backup labels
     with flipped_byte(segments[-1], NEAR_END):
         result = verify(world.folder)
     (line,) = [line for line in result.stderr.splitlines() if line.startswith("damaged: wal/")]
     assert segments[-1].name in line
     assert re.search(r"Recovery from backup \S+, \S+ cannot continue past 20\S+ \(0/[0-9A-F]+\)", line), line
-    assert f"{segments[-1].name[:24]} is damaged" in result.stdout
+    assert f"{segments[-1].name[:SEGMENT_NAME_LENGTH]} is damaged" in result.stdout
+
+    # A damaged full backup also invalidates its incremental backup, which leaves no recovery window.
     with flipped_byte(world.largest("physical/{full}/*.pack*"), NEAR_END):
         report = json.loads(verify(world.folder, "-o", "json").stdout)
     assert {b["id"] for b in report["backups"] if b["fault"]} == {world.ids["full"], world.ids["changes"]}
@@ -197,6 +221,7 @@ def test_report_shows_how_damage_limits_recovery(world: World) -> None:
 
 @pytest.mark.parametrize("offset", [0, 5])
 def test_changed_owner_file_or_key_slot_is_found(world: World, offset: int) -> None:
+    """Offset 0 makes either file invalid JSON. In the owner file, offset 5 changes a digit of the identifier."""
     owner = world.folder / ownership.OWNER
     field = b'"system_identifier":"'
     value_start = owner.read_bytes().index(field) + len(field)
@@ -205,6 +230,7 @@ def test_changed_owner_file_or_key_slot_is_found(world: World, offset: int) -> N
         assert result.exit_code == 1
         assert "damaged: owner.json" in result.stderr
         assert "damaged: wal/" not in result.stderr, "the backups also record the system identifier"
+
     with flipped_byte(world.largest(f"keys/*/{ADDED_KEY.id}.json"), offset):
         result = verify(world.folder, key=KEY)
         if offset == 0:

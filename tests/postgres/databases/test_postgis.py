@@ -10,6 +10,7 @@ from tests.postgres.databases.server import ROLES, Managed, reason_of
 
 pytestmark = pytest.mark.timeout(240)
 
+# For each extension: further lines of its control file, and its installation script.
 STAND_INS = {
     "postgis": (
         "",
@@ -58,6 +59,7 @@ def test_the_owner_writes_reference_systems_and_topologies_but_adds_no_code(maps
 
 
 def test_the_advice_for_the_geocoder_works(maps):
+    """The geocoder's script finds `geometry` only on an ordinary session's search path, so the owner must run it."""
     extensions = [{"name": "postgis_tiger_geocoder"}]
     statement = "CREATE EXTENSION postgis_tiger_geocoder"
     outcome = maps.attempt(extensions=extensions)

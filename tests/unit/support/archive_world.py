@@ -19,24 +19,36 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Entry, ObjectExists
 
-SYSTEM = 7412345678901234567
-SWITCH = struct.pack("=IIQBBxxI", 24, 0, 1, 0x40, 0, 0)
+SYSTEM = 7412345678901234567  # the database system identifier
 KEY = Kek.of(bytes(range(32)))
 CLUSTER = ClusterIdentity(namespace="prod", name="orders", uid="0000-1111")
 
+PAGE_MAGIC = 0xD116  # XLOG_PAGE_MAGIC of PostgreSQL 17
+FIRST_PAGE_FLAGS = 0x0006  # XLP_LONG_HEADER | XLP_BKP_REMOVABLE
+RECORD_ALIGNMENT = 8
+RECORD_HEADER_BYTES = 24
+XLOG_SWITCH = 0x40
+# An XLogRecord: length, transaction ID, previous record, info, resource manager, CRC.
+SWITCH = struct.pack("=IIQBBxxI", RECORD_HEADER_BYTES, 0, 1, XLOG_SWITCH, 0, 0)
+
 
 def parse_wal_name(text: str) -> WalName:
-    found = parse(text)
-    assert found is not None
-    return found
+    name = parse(text)
+    assert name is not None
+    return name
 
 
 def wal_segment(timeline: int, number: int, *, fill: bytes = b"", system: int = SYSTEM, switched: bool = True) -> bytes:
     """A segment whose first page has a proper header. If `switched`, a switch record follows `fill`."""
     if switched:
-        fill += bytes(-len(fill) % 8) + SWITCH
+        padding = bytes(-len(fill) % RECORD_ALIGNMENT)
+        fill += padding + SWITCH
     start = number * SEGMENT_SIZE
-    header = struct.pack("=HHIQI4xQII", 0xD116, 0x0006, timeline, start, 0, system, SEGMENT_SIZE, PAGE_SIZE)
+
+    # An XLogLongPageHeaderData. The 0 says that no record continues from the previous segment.
+    header = struct.pack(
+        "=HHIQI4xQII", PAGE_MAGIC, FIRST_PAGE_FLAGS, timeline, start, 0, system, SEGMENT_SIZE, PAGE_SIZE
+    )
     return (header + fill).ljust(SEGMENT_SIZE, b"\0")
 
 
@@ -48,7 +60,7 @@ class MemoryStore:
     """
 
     objects: dict[str, bytes] = field(default_factory=dict)
-    order: list[str] = field(default_factory=list)
+    order: list[str] = field(default_factory=list)  # the key of each successful write
     faults: list[bool | None] = field(default_factory=list)
     calls: int = 0
     address: str = "memory"
@@ -73,8 +85,8 @@ class MemoryStore:
     def size(self, key: str) -> int | None:
         if self._fault():
             raise Unavailable("lost", reason="StoreUnavailable")
-        found = self.objects.get(key)
-        return None if found is None else len(found)
+        content = self.objects.get(key)
+        return None if content is None else len(content)
 
     @contextmanager
     def read(self, key: str) -> Iterator[Iterator[bytes]]:
@@ -85,13 +97,13 @@ class MemoryStore:
         yield iter([self.objects[key]])
 
     def put(self, key: str, data: bytes, *, if_absent: bool = False) -> None:
-        lost = self._fault()
+        is_response_lost = self._fault()
         with self.lock:
             if if_absent and key in self.objects:
                 raise ObjectExists(key)
             self.objects[key] = data
             self.order.append(key)
-        if lost:
+        if is_response_lost:
             raise Unavailable("the answer was lost", reason="StoreUnavailable")
 
     def delete(self, key: str) -> None:
@@ -124,16 +136,20 @@ class DataFolder:
         self.status.mkdir(parents=True)
 
     def finish(self, timeline: int, number: int, fill: bytes = b"") -> WalName:
+        """Complete a segment, and mark it as ready for archiving."""
         return self.write(segment_name(timeline, number * SEGMENT_SIZE), wal_segment(timeline, number, fill=fill))
 
     def write(self, text: str, content: bytes) -> WalName:
+        """Write the WAL file named `text`, and mark it as ready for archiving."""
         (self.wal / text).write_bytes(content)
         (self.status / f"{text}.ready").touch()
         return parse_wal_name(text)
 
     def push_arguments(self, name: WalName) -> tuple[str, int, int]:
-        found = (self.wal / name.text).stat()
-        return name.text, found.st_dev, found.st_ino
+        """Return what `archive_command` sends to the archiver: the file's name, device and inode."""
+        stat = (self.wal / name.text).stat()
+        return name.text, stat.st_dev, stat.st_ino
 
     def acknowledge(self, name: WalName) -> None:
+        """Mark a file as archived, as PostgreSQL does when `archive_command` succeeds."""
         (self.status / f"{name}.ready").rename(self.status / f"{name}.done")

@@ -16,7 +16,7 @@ from matriarch.resources.jobs.job import CONTAINER
 
 NOW = datetime(2026, 3, 10, 2, 5, tzinfo=UTC)
 SYSTEM = "7412345678901234567"
-OFTEN: Object = {"drill": {"cron": "0 12 * * *"}}
+OFTEN: Object = {"drill": {"cron": "0 12 * * *"}}  # schedule fields for a daily drill
 
 
 def store(name: str) -> Object:
@@ -33,14 +33,15 @@ class Namespace:
         return copy.deepcopy(self.found.get((kind, name)))
 
     async def list(self, kind: str, *_: Any, **__: Any) -> list[Object]:
-        return [copy.deepcopy(o) for (k, _), o in self.found.items() if k == kind]
+        return [copy.deepcopy(o) for (object_kind, _), o in self.found.items() if object_kind == kind]
 
-    async def create(self, made: Object, *, dry_run: bool = False) -> Object:
+    async def create(self, created: Object, *, dry_run: bool = False) -> Object:
         if not dry_run:
-            self.found[made["kind"], made["metadata"]["name"]] = made
-        return made
+            self.found[created["kind"], created["metadata"]["name"]] = created
+        return created
 
     async def patch(self, kind: str, _: str, name: str, change: Object) -> Object:
+        """Merge annotations and top-level spec fields. Other changes are ignored."""
         metadata = self.found[kind, name]["metadata"]
         if "metadata" in change:
             metadata["annotations"] = {**(metadata.get("annotations") or {}), **change["metadata"]["annotations"]}
@@ -54,6 +55,8 @@ class Namespace:
         self.found[obj["kind"], obj["metadata"]["name"]]["status"] = obj["status"]
 
     def env(self, *, image_for: str = "17") -> Any:
+        """Return a reconciler environment that has a PostgreSQL image only for the major version `image_for`."""
+
         async def record(*_: Any, **__: Any) -> None: ...
 
         return SimpleNamespace(
@@ -70,15 +73,15 @@ class Namespace:
         """Complete the only Job with the given result."""
         (job,) = (o for (kind, _), o in self.found.items() if kind == "Job")
         job["status"] = {"conditions": [{"type": "Complete", "status": "True"}]}
-        ended = {"name": CONTAINER, "state": {"terminated": {"message": result.to_json()}}}
-        pod = {"kind": "Pod", "metadata": {"name": "pod"}, "status": {"containerStatuses": [ended]}}
+        container_status = {"name": CONTAINER, "state": {"terminated": {"message": result.to_json()}}}
+        pod = {"kind": "Pod", "metadata": {"name": "pod"}, "status": {"containerStatuses": [container_status]}}
         self.found["Pod", "pod"] = pod
 
     def task(self) -> JobSpec:
         """Return the spec that was passed to the only Job."""
         (job,) = (o for (kind, _), o in self.found.items() if kind == "Job")
         env = job["spec"]["template"]["spec"]["containers"][0]["env"]
-        return JobSpec.from_json(next(e["value"] for e in env if e["name"] == "MATRIARCH_JOB"))
+        return JobSpec.from_json(next(variable["value"] for variable in env if variable["name"] == "MATRIARCH_JOB"))
 
 
 def make_resource(kind: str, name: str, spec: Object, status: Object | None = None, **metadata: Any) -> Object:
@@ -100,6 +103,7 @@ def make_resource(kind: str, name: str, spec: Object, status: Object | None = No
 
 
 def cluster(*stores: str, **backup: Any) -> Object:
+    """Return a ready DatabaseCluster with the named stores (default: `near`) and further `spec.backup` fields."""
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
     spec |= {"backup": {"stores": [store(name) for name in stores or ("near",)], **backup}}
     return make_resource("DatabaseCluster", "orders", spec, {"systemIdentifier": SYSTEM, "readyInstances": 1})
@@ -110,19 +114,21 @@ def schedule(**spec: Any) -> Object:
 
 
 def backup(days_ago: int, *, of: str | None = "nightly", where: str = "near", **status: Any) -> Object:
-    """Return a complete Backup with the ID `id<days_ago>aa`."""
+    """Return a complete Backup with the ID `id<days_ago>aa`, made by the schedule `of` in the store `where`."""
     created_at = NOW - timedelta(days=days_ago)
-    chosen = f"id{days_ago}aa"
-    at = f"{created_at:%Y-%m-%dT%H:%M:%SZ}"
+    backup_id = f"id{days_ago}aa"
+    timestamp = f"{created_at:%Y-%m-%dT%H:%M:%SZ}"
     status = {
         "phase": "Complete",
-        "id": chosen,
-        "backupName": f"backup-{created_at:%Y-%m-%dT%H:%M:%S}.000Z-{chosen}.sql.gz",
-        "finishedAt": at,
+        "id": backup_id,
+        "backupName": f"backup-{created_at:%Y-%m-%dT%H:%M:%S}.000Z-{backup_id}.sql.gz",
+        "finishedAt": timestamp,
         "store": store(where),
         "folder": f"prod/orders-{SYSTEM}",
         "systemIdentifier": SYSTEM,
         **status,
     }
     labels = {"matriarch.dev/schedule": of} if of else {}
-    return make_resource("Backup", f"b{days_ago}", {"cluster": "orders"}, status, labels=labels, creationTimestamp=at)
+    return make_resource(
+        "Backup", f"b{days_ago}", {"cluster": "orders"}, status, labels=labels, creationTimestamp=timestamp
+    )

@@ -45,7 +45,7 @@ from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
-SIZE = 10 * 1024**3
+SIZE = 10 * 1024**3  # of each volume, in bytes
 
 
 def instance_names(count: int) -> tuple[str, ...]:
@@ -63,13 +63,13 @@ class World:
     members: dict[str, str] = field(default_factory=dict)  # instance → incarnation on its volume
     pending: dict[str, dict[str, tuple[str, str]]] = field(default_factory=dict)
     lease: LeaseState | None = None
-    memory: SavedState = field(default_factory=SavedState)
+    memory: SavedState = field(default_factory=SavedState)  # what the controller keeps in the status
     now: datetime = START
-    serial: int = 0
+    serial: int = 0  # makes UIDs and incarnations unique
     unready: set[str] = field(default_factory=set)  # instances whose database does not come up
     stuck: set[str] = field(default_factory=set)  # images whose container does not run
     kept: set[str] = field(default_factory=set)  # instances whose volume has data that a Restore replaced
-    log: list[Action] = field(default_factory=list)
+    log: list[Action] = field(default_factory=list)  # every action that was executed
     copies: dict[str, LeaseState] = field(default_factory=dict)  # instance → the newest Lease that it knew
 
     def uid(self) -> str:
@@ -80,18 +80,29 @@ class World:
 
     @property
     def holder(self) -> str | None:
+        """The instance that holds the Lease, which is the primary."""
         return self.lease.holder.instance if self.lease and self.lease.holder else None
 
     def up(self, name: str) -> bool:
+        """Return whether the instance's Pod and database are running."""
         pod = self.pods.get(name)
         return pod is not None and pod.running and not pod.terminating and name not in self.unready
 
     def streaming(self) -> list[Member]:
+        """Return the voters that stream from the primary."""
         if self.lease is None or self.holder is None or not self.up(self.holder):
             return []
-        return [v for v in self.lease.voters if self.up(v.instance) and self.members.get(v.instance) == v.incarnation]
+        return self._live_voters(self.lease)
+
+    def _is_live(self, member: Member) -> bool:
+        """Return whether the member is up, and still has the volume with which it joined."""
+        return self.up(member.instance) and self.members.get(member.instance) == member.incarnation
+
+    def _live_voters(self, lease: LeaseState) -> list[Member]:
+        return [voter for voter in lease.voters if self._is_live(voter)]
 
     def open(self) -> bool:
+        """Return whether the primary accepts clients."""
         lease = self.lease
         return (
             lease is not None
@@ -101,13 +112,13 @@ class World:
         )
 
     def agent(self, name: str) -> Agent | None:
+        """Return what the instance's agent reports, or None if it does not run."""
         pod = self.pods.get(name)
         if pod is None or not pod.running or pod.terminating:
             return None
         is_holder = self.lease is not None and self.lease.holder == Member(name, self.members.get(name, ""))
-        streams = (
-            tuple(Stream(v.instance, v.incarnation, "streaming", 0) for v in self.streaming()) if is_holder else ()
-        )
+        replicas = self.streaming() if is_holder else []
+        streams = tuple(Stream(replica.instance, replica.incarnation, "streaming", 0) for replica in replicas)
         up = self.up(name)
         role = "primary" if is_holder else "replica"
         return Agent(
@@ -124,12 +135,14 @@ class World:
         )
 
     def facts(self) -> ClusterSnapshot:
-        known = sorted({*self.desired.instances, *self.pods, *self.claims})
+        """Return what the controller would gather."""
+        names = sorted({*self.desired.instances, *self.pods, *self.claims})
+        instances = tuple(
+            Instance(name, self.image, self.pods.get(name), self.claims.get(name), self.agent(name)) for name in names
+        )
         return ClusterSnapshot(
             desired=self.desired,
-            instances=tuple(
-                Instance(n, self.image, self.pods.get(n), self.claims.get(n), self.agent(n)) for n in known
-            ),
+            instances=instances,
             lease=self.lease,
             memory=self.memory,
         )
@@ -148,6 +161,7 @@ class World:
         return plan
 
     def execute(self, action: Action) -> None:
+        """Apply one action, and assert that it is safe in the current state."""
         match action:
             case CreateLease(bootstrap, _, restore):
                 assert not self.claims, "initialised beside data"
@@ -212,6 +226,14 @@ class World:
     def tick(self) -> None:
         """Advance the kubelet and the agents by one second."""
         self.now += timedelta(seconds=1)
+        self._advance_pods()
+        self._remove_terminating_claims()
+        self.agents()
+        for name in self.pods:
+            if self.lease is not None and self.up(name):
+                self.copies[name] = self.lease
+
+    def _advance_pods(self) -> None:
         for name, pod in list(self.pods.items()):
             if pod.terminating:
                 del self.pods[name]
@@ -222,59 +244,78 @@ class World:
                 ready = self.up(name)
                 if pod.ready != ready:
                     self.pods[name] = replace(pod, ready=ready, ready_changed=self.now)
+
+    def _remove_terminating_claims(self) -> None:
         for name, claim in list(self.claims.items()):
             if claim.terminating and name not in self.pods:
                 del self.claims[name]
                 self.members.pop(name, None)
-        self.agents()
-        for name in self.pods:
-            if self.lease is not None and self.up(name):
-                self.copies[name] = self.lease
 
     def agents(self) -> None:
+        """Make the agents' next change to the Lease: a bootstrap, an election, or an update of the voters."""
         lease = self.lease
-        self.pending = {n: p for n, p in self.pending.items() if n in self.pods}
+        self.pending = {name: settings for name, settings in self.pending.items() if name in self.pods}
         if lease is None:
             return
-        for name in self.pods:
-            if self.up(name) and name in self.claims and not self.claims[name].terminating:
-                self.members.setdefault(name, f"{self.serial:04x}{name[-1]}")
+        self._assign_incarnations()
         if lease.suspended:
             return
         if lease.holder is None or lease.filling is not None:
-            if self.up(lease.bootstrap):
-                replaces = lease.holder is not None
-                if replaces:
-                    self.serial += 1
-                    self.members = {lease.bootstrap: f"{self.serial:04x}r"}  # the replicas are re-cloned
-                me = Member(lease.bootstrap, self.members[lease.bootstrap])
-                self.lease = lease_changes.bootstrapped(
-                    lease, me, f"system-{self.serial}" if replaces else "sysid", "n"
-                )
-            return
-        if not self.up(lease.holder.instance) or self.members.get(lease.holder.instance) != lease.holder.incarnation:
+            self._bootstrap(lease)
+        elif not self._is_live(lease.holder):
             self.elect()
+        else:
+            self._update_voters(lease)
+
+    def _assign_incarnations(self) -> None:
+        for name in self.pods:
+            if self.up(name) and name in self.claims and not self.claims[name].terminating:
+                self.members.setdefault(name, f"{self.serial:04x}{name[-1]}")
+
+    def _bootstrap(self, lease: LeaseState) -> None:
+        """Make the bootstrap instance the primary of a new or restored database, once it is up."""
+        if not self.up(lease.bootstrap):
             return
-        voters = {v for v in lease.voters if v.instance not in lease.leaving}
-        voters = {v for v in voters if self.members.get(v.instance, v.incarnation) == v.incarnation}  # replaced volumes
+        system = "sysid"
+        if lease.holder is not None:  # a Restore has replaced the data
+            self.serial += 1
+            self.members = {lease.bootstrap: f"{self.serial:04x}r"}  # the replicas are re-cloned
+            system = f"system-{self.serial}"
+        primary = Member(lease.bootstrap, self.members[lease.bootstrap])
+        self.lease = lease_changes.bootstrapped(lease, primary, system, "n")
+
+    def _next_voters(self, lease: LeaseState) -> set[Member]:
+        """Drop the voters that leave or have a new volume, and add the eligible replicas that are up."""
+        voters = set()
+        for voter in lease.voters:
+            has_new_volume = self.members.get(voter.instance, voter.incarnation) != voter.incarnation
+            if voter.instance not in lease.leaving and not has_new_volume:
+                voters.add(voter)
         eligible = set(self.desired.instances) - set(self.desired.nonvoting) - set(lease.leaving)
         for name, incarnation in self.members.items():
             if name != self.holder and self.up(name) and name in eligible:
                 voters.add(Member(name, incarnation))
-        if voters and (self.desired.number or self.holder not in self.desired.instances):
-            k = max(1, min(self.desired.number or 1, len(voters)))
-            lease = lease_changes.set_voters(lease, "quorum", voters, k)
+        return voters
+
+    def _update_voters(self, lease: LeaseState) -> None:
+        voters = self._next_voters(lease)
+        required_voters = max(1, self.desired.number)
+        is_primary_leaving = self.holder not in self.desired.instances
+        if voters and (self.desired.number or is_primary_leaving):
+            lease = lease_changes.set_voters(lease, "quorum", voters, min(required_voters, len(voters)))
         else:
             lease = lease_changes.set_voters(lease, "alone", (), 0)
-        enough = len(self.desired.instances) - len(self.desired.nonvoting) == 1 or len(voters) >= max(
-            1, self.desired.number
-        )
-        self.lease = lease_changes.mark_opened(lease) if enough else lease
+
+        voting_instances = len(self.desired.instances) - len(self.desired.nonvoting)
+        if voting_instances == 1 or len(voters) >= required_voters:
+            lease = lease_changes.mark_opened(lease)
+        self.lease = lease
 
     def elect(self) -> None:
+        """Promote the first live voter, if enough voters are up for an election."""
         lease = self.lease
         assert lease is not None
-        alive = [v for v in lease.voters if self.up(v.instance) and self.members.get(v.instance) == v.incarnation]
+        alive = self._live_voters(lease)
         if lease.mode == "quorum" and len(alive) >= lease.election_quorum:
             self.lease = lease_changes.taken_over(lease, alive[0], lease.epoch + 1, WalPosition(lease.claimed, 1), "n")
 
@@ -290,13 +331,14 @@ class World:
 
 
 def new_cluster(count: int = 3, **desired: object) -> World:
-    number = count // 2 if count > 1 else 0
-    fields: dict[str, object] = {"number": max(1, number) if count > 1 else 0, "storage": SIZE, **desired}
-    # fields passed by name
+    """Return a cluster of `count` instances of which nothing exists yet. `desired` overrides fields of its spec."""
+    synchronous_replicas = count // 2
+    fields: dict[str, object] = {"number": synchronous_replicas, "storage": SIZE, **desired}
     return World(DesiredCluster("orders", instance_names(count), **fields))  # type: ignore[arg-type]
 
 
 def ready_cluster(count: int = 3, **desired: object) -> World:
+    """Return a cluster that has converged, with an empty action log."""
     cluster = new_cluster(count, **desired)
     plan = cluster.settle()
     assert plan.verdict.readiness is Readiness.READY, plan.verdict

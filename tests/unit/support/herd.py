@@ -26,14 +26,20 @@ from matriarch.kube.errors import Conflict
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.agent_fakes import FakeServer
 
+# The primary and its two standbys.
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
-WAL = 100 << 20
+WAL = 100 << 20  # the LSN at which each member's WAL ends by default
+
+# The Lease with synchronous replication, and with asynchronous replication.
 QUORUM = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
 ASYNC = replace(QUORUM, mode="async", k=0, wal=WalPosition(1, WAL))
 
 
 class Api:
-    """One Lease; `before` runs ahead of the next write."""
+    """A fake API server that stores one Lease.
+
+    Set `down` to make requests fail. `before` runs once ahead of the next `replace`, to inject a competing write.
+    """
 
     def __init__(self, state: LeaseState) -> None:
         self.version = 10
@@ -42,6 +48,7 @@ class Api:
         self.write(state, "t0")
 
     def write(self, state: LeaseState, renewed: str) -> None:
+        """Store the Lease as another writer would, with `renewed` as its renewTime."""
         self.version += 1
         self.object = lease_codec.to_manifest(
             state, cluster="orders", namespace="prod", renew_time=renewed, labels={}, resource_version=str(self.version)
@@ -85,8 +92,9 @@ class Beats:
     async def in_force(self, sequence: int, within: float) -> bool:
         return True
 
-    def hear(self, **of: PeerView) -> None:
-        self.view = replace(self.view, peers=tuple(of.values()))
+    def hear(self, **peers: PeerView) -> None:
+        """Replace the view of the peers. The keywords only label the arguments."""
+        self.view = replace(self.view, peers=tuple(peers.values()))
 
 
 class Postgres(FakeServer):
@@ -96,8 +104,8 @@ class Postgres(FakeServer):
 
     def __init__(self, lsn: int) -> None:
         self.lsn = lsn
-        self.cut = False
-        self.readers = True
+        self.cut = False  # whether the replication stream was cut
+        self.readers = True  # whether client sessions are connected
         self.replayed = lsn
 
     async def status(self, **_: object) -> Any:
@@ -116,7 +124,10 @@ class Postgres(FakeServer):
 
 
 class VoterGroup:
-    """The standbys B and C after the loss of primary A. They share the clock `now`."""
+    """The standbys B and C after the loss of primary A. They share the clock `now`.
+
+    The keywords `b` and `c` set the LSN at which each one's WAL ends.
+    """
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, state: LeaseState, **lsn: int) -> None:
         self.now = 1000 * SECOND
@@ -124,7 +135,7 @@ class VoterGroup:
         for module in (ballots, candidate, instance, leases, voting):
             monkeypatch.setattr(module, "boottime", lambda: self.now)
         self.members = {m.instance: self._member(m, lsn.get(name, WAL)) for name, m in (("b", B), ("c", C))}
-        self.silent: set[str] = set()
+        self.silent: set[str] = set()  # instances that do not answer requests
 
     def _member(self, me: Member, lsn: int) -> Instance:
         member = Instance(
@@ -146,16 +157,17 @@ class VoterGroup:
         return member
 
     async def post(self, to: str, path: str, body: Mapping[str, Any], *, timeout: float = 1.0) -> dict[str, Any]:
+        """Act as the members' peer client, by calling the recipient's handler directly."""
         if to not in self.members or to in self.silent:
             raise Unavailable(f"{to} does not answer")
-        other = self.members[to]
+        recipient = self.members[to]
         match path:
             case "/v1/prevote":
-                return await voting.prevote(other, body["epoch"])
+                return await voting.prevote(recipient, body["epoch"])
             case "/v1/promise":
-                return await voting.promise(other, body["epoch"], to_another=True)
+                return await voting.promise(recipient, body["epoch"], to_another=True)
             case "/v1/lead":
-                await complete_handed_over_election(other, dict(body))
+                await complete_handed_over_election(recipient, dict(body))
         return {}
 
     @property

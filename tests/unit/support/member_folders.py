@@ -23,7 +23,7 @@ from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.predecessors import PHYSICAL
 from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup
 
-SHARDS = ("co", "s1", "s2")
+SHARDS = ("co", "s1", "s2")  # the coordinator and two shards
 
 
 def minutes_ago(minutes: float) -> str:
@@ -31,6 +31,7 @@ def minutes_ago(minutes: float) -> str:
 
 
 def position(member: str, segment: int) -> MemberPosition:
+    """Return a restore point's position in `segment`, just after the end of a backup in that segment."""
     return MemberPosition(
         name=member, system=SYSTEM, timeline=1, start=f"0/{segment:X}000200", end=f"0/{segment:X}000300"
     )
@@ -46,21 +47,26 @@ class MemberFolders:
         return ClusterIdentity(namespace=self.namespace, name="orders", uid="")
 
     def folder(self, member: str, system: str = SYSTEM) -> LocalDirectory:
+        """Return the member's folder in the store, claimed for the given system identifier."""
         store = LocalDirectory(LocalStore(path=str(self.root), prefix=f"{self.namespace}/orders-{member}-{system}"))
         ownership.claim(store, self.parent, system, "")
         return store
 
     def back_up(self, member: str, segment: int = 2, system: str = SYSTEM, resource: str | None = None) -> str:
+        """Add a physical backup that lies within `segment`, and return its ID."""
         physical = replace(PHYSICAL, start_lsn=f"0/{segment:X}000028", stop_lsn=f"0/{segment:X}000100")
-        return add_backup(
-            self.folder(member, system), 1 / segment, kind="physical", physical=physical, resource=resource
-        ).body.id
+        age_days = 1 / segment  # a later segment gives a newer backup
+        manifest = add_backup(
+            self.folder(member, system), age_days, kind="physical", physical=physical, resource=resource
+        )
+        return manifest.body.id
 
     def archive(self, member: str, *segments: int) -> None:
         for segment in segments:
             self.folder(member).put(f"wal/00000001/00000001{segment:016X}.zst.enc", b"wal")
 
     def record(self, name: str, minutes: float, segment: int, members=SHARDS, spec=None, keys=(KEY,)) -> None:
+        """Record a restore point that is `minutes` old, in the first member's archive."""
         positions = tuple(position(member, segment) for member in members)
         record = PointRecord(name=name, created=minutes_ago(minutes), members=positions, spec=json.dumps(spec or {}))
         repository = WalRepository(
@@ -69,6 +75,7 @@ class MemberFolders:
         repository.put(name_of(record), json.dumps(encode(record)).encode())
 
     def run(self, task: LocateTask, keys=(KEY,)) -> Result:
+        """Run the Job, and pass its result through JSON as the controller receives it."""
         store = StoreSpec(local=LocalStore(path=str(self.root)))
         job = Job(JobSpec(task="locate", cluster=self.parent, store=store, locate=task))
         job.keys = keys

@@ -21,6 +21,7 @@ from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.stored_backups import KEY, ORIGIN, add_backup
 
+SYSTEM_BASE = 7 * 10**18  # gives a small number the 19 digits of a real system identifier
 PHYSICAL = Physical(
     start_lsn="0/2000028",
     stop_lsn="0/2000100",
@@ -40,12 +41,14 @@ PHYSICAL = Physical(
 
 @dataclass
 class History:
+    """A store with one folder per database system. `system` numbers the folder, and `uid` is its cluster's UID."""
+
     root: Path
     namespace: str = "prod"
     cluster: str = "orders"
 
     def name(self, system: int) -> str:
-        return f"{self.namespace}/{self.cluster}-{7 * 10**18 + system}"
+        return f"{self.namespace}/{self.cluster}-{SYSTEM_BASE + system}"
 
     def folder(self, system: int, uid: str) -> LocalDirectory:
         self.root.mkdir(exist_ok=True)
@@ -58,11 +61,14 @@ class History:
         return add_backup(self.folder(system, uid), age_days, origin=replace(ORIGIN, cluster_uid=uid), **body)
 
     def archive(self, system: int, uid: str, segment: int, age_hours: float = 0) -> None:
+        """Add a placeholder for a WAL segment that was archived `age_hours` ago."""
         key = f"wal/00000001/00000001{segment:016X}.zst.enc"
         self.folder(system, uid).put(key, b"wal")
-        os.utime(self.root / self.name(system) / key, (time.time() - age_hours * 3600,) * 2)
+        archived_at = time.time() - age_hours * 3600
+        os.utime(self.root / self.name(system) / key, (archived_at, archived_at))
 
     def run(self, task: PredecessorTask, uid: str, keys: tuple[Kek, ...] = (KEY,), system: str | None = None) -> Result:
+        """Run the Job for the cluster `uid`, and pass its result through JSON as the controller receives it."""
         cluster = ClusterIdentity(namespace=self.namespace, name=self.cluster, uid=uid, system_identifier=system)
         store = StoreSpec(local=LocalStore(path=str(self.root)))
         job = Job(JobSpec(task="predecessor", cluster=cluster, store=store, predecessor=task))

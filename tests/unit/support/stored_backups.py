@@ -41,22 +41,24 @@ ORIGIN = Origin(
 @pytest.fixture
 def store(tmp_path: Path) -> LocalDirectory:
     (tmp_path / "store").mkdir()
-    found = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
-    ownership.claim(found, None, SYSTEM, "now")
-    return found
+    directory = LocalDirectory(LocalStore(path=str(tmp_path / "store")))
+    ownership.claim(directory, None, SYSTEM, "now")
+    return directory
 
 
 def add_backup(
-    store: LocalDirectory, age_days: float, *, key: Kek | None = KEY, text: bytes = b"SELECT 1;\n", **more: Any
+    store: LocalDirectory, age_days: float, *, key: Kek | None = KEY, text: bytes = b"SELECT 1;\n", **body_fields: Any
 ) -> Manifest:
-    """Add a complete backup of the given age."""
+    """Add a complete backup of the given age. `body_fields` overrides fields of its manifest."""
     finished = datetime.now(UTC) - timedelta(days=age_days)
     name = BackupName(finished, names.new_id())
     path = f"logical/{name.file(compressed=True, encrypted=key is not None)}"
-    if more.get("physical"):  # only its manifest is real
+    if body_fields.get("physical"):  # only its manifest is real
         suffix = ".enc" if key else ""
         path = f"physical/{name.id}/map.json.zst{suffix}"
-        more = {**more, "file": str(name)}
+        body_fields = {**body_fields, "file": str(name)}
+
+    # Write the data object.
     dek = Dek.generate() if key else None
     encryption = Encryption(suite=SUITE, dek=dek.id, slots=(key.wrap(dek),)) if key and dek else None
     context = object_context(origin=ORIGIN, backup_id=name.id, path=path, codec="gzip")
@@ -64,6 +66,8 @@ def add_backup(
         packer.write(text)
         packer.end_section("roles")
         data = packer.finish()
+
+    # Write the manifest, linked to the newest one.
     details = Details(sections=packer.sections, databases=(), role_passwords=True)
     sequence, previous = catalog.newest(store)
     body = Body(
@@ -88,7 +92,7 @@ def add_backup(
         warnings=(),
         details="",
     )
-    manifest = write(replace(body, **more), details, dek)
+    manifest = write(replace(body, **body_fields), details, dek)
     store.put(manifest.key, manifest.raw, if_absent=True)
     return manifest
 

@@ -16,8 +16,9 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 MB = 1 << 20
 
 
-@pytest.mark.parametrize("left", [20, 11], ids=["gradually", "ballast released in the same poll"])
-async def test_event_is_recorded_once(left: int) -> None:
+@pytest.mark.parametrize("free_mb", [20, 11], ids=["gradually", "ballast released in the same poll"])
+async def test_event_is_recorded_once(free_mb: int) -> None:
+    """On this volume, writes stop below 32 MB of free space. The sizes of `disk` are in MB."""
     disk = SimpleNamespace(free=150, ballast=32)
 
     def release() -> None:
@@ -44,10 +45,12 @@ async def test_event_is_recorded_once(left: int) -> None:
     notices = AsyncMock()
     volume = DiskSpaceMonitor(instance, reserve, notices)
     await volume.poll()
-    disk.free = left
+
+    disk.free = free_mb
     await volume.poll()
     await volume.poll()
     assert instance.volume.space.writes_stopped
-    ((reason, message),) = (call.args for call in notices.warn.await_args_list)
+    notices.warn.assert_awaited_once()
+    reason, message = notices.warn.await_args.args
     assert reason == "VolumeFull"
     assert "writes are stopped" in message

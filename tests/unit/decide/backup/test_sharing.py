@@ -16,19 +16,19 @@ from matriarch.repository import sharing
 
 NOW = datetime(2026, 12, 23, 18, tzinfo=UTC)
 HOUR = timedelta(hours=1)
-GONE = GONE_AFTER / HOUR
+EXPIRY_HOURS = GONE_AFTER / HOUR
 
 
 @pytest.mark.parametrize(
-    ("own", "hours", "other"),
+    ("own_uid", "note_age_hours", "other_uid"),
     [
         pytest.param("a", {}, None, id="older version wrote no note"),
         pytest.param("a", {"a": 0}, None, id="own note"),
         pytest.param("a", {"a": 0, "b": 20}, "b", id="a replica cluster and its source"),
         pytest.param("b", {"a": 20, "b": 0}, "a", id="seen from the other cluster"),
-        pytest.param("a", {"a": 0, "b": GONE - 1}, "b", id="recreated, predecessor recently active"),
-        pytest.param("a", {"a": 0, "b": GONE}, None, id="recreated long ago"),
-        pytest.param("a", {"a": 0, "b": GONE, "c": 30}, "c", id="one expired and one active"),
+        pytest.param("a", {"a": 0, "b": EXPIRY_HOURS - 1}, "b", id="recreated, predecessor recently active"),
+        pytest.param("a", {"a": 0, "b": EXPIRY_HOURS}, None, id="recreated long ago"),
+        pytest.param("a", {"a": 0, "b": EXPIRY_HOURS, "c": 30}, "c", id="one expired and one active"),
         pytest.param("a", {"a": 0, "b": -1}, "b", id="note written during the check"),
         pytest.param("", {"a": 5}, None, id="manual run, one cluster"),
         pytest.param("", {"a": 5, "b": 6}, "b", id="manual run, two clusters"),
@@ -36,14 +36,14 @@ GONE = GONE_AFTER / HOUR
     ],
 )
 def test_recent_note_of_another_cluster_marks_the_folder_as_shared(
-    own: str, hours: dict[str, float], other: str | None
+    own_uid: str, note_age_hours: dict[str, float], other_uid: str | None
 ) -> None:
-    found = check_shared_folder(own, {uid: NOW - ago * HOUR for uid, ago in hours.items()}, NOW)
-    if other is None:
-        assert found is None
+    message = check_shared_folder(own_uid, {uid: NOW - ago * HOUR for uid, ago in note_age_hours.items()}, NOW)
+    if other_uid is None:
+        assert message is None
     else:
-        assert f"(UID {other})" in (found or "")
-        assert f"{NOW + GONE_AFTER - hours[other] * HOUR:%Y-%m-%d %H:%M} UTC" in (found or "")
+        assert f"(UID {other_uid})" in (message or "")
+        assert f"{NOW + GONE_AFTER - note_age_hours[other_uid] * HOUR:%Y-%m-%d %H:%M} UTC" in (message or "")
 
 
 def test_note_outlasts_the_refresh_interval_and_expires_before_the_alert() -> None:

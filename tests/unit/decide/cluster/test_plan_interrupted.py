@@ -7,11 +7,14 @@ from dataclasses import replace
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from matriarch.decide.cluster.actions import BeginSwitchover, DeletePod, RestartPostgres
+from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod, RestartPostgres
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
+MAX_ROUNDS_TO_CONVERGE = 500
+
+# Pairs of an event and its argument, which `_apply_event` interprets.
 _STEPS = st.lists(
     st.one_of(
         st.tuples(st.just("reconcile"), st.integers(0, 12)),
@@ -31,15 +34,13 @@ _STEPS = st.lists(
 
 def _apply_event(cluster: World, event: str, value: object) -> None:
     match event, value:
-        case "reconcile", int(n):
-            _checked_reconcile(cluster, n)
-        case "tick", int(n):
-            for _ in range(n):
+        case "reconcile", int(actions_before_crash):
+            _checked_reconcile(cluster, actions_before_crash)
+        case "tick", int(seconds):
+            for _ in range(seconds):
                 cluster.tick()
-        case "scale", int(n):
-            cluster.desired = replace(
-                cluster.desired, instances=instance_names(n), number=max(1, n // 2) if n > 1 else 0
-            )
+        case "scale", int(count):
+            cluster.desired = replace(cluster.desired, instances=instance_names(count), number=count // 2)
         case "image", str(image):
             cluster.image = image
         case "restart", str(text):
@@ -47,16 +48,7 @@ def _apply_event(cluster: World, event: str, value: object) -> None:
         case "lose-pod", int(n):
             cluster.pods.pop(f"orders-{n}", None)
         case "lose-volume", int(n):
-            name = f"orders-{n}"
-            others = [v for v in cluster.streaming() if v.instance != name]
-            if (
-                name != cluster.holder
-                and cluster.lease is not None
-                and cluster.lease.opened
-                and len(others) >= max(1, cluster.lease.k)
-            ):
-                for objects in (cluster.pods, cluster.claims, cluster.members):
-                    objects.pop(name, None)
+            _lose_volume_if_redundant(cluster, f"orders-{n}")
         case "primary", int(n):
             cluster.desired = replace(cluster.desired, primary=f"orders-{n}")
         case "annotate", int(n):
@@ -66,28 +58,38 @@ def _apply_event(cluster: World, event: str, value: object) -> None:
             cluster.pending = {n: {"max_connections": ("100", new)} for n in cluster.pods if cluster.up(n)}
 
 
+def _lose_volume_if_redundant(cluster: World, name: str) -> None:
+    """Remove a replica with its volume, unless the cluster needs it to commit."""
+    if name == cluster.holder or cluster.lease is None or not cluster.lease.opened:
+        return
+    other_voters = [voter for voter in cluster.streaming() if voter.instance != name]
+    if len(other_voters) >= max(1, cluster.lease.k):
+        for objects in (cluster.pods, cluster.claims, cluster.members):
+            objects.pop(name, None)
+
+
+def _is_disruptive(cluster: World, action: Action) -> bool:
+    if isinstance(action, DeletePod):
+        return action.instance in cluster.desired.instances and cluster.pods[action.instance].ready
+    return isinstance(action, BeginSwitchover | RestartPostgres)
+
+
 def _checked_reconcile(cluster: World, stop_after: int | None) -> None:
     """Reconcile once, possibly interrupted, and check that at most one working instance is disrupted."""
     before = cluster.facts()
     serving = before.serving
     streaming = before.streaming_voters
     plan = decide(before, cluster.now)
-    disruptive = []
-    for a in plan.actions:
-        deletes = (
-            isinstance(a, DeletePod) and a.instance in cluster.desired.instances and cluster.pods[a.instance].ready
-        )
-        if deletes or isinstance(a, BeginSwitchover | RestartPostgres):
-            disruptive.append(a)
+    disruptive = [action for action in plan.actions if _is_disruptive(cluster, action)]
     assert len(disruptive) <= 1, disruptive
-    for a in disruptive:
-        if isinstance(a, DeletePod | RestartPostgres) and len(cluster.desired.instances) > 2 and serving:
-            instance = a.instance
+    for action in disruptive:
+        if isinstance(action, DeletePod | RestartPostgres) and len(cluster.desired.instances) > 2 and serving:
+            instance = action.instance
             assert before.lease is not None
             if instance != before.holder:
-                assert len(streaming - {instance}) >= before.lease.k, f"{a} leaves fewer than k"
+                assert len(streaming - {instance}) >= before.lease.k, f"{action} leaves fewer than k"
             else:
-                assert isinstance(a, RestartPostgres), f"{a} deletes the primary of several"
+                assert isinstance(action, RestartPostgres), f"{action} deletes the primary of several"
     cluster.reconcile(stop_after)
 
 
@@ -99,12 +101,15 @@ def test_cluster_converges_to_the_spec_after_any_interruptions(count: int, steps
         _apply_event(cluster, event, value)
     if cluster.desired.primary is not None and cluster.desired.primary not in cluster.desired.instances:
         cluster.desired = replace(cluster.desired, primary=None)  # the schema refuses it
-    for _ in range(500):
+
+    # Without further events, the cluster converges.
+    for _ in range(MAX_ROUNDS_TO_CONVERGE):
         _checked_reconcile(cluster, None)
         cluster.tick()
         plan = decide(cluster.facts(), cluster.now)
         if plan.verdict.readiness is Readiness.READY and not plan.actions:
             break
+
     assert plan.verdict.readiness is Readiness.READY, (plan, cluster.lease)
     assert sorted(cluster.pods) == list(cluster.desired.instances)
     assert sorted(cluster.claims) == list(cluster.desired.instances)

@@ -15,10 +15,10 @@ from matriarch.decide.restore.plan import plan_restore
 from tests.unit.support.restore_world import (
     CLOSED,
     HOUR,
-    LEADS,
     MINUTE,
     NOW,
     OPEN,
+    RUNS_OLD_DATA,
     SHOP,
     STOPPED,
     TARGET,
@@ -60,12 +60,14 @@ def test_restore_waits_until_every_responding_instance_refuses_clients(mode: Mod
         {**ALL_CLOSED, "orders-2": REQUESTED},
         {"orders-1": CLOSED},
     ):
-        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=access))
+        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, client_access=access))
         assert (plan.step, plan.verdict.reason, has_actions(plan)) == (RestoreStep.CLOSE, "ClosingDoor", False), access
     for access in (ALL_CLOSED, {"orders-2": CLOSED}, {"orders-1": REQUESTED, "orders-2": CLOSED}):
-        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=access))
+        plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, client_access=access))
         assert plan.step is RestoreStep.SAFETY, "a replica that is being cloned has no gate to close"
-    old = plan_restore(facts(mode, RestoreStep.CLOSE, hold=LEADS, client_access=ALL_CLOSED, unaware=("orders-3",)))
+    old = plan_restore(
+        facts(mode, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, client_access=ALL_CLOSED, unaware=("orders-3",))
+    )
     assert (old.step, old.verdict.reason) == (RestoreStep.CLOSE, "AgentsNotReady")
 
 
@@ -81,14 +83,17 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
             "ApplicationDoesNotStop",
         ),
         (
-            facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=LEADS, client_access=ALL_OPEN, step_started=LATE),
+            facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, client_access=ALL_OPEN, step_started=LATE),
             "DoorDoesNotClose",
         ),
         (
-            facts(Mode.REPLACE, RestoreStep.CLOSE, hold=LEADS, unaware=("orders-1",), step_started=LATE),
+            facts(Mode.REPLACE, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, unaware=("orders-1",), step_started=LATE),
             "AgentsNotReady",
         ),
-        (facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=LEADS, target=replace(TARGET, uid="t2")), "TargetDeleted"),
+        (
+            facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, target=replace(TARGET, uid="t2")),
+            "TargetDeleted",
+        ),
         (
             facts(
                 Mode.IN_PLACE,
@@ -130,7 +135,7 @@ def test_blocked_step_fails_the_restore_without_changes(snapshot: RestoreFacts, 
 def test_pod_evicted_after_hours_gets_time_to_be_rescheduled(mode: Mode) -> None:
     moved = step_job(JobState.ACTIVE, job={"waiting": "no node", "pending": MINUTE})
     between = step_job(JobState.ACTIVE, job={"waiting": "It has no Pod now."}, began=True)
-    hold = replace(LEADS, restore="r1") if mode is Mode.REPLACE else LEADS
+    hold = replace(RUNS_OLD_DATA, restore="r1") if mode is Mode.REPLACE else RUNS_OLD_DATA
     for active in (moved, between):
         snapshot = facts(mode, RestoreStep.RESTORE, hold=hold, work=active, step_started=LATE)
         assert plan_restore(snapshot).phase is Phase.RUNNING
@@ -155,17 +160,21 @@ def test_gate_reopens_and_the_application_restarts(mode: Mode) -> None:
         {"orders-2": ClientAccess(requested_by="r1", lets_in=True)},
         {"orders-1": OPEN},
     ):
-        waiting = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=access))
+        waiting = plan_restore(facts(mode, RestoreStep.OPEN, hold=RUNS_OLD_DATA, client_access=access))
         assert (waiting.step, has_actions(waiting)) == (RestoreStep.OPEN, False)
-    opened = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, client_access=ALL_OPEN, workloads=(STOPPED,)))
+    opened = plan_restore(
+        facts(mode, RestoreStep.OPEN, hold=RUNS_OLD_DATA, client_access=ALL_OPEN, workloads=(STOPPED,))
+    )
     assert opened.step is RestoreStep.START_APPLICATION
-    silent = plan_restore(facts(mode, RestoreStep.OPEN, hold=LEADS, step_started=LATE))
+    silent = plan_restore(facts(mode, RestoreStep.OPEN, hold=RUNS_OLD_DATA, step_started=LATE))
     assert silent.step is RestoreStep.START_APPLICATION, (
         "the data is restored, so the application need not wait for the agents"
     )
-    assert plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(STOPPED,))).start
+    assert plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=RUNS_OLD_DATA, workloads=(STOPPED,))).start
     stopped_by_other = replace(STOPPED, stopped_by="r0")
-    finished = plan_restore(facts(mode, RestoreStep.START_APPLICATION, hold=LEADS, workloads=(stopped_by_other, SHOP)))
+    finished = plan_restore(
+        facts(mode, RestoreStep.START_APPLICATION, hold=RUNS_OLD_DATA, workloads=(stopped_by_other, SHOP))
+    )
     assert finished.phase is Phase.COMPLETE
 
 

@@ -15,13 +15,15 @@ from matriarch.decide.restore.application import refuses_clients
 from matriarch.decide.restore.facts import Mode, RestoreFacts, RestorePlan, RestoreStep
 from matriarch.decide.restore.plan import READY_TIMEOUT, plan_restore
 from tests.unit.support.restore_world import (
-    COUNTS,
+    DATA_COMMITTED,
     HOUR,
-    LEADS,
     MINUTE,
-    NEWER,
     NOW,
     OK,
+    OLD_SYSTEM,
+    RESTORED_SYSTEM,
+    RUNS_OLD_DATA,
+    RUNS_RESTORED_DATA,
     SUSPENDED,
     TARGET,
     WRONG_KEY,
@@ -33,52 +35,77 @@ from tests.unit.support.restore_world import (
 
 
 def test_the_steps_of_a_recovery_in_place() -> None:
-    def at(step: RestoreStep, **given: Any) -> RestorePlan:
-        return plan_restore(facts(Mode.REPLACE, step, **{"system": "8", **given}))
+    def plan_at(step: RestoreStep, **given: Any) -> RestorePlan:
+        return plan_restore(facts(Mode.REPLACE, step, **{"system": RESTORED_SYSTEM, **given}))
 
+    # The backup is verified, and a safety backup is taken unless the user opted out.
     checked = plan_restore(facts(Mode.REPLACE))
     assert (checked.step, checked.note_target) == (RestoreStep.VERIFY, "t1")
-    assert at(RestoreStep.VERIFY, work=step_job(JobState.SUCCEEDED, result=OK)).step is RestoreStep.BASE_BACKUP
-    assert at(RestoreStep.SAFETY).create_safety
-    assert at(RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)).step is RestoreStep.STOP
-    skipped = at(RestoreStep.SAFETY, skip_safety=True, target=replace(TARGET, ready=False))
+    assert plan_at(RestoreStep.VERIFY, work=step_job(JobState.SUCCEEDED, result=OK)).step is RestoreStep.BASE_BACKUP
+    assert plan_at(RestoreStep.SAFETY).create_safety
+    assert plan_at(RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.COMPLETE)).step is RestoreStep.STOP
+    skipped = plan_at(RestoreStep.SAFETY, skip_safety=True, target=replace(TARGET, ready=False))
     assert (skipped.step, skipped.create_safety) == (RestoreStep.STOP, False)
-    assert at(RestoreStep.STOP, hold=LEADS, room=10, size=10).suspend
-    assert at(RestoreStep.STOP, hold=LEADS, room=None, size=10).suspend, "unknown free space does not block the restore"
-    old = at(RestoreStep.STOP, hold=LEADS, unaware=("orders-3",))
-    assert (old.step, old.verdict.reason, has_actions(old)) == (RestoreStep.STOP, "AgentsNotReady", False)
-    lost_hold = replace(COUNTS, restore="r0", lost=True, instance="orders-3", volume=True)
-    assert at(RestoreStep.STOP, hold=lost_hold, skip_safety=True).suspend, (
+
+    # The cluster is suspended if the data fits and every agent honors a hold.
+    assert plan_at(RestoreStep.STOP, hold=RUNS_OLD_DATA, room=10, size=10).suspend
+    assert plan_at(RestoreStep.STOP, hold=RUNS_OLD_DATA, room=None, size=10).suspend, (
+        "unknown free space does not block the restore"
+    )
+    old_agent = plan_at(RestoreStep.STOP, hold=RUNS_OLD_DATA, unaware=("orders-3",))
+    assert old_agent.step == RestoreStep.STOP
+    assert old_agent.verdict.reason == "AgentsNotReady"
+    assert not has_actions(old_agent)
+    lost_hold = replace(DATA_COMMITTED, restore="r0", lost=True, instance="orders-3", volume=True)
+    assert plan_at(RestoreStep.STOP, hold=lost_hold, skip_safety=True).suspend, (
         "another Restore's data was lost with its volume"
     )
-    stops = at(RestoreStep.STOP, hold=SUSPENDED, pods=("orders-1",), step_started=NOW - HOUR, stopping_since=None)
-    assert (stops.step, has_actions(stops)) == (RestoreStep.STOP, False)
-    assert "orders-1" in stops.verdict.message
-    assert at(RestoreStep.STOP, hold=SUSPENDED).step is RestoreStep.RESTORE
-    restoring = at(RestoreStep.RESTORE, hold=SUSPENDED)
-    begins = at(RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.ACTIVE, job={"waiting": "no node"}))
-    assert begins.phase is Phase.RUNNING
-    assert restoring.make_job is RestoreStep.RESTORE
-    assert (
-        at(RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.SUCCEEDED, result=OK)).step is RestoreStep.START
+
+    # The Job is created once all Pods are gone.
+    stopping = plan_at(
+        RestoreStep.STOP, hold=SUSPENDED, pods=("orders-1",), step_started=NOW - HOUR, stopping_since=None
     )
-    assert at(RestoreStep.START, hold=SUSPENDED).lift
-    assert not has_actions(at(RestoreStep.START, hold=COUNTS)), "the cluster's status may be stale"
-    late = at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="7"))
-    assert (late.phase, has_actions(late)) == (Phase.RUNNING, False), "the cluster's status is stale"
-    assert at(RestoreStep.START, hold=NEWER, target=replace(TARGET, system="8")).step is RestoreStep.OPEN
-    finished = at(RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"))
+    assert stopping.step == RestoreStep.STOP
+    assert not has_actions(stopping)
+    assert "orders-1" in stopping.verdict.message
+    assert plan_at(RestoreStep.STOP, hold=SUSPENDED).step is RestoreStep.RESTORE
+    restoring = plan_at(RestoreStep.RESTORE, hold=SUSPENDED)
+    assert restoring.make_job is RestoreStep.RESTORE
+    unscheduled = plan_at(
+        RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.ACTIVE, job={"waiting": "no node"})
+    )
+    assert unscheduled.phase is Phase.RUNNING
+    restored = plan_at(RestoreStep.RESTORE, hold=SUSPENDED, work=step_job(JobState.SUCCEEDED, result=OK))
+    assert restored.step is RestoreStep.START
+
+    # The hold is lifted. Clients are admitted once the cluster reports the restored data.
+    assert plan_at(RestoreStep.START, hold=SUSPENDED).lift
+    assert not has_actions(plan_at(RestoreStep.START, hold=DATA_COMMITTED)), "the cluster's status may be stale"
+    stale = plan_at(RestoreStep.START, hold=RUNS_RESTORED_DATA, target=replace(TARGET, system=OLD_SYSTEM))
+    assert (stale.phase, has_actions(stale)) == (Phase.RUNNING, False), "the cluster's status is stale"
+    assert (
+        plan_at(RestoreStep.START, hold=RUNS_RESTORED_DATA, target=replace(TARGET, system=RESTORED_SYSTEM)).step
+        is RestoreStep.OPEN
+    )
+
+    # The final message says where the replaced data remains.
+    finished = plan_at(
+        RestoreStep.START_APPLICATION, hold=RUNS_RESTORED_DATA, target=replace(TARGET, system=RESTORED_SYSTEM)
+    )
     assert finished.phase is Phase.COMPLETE
     assert "kept on orders-2" in finished.verdict.message
     assert "folder" not in finished.verdict.message
-    with_old_folder = at(
-        RestoreStep.START_APPLICATION, hold=NEWER, target=replace(TARGET, system="8"), left="prod/orders-7"
+    with_old_folder = plan_at(
+        RestoreStep.START_APPLICATION,
+        hold=RUNS_RESTORED_DATA,
+        target=replace(TARGET, system=RESTORED_SYSTEM),
+        left="prod/orders-7",
     )
     assert "remain in the folder prod/orders-7 of the backup stores" in with_old_folder.verdict.message
 
 
 def test_controller_downtime_does_not_count_against_the_start_timeout() -> None:
-    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, system="8", hold=SUSPENDED))
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, system=RESTORED_SYSTEM, hold=SUSPENDED))
     long_ago = {"name": str(RestoreStep.START), "state": "running", "startedAt": "2020-01-01T00:00:00Z"}
     restore = {"metadata": {"name": "back"}, "status": {"steps": [long_ago]}}
     status = restore_status(restore, plan, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None)
@@ -91,12 +118,13 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
     safety = backup_outcome("safety", {"kind": "Backup", "metadata": {"name": "back-before"}, "status": status})
     plan = plan_restore(facts(Mode.REPLACE, RestoreStep.SAFETY, safety=safety))
     assert plan.step is RestoreStep.STOP
+
+    # The step's message stays in the status when the next step runs.
     steps = [
         {"name": str(step), "state": str(state)}
         for step, state in states_at_step(Mode.REPLACE, RestoreStep.SAFETY).items()
     ]
     status = {"steps": steps}
-    # The message persists.
     for current_plan in (
         plan,
         plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=SUSPENDED)),
@@ -107,9 +135,11 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
         )
         (message,) = (step["message"] for step in status["steps"] if "message" in step)
         assert "Pages of the safety backup back-before failed" in message
-    served = replace(TARGET, system="8")
+
+    # The final verdict repeats it.
+    served = replace(TARGET, system=RESTORED_SYSTEM)
     finished = plan_restore(
-        facts(Mode.REPLACE, RestoreStep.START_APPLICATION, hold=NEWER, target=served, safety=safety)
+        facts(Mode.REPLACE, RestoreStep.START_APPLICATION, hold=RUNS_RESTORED_DATA, target=served, safety=safety)
     )
     assert finished.phase is Phase.COMPLETE
     assert message in finished.verdict.message
@@ -119,15 +149,17 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
     ("given", "reason"),
     [
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.STOP, hold=LEADS, room=(1 << 30) - 1, size=1 << 30),
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=RUNS_OLD_DATA, room=(1 << 30) - 1, size=1 << 30),
             "NoRoom",
             id="a full volume",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.STOP, hold=replace(LEADS, volume=False)), "NoVolume", id="a lost volume"
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=replace(RUNS_OLD_DATA, volume=False)),
+            "NoVolume",
+            id="a lost volume",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.STOP, hold=replace(LEADS, restore="r2")),
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=replace(RUNS_OLD_DATA, restore="r2")),
             "AnotherRestore",
             id="held by another",
         ),
@@ -142,12 +174,12 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
             id="unavailable node",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.STOP, hold=LEADS, unaware=("orders-3",), step_started=NOW - HOUR),
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=RUNS_OLD_DATA, unaware=("orders-3",), step_started=NOW - HOUR),
             "AgentsNotReady",
             id="an agent of an older version",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=LEADS, work=step_job(JobState.ACTIVE)),
+            facts(Mode.REPLACE, RestoreStep.RESTORE, hold=RUNS_OLD_DATA, work=step_job(JobState.ACTIVE)),
             "HoldLost",
             id="a primary holds the Lease",
         ),
@@ -184,7 +216,9 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
             id="the Job vanishes",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.START, hold=LEADS, system="8"), "HoldLost", id="a Lease from an older copy"
+            facts(Mode.REPLACE, RestoreStep.START, hold=RUNS_OLD_DATA, system=RESTORED_SYSTEM),
+            "HoldLost",
+            id="a Lease from an older copy",
         ),
     ],
 )
@@ -201,7 +235,7 @@ def test_a_recovery_in_place_that_fails_has_replaced_nothing(given: RestoreFacts
 )
 def test_full_volume_is_detected_before_clients_are_affected(free_bytes: int, step: RestoreStep) -> None:
     succeeded = step_job(JobState.SUCCEEDED, result=replace(OK, least=1 << 30))
-    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=LEADS, room=free_bytes, work=succeeded))
+    plan = plan_restore(facts(Mode.REPLACE, RestoreStep.VERIFY, hold=RUNS_OLD_DATA, room=free_bytes, work=succeeded))
     assert plan.step is step
     if step is RestoreStep.VERIFY:
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "NoRoom")
@@ -211,35 +245,50 @@ def test_full_volume_is_detected_before_clients_are_affected(free_bytes: int, st
 
 
 def test_failed_start_reports_that_the_replaced_data_is_kept() -> None:
-    at = facts(Mode.REPLACE, RestoreStep.START, hold=COUNTS, system="8", step_started=NOW - READY_TIMEOUT - MINUTE)
-    plan = plan_restore(at)
+    overdue = facts(
+        Mode.REPLACE,
+        RestoreStep.START,
+        hold=DATA_COMMITTED,
+        system=RESTORED_SYSTEM,
+        step_started=NOW - READY_TIMEOUT - MINUTE,
+    )
+    plan = plan_restore(overdue)
     assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "ClusterNotReady")
     assert "replaced data is kept" in plan.verdict.message
 
 
 def test_in_place_restore_keeps_running_while_large_replicas_are_cloned() -> None:
-    unready = replace(TARGET, system="7", ready=False)
-    at = facts(Mode.REPLACE, RestoreStep.START, hold=NEWER, system="8", step_started=NOW - 3 * HOUR, target=unready)
-    assert plan_restore(at).phase is Phase.RUNNING
-    assert plan_restore(replace(at, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
+    unready = replace(TARGET, system=OLD_SYSTEM, ready=False)
+    starting = facts(
+        Mode.REPLACE,
+        RestoreStep.START,
+        hold=RUNS_RESTORED_DATA,
+        system=RESTORED_SYSTEM,
+        step_started=NOW - 3 * HOUR,
+        target=unready,
+    )
+    assert plan_restore(starting).phase is Phase.RUNNING
+    assert plan_restore(replace(starting, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
 
 
 def test_deletion_after_the_commit_reports_that_the_data_was_replaced() -> None:
-    for hold in (COUNTS, NEWER):
-        plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, hold=hold, system="8", target=None))
+    for hold in (DATA_COMMITTED, RUNS_RESTORED_DATA):
+        plan = plan_restore(facts(Mode.REPLACE, RestoreStep.START, hold=hold, system=RESTORED_SYSTEM, target=None))
         assert (plan.phase, plan.verdict.reason) == (Phase.FAILED, "TargetDeleted")
         assert "starts on that data" in plan.verdict.message
-    before = plan_restore(facts(Mode.REPLACE, RestoreStep.START, hold=SUSPENDED, system="8", target=None))
+    before = plan_restore(facts(Mode.REPLACE, RestoreStep.START, hold=SUSPENDED, system=RESTORED_SYSTEM, target=None))
     assert "Nothing was restored" in before.verdict.message
 
 
 def test_hold_of_another_restore_is_not_taken_over() -> None:
     for hold, fragment in (
         (replace(SUSPENDED, restore="r0"), "has suspended orders"),
-        (replace(COUNTS, restore="r0"), "is starting on"),
+        (replace(DATA_COMMITTED, restore="r0"), "is starting on"),
     ):
         plan = plan_restore(facts(Mode.REPLACE, RestoreStep.STOP, hold=hold))
-        assert (plan.phase, plan.verdict.reason, has_actions(plan)) == (Phase.FAILED, "AnotherRestore", False)
+        assert plan.phase == Phase.FAILED
+        assert plan.verdict.reason == "AnotherRestore"
+        assert not has_actions(plan)
         assert fragment in plan.verdict.message
 
 

@@ -14,15 +14,16 @@ from matriarch.decide.restore.facts import Mode, RestoreFacts, RestoreStep, Step
 from matriarch.decide.restore.plan import READY_TIMEOUT, plan_restore
 from matriarch.decide.verdict import Readiness, Verdict
 from tests.unit.support.restore_world import (
-    BEGAN,
+    CREATED_TARGET,
     HELD,
     HOUR,
     KEY,
     LIFTED,
-    MADE,
     MINUTE,
     NOW,
     OK,
+    RESTORED_SYSTEM,
+    STARTED,
     TARGET,
     WRONG_KEY,
     facts,
@@ -35,7 +36,9 @@ from tests.unit.support.restore_world import (
     ("given", "reason"),
     [
         pytest.param(facts(target=TARGET), "TargetExists", id="a cluster of that name runs"),
-        pytest.param(facts(target=MADE), "TargetExists", id="cluster looks like ours, but no step is recorded"),
+        pytest.param(
+            facts(target=CREATED_TARGET), "TargetExists", id="cluster looks like ours, but no step is recorded"
+        ),
         pytest.param(facts(leftover="PersistentVolumeClaim orders-1"), "TargetHasData", id="kept volumes"),
         pytest.param(facts(rival="other"), "AnotherRestore", id="two restores into one name"),
         pytest.param(
@@ -115,17 +118,24 @@ def test_backup_is_awaited_as_long_as_it_makes_progress() -> None:
     plan = plan_restore(snapshot)
     assert (plan.phase, plan.verdict.reason) == (Phase.PENDING, "BackupInProgress")
     assert "for as long as it makes progress" in plan.verdict.message
+
     failover = replace(snapshot, target=replace(TARGET, ready=False))
     assert plan_restore(failover).phase is Phase.PENDING, "a failover must not end a nine-hour wait"
     assert plan_restore(replace(failover, operations=())).phase is Phase.PENDING, (
         "even if the failover made the backup fail"
     )
-    itself = replace(snapshot, source=Verdict(Readiness.WORKING, "BackupNotComplete", "Backup nightly-1 is at work."))
-    assert plan_restore(itself).phase is Phase.PENDING, "the running backup is the source"
+
+    backup_is_source = replace(
+        snapshot, source=Verdict(Readiness.WORKING, "BackupNotComplete", "Backup nightly-1 is at work.")
+    )
+    assert plan_restore(backup_is_source).phase is Phase.PENDING, "the running backup is the source"
+
+    # The wait ends after an hour without progress.
     assert plan_restore(replace(snapshot, busy_heard=NOW - 61 * MINUTE)).phase is Phase.FAILED
     assert plan_restore(replace(snapshot, needs=(replace(KEY, found=None),))).phase is Phase.FAILED, (
         "a missing key still times out"
     )
+
     clock_ahead = replace(snapshot, busy_heard=NOW + 400 * 24 * HOUR)
     assert plan_restore(clock_ahead).phase is Phase.PENDING, "the backup's node has a fast clock"
 
@@ -133,13 +143,19 @@ def test_backup_is_awaited_as_long_as_it_makes_progress() -> None:
 def test_the_steps_of_a_restore_into_a_new_cluster() -> None:
     assert plan_restore(facts()).steps == {RestoreStep.CHECK: StepState.DONE, RestoreStep.VERIFY: StepState.RUNNING}
     assert plan_restore(facts(later="other")).step is RestoreStep.VERIFY, "the earlier Restore wins"
+
+    # A Job verifies the backup.
     assert plan_restore(facts(step=RestoreStep.VERIFY)).make_job is RestoreStep.VERIFY
     verified = plan_restore(facts(step=RestoreStep.VERIFY, work=step_job(JobState.SUCCEEDED, result=OK)))
     assert verified.step is RestoreStep.CREATE
+
+    # The cluster is created, and its UID is recorded.
     assert plan_restore(facts(step=RestoreStep.CREATE)).create_cluster
-    created = plan_restore(facts(step=RestoreStep.CREATE, target=MADE, target_uid=None))
+    created = plan_restore(facts(step=RestoreStep.CREATE, target=CREATED_TARGET, target_uid=None))
     assert (created.step, created.note_target) == (RestoreStep.READY, "t1")
     assert plan_restore(facts(step=RestoreStep.READY)).step is RestoreStep.RESTORE
+
+    # A second Job loads the data.
     assert plan_restore(facts(step=RestoreStep.RESTORE)).make_job is RestoreStep.RESTORE
     finished = plan_restore(facts(step=RestoreStep.RESTORE, work=step_job(JobState.SUCCEEDED, result=OK)))
     assert (finished.phase, finished.verdict.reason, finished.finished) == (Phase.COMPLETE, "Complete", True)
@@ -150,6 +166,8 @@ def test_the_steps_of_a_restore_in_place() -> None:
     assert (checked.step, checked.note_target) == (RestoreStep.VERIFY, "t1")
     verified = plan_restore(facts(Mode.IN_PLACE, RestoreStep.VERIFY, work=step_job(JobState.SUCCEEDED, result=OK)))
     assert verified.step is RestoreStep.STOP_APPLICATION
+
+    # The data is loaded only after the Restore's own safety backup is complete.
     assert plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY)).create_safety
     waiting = plan_restore(facts(Mode.IN_PLACE, RestoreStep.SAFETY, safety=BackupOutcome(phase=Phase.RUNNING)))
     assert not has_actions(waiting)
@@ -163,28 +181,35 @@ def test_the_steps_of_a_restore_in_place() -> None:
 
 
 def test_the_steps_of_a_recovery() -> None:
-    def at(step: RestoreStep | None, **given: Any) -> Any:
+    def plan_at(step: RestoreStep | None, **given: Any) -> Any:
         return plan_restore(facts(Mode.RECOVER, step, **given))
 
-    assert at(None).step is RestoreStep.VERIFY
-    assert at(RestoreStep.VERIFY).make_job is RestoreStep.VERIFY
-    assert at(RestoreStep.CREATE).create_cluster
-    assert at(RestoreStep.CREATE, target=MADE, target_uid=None).step is RestoreStep.PREPARE
-    assert not has_actions(at(RestoreStep.PREPARE, hold=None))
-    assert not has_actions(at(RestoreStep.PREPARE, hold=replace(HELD, volume=False)))
-    assert at(RestoreStep.PREPARE, hold=HELD).step is RestoreStep.RESTORE
-    assert at(RestoreStep.RESTORE, hold=HELD).make_job is RestoreStep.RESTORE
-    filled = at(RestoreStep.RESTORE, hold=HELD, work=step_job(JobState.SUCCEEDED, result=OK))
+    # The backup is verified, and the cluster is created.
+    assert plan_at(None).step is RestoreStep.VERIFY
+    assert plan_at(RestoreStep.VERIFY).make_job is RestoreStep.VERIFY
+    assert plan_at(RestoreStep.CREATE).create_cluster
+    assert plan_at(RestoreStep.CREATE, target=CREATED_TARGET, target_uid=None).step is RestoreStep.PREPARE
+
+    # The Job fills the volume once both the Lease and the volume exist.
+    assert not has_actions(plan_at(RestoreStep.PREPARE, hold=None))
+    assert not has_actions(plan_at(RestoreStep.PREPARE, hold=replace(HELD, volume=False)))
+    assert plan_at(RestoreStep.PREPARE, hold=HELD).step is RestoreStep.RESTORE
+    assert plan_at(RestoreStep.RESTORE, hold=HELD).make_job is RestoreStep.RESTORE
+    filled = plan_at(RestoreStep.RESTORE, hold=HELD, work=step_job(JobState.SUCCEEDED, result=OK))
     assert (filled.step, filled.lift) == (RestoreStep.START, False), (
         "the result is written before anything starts on it"
     )
-    unready = replace(MADE, ready=False)
-    assert at(RestoreStep.START, hold=HELD, target=unready).lift
-    assert not has_actions(at(RestoreStep.START, hold=LIFTED, target=unready))
-    served = replace(MADE, system="8")
-    assert at(RestoreStep.START, hold=BEGAN, target=served, system="8").phase is Phase.COMPLETE
-    other = at(RestoreStep.START, hold=BEGAN, target=served, system="9")
-    assert (other.phase, other.verdict.reason) == (Phase.FAILED, "AnotherDatabase")
+
+    # The hold is lifted only once.
+    unready = replace(CREATED_TARGET, ready=False)
+    assert plan_at(RestoreStep.START, hold=HELD, target=unready).lift
+    assert not has_actions(plan_at(RestoreStep.START, hold=LIFTED, target=unready))
+
+    # The Restore is complete only if the cluster runs on the restored data.
+    served = replace(CREATED_TARGET, system=RESTORED_SYSTEM)
+    assert plan_at(RestoreStep.START, hold=STARTED, target=served, system=RESTORED_SYSTEM).phase is Phase.COMPLETE
+    wrong_system = plan_at(RestoreStep.START, hold=STARTED, target=served, system="9")
+    assert (wrong_system.phase, wrong_system.verdict.reason) == (Phase.FAILED, "AnotherDatabase")
 
 
 @pytest.mark.parametrize(
@@ -197,7 +222,7 @@ def test_the_steps_of_a_recovery() -> None:
             id="Lease held by another Restore",
         ),
         pytest.param(
-            facts(Mode.RECOVER, RestoreStep.PREPARE, hold=BEGAN),
+            facts(Mode.RECOVER, RestoreStep.PREPARE, hold=STARTED),
             "TargetHasData",
             "Nothing was written",
             id="cluster already started",
@@ -237,7 +262,7 @@ def test_the_steps_of_a_recovery() -> None:
                 Mode.RECOVER,
                 RestoreStep.START,
                 hold=LIFTED,
-                target=replace(MADE, ready=False),
+                target=replace(CREATED_TARGET, ready=False),
                 step_started=NOW - READY_TIMEOUT - MINUTE,
             ),
             "ClusterNotReady",
@@ -255,11 +280,18 @@ def test_a_recovery_that_fails_starts_nothing(given: RestoreFacts, reason: str, 
 
 def test_recovery_keeps_running_while_a_large_replica_is_cloned() -> None:
     """With durability `required`, no client is served until a replica follows."""
-    unready = replace(MADE, ready=False)
-    leads = replace(BEGAN, system="8")
-    at = facts(Mode.RECOVER, RestoreStep.START, hold=leads, system="8", step_started=NOW - 3 * HOUR, target=unready)
-    assert plan_restore(at).phase is Phase.RUNNING
-    assert plan_restore(replace(at, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
+    unready = replace(CREATED_TARGET, ready=False)
+    has_primary = replace(STARTED, system=RESTORED_SYSTEM)
+    starting = facts(
+        Mode.RECOVER,
+        RestoreStep.START,
+        hold=has_primary,
+        system=RESTORED_SYSTEM,
+        step_started=NOW - 3 * HOUR,
+        target=unready,
+    )
+    assert plan_restore(starting).phase is Phase.RUNNING
+    assert plan_restore(replace(starting, step_started=NOW - 25 * HOUR)).phase is Phase.FAILED
 
 
 def test_vanished_recovery_job_is_recreated() -> None:
@@ -268,16 +300,16 @@ def test_vanished_recovery_job_is_recreated() -> None:
 
 
 def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
-    at = {"mode": Mode.IN_PLACE, "step": RestoreStep.RESTORE}
-    created = plan_restore(facts(**at))
+    restore_step = {"mode": Mode.IN_PLACE, "step": RestoreStep.RESTORE}
+    created = plan_restore(facts(**restore_step))
     assert created.make_job is RestoreStep.RESTORE
     assert not created.job_noted
-    seen = plan_restore(facts(**at, work=step_job(JobState.ACTIVE, noted=False, suspended=True)))
-    assert seen.job_noted
-    assert not has_actions(seen)
-    noted = plan_restore(facts(**at, work=step_job(JobState.ACTIVE, suspended=True)))
+    observed = plan_restore(facts(**restore_step, work=step_job(JobState.ACTIVE, noted=False, suspended=True)))
+    assert observed.job_noted
+    assert not has_actions(observed)
+    noted = plan_restore(facts(**restore_step, work=step_job(JobState.ACTIVE, suspended=True)))
     assert noted.resume_job
-    assert not has_actions(plan_restore(facts(**at, work=step_job(JobState.ACTIVE))))
+    assert not has_actions(plan_restore(facts(**restore_step, work=step_job(JobState.ACTIVE))))
 
 
 @pytest.mark.parametrize(
@@ -349,7 +381,11 @@ def test_job_that_changes_data_is_recorded_before_it_is_resumed() -> None:
             id="name was taken meanwhile",
         ),
         pytest.param(
-            facts(step=RestoreStep.READY, target=replace(MADE, ready=False), step_started=NOW - READY_TIMEOUT - MINUTE),
+            facts(
+                step=RestoreStep.READY,
+                target=replace(CREATED_TARGET, ready=False),
+                step_started=NOW - READY_TIMEOUT - MINUTE,
+            ),
             "ClusterNotReady",
             "It is empty",
             id="never ready",

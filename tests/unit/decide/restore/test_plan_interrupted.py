@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -15,6 +16,7 @@ from matriarch.decide.restore.facts import (
     HoldFacts,
     Mode,
     RestoreFacts,
+    RestorePlan,
     RestoreStep,
     StepJob,
     StepState,
@@ -24,14 +26,15 @@ from matriarch.decide.restore.facts import (
 from matriarch.decide.restore.plan import plan_restore
 from tests.unit.support.restore_world import (
     CLOSED,
-    COUNTS,
+    CREATED_TARGET,
+    DATA_COMMITTED,
     HELD,
-    LEADS,
-    MADE,
-    NEWER,
     NOW,
     OK,
     OPEN,
+    RESTORED_SYSTEM,
+    RUNS_OLD_DATA,
+    RUNS_RESTORED_DATA,
     SHOP,
     SUSPENDED,
     TARGET,
@@ -40,42 +43,92 @@ from tests.unit.support.restore_world import (
 )
 
 
+class Event(Enum):
+    """What can happen outside the controller. An event that does not apply to the current state has no effect."""
+
+    NOTHING = auto()
+    JOB_SUCCEEDS = auto()
+    CLUSTER_ADVANCES = auto()
+    SAFETY_BACKUP_COMPLETES = auto()
+    APPLICATION_SCALES = auto()
+    AGENTS_APPLY_STATUS = auto()
+    JOB_FAILS = auto()
+    JOB_IS_DELETED = auto()
+    SAFETY_BACKUP_FAILS = auto()
+
+
+FAULT_EVENTS = [Event.JOB_FAILS, Event.JOB_IS_DELETED, Event.SAFETY_BACKUP_FAILS]
+NORMAL_EVENTS = [event for event in Event if event not in FAULT_EVENTS]
+
+REPEATABLE_MODES = (Mode.RECOVER, Mode.REPLACE)
+"""A physical restore fills a volume on which no server runs, so its Job may safely run again."""
+MAX_ROUNDS_BEFORE_FAULTS = 14
+"""A round completes at most one step, so a random number of rounds varies the step that the faults hit."""
+ROUNDS_TO_FINISH = 40
+"""Several rounds for each step of the longest mode."""
+RECONCILES = st.lists(st.booleans(), max_size=3)
+"""One entry per reconcile after an event: whether the controller crashes before it acts."""
+
+
 @dataclass
-class World:
-    mode: Mode
-    phase: Phase | None = None
-    steps: dict[RestoreStep, StepState] = field(default_factory=dict)
-    target: TargetFacts | None = None
-    target_uid: str | None = None
-    safety: BackupOutcome | None = None
-    made: int = 0
-    noted: bool = False
-    job_step: RestoreStep | None = None
-    job: JobState | None = None
-    suspended: bool = False
-    result: Result | None = None
+class Observations:
+    """What the simulation records for the test's assertions. The planner never sees it."""
+
     loads: int = 0
     """How often the data of the target was replaced."""
-    safety_at_load: bool = True
-    verified_at_load: bool = True
-    hold: HoldFacts | None = None
-    filled_at_lift: bool = True
-    loads_after_lift: int = 0
-    loads_beside_pods: int = 0
-    system: str | None = None
-    pods: tuple[str, ...] = ("orders-1", "orders-2")
-    shop: Workload = SHOP
-    closed: bool = False
-    """Instances refuse clients."""
-    wrote_unsaved: bool = False
+    loads_after_hold_released: int = 0
+    loads_while_instances_can_run: int = 0
+    safety_backup_before_load: bool = True
+    verified_before_load: bool = True
+    restored_before_hold_released: bool = True
+    unsaved_writes_possible: bool = False
     """A client could write to the replaced data during or after the safety backup."""
 
-    def current(self) -> RestoreStep | None:
-        return next((s for s in STEPS[self.mode] if self.steps.get(s) is not StepState.DONE), None)
+
+@dataclass
+class World:
+    """One Restore and the objects that it works on.
+
+    `reconcile` acts as the controller, with the real planner. `apply_event` acts as Kubernetes, Jobs and agents.
+    """
+
+    mode: Mode
+    observed: Observations = field(default_factory=Observations)
+
+    # The Restore's status, which survives a crash of the controller.
+    phase: Phase | None = None
+    steps: dict[RestoreStep, StepState] = field(default_factory=dict)
+    target_uid: str | None = None
+    jobs_created: int = 0
+    job_noted: bool = False
+    restored_system: str | None = None
+
+    # The newest Job.
+    job_step: RestoreStep | None = None
+    job_state: JobState | None = None
+    job_suspended: bool = False
+    job_result: Result | None = None
+
+    # The cluster and its application.
+    target: TargetFacts | None = None
+    hold: HoldFacts | None = None
+    pods: tuple[str, ...] = ("orders-1", "orders-2")
+    clients_refused: bool = False
+    safety_backup: BackupOutcome | None = None
+    application: Workload = SHOP
+
+    @property
+    def is_finished(self) -> bool:
+        return self.phase is not None and self.phase.over
+
+    def is_done(self, step: RestoreStep) -> bool:
+        return self.steps.get(step) is StepState.DONE
+
+    def current_step(self) -> RestoreStep | None:
+        return next((step for step in STEPS[self.mode] if not self.is_done(step)), None)
 
     def facts(self) -> RestoreFacts:
-        is_current_step = self.job_step is self.current()
-        job = JobFacts(name="job", state=self.job) if self.job and is_current_step else None
+        has_job = self.job_state is not None and self.job_step is self.current_step()
         return facts(
             self.mode,
             phase=self.phase,
@@ -83,146 +136,194 @@ class World:
             step_started=NOW,
             target=self.target,
             target_uid=self.target_uid,
-            safety=self.safety,
+            safety=self.safety_backup,
             base=BackupOutcome(phase=Phase.COMPLETE),
             hold=self.hold,
-            system=self.system,
+            system=self.restored_system,
             pods=self.pods,
-            workloads=(self.shop,) if self.mode.in_place else (),
-            client_access={"orders-2": CLOSED if self.closed else OPEN},
+            workloads=(self.application,) if self.mode.in_place else (),
+            client_access={"orders-2": CLOSED if self.clients_refused else OPEN},
             work=StepJob(
-                made=self.made,
-                noted=self.noted,
-                job=job,
-                suspended=self.suspended,
-                result=self.result if job and is_current_step else None,
+                made=self.jobs_created,
+                noted=self.job_noted,
+                job=JobFacts(name="job", state=self.job_state) if has_job else None,
+                suspended=self.job_suspended,
+                result=self.job_result if has_job else None,
             ),
         )
 
-    def controller(self, *, dies_after_status: bool) -> None:
-        if self.phase is not None and self.phase.over:
+    def run_round_without_faults(self) -> None:
+        self.reconcile(crashes_after_status=False)
+        for event in NORMAL_EVENTS:
+            self.apply_event(event)
+
+    def reconcile(self, *, crashes_after_status: bool) -> None:
+        if self.is_finished:
             return
         plan = plan_restore(self.facts())
-        moved = plan.step is not self.current()
-        self.phase, self.steps, self.target_uid = plan.phase, dict(plan.steps), plan.note_target or self.target_uid
-        self.made, self.noted = (0, False) if moved else (plan.jobs_created, plan.job_noted)
-        if dies_after_status:
-            return
-        if plan.make_job and (self.job is None or self.job_step is not plan.make_job):
-            self.job = JobState.ACTIVE
-            self.job_step = plan.make_job
-            self.result = None
-            self.suspended = plan.make_job is RestoreStep.RESTORE and self.mode not in REPEATED
+        self._write_status(plan)
+        if not crashes_after_status:
+            self._execute(plan)
+
+    def _write_status(self, plan: RestorePlan) -> None:
+        if plan.step is self.current_step():
+            self.jobs_created = plan.jobs_created
+            self.job_noted = plan.job_noted
+        else:
+            self.jobs_created = 0
+            self.job_noted = False
+        self.phase = plan.phase
+        self.steps = dict(plan.steps)
+        self.target_uid = plan.note_target or self.target_uid
+
+    def _execute(self, plan: RestorePlan) -> None:
+        if plan.make_job:
+            self._ensure_job(plan.make_job)
         if plan.resume_job:
-            self.suspended = False
+            self.job_suspended = False
         if plan.suspend:
-            assert self.hold == LEADS
+            assert self.hold == RUNS_OLD_DATA
             self.hold = SUSPENDED
         if plan.lift and self.hold is not None:
-            self.filled_at_lift &= self.loads > 0 and self.steps.get(RestoreStep.RESTORE) is StepState.DONE
+            if self.observed.loads == 0 or not self.is_done(RestoreStep.RESTORE):
+                self.observed.restored_before_hold_released = False
             self.hold = replace(self.hold, lifted=True)
-        for _ in plan.scale:
-            self.shop = replace(self.shop, replicas=0, stopped_by="r1")
+        if plan.scale:
+            self.application = replace(self.application, replicas=0, stopped_by="r1")
         if plan.start or plan.finished:
-            self.start_application()
+            self._start_application()
         if plan.create_cluster and self.target is None:
-            self.target = replace(MADE, ready=False)
-        if plan.create_safety and self.safety is None:
-            self.safety = BackupOutcome(phase=Phase.RUNNING)
-            self.wrote_unsaved |= not self.closed or self.shop.there > 0
+            self.target = replace(CREATED_TARGET, ready=False)
+        if plan.create_safety and self.safety_backup is None:
+            self.safety_backup = BackupOutcome(phase=Phase.RUNNING)
+            self._record_client_access()
 
-    def start_application(self) -> None:
-        if self.shop.stopped_by:
-            self.shop = SHOP
+    def _ensure_job(self, step: RestoreStep) -> None:
+        if self.job_state is not None and self.job_step is step:
+            return
+        self.job_state = JobState.ACTIVE
+        self.job_step = step
+        self.job_result = None
+        # A Job that must not run twice stays suspended until the status records it.
+        self.job_suspended = step is RestoreStep.RESTORE and self.mode not in REPEATABLE_MODES
 
-    def apply_event(self, event: str) -> None:
-        if event == "agents hear":
-            over = self.phase is not None and self.phase.over
-            self.closed = self.mode.in_place and not over and refuses_clients(self.steps)
-            if over:  # the controller also reconciles finished Restores
-                self.start_application()
-        if event == "application ends":
-            self.shop = replace(self.shop, there=self.shop.replicas)
-        if event == "job ends" and self.job is JobState.ACTIVE and not self.suspended:
-            if self.job_step is RestoreStep.RESTORE:
-                self.loads += 1
-                self.loads_after_lift += self.hold is not None and self.hold.lifted
-                self.loads_beside_pods += self.mode is Mode.REPLACE and (self.hold != SUSPENDED or bool(self.pods))
-                self.system = "8"
-                self.verified_at_load &= self.steps.get(RestoreStep.VERIFY) is StepState.DONE
-                if self.mode.in_place:
-                    self.wrote_unsaved |= not self.closed or self.shop.there > 0
-                    self.safety_at_load &= self.safety == BackupOutcome(phase=Phase.COMPLETE)
-            self.job = JobState.SUCCEEDED
-            self.result = OK
-        elif event == "job fails" and self.job is JobState.ACTIVE and not self.suspended:
-            self.job = JobState.FAILED
-            self.result = WRONG_KEY
-        elif event == "job deleted":
-            self.job = None
-            self.result = None
-        elif event == "cluster ready" and self.mode is Mode.REPLACE:
+    def _start_application(self) -> None:
+        if self.application.stopped_by:
+            self.application = SHOP
+
+    def apply_event(self, event: Event) -> None:
+        match event:
+            case Event.JOB_SUCCEEDS:
+                self._end_job(JobState.SUCCEEDED, OK)
+            case Event.JOB_FAILS:
+                self._end_job(JobState.FAILED, WRONG_KEY)
+            case Event.JOB_IS_DELETED:
+                self.job_state = None
+                self.job_result = None
+            case Event.SAFETY_BACKUP_COMPLETES:
+                self._end_safety_backup(BackupOutcome(phase=Phase.COMPLETE))
+            case Event.SAFETY_BACKUP_FAILS:
+                self._end_safety_backup(BackupOutcome(phase=Phase.FAILED, reason="StoreFull", message="Full."))
+            case Event.CLUSTER_ADVANCES:
+                self._advance_cluster()
+            case Event.APPLICATION_SCALES:  # the running Pods reach the desired number
+                self.application = replace(self.application, there=self.application.replicas)
+            case Event.AGENTS_APPLY_STATUS:
+                self._apply_status()
+
+    def _end_job(self, state: JobState, result: Result) -> None:
+        if self.job_state is not JobState.ACTIVE or self.job_suspended:
+            return
+        if state is JobState.SUCCEEDED and self.job_step is RestoreStep.RESTORE:
+            self.restored_system = RESTORED_SYSTEM
+            self._record_load()
+        self.job_state = state
+        self.job_result = result
+
+    def _end_safety_backup(self, outcome: BackupOutcome) -> None:
+        if self.safety_backup is not None and self.safety_backup.phase is Phase.RUNNING:
+            self.safety_backup = outcome
+
+    def _advance_cluster(self) -> None:
+        """Take the cluster's next step: stop one Pod, create the Lease, or become ready."""
+        if self.target is None:
+            return
+        restored_target = replace(self.target, ready=True, system=RESTORED_SYSTEM)
+        if self.mode is Mode.REPLACE:
             if self.hold == SUSPENDED:
                 self.pods = self.pods[1:]
-            elif self.hold == COUNTS:
-                assert self.target is not None
-                self.hold, self.target = NEWER, replace(self.target, ready=True, system="8")
-        elif event == "cluster ready" and self.target is not None and self.mode is Mode.RECOVER:
+            elif self.hold == DATA_COMMITTED:
+                self.hold = RUNS_RESTORED_DATA
+                self.target = restored_target
+        elif self.mode is Mode.RECOVER:
             if self.hold is None:
                 self.hold = HELD
             elif self.hold.lifted:
-                self.target = replace(self.target, ready=True, system="8")
-        elif event == "cluster ready" and self.target is not None:
+                self.target = restored_target
+        else:
             self.target = replace(self.target, ready=True)
-        elif event == "safety done" and self.safety is not None and self.safety.phase is Phase.RUNNING:
-            self.safety = BackupOutcome(phase=Phase.COMPLETE)
-        elif event == "safety fails" and self.safety is not None and self.safety.phase is Phase.RUNNING:
-            self.safety = BackupOutcome(phase=Phase.FAILED, reason="StoreFull", message="Full.")
 
+    def _apply_status(self) -> None:
+        self.clients_refused = self.mode.in_place and not self.is_finished and refuses_clients(self.steps)
+        if self.is_finished:  # the controller also reconciles finished Restores
+            self._start_application()
 
-REPEATED = (Mode.RECOVER, Mode.REPLACE)
-BAD = ["job fails", "job deleted", "safety fails"]
-GOOD = ["nothing", "job ends", "cluster ready", "safety done", "application ends", "agents hear"]
-RECONCILES = st.lists(st.booleans(), max_size=3)
-"""One entry per reconcile after an event: whether the controller crashes before it acts."""
+    def _record_load(self) -> None:
+        """Record the circumstances under which a Job has just replaced the data."""
+        self.observed.loads += 1
+        if self.hold is not None and self.hold.lifted:
+            self.observed.loads_after_hold_released += 1
+        if self.mode is Mode.REPLACE and (self.hold != SUSPENDED or self.pods):
+            self.observed.loads_while_instances_can_run += 1
+        if not self.is_done(RestoreStep.VERIFY):
+            self.observed.verified_before_load = False
+        if self.mode.in_place:
+            self._record_client_access()
+            if self.safety_backup != BackupOutcome(phase=Phase.COMPLETE):
+                self.observed.safety_backup_before_load = False
+
+    def _record_client_access(self) -> None:
+        running_pods = self.application.there
+        if not self.clients_refused or running_pods > 0:
+            self.observed.unsaved_writes_possible = True
 
 
 @settings(max_examples=500)
 @given(
     st.sampled_from([mode for mode in Mode if not mode.is_live]),
-    st.integers(0, 14),
-    st.lists(st.tuples(st.sampled_from(GOOD + BAD), RECONCILES), max_size=8),
+    st.integers(0, MAX_ROUNDS_BEFORE_FAULTS),
+    st.lists(st.tuples(st.sampled_from(Event), RECONCILES), max_size=8),
 )
 def test_interrupted_restore_finishes_and_replaces_data_at_most_once(
-    mode: Mode, smooth_rounds: int, events: list[tuple[str, list[bool]]]
+    mode: Mode, rounds_before_faults: int, events: list[tuple[Event, list[bool]]]
 ) -> None:
     """Run without faults to reach a random step, inject random events, then run without faults to the end."""
-    world = World(mode, target=TARGET if mode.in_place else None, hold=LEADS if mode.in_place else None)
-    for _ in range(smooth_rounds):
-        world.controller(dies_after_status=False)
-        for event in GOOD:
-            world.apply_event(event)
+    world = World(mode, target=TARGET, hold=RUNS_OLD_DATA) if mode.in_place else World(mode)
+    observed = world.observed
+    for _ in range(rounds_before_faults):
+        world.run_round_without_faults()
     for event, reconciles in events:
         world.apply_event(event)
-        for dies in reconciles:
-            world.controller(dies_after_status=dies)
-        assert world.loads <= 1 or mode in REPEATED, "the data was replaced twice"
-    for _ in range(40):
-        world.controller(dies_after_status=False)
-        for event in GOOD:
-            world.apply_event(event)
-        assert world.loads <= 1 or mode in REPEATED, "the data was replaced twice"
-    assert world.loads_after_lift == 0, "data was written under a running server"
-    assert world.loads_beside_pods == 0, "the volume was written to while an instance could run"
-    assert world.filled_at_lift, "the cluster started without restored data"
-    assert world.phase is not None
-    assert world.phase.over, "it never ended"
-    assert world.verified_at_load, "loaded before the backup was checked"
-    assert world.safety_at_load, "replaced without a safety backup"
-    assert not world.wrote_unsaved, "client writes are missing from the safety backup"
-    assert not world.closed, "clients are refused for ever"
-    assert world.shop == SHOP, "the application is not started again"
+        for crashes in reconciles:
+            world.reconcile(crashes_after_status=crashes)
+        assert observed.loads <= 1 or mode in REPEATABLE_MODES, "the data was replaced twice"
+    for _ in range(ROUNDS_TO_FINISH):
+        world.run_round_without_faults()
+        assert observed.loads <= 1 or mode in REPEATABLE_MODES, "the data was replaced twice"
+
+    # The data was never at risk.
+    assert observed.loads_after_hold_released == 0, "data was written under a running server"
+    assert observed.loads_while_instances_can_run == 0, "the volume was written to while an instance could run"
+    assert observed.restored_before_hold_released, "the cluster started without restored data"
+    assert observed.verified_before_load, "loaded before the backup was checked"
+    assert observed.safety_backup_before_load, "replaced without a safety backup"
+    assert not observed.unsaved_writes_possible, "client writes are missing from the safety backup"
+
+    # The Restore has ended, and the application is served again.
+    assert world.is_finished, "it never ended"
+    assert not world.clients_refused, "clients are refused for ever"
+    assert world.application == SHOP, "the application is not started again"
     if world.phase is Phase.COMPLETE:
-        assert world.loads == 1 or (mode in REPEATED and world.loads)
-    if not {event for event, _ in events} & set(BAD):
+        assert observed.loads >= 1, "it completed without loading the data"
+    if not any(event in FAULT_EVENTS for event, _ in events):
         assert world.phase is Phase.COMPLETE, "the restore failed without any fault"

@@ -16,6 +16,7 @@ from matriarch.postgres.timeline import Switch
 from tests.unit.support.archive_world import parse_wal_name
 from tests.unit.support.predecessors import PHYSICAL, History
 
+# Timeline 3 forks from timeline 1 just after the start of segment 5. Timeline 2 was abandoned.
 ARCHIVE = Archive(histories={3: (Switch(3, 1, 5 * SEGMENT_SIZE + 100),)}, segments={})
 
 
@@ -31,17 +32,23 @@ ARCHIVE = Archive(histories={3: (Switch(3, 1, 5 * SEGMENT_SIZE + 100),)}, segmen
         pytest.param(7, "000000020000000000000009", False, id="of an abandoned timeline"),
     ],
 )
-def test_wal(tmp_path: Path, end: int, file: str, is_later: bool) -> None:
+def test_only_unreplayed_wal_of_the_restored_history_is_reported(
+    tmp_path: Path, end: int, file: str, is_later: bool
+) -> None:
     history = History(tmp_path)
     body = history.back_up(1, "a").body
     store = history.folder(1, "a")
     store.put(parse_wal_name(file).key(encrypted=True), b"wal")
     route = Route(timeline=3, end=end * SEGMENT_SIZE, until=datetime.now(UTC))
-    warning = after_replay(find_evidence(store, body), body, ARCHIVE, route, route.end - 50)
-    assert file in warning if is_later else not warning
+    replayed_lsn = route.end - 50  # within the last segment of the route
+    warning = after_replay(find_evidence(store, body), body, ARCHIVE, route, replayed_lsn)
+    if is_later:
+        assert file in warning
+    else:
+        assert not warning
 
 
-def test_a_dump_that_a_later_backup_follows(tmp_path: Path) -> None:
+def test_a_backup_after_the_restored_dump_is_reported(tmp_path: Path) -> None:
     history = History(tmp_path)
     dump = history.back_up(1, "a", "logical", snapshot_lsn="0/100").body
     assert not after_backup(history.folder(1, "a"), dump)
