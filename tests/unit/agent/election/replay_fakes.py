@@ -18,7 +18,7 @@ from matriarch.postgres.conninfo import STREAM_ROLE
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import QUORUM, A, B, C, VoterGroup
 
-END = 8 << 30
+END = 8 << 30  # the LSN at which the primary's WAL ends
 
 
 def voter_group(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: int = 0) -> VoterGroup:
@@ -26,14 +26,27 @@ def voter_group(monkeypatch: pytest.MonkeyPatch, *, b: int, c: int = 0, more: in
 
     `b` and `c` are the bytes that B and C have yet to replay. `more` is the number of bytes that only B received.
     """
-    herd = VoterGroup(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=END + more, c=END)
-    herd.b.server.replayed, herd.c.server.replayed = END + more - b, END - c  # type: ignore[attr-defined]
-    herd.now += 10 * SECOND
-    return herd
+    voters = VoterGroup(monkeypatch, replace(QUORUM, voters=(B, C), k=1), b=END + more, c=END)
+    voters.b.server.replayed = END + more - b  # type: ignore[attr-defined]
+    voters.c.server.replayed = END - c  # type: ignore[attr-defined]
+    voters.now += 10 * SECOND  # the lost primary's leases have expired
+    return voters
 
 
 def wal_sender(replayed: int, sent: int = END) -> WalSender:
-    return WalSender(1, STREAM_ROLE, str(B), "10.0.0.2", "streaming", sent, sent, replayed, None, datetime.now(UTC))
+    """Return the WAL sender of B, which has flushed all that was sent."""
+    return WalSender(
+        pid=1,
+        role=STREAM_ROLE,
+        application_name=str(B),
+        address="10.0.0.2",
+        state="streaming",
+        sent_lsn=sent,
+        flush_lsn=sent,
+        replay_lsn=replayed,
+        slot=None,
+        started=datetime.now(UTC),
+    )
 
 
 def fake_primary(polls: Sequence[WalSender], lease: LeaseState = QUORUM, frozen: Sequence[str] = ()) -> Any:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import selectors
 import socket
+import struct
 import time
 from collections.abc import Callable, Iterator
 
@@ -16,6 +17,7 @@ from matriarch.agent.supervisor.presence_port import MAX_CONNECTIONS, MAX_PER_AD
 from matriarch.agent.supervisor.selector_loop import poll_once
 
 ADDRESS = "127.0.0.1"
+LINGER_ZERO_SECONDS = struct.pack("ii", 1, 0)  # a `struct linger` that makes close() send a TCP reset
 
 
 class Watch:
@@ -23,8 +25,8 @@ class Watch:
 
     def __init__(self) -> None:
         self.selector = selectors.DefaultSelector()
-        self.heard: int | None = None
-        self.states: list[str] = []
+        self.heard: int | None = None  # when the last heartbeat arrived
+        self.states: list[str] = []  # every state that the Presence has reported
         self.listener = socket.create_server((ADDRESS, 0))
         self.port = self.listener.getsockname()[1]
         self.accepted: list[socket.socket] = []
@@ -44,10 +46,16 @@ class Watch:
             self.spin()
 
     def spin(self) -> None:
+        """Run the loop once, waiting for at most 5 ms."""
         self.presence.tick(boottime())
         due = self.presence.due()
         limit = boottime() + 5 * MILLISECOND
         poll_once(self.selector, limit if due is None else min(due, limit))
+
+    def spin_for(self, seconds: float) -> None:
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            self.spin()
 
     def accept(self) -> socket.socket:
         self.listener.settimeout(5)
@@ -56,6 +64,7 @@ class Watch:
         return accepted
 
     def connected(self) -> socket.socket:
+        """Wait until the Presence has connected, and return the listener's end of the connection."""
         self.until(lambda: self.presence.state == "connected")
         return self.accept()
 
@@ -77,7 +86,7 @@ def watch() -> Iterator[Watch]:
 
 
 def reset(connection: socket.socket) -> None:
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_ZERO_SECONDS)
     connection.close()
 
 
@@ -92,7 +101,8 @@ def test_close_followed_by_two_refusals_means_refused(watch: Watch, end: Callabl
     assert watch.presence.closed_at is not None
     assert boottime() - watch.presence.closed_at >= 30 * MILLISECOND
     assert before <= watch.presence.closed_at
-    # a new PID 1 in the same Pod
+
+    # A new PID 1 starts in the same Pod.
     watch.listen_again()
     watch.until(lambda: watch.presence.state == "connected")
     assert watch.presence.closed_at is not None
@@ -119,15 +129,14 @@ def test_refusals_do_not_count_while_heartbeats_arrive(watch: Watch) -> None:
 def test_refusal_without_earlier_connection_is_inconclusive(watch: Watch) -> None:
     watch.connected()
     watch.presence.follow("orders-2", "127.0.0.2")  # nothing listens on this address
-    end = time.monotonic() + 0.7
-    while time.monotonic() < end:
-        watch.spin()
+    watch.spin_for(0.7)
     assert watch.presence.state == "unknown"
 
 
 def test_silence_is_not_a_refusal(watch: Watch) -> None:
     connection = watch.connected()
     watch.listener.close()
+
     # With a full backlog, the kernel drops new connection attempts.
     full = socket.socket()
     full.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -140,10 +149,9 @@ def test_silence_is_not_a_refusal(watch: Watch) -> None:
         filler.connect_ex((ADDRESS, watch.port))
         fillers.append(filler)
     time.sleep(0.05)
+
     connection.close()
-    end = time.monotonic() + 0.6
-    while time.monotonic() < end:
-        watch.spin()
+    watch.spin_for(0.6)
     assert watch.presence.state == "closed"
     for sock in (full, *fillers):
         sock.close()
@@ -169,11 +177,12 @@ def test_new_primary_resets_presence(watch: Watch) -> None:
 def test_renew_replaces_connection_and_detects_stale_one(watch: Watch) -> None:
     first = watch.connected()
     watch.presence.renew()
-    watch.until(lambda: watch.presence.due() is not None and (watch.presence.due() or 0) > boottime() + SECOND)
+    watch.until(lambda: (watch.presence.due() or 0) > boottime() + SECOND)  # no connection attempt is pending
     second = watch.accept()
     first.settimeout(5)
     assert first.recv(1) == b""  # replaced by the new connection
     assert watch.states == ["connected"]
+
     watch.listener.close()
     watch.presence.renew()
     watch.until(lambda: watch.presence.state == "unknown")  # refused, but no close was seen
@@ -182,6 +191,7 @@ def test_renew_replaces_connection_and_detects_stale_one(watch: Watch) -> None:
 
 @pytest.fixture
 def port() -> Iterator[tuple[selectors.BaseSelector, int]]:
+    """A listening PresencePort, as its selector and its port number."""
     selector = selectors.DefaultSelector()
     with socket.create_server((ADDRESS, 0)) as free:
         number = free.getsockname()[1]
@@ -202,6 +212,7 @@ def connect(selector: selectors.BaseSelector, number: int, source: str) -> socke
 
 
 def is_held(connection: socket.socket) -> bool:
+    """Return whether the other end keeps the connection open."""
     try:
         return connection.recv(1) != b""
     except TimeoutError:
@@ -212,13 +223,18 @@ def is_held(connection: socket.socket) -> bool:
 
 def test_port_limits_connections_and_keeps_newest_of_each_peer(port: tuple[selectors.BaseSelector, int]) -> None:
     selector, number = port
+
+    # A peer that exceeds its own limit loses its oldest connection.
     same_peer = [connect(selector, number, "127.0.0.7") for _ in range(MAX_PER_ADDRESS + 1)]
     assert [is_held(c) for c in same_peer] == [False] + [True] * MAX_PER_ADDRESS
+
+    # At the overall limit, new peers are turned away.
     others = [connect(selector, number, f"127.0.1.{n}") for n in range(1, MAX_CONNECTIONS)]
-    held = sum(1 for key in selector.get_map().values()) - 1
+    held = len(selector.get_map()) - 1  # without the listener
     assert held == MAX_CONNECTIONS
     assert is_held(same_peer[-1])
     assert not is_held(others[-1])
+
     for connection in (*same_peer, *others):
         connection.close()
     for _ in range(MAX_CONNECTIONS):

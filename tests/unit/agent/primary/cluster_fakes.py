@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from matriarch.agent import instance, loop
-from matriarch.agent.clock import MILLISECOND, SECOND
+from matriarch.agent.clock import SECOND
 from matriarch.agent.config import ClusterConfig
 from matriarch.agent.election import candidate, leases, renewals
 from matriarch.agent.election.leases import Leases
@@ -23,6 +23,9 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.herd import QUORUM, A, Api, B, C, Postgres
+
+TWO = replace(QUORUM, voters=(B,))  # the Lease of a cluster with two instances
+TICKS_PER_SECOND = 5
 
 
 class Beats:
@@ -42,7 +45,10 @@ class Beats:
 
 
 class Cluster:
-    """A holds the Lease, B and C are healthy voters; they hear each other, and share a clock."""
+    """A holds the Lease with its server in `role`. B and C are healthy voters. All hear each other, and share a clock.
+
+    `members` is keyed by heartbeat address, which is the instance's number: "1", "2" or "3".
+    """
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, lease: LeaseState, role: ServerRole) -> None:
         self.now = 1000 * SECOND
@@ -50,8 +56,12 @@ class Cluster:
         for module in (candidate, instance, leases, loop, renewals, demotion, promotion):
             monkeypatch.setattr(module, "boottime", lambda: self.now)
         monkeypatch.setattr(renewals, "next_tick", lambda _: asyncio.sleep(0))
-        self.members = {str(i): self._member(m, "standby") for i, m in ((2, B), (3, C)) if m in lease.voters}
-        self.a = self.members["1"] = self._member(A, role)
+        self.members: dict[str, Instance] = {}
+        for address, voter in (("2", B), ("3", C)):
+            if voter in lease.voters:
+                self.members[address] = self._member(voter, "standby")
+        self.a = self._member(A, role)
+        self.members["1"] = self.a
 
     def _member(self, me: Member, role: ServerRole) -> Instance:
         member = Instance(
@@ -80,24 +90,31 @@ class Cluster:
         for member in self.members.values():
             await member.sync_heartbeat()
         tasks = [asyncio.create_task(renewals.keep_renewing(m)) for m in self.members.values()]
-        for _ in range(round(seconds * 5)):
-            self.now += 200 * MILLISECOND
+        for _ in range(round(seconds * TICKS_PER_SECOND)):
+            self.now += SECOND // TICKS_PER_SECOND
             for _ in range(8):  # turns of the event loop: a renewal needs a few
                 await asyncio.sleep(0)
-            packets = [(str(i), out) for i, m in self.members.items() for out in detector(m).tick(self.now)]
-            while packets:
-                sender, out = packets.pop()
-                if (to := self.members.get(out.address)) is not None:
-                    answers = detector(to).receive(out.packet, sender, b"", self.now)
-                    packets += [(out.address, answer) for answer in answers]
+            self._exchange_heartbeats()
         for task in tasks:
             task.cancel()
 
+    def _exchange_heartbeats(self) -> None:
+        """Deliver the packets that are due, and the replies to them."""
+        packets = []
+        for address, member in self.members.items():
+            packets += [(address, outgoing) for outgoing in detector(member).tick(self.now)]
+        while packets:
+            sender, outgoing = packets.pop()
+            receiver = self.members.get(outgoing.address)
+            if receiver is not None:
+                answers = detector(receiver).receive(outgoing.packet, sender, b"", self.now)
+                packets += [(outgoing.address, answer) for answer in answers]
 
-async def hangs(**_: object) -> None: ...
+
+async def hangs(**_: object) -> None:
+    """Stand in for the status query of a server that does not answer, which returns None."""
+
+
 def detector(member: Instance) -> FailureDetector:
     assert isinstance(member.heartbeat, Beats)
     return member.heartbeat.detector
-
-
-TWO = replace(QUORUM, voters=(B,))

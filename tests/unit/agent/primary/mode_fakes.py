@@ -32,6 +32,7 @@ NAMES = (A.instance, B.instance, C.instance)
 START = datetime(2026, 1, 1, tzinfo=UTC)
 QUORUM = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True)
 ALONE = replace(QUORUM, mode="alone", voters=(), k=0)
+WAL_END = 100  # the LSN of the primary and of both replicas
 
 
 class Api:
@@ -44,9 +45,9 @@ class Api:
     def __init__(self, state: LeaseState) -> None:
         self.version = 10
         self.fail: list[str] = []
-        self.late: list[dict[str, Any]] = []
+        self.late: list[dict[str, Any]] = []  # writes in flight, which a test may pass to `land`
         self.down = False
-        self.history: list[LeaseState] = []
+        self.history: list[LeaseState] = []  # every state that was stored
         self._store(
             lease_codec.to_manifest(
                 state, cluster="orders", namespace="prod", renew_time="t0", labels={}, resource_version=""
@@ -86,6 +87,7 @@ class Api:
         return self.object
 
     def land(self, obj: dict[str, Any]) -> None:
+        """Apply a write, or raise Conflict if it is based on an older version."""
         if obj["metadata"].get("resourceVersion") != self.object["metadata"]["resourceVersion"]:
             raise Conflict("changed", status=409, reason="Conflict")
         self._store(obj)
@@ -137,6 +139,8 @@ class Postgres(FakeServer):
 
 
 class FakeSupervisor:
+    """Records whether the fence is armed."""
+
     armed = False
 
     async def arm(self) -> None:
@@ -155,9 +159,8 @@ class Stage:
         self.postgres = Postgres()
         self.guardian = FakeSupervisor()
         names = NAMES[:instances]
-        config = ClusterConfig(
-            1, names, 0 if asynchronous or instances == 1 else 1, required=not asynchronous, asynchronous=asynchronous
-        )
+        synchronous_replicas = 0 if asynchronous or instances == 1 else 1
+        config = ClusterConfig(1, names, synchronous_replicas, required=not asynchronous, asynchronous=asynchronous)
         leases = Leases(self.api, "orders", "prod", {}, keep=lambda _: None)  # type: ignore[arg-type]  # stand-ins
         self.instance = Instance(
             SimpleNamespace(instance="orders-1", cluster="orders", namespace="prod"),  # type: ignore[arg-type]
@@ -174,9 +177,10 @@ class Stage:
             server_role="primary",
             gate=GateState(state="open"),
         )
-        self.instance.postgres.status = SimpleNamespace(flushed_lsn=100, position=WalPosition(1, 100))  # type: ignore[assignment]
+        self.instance.postgres.status = SimpleNamespace(flushed_lsn=WAL_END, position=WalPosition(1, WAL_END))  # type: ignore[assignment]
 
     async def begin(self) -> None:
+        """Start leading: renew the Lease, and arm the fence unless the primary is alone."""
         leases = self.instance.leases
         await leases.read()
         await leases.renew(no_voters=False)
@@ -188,24 +192,26 @@ class Stage:
             await self.instance.arm()
 
     def senders(self) -> list[WalSender]:
+        """Return a WAL sender that has caught up for each replica in the spec."""
         return [
             WalSender(
-                pid=n,
+                pid=pid,
                 role=STREAM_ROLE,
-                application_name=str(m),
+                application_name=str(replica),
                 address="10.0.0.1",
                 state="streaming",
-                sent_lsn=100,
-                flush_lsn=100,
-                replay_lsn=100,
+                sent_lsn=WAL_END,
+                flush_lsn=WAL_END,
+                replay_lsn=WAL_END,
                 slot=None,
                 started=START,
             )
-            for n, m in enumerate((B, C))
-            if self.instance.config is not None and m.instance in self.instance.config.instances
+            for pid, replica in enumerate((B, C))
+            if self.instance.config is not None and replica.instance in self.instance.config.instances
         ]
 
     async def tick(self) -> None:
+        """Reconcile the voters once without back-off, tolerate injected faults, and check the fencing."""
         self.leadership.voters._quorum_retry_at = 0
         with contextlib.suppress(MatriarchError):
             await self.leadership.voters.reconcile(self.senders())
@@ -213,9 +219,10 @@ class Stage:
 
     def check(self) -> None:
         """Assert that fencing matches the current Lease, and every Lease that a late write could produce."""
-        for state in (self.api.state, *(lease_codec.from_manifest(o).state for o in self.live())):
+        late_states = [lease_codec.from_manifest(write).state for write in self.live()]
+        for state in (self.api.state, *late_states):
             heartbeat = self.beats.last
-            if state.mode == "alone" or state.epoch != 5:
+            if state.mode == "alone" or state.epoch != QUORUM.epoch:
                 continue
             assert self.guardian.armed, f"the Lease is in {state.mode} mode, but the fence is not armed"
             assert heartbeat is not None
@@ -224,10 +231,15 @@ class Stage:
 
     def live(self) -> list[dict[str, Any]]:
         """Late writes that can still land."""
-        now = self.api.object["metadata"]["resourceVersion"]
-        return [o for o in self.api.late if o["metadata"].get("resourceVersion") == now]
+        current_version = self.api.object["metadata"]["resourceVersion"]
+        return [
+            late_write
+            for late_write in self.api.late
+            if late_write["metadata"].get("resourceVersion") == current_version
+        ]
 
     async def until(self, mode: str, ticks: int = 60) -> None:
+        """Tick until the Lease is in `mode`, the agent knows it, and the change is complete."""
         for _ in range(ticks):
             if self.api.state.mode == mode and self.instance.lease == self.api.state and self.settled():
                 return
@@ -236,4 +248,5 @@ class Stage:
         raise AssertionError(f"still {self.api.state.mode}")
 
     def settled(self) -> bool:
+        """Return whether the extra fencing rules of a mode change are lifted."""
         return self.instance.fencing.guard_override is None

@@ -12,7 +12,9 @@ from matriarch.postgres.conninfo import STREAM_ROLE
 ADDRESSES = {"orders-1": "192.0.2.1", "orders-2": "192.0.2.2", "orders-3": "192.0.2.3"}
 
 
-class _Peers:
+class FakePeers:
+    """A peer client that gives `response` to every request, and records in `asked` which instances were queried."""
+
     def __init__(self) -> None:
         self.response: dict[str, Any] | Exception = {"lets_in": False}
         self.asked: list[str] = []
@@ -24,11 +26,12 @@ class _Peers:
         return self.response
 
 
-def _sender(name: str, state: str = "streaming") -> Any:
+def fake_sender(name: str, state: str = "streaming") -> Any:
     return SimpleNamespace(role=STREAM_ROLE, state=state, application_name=f"{name}-{'a' * 12}")
 
 
-async def _readable_after(replicas: ReadableReplicas, *senders: Any) -> frozenset[str]:
+async def readable_after(replicas: ReadableReplicas, *senders: Any) -> frozenset[str]:
+    """Return the readable replicas, after the background requests that a first call starts have finished."""
     replicas.readable(senders)
     await asyncio.sleep(0.01)
     return replicas.readable(senders)

@@ -32,7 +32,9 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.mutants import mutated_module
 
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
-CLAIM = 7
+CLAIM = 7  # the timeline that the new primary has claimed
+FORK_LSN = 400
+FIRST_RECORD_LSN = 500  # the first record that the primary wrote in its epoch
 LEASE = LeaseState(
     epoch=9,
     holder=A,
@@ -51,22 +53,24 @@ class World:
 
     timeline: int
     observed: int
-    calls: list[str] = field(default_factory=list)
-    rules: list[str] = field(default_factory=list)
-    confirms: int = 1
+    calls: list[str] = field(default_factory=list)  # to the fake collaborators, in order
+    rules: list[str] = field(default_factory=list)  # each value set for synchronous_standby_names
+    confirms: int = 1  # how many voters have flushed the new timeline
     space: Space = field(default_factory=Space)
-    settled: bool = True
-    running: str = ""
+    settled: bool = True  # whether no earlier write to the Lease can still arrive
+    running: str = ""  # the synchronous_standby_names that PostgreSQL already has
 
     def leadership(self) -> Leadership:
-        return Leadership(self.instance(), record=500)
+        return Leadership(self.instance(), record=FIRST_RECORD_LSN)
 
     def instance(self) -> Any:
+        """Build the fake Instance, which tests inspect as `primary`."""
+
         async def flushed_by(lsn: int, names: list[str], *, fork: int) -> list[str]:
             return names[: self.confirms]
 
-        async def pass_segment() -> None:
-            self.calls.append("segment")
+        async def switch_segment() -> None:
+            self.calls.append("switch segment")
 
         async def poll(**_: object) -> Any:
             self.primary.postgres.status = SimpleNamespace(timeline=self.timeline)
@@ -76,10 +80,10 @@ class World:
             self.calls.append("arm")
 
         async def route_writes_here(epoch: int) -> None:
-            self.calls.append("rw")
+            self.calls.append("route writes")
 
         async def replication(**_: object) -> list[Any]:
-            self.calls.append("round")
+            self.calls.append("poll replicas")
             return []
 
         async def narrow_standby_names(rule: str) -> None:
@@ -99,7 +103,7 @@ class World:
             server=FakeServer(
                 flushed_by=flushed_by,
                 replication=replication,
-                switch_segment=pass_segment,
+                switch_segment=switch_segment,
                 narrow_standby_names=narrow_standby_names,
                 standby_names=standby_names,
             ),
@@ -139,33 +143,37 @@ async def test_commits_wait_only_for_voters_with_the_whole_timeline() -> None:
     await first.try_open_gate()
     assert one_confirms.rules == [render_names(1, [str(B)])]
     assert first.voters.names is None, "the setting is unconfirmed until the next round"
+
     all_voters = render_names(1, [str(B), str(C)])
     leadership = both_confirm.leadership()
     leadership.voters.names = all_voters
     await leadership.try_open_gate()
-    assert (both_confirm.primary.gate.state, both_confirm.rules) == ("open", []), "the setting is already in effect"
+    assert both_confirm.primary.gate.state == "open"
+    assert both_confirm.rules == [], "the setting is already in effect"
 
 
 @pytest.mark.parametrize(
-    ("settled", "running", "rule"),
+    ("settled", "running", "guard", "rule"),
     [
-        (False, render_names(1, [str(B)]), render_names(1, [str(B)])),
-        (True, render_names(1, [str(B)]), render_names(1, [str(B), str(C)])),
-        (False, render_names(2, [str(B), str(C)]), render_names(2, [str(B), str(C)])),
-        (False, "", render_names(1, [str(B), str(C)])),
+        pytest.param(False, render_names(1, [str(B)]), Guard((B,), 1), render_names(1, [str(B)]), id="removal pending"),
+        pytest.param(True, render_names(1, [str(B)]), None, render_names(1, [str(B), str(C)]), id="no write pending"),
+        pytest.param(
+            False,
+            render_names(2, [str(B), str(C)]),
+            Guard((B, C), 2),
+            render_names(2, [str(B), str(C)]),
+            id="higher k pending",
+        ),
+        pytest.param(False, "", None, render_names(1, [str(B), str(C)]), id="no standby names yet"),
     ],
 )
-async def test_voter_with_pending_removal_cannot_acknowledge_commits(settled: bool, running: str, rule: str) -> None:
+async def test_voter_with_pending_removal_cannot_acknowledge_commits(
+    settled: bool, running: str, guard: Guard | None, rule: str
+) -> None:
     """The agent restarted while PostgreSQL kept running, and has not yet written to the API server."""
     world = World(timeline=CLAIM, observed=CLAIM, confirms=2, settled=settled, running=running)
     leadership = world.leadership()
     await leadership.voters.adopt()
-    if settled or not running:
-        guard = None
-    elif "ANY 2" in running:
-        guard = Guard((B, C), 2)
-    else:
-        guard = Guard((B,), 1)
     assert world.primary.fencing.guard_override == guard
     await leadership.try_open_gate()
     assert world.primary.gate.state == "open"
@@ -189,20 +197,18 @@ async def test_gate_stays_closed_until_current_config_is_read() -> None:
 async def test_gate_stays_closed_on_unclaimed_timeline() -> None:
     world = World(timeline=CLAIM + 1, observed=CLAIM - 1)
     await world.leadership().try_open_gate()
-    assert (world.primary.gate.state, world.primary.gate.reason) == (
-        "closed",
-        "PostgreSQL is on timeline 8, but timeline 7 was claimed",
-    )
+    assert world.primary.gate.state == "closed"
+    assert world.primary.gate.reason == "PostgreSQL is on timeline 8, but timeline 7 was claimed"
 
 
 async def test_opening_gate_routes_writes_and_defers_other_work() -> None:
     world = World(timeline=CLAIM, observed=CLAIM)
     leadership = world.leadership()
     await leadership.try_open_gate()
-    assert world.calls == ["arm", "rw"]
+    assert world.calls == ["arm", "route writes"]
     pause = await leadership.tick()
     assert 0 < pause <= primary_leadership.CLIENTS_FIRST / SECOND
-    assert world.calls == ["arm", "rw"]
+    assert world.calls == ["arm", "route writes"]
 
 
 async def test_gate_opens_before_any_call_that_waits_for_api_server(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -235,6 +241,7 @@ async def test_failing_bootstrap_runs_after_gate_opens_and_backs_off(
         attempts.append(now)
         raise Unavailable("permission denied")
 
+    # Disable all of the primary's duties except the bootstrap, which fails.
     leadership = world.leadership()
     leadership.voters.consumers = None
     for duty in (
@@ -251,8 +258,13 @@ async def test_failing_bootstrap_runs_after_gate_opens_and_backs_off(
     monkeypatch.setattr(leadership, "_bootstrap", fails)
     world.primary.server.bootstrap.grant_connect = noop
     world.primary.routing.forget_labels = lambda: None
+
+    # It is not attempted while the gate is closed.
     await leadership.tick()
-    assert (world.primary.gate.state, attempts) == ("closed", [])
+    assert world.primary.gate.state == "closed"
+    assert attempts == []
+
+    # With the gate open, 60 ticks in 12 seconds make only a few attempts.
     world.confirms = 1
     await leadership.try_open_gate()
     for _ in range(60):
@@ -262,7 +274,7 @@ async def test_failing_bootstrap_runs_after_gate_opens_and_backs_off(
     assert 2 <= len(attempts) <= 3
 
 
-@pytest.mark.parametrize(("state", "calls"), [("ok", ["segment"]), ("full", []), ("low", [])])
+@pytest.mark.parametrize(("state", "calls"), [("ok", ["switch segment"]), ("full", []), ("low", [])])
 async def test_no_segment_switch_without_free_space(state: State, calls: list[str]) -> None:
     """A segment switch may wake a voter that the primary waits for, but crashes PostgreSQL on a full volume."""
     world = World(timeline=CLAIM, observed=CLAIM, confirms=0, space=Space(1 << 30, 19 << 20, state=state))
@@ -277,14 +289,14 @@ async def test_empty_names_mutant_survives_opening_the_gate(monkeypatch: pytest.
     monkeypatch.setattr(voters.Voters, "wanted_names", mutated_module(voters, "empty-names").Voters.wanted_names)
     world = World(timeline=CLAIM, observed=CLAIM)
     both = render_names(1, [str(B), str(C)])
-    await Leadership(world.instance(), record=500, fork=400, names=both).try_open_gate()
+    await Leadership(world.instance(), record=FIRST_RECORD_LSN, fork=FORK_LSN, names=both).try_open_gate()
     assert world.rules == [""]
 
 
 async def test_voters_are_asked_for_this_epochs_first_record_and_all_since_the_fork() -> None:
     world = World(timeline=CLAIM, observed=CLAIM)
     requests = []
-    leadership = Leadership(world.instance(), record=500, fork=400)
+    leadership = Leadership(world.instance(), record=FIRST_RECORD_LSN, fork=FORK_LSN)
 
     async def flushed_by(lsn: int, names: list[str], *, fork: int) -> list[str]:
         requests.append((lsn, fork))
@@ -292,7 +304,7 @@ async def test_voters_are_asked_for_this_epochs_first_record_and_all_since_the_f
 
     world.primary.server.quorum.flushed_by = flushed_by
     await leadership.try_open_gate()
-    assert requests == [(500, 400)]
+    assert requests == [(FIRST_RECORD_LSN, FORK_LSN)]
 
 
 async def test_gate_waits_for_lease_of_previous_primary() -> None:
@@ -300,10 +312,8 @@ async def test_gate_waits_for_lease_of_previous_primary() -> None:
     leadership = world.leadership()
     leadership.gate_not_before = boottime() + 60 * SECOND
     await leadership.try_open_gate()
-    assert (world.primary.gate.state, world.primary.gate.reason) == (
-        "closed",
-        "the previous primary's lease has not expired yet",
-    )
+    assert world.primary.gate.state == "closed"
+    assert world.primary.gate.reason == "the previous primary's lease has not expired yet"
     leadership.gate_not_before = 0
     await leadership.try_open_gate()
     assert world.primary.gate.state == "open"

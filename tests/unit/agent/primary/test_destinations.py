@@ -15,7 +15,7 @@ from matriarch.agent.primary.destinations import ReadableReplicas
 from matriarch.agent.primary.routing import EPOCH, LED_BEFORE, Routing, Superseded, endpoints
 from matriarch.common.errors import Unavailable
 from matriarch.decide.instance.routing import PROXY_IDLE_AFTER
-from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _readable_after, _sender
+from tests.unit.agent.primary.peer_fakes import ADDRESSES, FakePeers, fake_sender, readable_after
 from tests.unit.support.agent_fakes import FakeInstance
 
 
@@ -29,47 +29,47 @@ def _routing(pod_ip: str = "192.0.2.1", kube: Any = None) -> Routing:
 
 
 @pytest.fixture
-def peers() -> _Peers:
-    return _Peers()
+def peers() -> FakePeers:
+    return FakePeers()
 
 
-def _readers(peers: _Peers) -> ReadableReplicas:
+def _readers(peers: FakePeers) -> ReadableReplicas:
     config = SimpleNamespace(instances=("orders-1", "orders-2", "orders-3", "orders-4"), delays={"orders-3": 60})
     instance = FakeInstance(config=config, addresses=ADDRESSES, peers=peers, is_frozen=lambda _: False)
     return ReadableReplicas(instance)  # type: ignore[arg-type]
 
 
-async def test_only_streaming_replicas_that_accept_clients_are_readable(peers: _Peers) -> None:
+async def test_only_streaming_replicas_that_accept_clients_are_readable(peers: FakePeers) -> None:
     peers.response = {"lets_in": True}
     replicas = _readers(peers)
-    delayed, no_address = _sender("orders-3"), _sender("orders-4")
-    assert await _readable_after(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
-    assert await _readable_after(replicas, _sender("orders-2"), delayed, no_address) == {"orders-2"}
+    delayed, no_address = fake_sender("orders-3"), fake_sender("orders-4")
+    assert await readable_after(replicas, fake_sender("orders-2"), delayed, no_address) == {"orders-2"}
+    assert await readable_after(replicas, fake_sender("orders-2"), delayed, no_address) == {"orders-2"}
     assert peers.asked == ["orders-2"], "once for each stream"
-    assert replicas.readable([_sender("orders-2", "catchup")]) == frozenset()
+    assert replicas.readable([fake_sender("orders-2", "catchup")]) == frozenset()
     peers.response = {"lets_in": False}
-    assert await _readable_after(replicas, _sender("orders-2")) == frozenset(), "its server was started again"
+    assert await readable_after(replicas, fake_sender("orders-2")) == frozenset(), "its server was started again"
 
 
 @pytest.mark.parametrize("later", [{"lets_in": True}, {}])
 async def test_replica_with_closed_gate_is_asked_again(
-    peers: _Peers, later: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+    peers: FakePeers, later: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(destinations, "ASK_INTERVAL", 0)
     replicas = _readers(peers)
     for reply in ({"lets_in": False}, Unavailable("no answer")):
         peers.response = reply
-        assert await _readable_after(replicas, _sender("orders-2")) == frozenset()
+        assert await readable_after(replicas, fake_sender("orders-2")) == frozenset()
     await asyncio.sleep(0.01)
     peers.response = later
-    assert await _readable_after(replicas, _sender("orders-2")) == {"orders-2"}
+    assert await readable_after(replicas, fake_sender("orders-2")) == {"orders-2"}
 
 
-async def test_a_new_stream_does_not_wait_for_the_next_round(peers: _Peers) -> None:
+async def test_a_new_stream_does_not_wait_for_the_next_round(peers: FakePeers) -> None:
     replicas = _readers(peers)
-    assert await _readable_after(replicas, _sender("orders-2")) == frozenset()
+    assert await readable_after(replicas, fake_sender("orders-2")) == frozenset()
     peers.response = {"lets_in": True}
-    assert await _readable_after(replicas, _sender("orders-2"), _sender("orders-1")) == {"orders-1", "orders-2"}
+    assert await readable_after(replicas, fake_sender("orders-2"), fake_sender("orders-1")) == {"orders-1", "orders-2"}
 
 
 def test_a_pod_knows_when_the_write_service_left_it() -> None:
@@ -162,9 +162,9 @@ async def test_wait_for_kube_proxy_times_out() -> None:
     ("status", "readers"), [({}, set()), ({"indexes": "unaffected"}, set()), ({"indexes": "current"}, {"orders-2"})]
 )
 async def test_after_a_rebuild_only_replicas_with_the_same_icu_serve_reads(
-    peers: _Peers, status: dict[str, str], readers: set[str]
+    peers: FakePeers, status: dict[str, str], readers: set[str]
 ) -> None:
     peers.response = {"lets_in": True, **status}
     replicas = _readers(peers)
     replicas._instance.collations.rebuilt = True
-    assert await _readable_after(replicas, _sender("orders-2")) == readers
+    assert await readable_after(replicas, fake_sender("orders-2")) == readers

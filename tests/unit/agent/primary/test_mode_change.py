@@ -22,7 +22,7 @@ from matriarch.decide.ha.voters import VoterChange
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.standby_names import render_names
 from matriarch.postgres.timeline import WalPosition
-from tests.unit.agent.primary.mode_fakes import ALONE, NAMES, QUORUM, Api, B, C, Stage
+from tests.unit.agent.primary.mode_fakes import ALONE, NAMES, QUORUM, WAL_END, Api, B, C, Stage
 
 ASYNC = replace(QUORUM, mode="async", k=0)
 
@@ -45,12 +45,12 @@ async def test_voter_with_possible_gap_at_fork_cannot_acknowledge_commits(
     flushed = SEGMENT_SIZE + 100
     stage.leadership.voters.record = fork + 50
     stage.leadership.voters.fork = fork
-    caught_up = [replace(s, sent_lsn=flushed, flush_lsn=flushed, replay_lsn=flushed) for s in stage.senders()]
+    caught_up = [replace(sender, sent_lsn=flushed, flush_lsn=flushed, replay_lsn=flushed) for sender in stage.senders()]
     gap = [caught_up[0], replace(caught_up[1], replay_lsn=fork)]
-    for senders, named in ((gap, [B]), (caught_up, [B, C]), (gap, [B, C])):  # a gapless voter stays gapless
+    for senders, expected_voters in ((gap, [B]), (caught_up, [B, C]), (gap, [B, C])):  # a gapless voter stays gapless
         monkeypatch.setattr(stage, "senders", lambda senders=senders: senders)
         await stage.tick()
-        assert stage.postgres.names[-1] == render_names(1, map(str, named))
+        assert stage.postgres.names[-1] == render_names(1, map(str, expected_voters))
 
 
 INITIAL_STATES = [pytest.param(ALONE, id="alone"), pytest.param(QUORUM, id="quorum")]
@@ -65,7 +65,7 @@ async def test_change_to_async_survives_write_faults(initial: LeaseState, fault:
     await stage.until("async")
     await stage.tick()
     assert stage.postgres.names[-1] == ""
-    assert stage.api.state.wal == WalPosition(1, 100)
+    assert stage.api.state.wal == WalPosition(1, WAL_END)
     assert stage.beats.last is not None
     assert (stage.beats.last.k, stage.beats.last.by_lease) == (0, True)
 
@@ -75,6 +75,7 @@ async def test_change_to_async_survives_write_faults(initial: LeaseState, fault:
 async def test_change_to_quorum_survives_failure_at_any_step(initial: LeaseState, step: str) -> None:
     stage = Stage(initial, asynchronous=False)
     await stage.begin()
+
     stage.postgres.fail = step
     for _ in range(8):
         await stage.tick()
@@ -83,6 +84,8 @@ async def test_change_to_quorum_survives_failure_at_any_step(initial: LeaseState
         assert stage.api.state.mode == initial.mode, "the mode changes only after every step succeeded"
         assert stage.guardian.armed == (initial.mode == "async"), "no election is possible in alone mode"
         stage.postgres.fail = ""
+
+    # Once no step fails, the change completes.
     await stage.until("quorum")
     await stage.tick()
     assert stage.postgres.names[-1].startswith("ANY 1 (")
@@ -101,12 +104,13 @@ async def test_primary_partitioned_during_change_to_quorum_has_fencing_deadline(
     await stage.begin()
     original = stage.api.replace
 
-    async def cut(obj: dict[str, Any], **more: object) -> dict[str, Any]:
+    async def cut_off_at_quorum_write(obj: dict[str, Any], **more: object) -> dict[str, Any]:
         if lease_codec.from_manifest(obj).state.mode == "quorum":
             stage.api.fail = ["cut"]
         return await original(obj, **more)
 
-    monkeypatch.setattr(stage.api, "replace", cut)
+    # During the partition, the write may still be applied, so the primary has a deadline.
+    monkeypatch.setattr(stage.api, "replace", cut_off_at_quorum_write)
     for _ in range(2):
         await stage.tick()  # also checks the writes in flight
         assert stage.live()
@@ -114,6 +118,8 @@ async def test_primary_partitioned_during_change_to_quorum_has_fencing_deadline(
         assert stage.instance.lease.mode == "alone"
         assert stage.beats.view.deadline is not None
         assert stage.beats.view.deadline <= boottime() + deadlines.ASYNC_FENCE
+
+    # The partition ends. The write either arrives, or a newer one invalidates it.
     monkeypatch.setattr(stage.api, "replace", original)
     stage.api.down = False
     if lands:
@@ -133,10 +139,14 @@ async def test_primary_disarms_fence_when_it_learns_of_alone_mode_late() -> None
     stage = Stage(QUORUM, asynchronous=False, instances=1)
     await stage.begin()
     assert stage.guardian.armed
+
+    # The write of alone mode is in flight when the API server becomes unreachable.
     stage.api.fail = ["cut"]
     await stage.tick()
     (late,) = stage.live()
     assert lease_codec.from_manifest(late).state.mode == "alone"
+
+    # It is applied later, and the primary reads it.
     stage.api.down = False
     stage.api.land(late)
     await stage.instance.leases.read()
@@ -152,9 +162,11 @@ async def test_reverted_mode_change_leaves_no_write_in_flight() -> None:
     """
     stage = Stage(ALONE, asynchronous=True)
     await stage.begin()
-    stage.api.fail = ["", "late", "late", "late", "late", "late", "late", "late"]
+    stage.api.fail = ["", *["late"] * 7]  # the first write succeeds, and the next ones are delayed
     await stage.tick()
     assert stage.live(), "it may land at any time"
+
+    # Revert the spec to a single instance.
     stage.api.fail = []
     stage.leadership.voters.names = ""  # nothing else is to be written
     config = stage.instance.config
@@ -198,6 +210,8 @@ async def test_voter_with_pending_removal_does_not_extend_deadline() -> None:
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
     stage.leadership.voters.gapless = {B, C}
+
+    # The removal of C has an unknown outcome. The heartbeat already ignores C.
     stage.api.fail = ["cut"]
     lease = stage.instance.lease
     assert lease is not None
@@ -205,6 +219,8 @@ async def test_voter_with_pending_removal_does_not_extend_deadline() -> None:
         await stage.leadership.voters._apply_change(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
     assert stage.beats.last is not None
     assert stage.beats.last.voters == (B,)
+
+    # The removal arrives, and the temporary rule is lifted.
     stage.api.down = False
     for late in stage.api.late:
         stage.api.land(late)
@@ -223,19 +239,21 @@ async def test_no_voter_change_starts_during_api_server_outage(monkeypatch: pyte
     stage = Stage(QUORUM, asynchronous=False)
     await stage.begin()
     await stage.tick()
-    both = render_names(1, [str(B), str(C)])
-    assert stage.postgres.names[-1] == both
+    both_voters = render_names(1, [str(B), str(C)])
+    assert stage.postgres.names[-1] == both_voters
+
+    # The API server fails, and C has been absent for long enough to be removed.
     stage.api.down = True
     if not known:  # the renewal finds out
         monkeypatch.setattr(Api, "is_unavailable", False)
-    alone = stage.senders()[:1]
-    monkeypatch.setattr(stage, "senders", lambda: alone)
+    only_b = stage.senders()[:1]
+    monkeypatch.setattr(stage, "senders", lambda: only_b)
     stage.leadership.voters._absent_since = {C: boottime() - 20_000 * MILLISECOND}
     for _ in range(3):
         await stage.tick()
     assert stage.instance.leases.settled
     assert stage.instance.fencing.guard_override is None
-    assert stage.postgres.names[-1] == both
+    assert stage.postgres.names[-1] == both_voters
 
 
 async def test_narrowed_standby_names_are_widened_without_api_server() -> None:
@@ -251,16 +269,32 @@ async def test_narrowed_standby_names_are_widened_without_api_server() -> None:
 async def test_the_barrier_covers_the_sender_of_a_voter_that_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
     """That WAL sender briefly keeps the old standby names, and could release a commit that only its voter has."""
     stage = Stage(QUORUM, asynchronous=False)
-    passed = []
+    barriers = []
     await stage.begin()
     stage.leadership.voters.gapless = {B, C}
 
     async def barrier(voters: list[str], k: int, *, also: Collection[str] = (), **_: object) -> None:
-        passed.append((voters, k, set(also), stage.postgres.names[-1], stage.api.state.voters))
+        barriers.append(
+            {
+                "voters": voters,
+                "k": k,
+                "senders": set(also),
+                "standby names": stage.postgres.names[-1],
+                "voters in the Lease": stage.api.state.voters,
+            }
+        )
 
     monkeypatch.setattr(stage.postgres, "barrier", barrier)
     lease = stage.instance.lease
     assert lease is not None
     await stage.leadership.voters._apply_change(lease, VoterChange("remove", "quorum", (B,), 1, "gone"))
-    assert passed == [([str(B)], 1, {str(B), str(C)}, render_names(1, [str(B)]), (B, C))]
+    assert barriers == [
+        {
+            "voters": [str(B)],
+            "k": 1,
+            "senders": {str(B), str(C)},
+            "standby names": render_names(1, [str(B)]),
+            "voters in the Lease": (B, C),
+        }
+    ]
     assert stage.api.state.voters == (B,)

@@ -27,6 +27,8 @@ from tests.unit.agent.primary.cluster_fakes import TWO, Cluster
 from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import QUORUM, A, B, Postgres
 
+RESTART_SECONDS = RESTART_TIMEOUT / SECOND
+
 
 @pytest.mark.parametrize("lease", [pytest.param(QUORUM, id="three instances"), pytest.param(TWO, id="two instances")])
 @pytest.mark.parametrize("role", ["stopped", "starting", "standby"])
@@ -35,7 +37,7 @@ async def test_primary_that_does_not_start_allows_an_election(
 ) -> None:
     """Covers an unreadable pg_control, a hung or slow start, and a winner that hangs before its promotion."""
     cluster = Cluster(monkeypatch, lease, role)
-    await cluster.live(RESTART_TIMEOUT / SECOND - 1)
+    await cluster.live(RESTART_SECONDS - 1)
     assert not should_start_election(cluster.members["2"]).yes, "a start may take a while"
     await cluster.live(4)
     assert should_start_election(cluster.members["2"]).yes
@@ -43,7 +45,7 @@ async def test_primary_that_does_not_start_allows_an_election(
 
 async def test_primary_resumes_if_no_other_instance_was_elected(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(monkeypatch, QUORUM, "starting")
-    await cluster.live(RESTART_TIMEOUT / SECOND + 3)
+    await cluster.live(RESTART_SECONDS + 3)
     cluster.a.server_role = "primary"  # the recovery ended
     await cluster.live(2)
     assert not should_start_election(cluster.members["2"]).yes
@@ -59,13 +61,13 @@ async def test_winner_keeps_leadership_while_replay_advances(monkeypatch: pytest
         return SimpleNamespace(replayed_lsn=next(replayed))
 
     monkeypatch.setattr(cluster.a.server, "status", status)
-    await cluster.live(3 * RESTART_TIMEOUT / SECOND)
+    await cluster.live(3 * RESTART_SECONDS)
     assert not should_start_election(cluster.members["2"]).yes
 
 
 async def test_primary_suspended_for_restore_resumes_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = Cluster(monkeypatch, suspended(QUORUM, "r1"), "stopped")
-    await cluster.live(1.5 * RESTART_TIMEOUT / SECOND)
+    await cluster.live(1.5 * RESTART_SECONDS)
     cluster.a.leases.state = QUORUM
     assert not cluster.a.yields_leadership
 
@@ -76,16 +78,18 @@ async def test_restarted_agent_stops_heartbeats_if_server_hangs(
     """The heartbeat process keeps the previous agent's state until the new agent replaces it."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
     await cluster.live(1)
+
+    # The new agent knows nothing about the server, and has sent no state yet.
     cluster.a.server_role = "starting"
     cluster.a.postgres.status = None
     cluster.a._sent = None
-    await cluster.live(RESTART_TIMEOUT / SECOND - 1)
+    await cluster.live(RESTART_SECONDS - 1)
     assert not should_start_election(cluster.members["2"]).yes
     await cluster.live(4)
     assert should_start_election(cluster.members["2"]).yes
 
 
-class Crashed(Postgres):
+class CrashedPostgres(Postgres):
     """The data of a primary, and no process."""
 
     def postmaster(self) -> None: ...
@@ -105,22 +109,28 @@ async def test_primary_restarts_after_crash_during_api_server_outage(
 ) -> None:
     """No election is possible, so fencing would stop all writes until the API server returns."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
-    a = cluster.a
+    primary = cluster.a
     calls = []
-    a.postgres.started_as_primary, a.election.promised, a.server = True, 5, Crashed(100)  # type: ignore[assignment]
+    primary.postgres.started_as_primary = True
+    primary.election.promised = QUORUM.epoch
+    primary.server = CrashedPostgres(100)  # type: ignore[assignment]
 
     async def kill_others(_: float) -> bool:
         return True
 
     async def disarm() -> None: ...
 
-    a.supervisor = SimpleNamespace(kill_others=kill_others, disarm=disarm)  # type: ignore[assignment]
+    primary.supervisor = SimpleNamespace(kill_others=kill_others, disarm=disarm)  # type: ignore[assignment]
     await cluster.live(12)
+
+    # PostgreSQL crashes during the outage, and the agent does not fence itself.
     cluster.api.down = True
-    await demotion.handle_postgres_exit(a, 9)
-    assert (a.server_role, a.fencing.fenced_epoch) == ("stopped", 0)
+    await demotion.handle_postgres_exit(primary, 9)
+    assert (primary.server_role, primary.fencing.fenced_epoch) == ("stopped", 0)
+
+    # Its next step restarts the primary.
     await cluster.live(1)
-    agent = Loop(a)
+    agent = Loop(primary)
 
     async def start_primary() -> float:
         calls.append("start-primary")
@@ -136,10 +146,10 @@ async def test_leaving_instance_is_not_treated_as_single(
     monkeypatch: pytest.MonkeyPatch, desired: Member, single: bool
 ) -> None:
     """It would start from its local copy of the Lease, although the remaining instance may have been elected."""
-    a = Cluster(monkeypatch, replace(QUORUM, mode="alone", voters=(), k=0), "stopped").a
-    a.server = Crashed(100)  # type: ignore[assignment]
-    a.config = ClusterConfig(1, (desired.instance,), 0, required=True)
-    assert (await Loop(a)._facts()).single == single
+    primary = Cluster(monkeypatch, replace(QUORUM, mode="alone", voters=(), k=0), "stopped").a
+    primary.server = CrashedPostgres(100)  # type: ignore[assignment]
+    primary.config = ClusterConfig(1, (desired.instance,), 0, required=True)
+    assert (await Loop(primary)._facts()).single == single
 
 
 @pytest.mark.parametrize("transition", ["start", "promotion"])
@@ -149,14 +159,14 @@ async def test_heartbeats_resume_when_postgresql_becomes_primary_again(
     """Writing the fence timed out and no election followed. Without heartbeat replies the gate could never open."""
     lease = replace(QUORUM, promoting=Promotion(2, 1, 100))
     cluster = Cluster(monkeypatch, lease, "stopped" if transition == "start" else "standby")
-    a = cluster.a
+    primary = cluster.a
     holder = Holder(cluster.a)
-    a.fencing.heartbeats_stopped = True
+    primary.fencing.heartbeats_stopped = True
 
     async def succeed(*_: object, **__: object) -> Any:
         return SimpleNamespace(timeline=2, switch_lsn=100)
 
-    a.server = FakeServer(  # type: ignore[assignment]
+    primary.server = FakeServer(  # type: ignore[assignment]
         start_primary=succeed,
         promote=succeed,
         summarizer_failed=succeed,
@@ -165,30 +175,31 @@ async def test_heartbeats_resume_when_postgresql_becomes_primary_again(
         end_client_sessions=succeed,
         write_record=succeed,
     )
-    a.routing = SimpleNamespace(route_writes_here=succeed)  # type: ignore[assignment]
+    primary.routing = SimpleNamespace(route_writes_here=succeed)  # type: ignore[assignment]
     monkeypatch.setattr(settings, "apply_config", succeed)
     monkeypatch.setattr(promotion, "apply_config", succeed)
     monkeypatch.setattr(promotion, "Leadership", lambda *_: SimpleNamespace(open_gate_promptly=succeed))
     monkeypatch.setattr(holder, "lead", succeed)
+
     await (holder.start_primary() if transition == "start" else holder.promote())
-    assert a.server_role == "primary"
+    assert primary.server_role == "primary"
     await cluster.live(1)
-    assert a.responsive_voters(SECOND) == 2
+    assert primary.responsive_voters(SECOND) == 2
 
 
 async def test_heartbeats_stop_before_processes_exit_on_hung_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """The processes exit only when the disk responds, and no election starts while heartbeats continue."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
-    a = cluster.a
-    disk = threading.Event()
-    ended = asyncio.Event()
+    primary = cluster.a
+    disk_responds = threading.Event()
+    processes_exited = asyncio.Event()
 
     async def kill_others(_: float) -> bool:
-        await ended.wait()
+        await processes_exited.wait()
         return False
 
-    a.supervisor = SimpleNamespace(kill_others=kill_others)  # type: ignore[assignment]
-    a.files = SimpleNamespace(write_fenced=lambda _: disk.wait(30))  # type: ignore[assignment]
+    primary.supervisor = SimpleNamespace(kill_others=kill_others)  # type: ignore[assignment]
+    primary.files = SimpleNamespace(write_fenced=lambda _: disk_responds.wait(30))  # type: ignore[assignment]
     await cluster.live(1)
     synced = asyncio.Event()
     real_sync = Instance.sync_heartbeat
@@ -198,23 +209,27 @@ async def test_heartbeats_stop_before_processes_exit_on_hung_disk(monkeypatch: p
         return await real_sync(instance)
 
     monkeypatch.setattr(Instance, "sync_heartbeat", sync_beats)
-    fencing = asyncio.create_task(demotion.fence(a, "PostgreSQL does not commit any more"))
+
+    # Heartbeats stop while the fencing is still blocked.
+    fencing = asyncio.create_task(demotion.fence(primary, "PostgreSQL does not commit any more"))
     try:
         await asyncio.wait_for(synced.wait(), 10)
-        assert a._heartbeat_role() == "none"
+        assert primary._heartbeat_role() == "none"
         assert not fencing.done()
     finally:
-        disk.set()
-        ended.set()
+        disk_responds.set()
+        processes_exited.set()
+
+    # The fencing fails, and is not announced.
     with pytest.raises(MatriarchError, match="cannot write the fence"):
         await fencing
-    assert a.fencing.fenced_epoch == 0
+    assert primary.fencing.fenced_epoch == 0
 
 
 async def test_restarted_agent_fences_when_adopted_primary_exits(monkeypatch: pytest.MonkeyPatch) -> None:
     """An election must follow even though this agent did not start PostgreSQL."""
     cluster = Cluster(monkeypatch, QUORUM, "primary")
-    a = cluster.a
+    primary = cluster.a
     holder = Holder(cluster.a)
     reasons = []
 
@@ -224,27 +239,29 @@ async def test_restarted_agent_fences_when_adopted_primary_exits(monkeypatch: py
     async def fence(_: Instance, reason: str) -> None:
         reasons.append(reason)
 
-    a.server = FakeServer(write_record=noop, history=noop)  # type: ignore[assignment]
+    primary.server = FakeServer(write_record=noop, history=noop)  # type: ignore[assignment]
     monkeypatch.setattr(Instance, "poll_postgres", noop)
     monkeypatch.setattr(
         promotion, "Leadership", lambda *_: SimpleNamespace(tick=noop, voters=SimpleNamespace(adopt=noop))
     )
     monkeypatch.setattr(demotion, "fence", fence)
+
     await cluster.live(1)
     await holder.lead()
-    await demotion.handle_postgres_exit(a, 9)
+    await demotion.handle_postgres_exit(primary, 9)
     assert reasons == ["PostgreSQL exited with status 9"]
 
 
 async def test_fencing_is_not_announced_while_processes_remain(monkeypatch: pytest.MonkeyPatch) -> None:
     """A new primary would accept clients immediately, while old sessions could still read."""
-    a = Cluster(monkeypatch, QUORUM, "primary").a
+    primary = Cluster(monkeypatch, QUORUM, "primary").a
 
     async def kill_others(_: float) -> bool:
         return False
 
-    a.supervisor = SimpleNamespace(kill_others=kill_others)  # type: ignore[assignment]
-    a.files = SimpleNamespace(write_fenced=lambda _: None)  # type: ignore[assignment]
+    primary.supervisor = SimpleNamespace(kill_others=kill_others)  # type: ignore[assignment]
+    primary.files = SimpleNamespace(write_fenced=lambda _: None)  # type: ignore[assignment]
     with pytest.raises(MatriarchError, match="PostgreSQL cannot be killed"):
-        await demotion.fence(a, "it hangs")
-    assert (a.fencing.fenced_epoch, a._heartbeat_role()) == (0, "none")
+        await demotion.fence(primary, "it hangs")
+    assert primary.fencing.fenced_epoch == 0
+    assert primary._heartbeat_role() == "none"

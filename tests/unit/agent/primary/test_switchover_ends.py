@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -21,12 +22,17 @@ from matriarch.resources.pod import GRACE
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import QUORUM, B
 
+# Seconds that must remain for the other steps of a switchover.
+GRACE_MARGIN = 40
+CONTROLLER_MARGIN = 120
+
+
+async def noop(*_: object, **__: object) -> None: ...
+
 
 @pytest.fixture(autouse=True)
 def target_keeps_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def at_once(*_: object) -> None: ...
-
-    monkeypatch.setattr(demotion, "await_replay", at_once)
+    monkeypatch.setattr(demotion, "await_replay", noop)
 
 
 @pytest.mark.parametrize(
@@ -44,9 +50,7 @@ async def test_any_error_aborts_the_switchover(
     async def checkpoint(**_: object) -> None:
         raise error
 
-    async def resume(_: object) -> None: ...
-
-    monkeypatch.setattr(poolers, "resume", resume)
+    monkeypatch.setattr(poolers, "resume", noop)
     instance: Any = FakeInstance(
         lease=QUORUM,
         primary=PrimaryState(switchover={}),
@@ -67,16 +71,15 @@ async def test_slow_checkpoint_aborts_switchover_unless_pod_is_terminating(
     continued: list[bool] = []
 
     async def checkpoint(*, timeout: float, **_: object) -> None:
-        assert (timeout + demotion.STOP_WAIT < GRACE - 40) is pod_ends
+        fits_grace_period = timeout + demotion.STOP_WAIT < GRACE - GRACE_MARGIN
+        assert fits_grace_period is pod_ends
         raise Unavailable("no answer")
 
     async def wait_until_idle(**_: object) -> None:
         continued.append(True)
         raise Unavailable("that is enough for a test")
 
-    async def resume(_: object) -> None: ...
-
-    monkeypatch.setattr(poolers, "resume", resume)
+    monkeypatch.setattr(poolers, "resume", noop)
     instance: Any = FakeInstance(
         lease=QUORUM,
         primary=PrimaryState(switchover={}),
@@ -94,9 +97,7 @@ async def test_switchover_aborts_before_a_shutdown_that_would_time_out(monkeypat
     async def checkpoint(**_: object) -> None:
         await asyncio.sleep(0.01)
 
-    async def resume(_: object) -> None: ...
-
-    monkeypatch.setattr(poolers, "resume", resume)
+    monkeypatch.setattr(poolers, "resume", noop)
     monkeypatch.setattr(demotion, "STOP_WAIT", 0.001)
     instance: Any = FakeInstance(
         lease=QUORUM, server=FakeServer(checkpoint=checkpoint), server_role="primary", wake_loop=lambda: None
@@ -107,13 +108,11 @@ async def test_switchover_aborts_before_a_shutdown_that_would_time_out(monkeypat
 
 
 def test_controller_waits_for_the_checkpoints_of_a_switchover() -> None:
-    assert RUNNING_TIMEOUT.total_seconds() > demotion.FLUSH_WAIT + 120
+    assert RUNNING_TIMEOUT.total_seconds() > demotion.FLUSH_WAIT + CONTROLLER_MARGIN
 
 
 async def test_postgresql_is_not_stopped_if_api_server_becomes_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     """No replica could take over, and this instance could not resume because it would be fenced."""
-
-    async def done(*_: object, **__: object) -> None: ...
 
     async def read(**_: object) -> None:
         raise Unavailable("the API server does not answer")
@@ -130,16 +129,16 @@ async def test_postgresql_is_not_stopped_if_api_server_becomes_unavailable(monke
         (switchover_routing, "route_to_target"),
         (demotion, "check_switchover_target"),
     ):
-        monkeypatch.setattr(module, name, done)
+        monkeypatch.setattr(module, name, noop)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(demotion, "_fast_stop", stop)
     instance: Any = FakeInstance(
         lease=QUORUM,
         primary=PrimaryState(switchover={}),
-        server=FakeServer(checkpoint=done),
+        server=FakeServer(checkpoint=noop),
         server_role="primary",
         wake_loop=lambda: None,
-        routing=SimpleNamespace(wait_until_idle=done),
+        routing=SimpleNamespace(wait_until_idle=noop),
         leases=SimpleNamespace(read=read),
         control=asyncio.Lock(),
         is_holder=True,
@@ -153,8 +152,6 @@ async def test_postgresql_is_not_stopped_if_api_server_becomes_unavailable(monke
 async def test_deposed_primary_does_not_pause_poolers(monkeypatch: pytest.MonkeyPatch) -> None:
     """They would wait for the successor to leave."""
 
-    async def done(*_: object, **__: object) -> None: ...
-
     async def checkpoint(**_: object) -> None:
         instance.lease = replace(QUORUM, epoch=99)
         instance.is_holder = False
@@ -164,7 +161,7 @@ async def test_deposed_primary_does_not_pause_poolers(monkeypatch: pytest.Monkey
         raise AssertionError("the poolers were paused")
 
     for module, name in ((demotion, "disable_for_shutdown"), (last_segment, "prepare"), (demotion, "await_copies")):
-        monkeypatch.setattr(module, name, done)
+        monkeypatch.setattr(module, name, noop)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     monkeypatch.setattr(poolers, "pause", pause)
     instance: Any = FakeInstance(
@@ -173,7 +170,7 @@ async def test_deposed_primary_does_not_pause_poolers(monkeypatch: pytest.Monkey
         server=FakeServer(checkpoint=checkpoint),
         server_role="primary",
         wake_loop=lambda: None,
-        routing=SimpleNamespace(wait_until_idle=done),
+        routing=SimpleNamespace(wait_until_idle=noop),
         is_holder=True,
     )
     with pytest.raises(Unavailable, match="no longer the primary"):
@@ -191,72 +188,74 @@ async def test_error_aborts_switchover_of_replica_cluster(monkeypatch: pytest.Mo
     assert instance.primary.switchover["state"] == "aborted"
 
 
-@pytest.mark.parametrize("named", [True, False])
-@pytest.mark.parametrize("needed", [True, False], ids=["of two", "of three"])
+@pytest.mark.parametrize("lease_write_succeeds", [True, False])
+@pytest.mark.parametrize("is_sole_voter", [True, False], ids=["of two", "of three"])
 async def test_fence_is_disarmed_before_waiting_for_postgresql_to_exit(
-    monkeypatch: pytest.MonkeyPatch, *, named: bool, needed: bool
+    monkeypatch: pytest.MonkeyPatch, *, lease_write_succeeds: bool, is_sole_voter: bool
 ) -> None:
     """The end of the shutdown may outlast the fencing deadline, at which PID 1 would also kill the agent."""
     order: list[str] = []
 
     def step(name: str, result: object = None) -> Any:
-        async def done(*_: object, **__: object) -> object:
-            if name:
-                order.append(name)
+        """Return a fake that records its call in `order`."""
+
+        async def record(*_: object, **__: object) -> object:
+            order.append(name)
             return result
 
-        return done
+        return record
 
     async def change(*_: object, **__: object) -> None:
-        order.append("target")
-        if not named:
+        order.append("name target")
+        if not lease_write_succeeds:
             raise Unavailable("no answer")
 
-    async def ended(timeout: float) -> bool:
+    async def wait_until_exited(timeout: float) -> bool:
         order.append("exit")
-        assert (timeout < 1) is needed, "the target's gate waits for this instance only if it is the sole voter"
+        assert (timeout < 1) is is_sole_voter, "the target's gate waits for this instance only if it is the sole voter"
         instance.server_role = "stopped"
         return True
 
     @contextlib.contextmanager
     def intentional_stop() -> Iterator[None]:
         yield
-        order.append("free")
+        order.append("end of intentional stop")
 
     for module, name, fake in (
-        (demotion, "disable_for_shutdown", step("")),
-        (last_segment, "prepare", step("")),
-        (demotion, "await_copies", step("")),
-        (poolers, "pause", step("")),
-        (poolers, "resume", step("")),
-        (switchover_routing, "route_to_target", step("")),
-        (demotion, "check_switchover_target", step("", B)),
+        (demotion, "disable_for_shutdown", noop),
+        (last_segment, "prepare", noop),
+        (demotion, "await_copies", noop),
+        (poolers, "pause", noop),
+        (poolers, "resume", noop),
+        (switchover_routing, "route_to_target", noop),
+        (demotion, "check_switchover_target", AsyncMock(return_value=B)),
         (demotion, "_fast_stop", step("stop", result=True)),
-        (demotion, "_write_fence", step("", result=True)),
-        (demotion, "_read_clean_stop", step("", CleanStop(1, 1))),
+        (demotion, "_write_fence", AsyncMock(return_value=True)),
+        (demotion, "_read_clean_stop", AsyncMock(return_value=CleanStop(1, 1))),
         (demotion, "_persist_fence", step("fence")),
         (demotion, "kill_postgres", step("killed", result=True)),
     ):
         monkeypatch.setattr(module, name, fake)
     monkeypatch.setattr(demotion, "_names", lambda *_: "")
     instance: Any = FakeInstance(
-        lease=replace(QUORUM, voters=(B,)) if needed else QUORUM,
+        lease=replace(QUORUM, voters=(B,)) if is_sole_voter else QUORUM,
         primary=PrimaryState(switchover={}),
-        server=FakeServer(checkpoint=step(""), wait_until_exited=ended),
+        server=FakeServer(checkpoint=noop, wait_until_exited=wait_until_exited),
         server_role="primary",
         wake_loop=lambda: None,
-        routing=SimpleNamespace(wait_until_idle=step("")),
+        routing=SimpleNamespace(wait_until_idle=noop),
         disarm=step("disarm"),
-        leases=SimpleNamespace(read=step(""), change=change),
+        leases=SimpleNamespace(read=noop, change=change),
         control=asyncio.Lock(),
         is_holder=True,
         intentional_stop=intentional_stop,
         election=ElectionState(quiet_since=0),
         terminating=False,
     )
-    if named:
+
+    if lease_write_succeeds:
         await demotion.switchover(instance, B)
     else:
         with pytest.raises(Unavailable):
             await demotion.switchover(instance, B)
-    assert order == ["stop", "fence", "target", "disarm", "exit", "killed", "free"]
+    assert order == ["stop", "fence", "name target", "disarm", "exit", "killed", "end of intentional stop"]

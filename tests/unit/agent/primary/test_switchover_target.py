@@ -24,10 +24,11 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import QUORUM, B, C
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
-FLUSHED = 4 * REPLAYED_ALIKE
+FLUSHED = 4 * REPLAYED_ALIKE  # the LSN that every replica has flushed
 
 
 def sender(member: Member, to_replay: int) -> WalSender:
+    """Return the WAL sender of a replica that has yet to replay `to_replay` bytes."""
     replayed = FLUSHED - to_replay
     return WalSender(
         pid=1,
@@ -71,10 +72,10 @@ async def test_terminating_primary_chooses_best_target(
         return [sender(m, to_replay.get(m, 0)) for m in (B, C)]
 
     async def check_target(_: object, to: str) -> Member:
-        found = next(v for v in QUORUM.voters if v.instance == to)
-        if found in refused:
+        voter = next(v for v in QUORUM.voters if v.instance == to)
+        if voter in refused:
             raise Refused("it does not stream", reason="NotStreaming")
-        return found
+        return voter
 
     async def switchover(_: object, to: Member, *, pod_ends: bool) -> None:
         assert pod_ends
@@ -94,15 +95,16 @@ async def test_terminating_primary_chooses_best_target(
         server=FakeServer(replication=replication),
         primary=PrimaryState(switchover={}),
     )
+
     await shutdown.step_down(instance)
     assert chosen == [target]
 
 
 @pytest.mark.parametrize("stopped", [True, False])
 @pytest.mark.parametrize("streams", ["streaming", "catchup", None, "no answer"])
-@pytest.mark.parametrize("short", [True, False])
+@pytest.mark.parametrize("has_short_grace", [True, False])
 async def test_async_primary_announces_fencing_only_when_replicas_have_all_wal(
-    monkeypatch: pytest.MonkeyPatch, *, short: bool, streams: str | None, stopped: bool
+    monkeypatch: pytest.MonkeyPatch, *, has_short_grace: bool, streams: str | None, stopped: bool
 ) -> None:
     """The announcement lets replicas elect immediately.
 
@@ -111,19 +113,19 @@ async def test_async_primary_announces_fencing_only_when_replicas_have_all_wal(
     PostgreSQL commits nothing while it shuts down.
     """
     fence_reasons: list[str] = []
-    watched: list[bool] = []
+    canary_watches: list[bool] = []
 
     async def fence(_: object, reason: str) -> None:
         fence_reasons.append(reason)
 
     async def short_grace(_: object) -> bool:
-        return short
+        return has_short_grace
 
     async def candidates(*_: object) -> list[Member]:
         return []
 
     async def stop(_: str, *, timeout: float) -> bool:
-        watched.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))
+        canary_watches.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))
         return stopped
 
     async def replication() -> list[WalSender]:
@@ -145,10 +147,12 @@ async def test_async_primary_announces_fencing_only_when_replicas_have_all_wal(
         postgres=PostgresState(stopping=0),
         primary=PrimaryState(switchover={}),
     )
+
     await shutdown.step_down(instance)
-    watched.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))  # while clients disconnect
-    assert len(fence_reasons) == int(short and stopped and streams == "streaming")
-    assert watched == [False, False]
+    canary_watches.append(Canary(instance)._is_watched(boottime() + 60 * SECOND))  # while clients disconnect
+    announces_fencing = has_short_grace and stopped and streams == "streaming"
+    assert len(fence_reasons) == (1 if announces_fencing else 0)
+    assert canary_watches == [False, False]
 
 
 @pytest.mark.parametrize("mode", ["quorum", "async"])
@@ -193,8 +197,12 @@ async def test_postgresql_stops_cleanly_after_failed_switchover(
         postgres=PostgresState(stopping=0),
         primary=PrimaryState(switchover={}),
     )
+
     await shutdown.step_down(instance)
-    assert calls == ["switchover", "stop", *(["fence"] if mode == "quorum" else [])]
+    if mode == "quorum":
+        assert calls == ["switchover", "stop", "fence"]
+    else:
+        assert calls == ["switchover", "stop"]
 
 
 def terminating_instance(calls: list[str], **state: object) -> Any:
@@ -251,4 +259,5 @@ async def test_lease_holder_without_running_primary_stops_heartbeats(state: dict
     calls: list[str] = []
     instance = terminating_instance(calls, **state)
     await shutdown.step_down(instance)
-    assert (instance.fencing.heartbeats_stopped, calls) == (silent, ["stop", "disarm"] if silent else ["stop"])
+    assert instance.fencing.heartbeats_stopped == silent
+    assert calls == (["stop", "disarm"] if silent else ["stop"])

@@ -47,57 +47,59 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 ENVIRONMENT = Environment("dr", "n", "dr-1", "10.0.0.1", "pod", "node", "claim")
 ARCHIVE_ONLY = {"enabled": True, "source": {"archive": SOURCE_ARCHIVE}}
-BOTH = {"enabled": True, "source": {**REPLICA["source"], "archive": SOURCE_ARCHIVE}}
+HOST_AND_ARCHIVE = {"enabled": True, "source": {**REPLICA["source"], "archive": SOURCE_ARCHIVE}}
 
 
 def blueprint(name: str = "dr", namespace: str = "away", **change: Any) -> Blueprint:
     resource = manifest("DatabaseCluster", change, name=name)
     resource["metadata"] |= {"namespace": namespace, "uid": "u", "generation": 1}
-    read = DatabaseCluster.model_validate(resource)
-    return Blueprint(read, fill(name, read.spec), "image")
+    parsed = DatabaseCluster.model_validate(resource)
+    return Blueprint(parsed, fill(name, parsed.spec), "image")
 
 
-def agent_config(b: Blueprint) -> ClusterConfig:
-    return ClusterConfig.parse(json.loads(config(b, "dr-1")["data"][KEY]))
+def agent_config(cluster: Blueprint) -> ClusterConfig:
+    return ClusterConfig.parse(json.loads(config(cluster, "dr-1")["data"][KEY]))
 
 
-def volumes(b: Blueprint) -> dict[str, Any]:
-    spec = pod(b, "dr-1", "uid")["spec"]
+def volumes(cluster: Blueprint) -> dict[str, Any]:
+    """Return the Pod's volumes by name, and assert that all of them are mounted."""
+    spec = pod(cluster, "dr-1", "uid")["spec"]
     mounted = {m["name"] for m in spec["containers"][0]["volumeMounts"]}
-    found = {v["name"]: v for v in spec["volumes"]}
-    assert set(found) <= mounted
-    return found
+    pod_volumes = {v["name"]: v for v in spec["volumes"]}
+    assert set(pod_volumes) <= mounted
+    return pod_volumes
 
 
 def test_source_with_only_an_archive() -> None:
-    b = blueprint(replica=ARCHIVE_ONLY)
-    replica = agent_config(b).replica
+    cluster = blueprint(replica=ARCHIVE_ONLY)
+    replica = agent_config(cluster).replica
     assert replica is not None
     archive = replica.archive
     assert archive.bucket == S3Store(bucket="backups", prefix="prod/orders-7412345678901234567", region="us-east-1")
     assert (archive.keys, archive.max_rate) == (("backup-key",), None)
     assert replica.host == ""
     assert receiver_conninfo(replica.upstream(ENVIRONMENT)) == "", "there is no server to stream from"
-    found = volumes(b)
-    assert "source" not in found
-    assert found["source-store"]["projected"]["sources"][0]["secret"]["name"] == "s3"
-    assert found["source-key"]["projected"]["sources"][0]["secret"]["name"] == "orders-backup-key"
-    assert desired_cluster(b).source == "the archive prod/orders-7412345678901234567"
+
+    pod_volumes = volumes(cluster)
+    assert "source" not in pod_volumes
+    assert pod_volumes["source-store"]["projected"]["sources"][0]["secret"]["name"] == "s3"
+    assert pod_volumes["source-key"]["projected"]["sources"][0]["secret"]["name"] == "orders-backup-key"
+    assert desired_cluster(cluster).source == "the archive prod/orders-7412345678901234567"
 
 
 def test_source_with_host_and_archive() -> None:
-    b = blueprint(replica=BOTH)
-    replica = agent_config(b).replica
+    cluster = blueprint(replica=HOST_AND_ARCHIVE)
+    replica = agent_config(cluster).replica
     assert replica is not None
     assert "orders-rw.prod.svc" in receiver_conninfo(replica.upstream(ENVIRONMENT))
-    assert {"source", "source-store", "source-key"} <= set(volumes(b))
-    assert desired_cluster(b).source == "orders-rw.prod.svc"
+    assert {"source", "source-store", "source-key"} <= set(volumes(cluster))
+    assert desired_cluster(cluster).source == "orders-rw.prod.svc"
 
 
 def test_source_with_only_a_host_has_no_archive_settings() -> None:
-    found = volumes(blueprint(replica=REPLICA))
-    assert "source" in found
-    assert not {"source-store", "source-key"} & set(found)
+    pod_volumes = volumes(blueprint(replica=REPLICA))
+    assert "source" in pod_volumes
+    assert not {"source-store", "source-key"} & set(pod_volumes)
     assert '"archive"' not in config(blueprint(replica=REPLICA), "dr-1")["data"][KEY]
 
 
@@ -118,8 +120,9 @@ def test_a_promotion_replaces_no_pod() -> None:
 )
 def test_backup_store_must_not_overlap_source_archive(name: str, namespace: str, store: Any, *, refused: bool) -> None:
     """A copy has its source's system identifier, which is a part of the folder's name."""
-    b = blueprint(name, namespace, replica=ARCHIVE_ONLY, backup={"stores": [{"name": "main", **store}]})
-    assert [s.partition(":")[0] for s in source_conflicts(b)] == ["spec.backup.stores"] * refused
+    cluster = blueprint(name, namespace, replica=ARCHIVE_ONLY, backup={"stores": [{"name": "main", **store}]})
+    conflicting_fields = [conflict.partition(":")[0] for conflict in source_conflicts(cluster)]
+    assert conflicting_fields == (["spec.backup.stores"] if refused else [])
 
 
 def test_restore_command_round_trips_through_stream_settings() -> None:
@@ -133,22 +136,26 @@ def test_restore_command_round_trips_through_stream_settings() -> None:
     assert parse_stream(render_stream(plain)) == plain
 
 
-@pytest.mark.parametrize("place", ["dr-1", "dr-2"])
-def test_clone_is_abandoned_when_another_instance_becomes_designated_primary(place: str) -> None:
+@pytest.mark.parametrize("designated", ["dr-1", "dr-2"])
+def test_clone_is_abandoned_when_another_instance_becomes_designated_primary(designated: str) -> None:
     """The instance can then clone from the designated primary, which has the WAL that it needs."""
-    lease = replace(FOLLOWS, holder=Member(place, "new"))
+    lease = replace(FOLLOWS, holder=Member(designated, "new"))
     instance: Any = FakeInstance(env=ENVIRONMENT, lease=lease, report=StatusReport(reason=""))
     follower = SourceFollower(instance)
-    with nullcontext() if place == "dr-1" else pytest.raises(Unavailable, match="dr-2 is now the designated primary"):
+    with (
+        nullcontext()
+        if designated == "dr-1"
+        else pytest.raises(Unavailable, match="dr-2 is now the designated primary")
+    ):
         follower._progress_in_place(CloneProgress("copy", 1 << 20, 4 << 20))
-    assert instance.report.reason == ("copy: 1 MiB, 25 %" if place == "dr-1" else "")
+    assert instance.report.reason == ("copy: 1 MiB, 25 %" if designated == "dr-1" else "")
 
 
-AT = datetime(2026, 3, 1, 14, 5, 59, tzinfo=UTC)
+COMMITTED_AT = datetime(2026, 3, 1, 14, 5, 59, tzinfo=UTC)
 
 
 def test_condition_reports_replay_position_and_streaming_problem() -> None:
-    replays = Site(replays=True, last_commit=AT)
+    replays = Site(replays=True, last_commit=COMMITTED_AT)
     assert decide(facts(site=replays), NOW).verdict.readiness == Readiness.READY
     (_, condition) = replica_cluster_status.conditions(facts(site=replays))
     assert (condition.type, condition.status, condition.reason) == ("FollowsSource", "True", "ReplayingArchive")
@@ -156,27 +163,33 @@ def test_condition_reports_replay_position_and_streaming_problem() -> None:
         condition.message
         == "dr-1 replays the WAL archive of the source, up to a transaction committed at 2026-03-01 14:05 UTC."
     )
-    later = replace(replays, last_commit=AT + timedelta(milliseconds=500), problem="orders-rw does not answer")
+
+    # A streaming problem is mentioned while the archive is replayed.
+    later = replace(
+        replays, last_commit=COMMITTED_AT + timedelta(milliseconds=500), problem="orders-rw does not answer"
+    )
     (_, condition) = replica_cluster_status.conditions(facts(site=later))
     assert condition.message.endswith("14:05 UTC, because streaming is unavailable: orders-rw does not answer.")
+
+    # Without replay, a problem makes the condition false.
     gap = Site(problem="the archive lacks 000000010000000000000005")
     (_, condition) = replica_cluster_status.conditions(facts(site=gap))
     assert (condition.status, condition.message) == ("False", "the archive lacks 000000010000000000000005.")
 
 
 def test_archive_replay_is_parsed_from_agent_status() -> None:
-    site = agent({"site": {"replays": True, "last_commit": AT.isoformat()}}).site
-    assert site == Site(replays=True, last_commit=AT)
+    site = agent({"site": {"replays": True, "last_commit": COMMITTED_AT.isoformat()}}).site
+    assert site == Site(replays=True, last_commit=COMMITTED_AT)
     assert agent({"site": {"streaming": True, "last_commit": ""}}).site == Site(streaming=True)
 
 
 def test_forced_promotion_replays_whole_archive_first() -> None:
-    f = promotion.PromotionFacts(
+    promotion_facts = promotion.PromotionFacts(
         FOLLOWS, PromotionRequest(enabled=False, forced=True), HERE, 620, archive_blocker="the rest comes first"
     )
-    verdict = promotion.verdict(f)
+    verdict = promotion.verdict(promotion_facts)
     assert (verdict.kind, verdict.why) == ("wait", f"the rest comes first; this cluster is at {HERE}")
-    assert promotion.verdict(replace(f, archive_blocker="")).kind == "promote"
+    assert promotion.verdict(replace(promotion_facts, archive_blocker="")).kind == "promote"
 
 
 def server(position: WalPosition) -> ServerStatus:
@@ -190,14 +203,16 @@ def server(position: WalPosition) -> ServerStatus:
         lag_seconds=None,
         system_identifier="7",
         version="17",
-        started=AT,
+        started=COMMITTED_AT,
     )
 
 
-def reader(report: FollowerReport) -> SourceArchive:
+def source_archive(report: FollowerReport) -> SourceArchive:
     """Return a source archive with the given report, 30 s after a forced promotion was requested."""
     instance: Any = FakeInstance(
-        config=agent_config(blueprint(replica=BOTH)), lease=FOLLOWS, postgres=PostgresState(system_identifier="7")
+        config=agent_config(blueprint(replica=HOST_AND_ARCHIVE)),
+        lease=FOLLOWS,
+        postgres=PostgresState(system_identifier="7"),
     )
     archive = SourceArchive(instance)
     archive._report = report
@@ -226,13 +241,13 @@ def reader(report: FollowerReport) -> SourceArchive:
     ],
 )
 def test_forced_promotion_blockers(report: FollowerReport, waits_for: str) -> None:
-    blocker = reader(report).promotion_blocker(server(HERE), wanted=True)
+    blocker = source_archive(report).promotion_blocker(server(HERE), wanted=True)
     assert waits_for in blocker
     assert bool(blocker) is bool(waits_for)
 
 
 async def test_clone_time_does_not_count_as_archive_outage() -> None:
-    archive = reader(FollowerReport(timeline=2))
+    archive = source_archive(FollowerReport(timeline=2))
     archive._promotion_requested_at -= 3600
     fill = AsyncMock(side_effect=Unavailable("the store does not answer"))
     archive._instance.server = FakeServer(replace_with=fill)  # type: ignore[assignment]  # all it needs
@@ -246,7 +261,7 @@ async def test_diverged_replica_is_recloned_only_for_forced_promotion(
     monkeypatch: pytest.MonkeyPatch, *, forced: bool
 ) -> None:
     overrides = {"enabled": False, "promotion": "forced"} if forced else {}
-    follower, clone = make_follower(monkeypatch, replica={**BOTH, **overrides})
+    follower, clone = make_follower(monkeypatch, replica={**HOST_AND_ARCHIVE, **overrides})
     follower._source_status = source.SourceStatus("7", 3, (Switch(2, 1, 100), Switch(3, 2, 600)))
     follower._by_archive = True
     await follower._decide(FOLLOWS)
@@ -255,16 +270,15 @@ async def test_diverged_replica_is_recloned_only_for_forced_promotion(
 
 
 async def test_wrong_key_is_reported_before_suggesting_reclone(monkeypatch: pytest.MonkeyPatch) -> None:
-    follower, _ = make_follower(monkeypatch, replica=BOTH)
+    follower, _ = make_follower(monkeypatch, replica=HOST_AND_ARCHIVE)
     follower._instance.standby.following = follower.key
-    follower._source_status, follower._streamed_at = (
-        source.SourceStatus("7", 2, (Switch(2, 1, 100),)),
-        boottime() - 2 * WAL_REMOVED_AFTER,
-    )
+    follower._source_status = source.SourceStatus("7", 2, (Switch(2, 1, 100),))
+    follower._streamed_at = boottime() - 2 * WAL_REMOVED_AFTER
     follower.archive._report = FollowerReport(error="The key is wrong.")
     follower.archive._reported_at = time.monotonic()
     await follower._decide(FOLLOWS)
     assert follower._error == "The key is wrong."
+
     follower.archive._report = FollowerReport()
     await follower._decide(FOLLOWS)
     assert "responds but sends no WAL" in follower._error

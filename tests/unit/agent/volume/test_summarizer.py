@@ -16,10 +16,12 @@ from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 
 
 class World:
+    """The agent's Summarizer on a standby, with a fake clock. While `fails` is set, PostgreSQL reports a failure."""
+
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 1000 * SECOND
         self.fails = False
-        self.asked = 0
+        self.server_queries = 0
         monkeypatch.setattr(summarizer, "boottime", lambda: self.now)
         self.instance: Any = FakeInstance(
             server_role="standby",
@@ -32,16 +34,17 @@ class World:
         self.summarizer = Summarizer(self.instance)
 
     async def _failed(self) -> bool:
-        self.asked += 1
+        self.server_queries += 1
         return self.fails
 
     async def poll(self, after: int = 30 * SECOND) -> bool:
+        """Advance the clock by `after`, poll once, and return whether the summarizer is enabled."""
         self.now += after
         await self.summarizer.poll()
-        on: bool = self.instance.settings.summarizer_enabled
-        return on
+        is_enabled: bool = self.instance.settings.summarizer_enabled
+        return is_enabled
 
-    async def until_off(self) -> None:
+    async def fail_until_disabled(self) -> None:
         self.fails = True
         assert await self.poll()
         assert not await self.poll()
@@ -63,7 +66,7 @@ async def test_single_failure_does_not_disable_summarizer(world: World) -> None:
 
 
 async def test_two_consecutive_failures_disable_summarizer_temporarily(world: World) -> None:
-    await world.until_off()
+    await world.fail_until_disabled()
     world.instance.report.warnings.clear()  # as when PostgreSQL ends
     assert not await world.poll(FIRST_OFF_PERIOD - 60 * SECOND)
     assert "is temporarily disabled" in world.instance.report.warnings["summaries"]
@@ -74,12 +77,13 @@ async def test_two_consecutive_failures_disable_summarizer_temporarily(world: Wo
 async def test_backoff_doubles_and_resets_after_healthy_period(world: World) -> None:
     backoff = FIRST_OFF_PERIOD
     for _ in range(8):
-        await world.until_off()
+        await world.fail_until_disabled()
         assert not await world.poll(backoff - 1)
         assert await world.poll(1)
         backoff = min(2 * backoff, MAX_OFF_PERIOD)
+
     await world.poll(BACKOFF_RESET_AFTER)
-    await world.until_off()
+    await world.fail_until_disabled()
     assert await world.poll(FIRST_OFF_PERIOD)
 
 
@@ -87,19 +91,19 @@ async def test_backoff_doubles_and_resets_after_healthy_period(world: World) -> 
 async def test_stopped_or_busy_server_is_not_polled(world: World, change: dict[str, str]) -> None:
     vars(world.instance).update(change)
     await world.poll()
-    assert world.asked == 0
+    assert world.server_queries == 0
 
 
-class Stop:
+class PlannedStop:
     """A planned stop of a primary whose summarizer failed."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, gate: str = "open") -> None:
-        self.failed: bool | Exception = True
-        self.gone: Exception | None = None
-        self.calls: list[str] = []
+        self.failed: bool | Exception = True  # the result of asking whether the summarizer failed
+        self.exit_error: Exception | None = None
+        self.calls: list[str] = []  # a configuration change is recorded as the gate state that it applies
         self.stopping = ExitStack()
         self.instance: Any = FakeInstance(
-            server=FakeServer(summarizer_failed=self._failed, wait_for_summarizer_exit=self._gone),
+            server=FakeServer(summarizer_failed=self._failed, wait_for_summarizer_exit=self._wait_for_exit),
             settings=SettingsState(summarizer_enabled=True),
             gate=GateState(state=gate),
         )
@@ -110,10 +114,10 @@ class Stop:
             raise self.failed
         return self.failed
 
-    async def _gone(self) -> None:
-        self.calls.append("gone")
-        if self.gone is not None:
-            raise self.gone
+    async def _wait_for_exit(self) -> None:
+        self.calls.append("wait for exit")
+        if self.exit_error is not None:
+            raise self.exit_error
 
     async def _apply(self, instance: Any, names: str, *, gate: str) -> None:
         assert not instance.settings.summarizer_enabled
@@ -124,35 +128,37 @@ class Stop:
 
 
 async def test_summarizer_is_disabled_until_stop_completes(monkeypatch: pytest.MonkeyPatch) -> None:
-    stop = Stop(monkeypatch)
+    stop = PlannedStop(monkeypatch)
     await stop.disable_summarizer()
-    assert (stop.calls, stop.instance.settings.summarizer_enabled) == (["open", "gone"], False)
+    assert (stop.calls, stop.instance.settings.summarizer_enabled) == (["open", "wait for exit"], False)
     stop.stopping.close()
     assert stop.instance.settings.summarizer_enabled
 
 
 async def test_closed_gate_stays_closed(monkeypatch: pytest.MonkeyPatch) -> None:
-    stop = Stop(monkeypatch, gate="closed")
+    stop = PlannedStop(monkeypatch, gate="closed")
     await stop.disable_summarizer()
-    assert stop.calls == ["waits", "gone"]
+    assert stop.calls == ["waits", "wait for exit"]
 
 
 async def test_already_disabled_summarizer_is_only_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
-    stop = Stop(monkeypatch)
+    stop = PlannedStop(monkeypatch)
     stop.instance.settings.summarizer_enabled = False
     await stop.disable_summarizer()
     stop.stopping.close()
-    assert (stop.calls, stop.instance.settings.summarizer_enabled) == (["gone"], False)
+    assert (stop.calls, stop.instance.settings.summarizer_enabled) == (["wait for exit"], False)
 
 
 @pytest.mark.parametrize("error", [Unavailable("no answer"), OSError(5, "Input/output error")])
 async def test_errors_do_not_prevent_the_stop(monkeypatch: pytest.MonkeyPatch, error: Exception) -> None:
-    stop = Stop(monkeypatch)
+    stop = PlannedStop(monkeypatch)
     stop.failed = error
     await stop.disable_summarizer()
     assert stop.instance.settings.summarizer_enabled
+
+    # The same error while waiting for the summarizer's exit.
     stop.failed = True
-    stop.gone = error
+    stop.exit_error = error
     await stop.disable_summarizer()
     stop.stopping.close()
     assert stop.instance.settings.summarizer_enabled
@@ -163,5 +169,5 @@ async def test_poll_leaves_summarizer_alone_during_planned_stop(world: World) ->
     await world.poll()
     world.instance.settings.summarizer_enabled = False
     await world.poll()
-    assert world.asked == 1
+    assert world.server_queries == 1
     assert world.instance.report.warnings == {}

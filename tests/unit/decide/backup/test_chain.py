@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
@@ -26,6 +27,10 @@ from matriarch.decide.backup.chain import (
 from matriarch.decide.backup.retention import BackupFact, RetentionPolicy, plan_retention
 from matriarch.postgres.timeline import Switch
 
+NOW = datetime(2026, 3, 1, tzinfo=UTC)
+MAX_INCREMENTS = 6
+
+# A full backup, and a server that can build on it. `start`, `stop` and `reached` are LSNs.
 PARENT = ParentCandidate(
     id="p", system="7", timeline=1, start=1000, stop=1500, increments=0, encrypted=True, checksums=True
 )
@@ -47,8 +52,8 @@ ON_TIMELINE_2 = replace(SOURCE, timeline=2, line=(Switch(2, 1, 2000),))
         pytest.param({}, replace(SOURCE, encrypted=False), "is encrypted", id="encrypted parent, unencrypted backup"),
         pytest.param({"checksums": False}, SOURCE, "checksums were switched", id="pg_checksums --enable in between"),
         pytest.param({"fault": "its data is gone"}, SOURCE, "its data is gone", id="damaged"),
-        pytest.param({"increments": 6}, SOURCE, "which is the most", id="chain at its limit"),
-        pytest.param({"increments": 5}, SOURCE, None, id="chain just below its limit"),
+        pytest.param({"increments": MAX_INCREMENTS}, SOURCE, "which is the most", id="chain at its limit"),
+        pytest.param({"increments": MAX_INCREMENTS - 1}, SOURCE, None, id="chain just below its limit"),
         pytest.param({"start": 3000, "stop": 3200}, replace(SOURCE, reached=3200), None, id="an idle standby"),
         pytest.param(
             {"start": 3000, "stop": 3200}, replace(SOURCE, reached=3199), "only replayed", id="lagging standby"
@@ -60,35 +65,41 @@ def test_incompatible_parent_forces_a_full_backup(
     parent: dict[str, object], source: SourceServer, fragment: str | None
 ) -> None:
     candidate = replace(PARENT, **parent)  # type: ignore[arg-type]
-    found = choose_parent([candidate], source, 6)
+    choice = choose_parent([candidate], source, MAX_INCREMENTS)
     if fragment is None:
-        assert found == candidate
+        assert choice == candidate
     else:
-        assert isinstance(found, FullBackup)
-        assert fragment in found.because
+        assert isinstance(choice, FullBackup)
+        assert fragment in choice.because
 
 
 def test_choice_falls_back_to_an_older_parent_then_to_a_full_backup() -> None:
     stray = replace(PARENT, id="stray", timeline=9)
-    assert choose_parent([stray, PARENT], SOURCE, 6) == PARENT
-    assert choose_parent([], SOURCE, 6) == FullBackup("There is no physical backup in the store to build on.")
+    assert choose_parent([stray, PARENT], SOURCE, MAX_INCREMENTS) == PARENT
+    assert choose_parent([], SOURCE, MAX_INCREMENTS) == FullBackup(
+        "There is no physical backup in the store to build on."
+    )
 
 
 def test_required_wal_follows_the_timeline_history() -> None:
     assert required_wal_ranges(PARENT, SOURCE) == (WalRange(1, 1000, 3000),)
     assert required_wal_ranges(PARENT, ON_TIMELINE_2) == (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
-    third = replace(SOURCE, timeline=5, line=(Switch(2, 1, 2000), Switch(5, 2, 2500)))
-    assert required_wal_ranges(PARENT, third) == (
+    on_timeline_5 = replace(SOURCE, timeline=5, line=(Switch(2, 1, 2000), Switch(5, 2, 2500)))
+    assert required_wal_ranges(PARENT, on_timeline_5) == (
         WalRange(1, 1000, 2000),
         WalRange(2, 2000, 2500),
         WalRange(5, 2500, 3000),
     )
-    on_two = replace(PARENT, timeline=2, start=2100, stop=2200)
-    assert required_wal_ranges(on_two, third) == (WalRange(2, 2100, 2500), WalRange(5, 2500, 3000))
+    parent_on_timeline_2 = replace(PARENT, timeline=2, start=2100, stop=2200)
+    assert required_wal_ranges(parent_on_timeline_2, on_timeline_5) == (
+        WalRange(2, 2100, 2500),
+        WalRange(5, 2500, 3000),
+    )
     assert required_wal_ranges(replace(PARENT, start=3000), SOURCE) == ()
 
 
 def test_summaries_have_to_cover_everything() -> None:
+    """The result is the covering summaries in order, or else the first range that they miss."""
     required = (WalRange(1, 1000, 2000), WalRange(2, 2000, 3000))
     first = WalRange(1, 900, 1600)
     second = WalRange(1, 1600, 2000)
@@ -141,19 +152,22 @@ def test_divergence_is_detected_from_wal_summaries(
     assert find_divergence(before, now) == expected
 
 
+def lsns_in(ranges: Iterable[WalRange]) -> set[int]:
+    return {lsn for wal_range in ranges for lsn in range(wal_range.start, wal_range.end)}
+
+
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(1, 20)), max_size=8), st.integers(1, 20), st.integers(1, 20))
 def test_covering_summaries_returns_full_coverage_or_a_gap(
     pieces: list[tuple[int, int]], start: int, length: int
 ) -> None:
-    available = [WalRange(1, a, a + n) for a, n in pieces]
+    available = [WalRange(1, piece_start, piece_start + piece_length) for piece_start, piece_length in pieces]
     required = WalRange(1, start, start + length)
-    found = covering_summaries([required], available)
-    covered = {n for s in available for n in range(s.start, s.end)}
-    inside = set(range(required.start, required.end))
-    if isinstance(found, WalRange):
-        assert found.start in inside - covered
+    result = covering_summaries([required], available)
+    if isinstance(result, WalRange):  # a gap
+        assert result.start in lsns_in([required])
+        assert result.start not in lsns_in(available)
     else:
-        assert inside <= {n for s in found for n in range(s.start, s.end)}
+        assert lsns_in([required]) <= lsns_in(result)
 
 
 def parents_from(choices: list[int]) -> dict[str, str | None]:
@@ -181,23 +195,27 @@ def test_missing_parent_is_named_and_cycles_terminate() -> None:
     assert children_first(("a", "b"), {"a": "b", "b": "a"})
 
 
+def assert_no_orphan_at_any_point(parents: dict[str, str | None], deletions: Sequence[str]) -> None:
+    """Assert that a kill between any two deletions leaves every remaining backup its parent."""
+    for count in range(len(deletions) + 1):
+        remaining = set(parents) - set(deletions[:count])
+        assert all(parents[backup] is None or parents[backup] in remaining for backup in remaining)
+
+
 @given(forests, st.data())
 def test_no_prefix_of_a_deletion_leaves_an_orphan(parents: dict[str, str | None], data: st.DataObject) -> None:
     chosen = data.draw(st.permutations(sorted(parents)))
     ordered = children_first(chosen, parents)
     assert sorted(ordered) == sorted(parents)
-    for number in range(len(ordered) + 1):
-        remaining = set(parents) - set(ordered[:number])
-        assert all(parents[b] is None or parents[b] in remaining for b in remaining)
+    assert_no_orphan_at_any_point(parents, ordered)
 
 
-NOW = datetime(2026, 3, 1, tzinfo=UTC)
+# A backup's age in days, the index of its parent, whether it is good, and its schedule.
+any_backup = st.tuples(st.floats(0, 60), st.integers(-2, 12), st.booleans(), st.sampled_from([None, "s"]))
 
 
 @given(
-    st.lists(
-        st.tuples(st.floats(0, 60), st.integers(-2, 12), st.booleans(), st.sampled_from([None, "s"])), max_size=12
-    ),
+    st.lists(any_backup, max_size=12),
     st.integers(0, 40),
     st.integers(0, 4),
     st.sampled_from([None, "s"]),
@@ -216,7 +234,4 @@ def test_retention_never_deletes_the_parent_of_a_remaining_backup(
         for n, (age, parent, good, made_by) in enumerate(backups)
     ]
     plan = plan_retention(facts, RetentionPolicy(days=days, count=count, schedule=schedule), NOW)
-    parents = {f.id: f.parent for f in facts}
-    for number in range(len(plan.delete) + 1):  # a kill between any two deletions
-        remaining = set(parents) - set(plan.delete[:number])
-        assert all(parents[b] is None or parents[b] in remaining for b in remaining)
+    assert_no_orphan_at_any_point({fact.id: fact.parent for fact in facts}, plan.delete)

@@ -85,6 +85,7 @@ def test_missing_dependency_is_reported_and_awaited_until_a_timeout(given: Any, 
     assert plan.requeue
     assert not plan.begin
     assert not plan.make_job
+
     start_field, timeout = ("created", 24 * HOUR) if reason == "RestoreInProgress" else ("lacks_since", HOUR)
     assert plan_backup(facts(**given, **{start_field: NOW - timeout})).phase is Phase.PENDING
     late = plan_backup(facts(**given, **{start_field: NOW - timeout - MINUTE}))
@@ -130,6 +131,8 @@ def test_dependency_timeout_does_not_include_time_in_the_queue() -> None:
     assert clock_ahead.lacks_since == later.now, "a timestamp from the future is reset"
 
 
+RECONCILE_INTERVAL = 15 * MINUTE
+RECONCILES_PAST_TIMEOUT = 26 * HOUR // RECONCILE_INTERVAL  # a Backup waits for at most 25 hours
 OBSTACLES: list[dict[str, Any]] = [
     {"needs": (replace(SECRET, found=None),)},
     {"cluster": replace(CLUSTER, ready_instances=0)},
@@ -138,11 +141,11 @@ OBSTACLES: list[dict[str, Any]] = [
 ]
 
 
-@given(st.lists(st.sampled_from(OBSTACLES), min_size=4 * 26, max_size=4 * 26))
+@given(st.lists(st.sampled_from(OBSTACLES), min_size=RECONCILES_PAST_TIMEOUT, max_size=RECONCILES_PAST_TIMEOUT))
 def test_alternating_obstacles_still_time_out(obstacles: list[dict[str, Any]]) -> None:
     lacks_since = None
-    for quarter, obstacle in enumerate(obstacles):
-        plan = plan_backup(facts(**obstacle, now=NOW + quarter * 15 * MINUTE, lacks_since=lacks_since))
+    for number, obstacle in enumerate(obstacles):
+        plan = plan_backup(facts(**obstacle, now=NOW + number * RECONCILE_INTERVAL, lacks_since=lacks_since))
         if plan.phase is Phase.FAILED:
             return
         lacks_since = plan.lacks_since
@@ -230,6 +233,8 @@ def test_refused_job_blocks_the_queue_for_at_most_an_hour() -> None:
     last = refused(running_facts(job_seen=False, lacks_since=NOW - HOUR - MINUTE), "exceeded quota.")
     assert (last.phase, last.verdict.reason, last.finished) == (Phase.FAILED, "JobRefused", True)
     assert "exceeded quota." in last.verdict.message
+
+    # The same limit applies while no instance is available for a physical backup.
     no_member = {"physical": True, "job_seen": False, "cluster": replace(CLUSTER, no_member=NO_MEMBER)}
     assert plan_backup(running_facts(**no_member)).lacks_since == NOW
     assert plan_backup(running_facts(**no_member, lacks_since=NOW - 2 * HOUR)).verdict == replace(
@@ -261,12 +266,12 @@ class World:
     backup_id: str | None = None
     jobs_created: int = 0
     job_seen: bool = False
-    jobs: dict[int, JobState] = field(default_factory=dict)
-    ever_made: set[int] = field(default_factory=set)
+    jobs: dict[int, JobState] = field(default_factory=dict)  # by Job number
+    jobs_ever_created: set[int] = field(default_factory=set)
     result: Result | None = None
     store: dict[str, int] = field(default_factory=dict)
     """File name to how many manifests were written under it."""
-    chosen: int = 0
+    ids_chosen: int = 0
 
     def facts(self) -> BackupFacts:
         state = self.jobs.get(self.jobs_created)
@@ -279,28 +284,29 @@ class World:
             result=self.result,
         )
 
-    def controller(self, *, dies_after_status: bool) -> None:
+    def reconcile(self, *, crashes_after_status: bool) -> None:
+        """Act as the controller: write the plan to the status, and then create its Job."""
         if self.phase is not None and self.phase.over:
             return
         plan = plan_backup(self.facts())
         if plan.begin:
             assert self.backup_id is None, "a second name was chosen"
-            self.chosen += 1
-            self.backup_id = f"file-{self.chosen}"
+            self.ids_chosen += 1
+            self.backup_id = f"file-{self.ids_chosen}"
         self.phase = plan.phase
         self.jobs_created = plan.jobs_created
         self.job_seen = plan.job_seen
-        if plan.make_job and not dies_after_status:
+        if plan.make_job and not crashes_after_status:
             self.jobs.setdefault(plan.jobs_created, JobState.ACTIVE)
-            self.ever_made.add(plan.jobs_created)
+            self.jobs_ever_created.add(plan.jobs_created)
 
-    def pod(self, event: str) -> None:
+    def end_job(self, event: str) -> None:
         """End the newest active Job as `event` describes."""
         active = [n for n, state in self.jobs.items() if state is JobState.ACTIVE]
         if not active or self.backup_id is None:
             return
         number = active[-1]
-        if event in ("succeeds", "killed after the manifest", "mute success"):
+        if event in ("succeeds", "killed after the manifest", "succeeds without a result"):
             self.store.setdefault(self.backup_id, 1)  # a second run finds the manifest and only reports
             if event == "succeeds":
                 self.result = Result(ok=True)
@@ -314,7 +320,16 @@ class World:
 
 
 EVENTS = st.sampled_from(
-    ["plan", "plan", "die", "succeeds", "fails", "killed after the manifest", "mute success", "delete job"]
+    [
+        "reconcile",
+        "reconcile",
+        "controller crashes",
+        "succeeds",
+        "fails",
+        "killed after the manifest",
+        "succeeds without a result",
+        "delete job",
+    ]
 )
 
 
@@ -322,21 +337,23 @@ EVENTS = st.sampled_from(
 def test_interrupted_backup_finishes_with_at_most_one_stored_backup(events: list[str]) -> None:
     world = World()
     for event in events:
-        if event in ("plan", "die"):
-            world.controller(dies_after_status=event == "die")
+        if event in ("reconcile", "controller crashes"):
+            world.reconcile(crashes_after_status=event == "controller crashes")
         elif event == "delete job":
             world.delete_job()
         else:
-            world.pod(event)
+            world.end_job(event)
         assert sum(state is JobState.ACTIVE for state in world.jobs.values()) <= 1, "two Jobs are active at once"
-    for _ in range(3 * MAX_JOBS + 3):  # no more faults
-        world.controller(dies_after_status=False)
-        world.pod("succeeds")
+
+    # Without further faults the Backup ends. Three rounds are enough to create a Job, end it and read its result.
+    for _ in range(3 * MAX_JOBS + 3):
+        world.reconcile(crashes_after_status=False)
+        world.end_job("succeeds")
     assert world.phase is not None
     assert world.phase.over, "it never ended"
-    assert world.chosen == 1
+    assert world.ids_chosen == 1
     assert len(world.store) <= 1
-    assert len(world.ever_made) <= MAX_JOBS
+    assert len(world.jobs_ever_created) <= MAX_JOBS
     if world.phase is Phase.COMPLETE:
         assert world.store == {"file-1": 1}, "complete without a backup in the store"
 
@@ -358,17 +375,18 @@ def test_health_warns_of_data_loss_without_a_wal_archive() -> None:
         assert ("would be lost" in message) == warns
 
 
-def health(**given: Any) -> tuple[str, str]:
-    base: dict[str, Any] = {
+def health(**overrides: Any) -> tuple[str, str]:
+    """Return the condition's status and reason. By default, the nightly backup succeeded an hour ago."""
+    fields: dict[str, Any] = {
         "configured": True,
         "now": NOW,
         "last_success": NOW - HOUR,
         "last_failure": None,
         "due": {"nightly": NOW - 3 * HOUR},
     }
-    base |= given
-    base.setdefault("succeeded", dict.fromkeys(base["due"], base["last_success"]))
-    status, reason, message = backup_health(HealthFacts(**base))
+    fields |= overrides
+    fields.setdefault("succeeded", dict.fromkeys(fields["due"], fields["last_success"]))
+    status, reason, message = backup_health(HealthFacts(**fields))
     assert message
     return status, reason
 

@@ -19,27 +19,27 @@ def backup(name: str, age_days: float, **facts: object) -> BackupFact:
     return BackupFact(id=name, finished=NOW - timedelta(days=age_days), **{"good": True, **facts})  # type: ignore[arg-type]
 
 
-DAYS = RetentionPolicy(days=30)
-NIGHTS = [backup(f"night{n}", n) for n in range(3)]
+THIRTY_DAYS = RetentionPolicy(days=30)
+LAST_THREE_NIGHTS = [backup(f"night{n}", n) for n in range(3)]
 
 
 @pytest.mark.parametrize(
     ("backups", "policy", "deleted"),
     [
-        pytest.param([*NIGHTS, backup("b", 40)], DAYS, ("b",), id="past the window"),
+        pytest.param([*LAST_THREE_NIGHTS, backup("b", 40)], THIRTY_DAYS, ("b",), id="past the window"),
         pytest.param(
             [backup("a", 0), *(backup(f"old{n}", 31 + n) for n in range(4))],
-            DAYS,
+            THIRTY_DAYS,
             ("old3", "old2"),
             id="first success after a month keeps some older backups",
         ),
         pytest.param(
             [*(backup(f"new{n}", n / 24) for n in range(1, 5)), *(backup(f"old{n}", 31 + n) for n in range(3))],
-            DAYS,
+            THIRTY_DAYS,
             ("old2",),
             id="several successes on one day keep some older backups",
         ),
-        pytest.param([backup(f"m{n}", 31 * n) for n in range(5)], DAYS, ("m4", "m3"), id="a monthly schedule"),
+        pytest.param([backup(f"m{n}", 31 * n) for n in range(5)], THIRTY_DAYS, ("m4", "m3"), id="a monthly schedule"),
         pytest.param([backup("a", 0), backup("b", 2)], RetentionPolicy(days=1), ("b",), id="one day"),
         pytest.param([backup("a", 0), backup("b", 1)], RetentionPolicy(count=1), ("b",), id="count of one"),
         pytest.param(
@@ -48,8 +48,10 @@ NIGHTS = [backup(f"night{n}", n) for n in range(3)]
             ("b",),
             id="a Job that waited for a day",
         ),
-        pytest.param([backup("a", 40, pinned=True), backup("b", 1)], DAYS, (), id="pinned"),
-        pytest.param([backup("full", 40), backup("incr", 1, parent="full")], DAYS, (), id="parent of a kept one"),
+        pytest.param([backup("a", 40, pinned=True), backup("b", 1)], THIRTY_DAYS, (), id="pinned"),
+        pytest.param(
+            [backup("full", 40), backup("incr", 1, parent="full")], THIRTY_DAYS, (), id="parent of a kept one"
+        ),
         pytest.param(
             [backup("ok", 1), backup("bad", 40, good=False), backup("older", 45)],
             RetentionPolicy(count=1),
@@ -63,9 +65,14 @@ NIGHTS = [backup(f"night{n}", n) for n in range(3)]
             id="nothing is deleted while the newest is suspect",
         ),
         pytest.param(
-            [backup("bad", 1, good=False), backup("ok", 90)], DAYS, (), id="suspect backup is kept for inspection"
+            [backup("bad", 1, good=False), backup("ok", 90)],
+            THIRTY_DAYS,
+            (),
+            id="suspect backup is kept for inspection",
         ),
-        pytest.param([backup("proven", 90, verified=True), backup("new", 1)], DAYS, (), id="last verified backup"),
+        pytest.param(
+            [backup("proven", 90, verified=True), backup("new", 1)], THIRTY_DAYS, (), id="last verified backup"
+        ),
         pytest.param(
             [backup("a", 1), backup("b", 2), backup("c", 3)], RetentionPolicy(count=2), ("c",), id="the last two"
         ),
@@ -175,8 +182,8 @@ def test_policy_deletes_the_expected_backups(
         pytest.param(
             [backup("a", 90, opened=False)], RetentionPolicy(days=1), "No backup can be decrypted", id="another key"
         ),
-        pytest.param([backup("a", 90, parent="x"), backup("b", 1)], DAYS, "needs x", id="a parent is missing"),
-        pytest.param([backup("a", -2), backup("b", 90)], DAYS, "dated in the future", id="a clock is wrong"),
+        pytest.param([backup("a", 90, parent="x"), backup("b", 1)], THIRTY_DAYS, "needs x", id="a parent is missing"),
+        pytest.param([backup("a", -2), backup("b", 90)], THIRTY_DAYS, "dated in the future", id="a clock is wrong"),
         pytest.param(
             [backup("a", 0), backup("b", 400)],  # backup and retention ran on the same node
             RetentionPolicy(days=1, asked=NOW - timedelta(days=366)),
@@ -206,6 +213,7 @@ def test_plan_lists_the_reasons_for_each_kept_backup() -> None:
 
 @st.composite
 def stores(draw: st.DrawFn) -> list[BackupFact]:
+    """Draw up to twelve backups with arbitrary properties. A parent is always a backup of the same store."""
     generated: list[BackupFact] = []
     for i in range(draw(st.integers(0, 12))):
         parent = draw(st.sampled_from([None, *(b.id for b in generated)]))
@@ -218,6 +226,7 @@ def stores(draw: st.DrawFn) -> list[BackupFact]:
     return generated
 
 
+# The count of a rule, or None if the rule is not set.
 rules = st.none() | st.integers(0, 5)
 policies = st.builds(
     RetentionPolicy,
@@ -248,10 +257,18 @@ def test_last_good_backup_and_parents_of_kept_backups_are_never_deleted(
     plan = plan_retention(backups, policy, NOW)
     kept = [b for b in backups if b.id in plan.keep]
     in_scope = [b for b in backups if policy.schedule is None or b.schedule == policy.schedule]
+
+    # Each backup is either kept or deleted.
     assert set(plan.keep).isdisjoint(plan.delete)
     assert len(plan.keep) + len(plan.delete) == len(backups)
-    assert max((_quality(b) for b in kept if b in in_scope), default=0) == max(map(_quality, in_scope), default=0)
+
+    # A backup of the best available quality remains, and so does every needed parent.
+    best_available = max(map(_quality, in_scope), default=0)
+    best_kept = max((_quality(b) for b in kept if b in in_scope), default=0)
+    assert best_kept == best_available
     assert all(b.parent is None or b.parent in plan.keep for b in kept)
+
+    # Pinned backups and those of other schedules are never deleted.
     assert set(plan.delete) <= {b.id for b in in_scope if not b.pinned}
 
 
@@ -265,18 +282,18 @@ def test_interrupted_deletion_resumes_with_the_same_plan(backups: list[BackupFac
 
 @given(stores(), policies)
 def test_additional_rule_never_deletes_more(backups: list[BackupFact], policy: RetentionPolicy) -> None:
-    fewer = replace(policy, count=None, weekly=None)
+    fewer_rules = replace(policy, count=None, weekly=None)
     deleted = plan_retention(backups, policy, NOW).delete
-    without = plan_retention(backups, fewer, NOW)
-    assert without.frozen is not None or set(deleted) <= set(without.delete)
+    plan_with_fewer_rules = plan_retention(backups, fewer_rules, NOW)
+    assert plan_with_fewer_rules.frozen is not None or set(deleted) <= set(plan_with_fewer_rules.delete)
 
 
 @given(
-    st.sampled_from([RetentionPolicy(count=1), RetentionPolicy(count=4), RetentionPolicy(days=0)]),
-    st.integers(1, 12),
-    st.lists(st.booleans(), min_size=30, max_size=30),
-    st.integers(0, 30),
-    st.sampled_from([3, 99]),
+    rules=st.sampled_from([RetentionPolicy(count=1), RetentionPolicy(count=4), RetentionPolicy(days=0)]),
+    window=st.integers(1, 12),
+    physical=st.lists(st.booleans(), min_size=30, max_size=30),  # whether each day's backup is physical
+    key_change_day=st.integers(0, 30),
+    other_schedule_period=st.sampled_from([3, 99]),  # another schedule takes every third backup, or only one
 )
 def test_the_recovery_window_fills_and_stays_full_whatever_else_is_kept(
     rules: RetentionPolicy, window: int, physical: list[bool], key_change_day: int, other_schedule_period: int
@@ -284,7 +301,7 @@ def test_the_recovery_window_fills_and_stays_full_whatever_else_is_kept(
     """This holds across a key change that makes all earlier backups undecryptable."""
     policy = replace(rules, window=timedelta(days=window), schedule="nightly")
     stored: list[BackupFact] = []
-    first = next((n for n, is_physical in enumerate(physical) if is_physical), len(physical))
+    first_physical_day = next((n for n, is_physical in enumerate(physical) if is_physical), len(physical))
     for day, is_physical in enumerate(physical):
         now = NOW + timedelta(days=day)
         schedule = "other" if day % other_schedule_period == 2 else "nightly"  # backups of any schedule count
@@ -293,10 +310,12 @@ def test_the_recovery_window_fills_and_stays_full_whatever_else_is_kept(
         stored.append(BackupFact(id=f"b{day}", finished=now, good=True, schedule=schedule, physical=is_physical))
         deleted = plan_retention(stored, policy, now).delete
         stored = [b for b in stored if b.id not in deleted]
+
+        # The physical backups reach back to the window's start, or to the first one that was ever taken.
         oldest = min((b.finished for b in stored if b.physical), default=None)
-        if day >= first:
+        if day >= first_physical_day:
             assert oldest is not None
-            assert oldest <= max(now - timedelta(days=window), NOW + timedelta(days=first))
+            assert oldest <= max(now - timedelta(days=window), NOW + timedelta(days=first_physical_day))
 
 
 def oldest_bases(rules: RetentionPolicy, days: int, interval: int = 1, chain: int = 1) -> Iterator[float]:
@@ -318,8 +337,11 @@ def oldest_bases(rules: RetentionPolicy, days: int, interval: int = 1, chain: in
 def test_window_start_advances_when_retention_days_are_fewer_than_the_window() -> None:
     """All WAL since the oldest physical backup stays, so the archive would grow until the store is full."""
     ages = list(oldest_bases(RetentionPolicy(days=14, window=timedelta(days=30)), 300))
+
+    # The first backup stays for 45 days. From then on, the oldest is between 30 and 30 + 14 days old.
     assert ages[:45] == list(range(45))
-    assert (min(ages[45:]), max(ages[45:])) == (30, 44)
+    assert min(ages[45:]) == 30
+    assert max(ages[45:]) == 44
 
 
 @given(st.integers(0, 15), st.integers(1, 12), st.integers(1, 5), st.integers(1, 4))
@@ -343,10 +365,10 @@ def test_current_and_next_window_start_are_kept_with_a_reason() -> None:
 def test_forged_backups_displace_no_genuine_ones(
     backups: list[BackupFact], policy: RetentionPolicy, fakes: list[tuple[float, bool]]
 ) -> None:
-    generated = [
+    forged = [
         backup(f"fake{n}", age, opened=False, schedule=policy.schedule, physical=physical)
         for n, (age, physical) in enumerate(fakes)
     ]
-    without = plan_retention(backups, policy, NOW)
-    plan = plan_retention([*backups, *generated], policy, NOW)
-    assert set(plan.delete) - {b.id for b in generated} <= set(without.delete)
+    genuine_plan = plan_retention(backups, policy, NOW)
+    plan = plan_retention([*backups, *forged], policy, NOW)
+    assert set(plan.delete) - {b.id for b in forged} <= set(genuine_plan.delete)

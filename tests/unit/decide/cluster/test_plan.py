@@ -54,13 +54,18 @@ def test_restore_into_a_new_cluster_creates_a_volume_but_no_pod() -> None:
     ]
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.WORKING, "Restoring")
     assert cluster.reconcile().actions == ()
+
+    # A failed Restore stalls the cluster.
     failed = decide(
         replace(cluster.facts(), restore_problem="Restore back, which was to bring the data, failed."), START
     )
     assert (failed.verdict.readiness, failed.verdict.reason, failed.actions) == (Readiness.STALLED, "RestoreFailed", ())
+
     # The annotation matters only at Lease creation.
     cluster.desired = replace(cluster.desired, restore="", restore_name="")
     assert cluster.reconcile().actions == ()
+
+    # The first Pod is created once the volume is filled.
     assert cluster.lease is not None
     cluster.lease = mark_restored(cluster.lease, "r1")
     assert [a for a in cluster.reconcile().actions if isinstance(a, CreatePod)] == [CreatePod("orders-1")]
@@ -72,6 +77,8 @@ def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
     before = cluster.lease
     cluster.lease = suspended(cluster.lease, "r1")
     cluster.desired = replace(cluster.desired, instances=instance_names(4), storage=2 * SIZE)
+
+    # The Pods stop, and the edited spec has to wait.
     plan = cluster.reconcile()
     assert [a.instance for a in plan.actions if isinstance(a, DeletePod)] == ["orders-1"]
     assert {type(a) for a in plan.actions} == {DeletePod}, "no other action starts"
@@ -81,6 +88,8 @@ def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
     cluster.tick()
     assert not cluster.pods
     assert cluster.reconcile().actions == ()
+
+    # The Restore fails, and the cluster resumes with its existing data.
     given_up = decide(replace(cluster.facts(), restore_problem="Restore back is over (Failed)."), START)
     assert [a for a in given_up.actions if not isinstance(a, RecordEvent)] == [Resume("r1")]
     assert "keeps its existing data" in given_up.verdict.message
@@ -90,20 +99,24 @@ def test_in_place_restore_stops_the_primary_first_and_starts_no_pod() -> None:
     assert (cluster.lease.epoch, cluster.lease.system_identifier) == (before.epoch, before.system_identifier)
 
 
-@pytest.mark.parametrize("stop", range(6))
-def test_in_place_restore_replaces_the_data_of_every_instance(stop: int) -> None:
+@pytest.mark.parametrize("stop_after", range(6))
+def test_in_place_restore_replaces_the_data_of_every_instance(stop_after: int) -> None:
     cluster = ready_cluster(3)
     assert cluster.lease is not None
     cluster.lease = suspended(cluster.lease, "r1")
+
+    # The controller crashes repeatedly while it stops the Pods.
     for _ in range(4):
-        cluster.reconcile(stop)
+        cluster.reconcile(stop_after)
         cluster.tick()
     while cluster.pods:
         cluster.reconcile()
         cluster.tick()
+
+    # It crashes once more while it starts them on the restored data.
     cluster.lease = mark_restored(cluster.lease, "r1")
     assert {type(a) for a in decide(cluster.facts(), cluster.now).actions} == {CreatePod}
-    cluster.reconcile(stop)
+    cluster.reconcile(stop_after)
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.lease is not None
     assert cluster.lease.replaced == ("sysid",)
@@ -132,8 +145,8 @@ def test_invalid_spec_does_not_block_stopping_pods_or_releasing_a_restore_hold()
     cluster.lease = suspended(cluster.lease, "r1")
     refused = replace(cluster.facts(), refusals=("spec.version: unknown",))
     assert [type(a) for a in decide(refused, START).actions] == [DeletePod]
-    over = replace(refused, restore_problem="Restore back is over (Failed).")
-    assert Resume("r1") in decide(over, START).actions
+    restore_failed = replace(refused, restore_problem="Restore back is over (Failed).")
+    assert Resume("r1") in decide(restore_failed, START).actions
 
 
 def test_a_delayed_replica_neither_initialises_nor_stays_primary() -> None:
@@ -174,13 +187,15 @@ def test_cluster_is_maintained_with_the_last_accepted_spec() -> None:
     plan = decide(rejected, START)
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "InvalidSpec")
     assert "work_men" in plan.verdict.message
-    lost = replace(
+
+    without_pod = replace(
         rejected, instances=tuple(replace(i, pod=None) if i.name == "orders-3" else i for i in rejected.instances)
     )
-    assert CreatePod("orders-3") in decide(lost, START).actions
-    gone = decide(replace(rejected, lease=None), START)
-    assert gone.verdict.reason == "LeaseLost", "the more urgent problem sets the reason"
-    assert "work_men" in gone.verdict.message
+    assert CreatePod("orders-3") in decide(without_pod, START).actions
+
+    without_lease = decide(replace(rejected, lease=None), START)
+    assert without_lease.verdict.reason == "LeaseLost", "the more urgent problem sets the reason"
+    assert "work_men" in without_lease.verdict.message
 
 
 @pytest.mark.parametrize("trace", ["claim", "status"])
@@ -319,16 +334,18 @@ def test_switchover_timeout_is_longer_while_the_primary_reports_progress(
         plan = decide(facts, cluster.now + timedelta(seconds=seconds))
         assert plan.memory.switchover is not None
         assert plan.memory.switchover.state == state
-        assert state != "running" or not [a for a in plan.actions if isinstance(a, DeletePod)]
+        if state == "running":
+            assert not any(isinstance(action, DeletePod) for action in plan.actions)
 
 
 def test_requeue_interval_grows_while_a_problem_persists() -> None:
     cluster = new_cluster(3)
     cluster.settle()
     cluster.unready.add("orders-3")
-    for since, requeue in ((10, 1.0), (300, 5.0), (86400, cluster.desired.health_interval)):
+    for unready_seconds, requeue in ((10, 1.0), (300, 5.0), (86400, cluster.desired.health_interval)):
         facts = replace(
-            cluster.facts(), memory=replace(cluster.memory, not_ready_since=cluster.now - timedelta(seconds=since))
+            cluster.facts(),
+            memory=replace(cluster.memory, not_ready_since=cluster.now - timedelta(seconds=unready_seconds)),
         )
         plan = decide(facts, cluster.now)
         assert plan.actions == ()
@@ -340,8 +357,8 @@ def test_a_cluster_without_running_pods_backs_off_within_seconds() -> None:
     cluster.settle()
     facts = cluster.facts()
     pending = tuple(replace(i, agent=None, pod=replace(i.pod, running=False, ready=False)) for i in facts.instances)
-    for since, requeue in ((0, 1.0), (4, 4.0), (60, cluster.desired.health_interval)):
-        memory = replace(cluster.memory, not_ready_since=cluster.now - timedelta(seconds=since))
+    for unready_seconds, requeue in ((0, 1.0), (4, 4.0), (60, cluster.desired.health_interval)):
+        memory = replace(cluster.memory, not_ready_since=cluster.now - timedelta(seconds=unready_seconds))
         plan = decide(replace(facts, instances=pending, memory=memory), cluster.now)
         assert (plan.actions, plan.requeue) == ((), requeue)
 
@@ -351,6 +368,8 @@ def test_failed_switchover_is_retried_after_a_pause() -> None:
     cluster.desired = replace(cluster.desired, primary="orders-2")
     plan = decide(cluster.facts(), cluster.now)
     assert BeginSwitchover("orders-1", "orders-2", "spec.primary") in plan.actions
+
+    # The switchover is aborted, and the pause lasts 30 seconds.
     aborted = replace(plan.memory.switchover, state="aborted", finished=cluster.now) if plan.memory.switchover else None
     cluster.memory = replace(plan.memory, switchover=aborted)
     assert decide(cluster.facts(), cluster.now + timedelta(seconds=29)).actions == ()

@@ -17,9 +17,11 @@ from matriarch.decide.verdict import Readiness
 from tests.unit.decide.cluster.samples import ready_cluster
 from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
+EXIT_SIGKILL = 137  # 128 plus the signal's number
+
 
 def rollout_steps(cluster: World) -> list[str]:
-    """Return the rollout's actions in order."""
+    """Return the rollout's actions in order: "pod X" replaces a Pod, "restart X" PostgreSQL, "to X" switches over."""
     steps = []
     for action in cluster.log:
         match action:
@@ -34,6 +36,12 @@ def rollout_steps(cluster: World) -> list[str]:
 
 def deleted_pods(actions: Iterable[object]) -> list[str]:
     return [action.instance for action in actions if isinstance(action, DeletePod)]
+
+
+def run_rounds(cluster: World, rounds: int) -> None:
+    for _ in range(rounds):
+        cluster.reconcile()
+        cluster.tick()
 
 
 def test_replicas_then_switchover_then_the_former_primary() -> None:
@@ -64,10 +72,8 @@ def test_replica_that_never_catches_up_is_eventually_updated() -> None:
     cluster.image = "v2"
     cluster.pods["orders-2"] = replace(cluster.pods["orders-2"], created=cluster.now)
     assert not deleted_pods(decide(cluster.facts(), cluster.now).actions), "it may still catch up"
-    (first,) = (
-        a for a in decide(cluster.facts(), cluster.now + timedelta(minutes=10)).actions if isinstance(a, DeletePod)
-    )
-    assert first.instance == "orders-2"
+    later = cluster.now + timedelta(minutes=10)
+    assert deleted_pods(decide(cluster.facts(), later).actions) == ["orders-2"]
 
 
 def test_rollout_waits_while_another_cluster_tests_the_image() -> None:
@@ -151,14 +157,16 @@ def test_primary_fenced_by_an_invalid_token_is_replaced_immediately() -> None:
 
 
 @pytest.mark.parametrize(
-    ("began", "passed", "expected"),
+    ("pod_created", "account_age_minutes", "expected"),
     [("2026-01-01T00:00:00Z", 10, True), ("2026-01-01T00:00:00Z", 60, False), ("2026-01-02T00:00:00Z", 10, False)],
 )
-def test_pod_older_than_its_service_account_is_locked_out_for_an_hour(began: str, passed: int, expected: bool) -> None:
+def test_pod_older_than_its_service_account_is_locked_out_for_an_hour(
+    pod_created: str, account_age_minutes: int, expected: bool
+) -> None:
     created_at = datetime(2026, 1, 2, tzinfo=UTC)
     account = {"metadata": {"creationTimestamp": "2026-01-02T00:00:00Z"}}
-    pod = {"metadata": {"creationTimestamp": began}}
-    now = created_at + timedelta(minutes=passed)
+    pod = {"metadata": {"creationTimestamp": pod_created}}
+    now = created_at + timedelta(minutes=account_age_minutes)
     assert cluster_facts.locked_out(pod, account, None, now) is expected
     assert cluster_facts.locked_out(pod, account, {"api_away": True}, now) is expected
     assert not cluster_facts.locked_out(pod, account, {"api_away": False}, now), "its agent has a good token"
@@ -219,10 +227,9 @@ def test_rollout_pauses_while_an_updated_instance_is_not_ready() -> None:
     cluster.image = "v2"
     cluster.reconcile()
     cluster.unready.add("orders-2")
-    for _ in range(20):
-        cluster.reconcile()
-        cluster.tick()
+    run_rounds(cluster, 20)
     assert rollout_steps(cluster) == ["pod orders-2"]
+
     cluster.unready.clear()
     cluster.settle()
     assert rollout_steps(cluster) == ["pod orders-2", "pod orders-3", "to orders-2", "pod orders-1"]
@@ -234,17 +241,20 @@ def test_replica_without_wal_does_not_block_the_rollout() -> None:
     cluster.image = "v2"
     facts = cluster.facts()
 
-    def cut_off(i: Instance) -> Instance:
-        assert i.agent is not None
-        assert i.pod is not None
-        if i.name == "orders-5":
-            agent = replace(i.agent, ready=False, streaming=False, starved_since=cluster.now)
-            return replace(i, agent=agent, wanted_hash="v1", pod=replace(i.pod, ready=False))
-        return replace(i, agent=replace(i.agent, streams=tuple(s for s in i.agent.streams if s.instance != "orders-5")))
+    def cut_off(instance: Instance) -> Instance:
+        """Return the instance as it appears while orders-5 receives no WAL."""
+        assert instance.agent is not None
+        assert instance.pod is not None
+        if instance.name == "orders-5":
+            agent = replace(instance.agent, ready=False, streaming=False, starved_since=cluster.now)
+            return replace(instance, agent=agent, wanted_hash="v1", pod=replace(instance.pod, ready=False))
+        streams = tuple(stream for stream in instance.agent.streams if stream.instance != "orders-5")
+        return replace(instance, agent=replace(instance.agent, streams=streams))
 
     instances = tuple(map(cut_off, facts.instances))
     steps, _ = rollout.step(replace(facts, instances=instances), cluster.now)
     assert deleted_pods(steps) == ["orders-2"]
+
     assert instances[-1].agent is not None
     waiting = replace(instances[-1], agent=replace(instances[-1].agent, state="waiting"))  # its data may be needed
     assert rollout.step(replace(facts, instances=(*instances[:-1], waiting)), cluster.now)[0] == ()
@@ -254,11 +264,11 @@ def test_rollout_pauses_while_too_few_other_replicas_stream() -> None:
     cluster = ready_cluster(3)
     cluster.image = "v2"
     facts = cluster.facts()
-    quiet = tuple(
+    with_one_stream = tuple(
         replace(i, agent=replace(i.agent, streams=i.agent.streams[:1])) if i.agent is not None else i
         for i in facts.instances
     )
-    steps, verdict = rollout.step(replace(facts, instances=quiet), cluster.now)
+    steps, verdict = rollout.step(replace(facts, instances=with_one_stream), cluster.now)
     assert steps == ()
     assert verdict is not None
     assert "waiting until enough other replicas stream" in verdict.message
@@ -268,9 +278,7 @@ def test_rollout_recovers_from_a_bad_image_with_the_next_one() -> None:
     cluster = ready_cluster(3)
     cluster.stuck.add("bad")
     cluster.image = "bad"
-    for _ in range(10):
-        cluster.reconcile()
-        cluster.tick()
+    run_rounds(cluster, 10)
     assert rollout_steps(cluster) == ["pod orders-2"], "one instance is lost to a bad image, not all"
     cluster.image = "good"
     assert cluster.settle().verdict.readiness is Readiness.READY
@@ -282,9 +290,7 @@ def test_unschedulable_spec_takes_down_only_one_replica() -> None:
     cluster = ready_cluster(5)
     cluster.stuck.add("nowhere")
     cluster.image = "nowhere"
-    for _ in range(10):
-        cluster.reconcile()
-        cluster.tick()
+    run_rounds(cluster, 10)
     assert rollout_steps(cluster) == ["pod orders-2"]
 
 
@@ -295,6 +301,8 @@ def test_lost_node_blocks_the_rollout_only_until_a_timeout() -> None:
     assert rollout.step(cluster.facts(), cluster.now)[0] == ()
     steps, _ = rollout.step(cluster.facts(), cluster.now + rollout.SCHEDULING_TIMEOUT)
     assert deleted_pods(steps) == ["orders-2"]
+
+    # A restart of PostgreSQL needs no scheduling, so it does not wait.
     cluster.image = "v1"
     cluster.pending = {"orders-2": {"shared_buffers": ("100", "200")}}
     assert rollout.step(cluster.facts(), cluster.now)[0] == [RestartPostgres("orders-2", in_place=False)], (
@@ -306,10 +314,9 @@ def test_restarting_container_is_not_moved_to_a_bad_image() -> None:
     cluster = ready_cluster(3)
     cluster.stuck.add("bad")
     cluster.image = "bad"
-    for _ in range(10):
-        cluster.reconcile()
-        cluster.tick()
-    # Out of memory.
+    run_rounds(cluster, 10)
+
+    # The primary's container restarts, for example after running out of memory.
     cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], running=False, ready=False, ready_changed=cluster.now)
     assert rollout.replace_broken_pods(cluster.facts(), cluster.now) == []
     later = cluster.now + rollout.UNREADY_TIMEOUT  # if it stays down, the new spec may still help
@@ -326,7 +333,8 @@ def test_read_only_volume_is_remounted_by_replacing_the_pod() -> None:
     assert rollout.replace_broken_pods(facts, cluster.now) == [], "it may still start"
     (action,) = decide(facts, cluster.now + rollout.REMOUNTED_AFTER).actions
     assert isinstance(action, DeletePod)
-    assert (action.instance, "read-only" in action.why) == ("orders-1", True)
+    assert action.instance == "orders-1"
+    assert "read-only" in action.why
 
 
 def test_pod_that_never_becomes_ready_is_eventually_replaced() -> None:
@@ -342,7 +350,7 @@ def test_pod_that_never_becomes_ready_is_eventually_replaced() -> None:
 @pytest.mark.parametrize("image", [None, "v2"])
 @pytest.mark.parametrize("pod_ready", [True, False])
 @pytest.mark.parametrize(
-    "slow", [instance_names(3)[:1], instance_names(3)[1:2], instance_names(3)[1:], instance_names(3)]
+    "slow", [("orders-1",), ("orders-2",), ("orders-2", "orders-3"), ("orders-1", "orders-2", "orders-3")]
 )
 def test_an_instance_that_answers_too_late_is_left_alone(
     slow: tuple[str, ...], pod_ready: bool, image: str | None
@@ -355,9 +363,7 @@ def test_an_instance_that_answers_too_late_is_left_alone(
     )
     facts = replace(cluster.facts(), instances=instances)
     assert decide(facts, cluster.now + timedelta(minutes=30)).actions == ()
-    is_replaced = any(
-        isinstance(a, DeletePod) for a in decide(facts, cluster.now + rollout.UNRESPONSIVE_TIMEOUT).actions
-    )
+    is_replaced = bool(deleted_pods(decide(facts, cluster.now + rollout.UNRESPONSIVE_TIMEOUT).actions))
     assert is_replaced == (image is not None and not pod_ready)
 
 
@@ -379,9 +385,7 @@ def test_bad_parameter_stops_the_rollout_after_one_instance() -> None:
     cluster.reconcile()
     assert rollout_steps(cluster) == ["restart orders-2"]
     cluster.unready.add("orders-2")
-    for _ in range(5):
-        cluster.reconcile()
-        cluster.tick()
+    run_rounds(cluster, 5)
     assert rollout_steps(cluster) == ["restart orders-2"]
 
 
@@ -391,9 +395,7 @@ def test_corrected_spec_lets_a_new_cluster_start(count: int) -> None:
     cluster = new_cluster(count)
     cluster.image = "mistyped"
     cluster.stuck = {"mistyped"}
-    for _ in range(5):
-        cluster.reconcile()
-        cluster.tick()
+    run_rounds(cluster, 5)
     cluster.image = "v1"
     assert cluster.settle().verdict.readiness is Readiness.READY
 
@@ -413,9 +415,9 @@ def test_restarting_container_keeps_its_image_while_another_cluster_tests_the_ne
 @pytest.mark.parametrize(
     ("code", "reason", "back_off", "replaced"),
     [
-        pytest.param(137, "Error", "2m40s", True, id="killed from outside"),
-        pytest.param(137, "Error", "20s", False, id="the kubelet starts it sooner"),
-        pytest.param(137, "OOMKilled", "5m0s", False, id="it would need as much memory again"),
+        pytest.param(EXIT_SIGKILL, "Error", "2m40s", True, id="killed from outside"),
+        pytest.param(EXIT_SIGKILL, "Error", "20s", False, id="the kubelet starts it sooner"),
+        pytest.param(EXIT_SIGKILL, "OOMKilled", "5m0s", False, id="it would need as much memory again"),
         pytest.param(1, "Error", "5m0s", False, id="it exited by itself, and its log is needed"),
     ],
 )
@@ -432,7 +434,7 @@ def test_a_killed_instance_does_not_wait_for_the_kubelet(
         "state": {"waiting": waiting},
         "lastState": {"terminated": {"exitCode": code, "reason": reason}},
     }
-    found = cluster_facts.pod(
+    crashed_pod = cluster_facts.pod(
         {
             "metadata": {
                 "uid": cluster.pods["orders-2"].uid,
@@ -446,9 +448,11 @@ def test_a_killed_instance_does_not_wait_for_the_kubelet(
             },
         }
     )
-    cluster.pods["orders-2"] = found
+
+    cluster.pods["orders-2"] = crashed_pod
     cluster.unready = {"orders-2"}
     deleted = deleted_pods(rollout.replace_broken_pods(cluster.facts(), cluster.now))
     assert deleted == (["orders-2"] if replaced else [])
-    cluster.pods["orders-1"] = replace(found, uid="1")  # there is no primary, and a new Pod may be unschedulable
+
+    cluster.pods["orders-1"] = replace(crashed_pod, uid="1")  # there is no primary, and a new Pod may be unschedulable
     assert rollout.replace_broken_pods(cluster.facts(), cluster.now) == []

@@ -11,6 +11,7 @@ from matriarch.decide.ha.lease_changes import mark_restored
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import World, instance_names, new_cluster
 
+# The scheduler's messages for a Pod that it cannot place.
 SPREAD = "0/3 nodes are available: 1 node(s) didn't match pod anti-affinity rules."
 NO_MEMORY = "0/3 nodes are available: 2 Insufficient memory."
 CORDONED = "0/3 nodes are available: 1 node(s) were unschedulable."
@@ -18,8 +19,10 @@ CORDONED = "0/3 nodes are available: 1 node(s) were unschedulable."
 
 @dataclass
 class LocalVolumes(World):
+    """A cluster with at most one Pod per node, in which a volume stays on the node of its first Pod."""
+
     nodes: tuple[str, ...] = ("a", "b", "c")
-    refusal: str = SPREAD
+    refusal: str = SPREAD  # the message when every node that could take a Pod is occupied
 
     def execute(self, action):
         super().execute(action)
@@ -38,10 +41,11 @@ class LocalVolumes(World):
         return super().up(name) and (has_data or super().up(self.holder))
 
     def agent(self, name):
-        found = super().agent(name)
-        return found and replace(found, claim=self.claims[name].uid)
+        agent = super().agent(name)
+        return None if agent is None else replace(agent, claim=self.claims[name].uid)
 
     def tick(self):
+        """Advance by one second. Pods without a volume are scheduled first, so they can take a node that is needed."""
         pending = {name: pod for name, pod in self.pods.items() if not pod.node and not pod.terminating}
         self.pods = {name: pod for name, pod in self.pods.items() if name not in pending}
         super().tick()
@@ -49,6 +53,7 @@ class LocalVolumes(World):
             self.pods[name] = self.schedule(name, pending[name])
 
     def schedule(self, name, pod):
+        """Return the Pod on the first free node that its volume allows, or else with the scheduler's message."""
         reachable = [node for node in self.nodes if self.claims[name].node in ("", node)]
         free = [node for node in reachable if all(other.node != node for other in self.pods.values())]
         if not free:
@@ -65,13 +70,14 @@ class LocalVolumes(World):
         return [action.instance for action in self.log if isinstance(action, DiscardClaim)]
 
 
-def running():
-    w = LocalVolumes(new_cluster().desired)
-    assert_ready(w)
-    return w
+def running_cluster():
+    cluster = LocalVolumes(new_cluster().desired)
+    assert_ready(cluster)
+    return cluster
 
 
-def restored():
+def restored_cluster():
+    """Return a new cluster without Pods, whose first volume a Restore has filled on node `a`."""
     cluster = LocalVolumes(new_cluster(restore="r1", restore_name="back").desired)
     cluster.reconcile()
     cluster.provision("orders-1", "a")
@@ -79,9 +85,9 @@ def restored():
     return cluster
 
 
-def deadlocked(refusal=SPREAD):
+def deadlocked_cluster(refusal=SPREAD):
     """Create all Pods at once, as earlier releases did. orders-3 takes the node of the restored volume."""
-    cluster = restored()
+    cluster = restored_cluster()
     cluster.refusal = refusal
     for action in (CreateClaim("orders-2"), CreateClaim("orders-3"), *map(CreatePod, instance_names(3))):
         cluster.execute(action)
@@ -91,18 +97,18 @@ def deadlocked(refusal=SPREAD):
     return cluster
 
 
-def assert_ready(w):
-    verdict = w.settle(30).verdict
+def assert_ready(cluster):
+    verdict = cluster.settle(30).verdict
     assert verdict.readiness is Readiness.READY, verdict
-    assert w.memory.placing_since is None
+    assert cluster.memory.placing_since is None
 
 
-def created(plan):
+def created_pods(plan):
     return tuple(action.instance for action in plan.actions if isinstance(action, CreatePod))
 
 
 def test_new_cluster_creates_all_pods_at_once():
-    assert created(LocalVolumes(new_cluster().desired).reconcile()) == instance_names(3)
+    assert created_pods(LocalVolumes(new_cluster().desired).reconcile()) == instance_names(3)
 
 
 @pytest.mark.parametrize("is_bound", [False, True])
@@ -122,16 +128,16 @@ def test_new_cluster_starts_on_another_instance_if_the_first_gets_no_node():
 
 
 def test_restored_instance_is_placed_first():
-    cluster = restored()
+    cluster = restored_cluster()
     plan = cluster.reconcile()
-    assert created(plan) == ("orders-1",)
+    assert created_pods(plan) == ("orders-1",)
     assert "orders-2, orders-3 waits" in plan.verdict.message
     assert_ready(cluster)
     assert cluster.discarded() == []
 
 
 def test_replica_with_a_volume_wakes_before_an_empty_one():
-    cluster = running()
+    cluster = running_cluster()
     cluster.desired = replace(cluster.desired, hibernate=True)
     assert cluster.settle().verdict.reason == "Hibernated"
     cluster.lose_volume("orders-2")
@@ -140,14 +146,14 @@ def test_replica_with_a_volume_wakes_before_an_empty_one():
 
 
 def test_replaced_volume_does_not_take_the_node_of_a_restarting_replica():
-    cluster = running()
+    cluster = running_cluster()
     cluster.lose_volume("orders-2")
     cluster.execute(DeletePod("orders-3", cluster.pods["orders-3"].uid, "evicted"))
     assert_ready(cluster)
 
 
 def test_pending_instance_does_not_take_the_node_of_a_restarting_replica():
-    cluster = running()
+    cluster = running_cluster()
     cluster.desired = replace(cluster.desired, instances=instance_names(4))
     cluster.settle(5)
     cluster.execute(DeletePod("orders-3", cluster.pods["orders-3"].uid, "evicted"))
@@ -156,8 +162,10 @@ def test_pending_instance_does_not_take_the_node_of_a_restarting_replica():
 
 
 def test_instance_without_its_node_delays_the_others_only_once():
-    cluster = restored()
+    cluster = restored_cluster()
     cluster.nodes = ("b",)
+
+    # Each round takes a second. The other Pods are held back until MAX_WAIT has passed.
     cluster.settle(100)
     assert set(cluster.pods) == {"orders-1"}
     cluster.settle(300)
@@ -166,25 +174,25 @@ def test_instance_without_its_node_delays_the_others_only_once():
 
 
 def test_reclone_does_not_wait_for_a_replica_whose_node_is_long_gone():
-    cluster = running()
+    cluster = running_cluster()
     cluster.nodes = ("b", "c")
     del cluster.pods["orders-3"]
-    cluster.settle(130)
+    cluster.settle(130)  # seconds, which exceeds MAX_WAIT
     cluster.lose_volume("orders-2")
-    assert created(cluster.reconcile()) == ("orders-2",)
+    assert created_pods(cluster.reconcile()) == ("orders-2",)
 
 
 @pytest.mark.parametrize("refusal", [SPREAD, NO_MEMORY])
 @pytest.mark.parametrize("crash_after", [1, 3, None])
 def test_deadlock_ends_by_deleting_the_empty_volume(refusal, crash_after):
-    cluster = deadlocked(refusal)
+    cluster = deadlocked_cluster(refusal)
     assert cluster.reconcile(crash_after).verdict.reason == "PlacementBlocked"
     assert_ready(cluster)
     assert cluster.discarded() == ["orders-3"]
 
 
 def test_blocker_is_found_in_the_zone_of_the_volume():
-    cluster = deadlocked()
+    cluster = deadlocked_cluster()
     cluster.change_claim("orders-1", node="d")
     plan = decide(replace(cluster.facts(), zones={"a": "east", "b": "west", "d": "east"}), cluster.now)
     assert [action.instance for action in plan.actions if isinstance(action, DiscardClaim)] == ["orders-3"]
@@ -192,14 +200,14 @@ def test_blocker_is_found_in_the_zone_of_the_volume():
 
 @pytest.mark.parametrize("report", [None, {"incarnation": "1f"}, {"kept_data": ("r0",)}, {"claim": "another"}], ids=str)
 def test_volume_is_kept_unless_its_agent_reports_it_empty(report):
-    cluster = deadlocked()
+    cluster = deadlocked_cluster()
     *others, blocker = cluster.facts().instances
     blocker = replace(blocker, agent=report and replace(blocker.agent, **report))
     assert decide(replace(cluster.facts(), instances=(*others, blocker)), cluster.now).actions == ()
 
 
 def test_commands_in_the_status_end_a_deadlock_on_static_volumes():
-    cluster = deadlocked()
+    cluster = deadlocked_cluster()
     cluster.change_claim("orders-3", has_provisioner=False)
     verdict = cluster.settle(5).verdict
     assert (verdict.readiness, verdict.reason) == (Readiness.STALLED, "PlacementBlocked")

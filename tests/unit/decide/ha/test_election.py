@@ -35,13 +35,17 @@ from matriarch.postgres.timeline import Switch, WalPosition
 A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 LEASED = LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1)
 NOW = 1000 * SECOND
+KILL_TIME = SECOND // 5  # how long a primary may take to stop after its fencing deadline
+
+# What a voter knows of the primary, by the expiry of the lease that it granted at the last heartbeat.
 FRESH = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SECOND // 5)
 SILENT = LeaderLiveness(now=NOW, started=0, granted_until=NOW - 1)
-OLD = LeaderLiveness(now=NOW, started=0, granted_until=NOW - SECOND)
-HALF = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SUSPECT)  # suspected, lease still valid
+LONG_SILENT = LeaderLiveness(now=NOW, started=0, granted_until=NOW - SECOND)
+SUSPECTED = LeaderLiveness(now=NOW, started=0, granted_until=NOW + T_FENCE - SUSPECT)  # suspected, lease still valid
 
 
 def voter(liveness: LeaderLiveness = SILENT, **facts: object) -> Voter:
+    """Return B as a voter in epoch 5, with the given fields replaced."""
     return replace(Voter(me=B, lease=LEASED, promised=5, liveness=liveness), **facts)  # type: ignore[arg-type]
 
 
@@ -50,7 +54,7 @@ def voter(liveness: LeaderLiveness = SILENT, **facts: object) -> Voter:
     [
         pytest.param(voter(), 6, True, id="silent for longer than its lease"),
         pytest.param(voter(FRESH), 6, False, id="recent heartbeat"),
-        pytest.param(voter(HALF), 6, False, id="suspected, but the lease is valid"),
+        pytest.param(voter(SUSPECTED), 6, False, id="suspected, but the lease is valid"),
         pytest.param(voter(replace(FRESH, fenced=5)), 6, True, id="reported fenced at this epoch"),
         pytest.param(voter(replace(FRESH, fenced=4)), 6, False, id="reported fenced at an older epoch"),
         pytest.param(voter(replace(FRESH, gone=True)), 6, True, id="its PID 1 is gone"),
@@ -77,7 +81,7 @@ def test_would_promise(member: Voter, epoch: int, yes: bool) -> None:
     assert would_promise(member, epoch).yes is yes
 
 
-ONE = replace(LEASED, voters=(B,))
+ONE_VOTER = replace(LEASED, voters=(B,))
 
 
 def candidate_with(
@@ -90,29 +94,39 @@ def candidate_with(
     ("candidate", "yes"),
     [
         pytest.param(candidate_with(FRESH), False, id="no suspicion"),
-        pytest.param(candidate_with(HALF), True, id="five heartbeats missed"),
+        pytest.param(candidate_with(SUSPECTED), True, id="five heartbeats missed"),
         pytest.param(
-            candidate_with(SILENT, ONE, renewed=NOW - SECOND), False, id="one vote: the Lease was renewed just now"
-        ),
-        pytest.param(candidate_with(OLD, ONE, renewed=NOW - LEASE), True, id="one vote: the Lease has expired too"),
-        pytest.param(
-            candidate_with(replace(FRESH, fenced=5), ONE, renewed=NOW), True, id="one vote: primary is fenced"
+            candidate_with(SILENT, ONE_VOTER, renewed=NOW - SECOND),
+            False,
+            id="one vote: the Lease was renewed just now",
         ),
         pytest.param(
-            candidate_with(replace(FRESH, gone=True), ONE, renewed=NOW),
+            candidate_with(LONG_SILENT, ONE_VOTER, renewed=NOW - LEASE), True, id="one vote: the Lease has expired too"
+        ),
+        pytest.param(
+            candidate_with(replace(FRESH, fenced=5), ONE_VOTER, renewed=NOW), True, id="one vote: primary is fenced"
+        ),
+        pytest.param(
+            candidate_with(replace(FRESH, gone=True), ONE_VOTER, renewed=NOW),
             False,
             id="one vote: a reset may affect only one link",
         ),
-        pytest.param(candidate_with(replace(OLD, since=NOW - 1)), False, id="new holder had no time for a heartbeat"),
-        pytest.param(candidate_with(replace(OLD, since=NOW - SUSPECT)), True, id="new holder missed its heartbeats"),
-        pytest.param(candidate_with(replace(OLD, since=NOW, gone=True)), True, id="exited primary needs no timeout"),
+        pytest.param(
+            candidate_with(replace(LONG_SILENT, since=NOW - 1)), False, id="new holder had no time for a heartbeat"
+        ),
+        pytest.param(
+            candidate_with(replace(LONG_SILENT, since=NOW - SUSPECT)), True, id="new holder missed its heartbeats"
+        ),
+        pytest.param(
+            candidate_with(replace(LONG_SILENT, since=NOW, gone=True)), True, id="exited primary needs no timeout"
+        ),
         pytest.param(
             candidate_with(SILENT, replace(LEASED, k=2, no_voters=True), renewed=NOW, others=1),
             True,
             id="holder reports no voters",
         ),
         pytest.param(
-            candidate_with(SILENT, replace(ONE, no_voters=True), renewed=NOW),
+            candidate_with(SILENT, replace(ONE_VOTER, no_voters=True), renewed=NOW),
             False,
             id="holder reports no voters, and no peer answers",
         ),
@@ -123,7 +137,7 @@ def test_may_start_election(candidate: Candidate, yes: bool) -> None:
 
 
 ASYNC = replace(LEASED, mode="async", k=0, wal=WalPosition(2, 1000), lineage=(Switch(2, 1, 500),), claimed=2)
-CLEAN = replace(ASYNC, clean_stop=CleanStop(2, 1000), switchover_target=C)
+CLEANLY_STOPPED = replace(ASYNC, clean_stop=CleanStop(2, 1000), switchover_target=C)
 FENCED = replace(FRESH, fenced=5)
 
 
@@ -135,8 +149,8 @@ FENCED = replace(FRESH, fenced=5)
         pytest.param(replace(SILENT, gone=True), ASYNC, 0, False, id="closed sockets prove nothing"),
         pytest.param(FRESH, ASYNC, ASYNC_LEASE, True, id="heartbeats are not renewals"),
         pytest.param(FENCED, ASYNC, 0, True, id="primary reported fenced"),
-        pytest.param(FENCED, CLEAN, 0, False, id="lossless switchover in progress"),
-        pytest.param(FENCED, CLEAN, ASYNC_LEASE, True, id="switchover target never took the Lease"),
+        pytest.param(FENCED, CLEANLY_STOPPED, 0, False, id="lossless switchover in progress"),
+        pytest.param(FENCED, CLEANLY_STOPPED, ASYNC_LEASE, True, id="switchover target never took the Lease"),
     ],
 )
 def test_in_mode_async_the_lease_decides_alone(
@@ -151,10 +165,10 @@ def test_in_mode_async_the_lease_decides_alone(
 @given(st.integers(0, 10 * SECOND), st.integers(0, SECOND))
 def test_in_mode_async_two_holders_never_overlap(in_flight: int, kill: int) -> None:
     """The holder counts from before it sent its renewal, others from when they saw it land."""
-    sent = NOW - ASYNC_LEASE - in_flight
-    seen = sent + in_flight
-    assert would_promise(voter(SILENT, lease=ASYNC, renewal_seen=seen), 6).yes
-    assert sent + ASYNC_FENCE + min(kill, SECOND // 5) < NOW
+    sent_at = NOW - ASYNC_LEASE - in_flight
+    seen_at = sent_at + in_flight
+    assert would_promise(voter(SILENT, lease=ASYNC, renewal_seen=seen_at), 6).yes
+    assert sent_at + ASYNC_FENCE + min(kill, KILL_TIME) < NOW
 
 
 @pytest.mark.parametrize(
@@ -238,9 +252,9 @@ positions = st.builds(WalPosition, st.integers(1, 3), st.integers(0, 50))
     st.dictionaries(st.just("orders-3"), st.integers()),
 )
 def test_winner_has_the_most_wal_of_all_voters_that_promised(
-    found: dict[Member, WalPosition], rank: dict[str, int]
+    wal_ends: dict[Member, WalPosition], priorities: dict[str, int]
 ) -> None:
-    assert found[choose_winner(found, rank)] == max(found.values())
+    assert wal_ends[choose_winner(wal_ends, priorities)] == max(wal_ends.values())
 
 
 @given(st.integers(0, 99), st.integers(0, 99), st.integers(0, 99))
@@ -261,8 +275,8 @@ def test_next_epoch_exceeds_every_known_epoch(lease: int, promised: int, heard: 
     ],
 )
 def test_gate_stays_closed_while_the_old_primary_may_serve_reads(facts: dict[str, object], until: int) -> None:
-    given_ = {"clean": False, "strict": True, "renewal_seen": 0, "last_grant": 0, "swapped": NOW, **facts}
-    assert gate_opens_at(**given_) == until  # type: ignore[arg-type]
+    arguments = {"clean": False, "strict": True, "renewal_seen": 0, "last_grant": 0, "swapped": NOW, **facts}
+    assert gate_opens_at(**arguments) == until  # type: ignore[arg-type]
 
 
 @given(st.integers(0, 5 * SECOND), st.integers(0, 5 * SECOND))
@@ -276,5 +290,5 @@ def test_strict_reads_never_overlap(last_answer_age: int, renewal_age: int) -> N
         last_grant=NOW - last_answer_age,
         swapped=NOW,
     )
-    ended = max(NOW - last_answer_age, NOW - renewal_age) + T_FENCE + SECOND // 5
-    assert opens_at >= ended
+    fenced_at = max(NOW - last_answer_age, NOW - renewal_age) + T_FENCE + KILL_TIME
+    assert opens_at >= fenced_at

@@ -20,17 +20,18 @@ from matriarch.decide.verdict import Readiness
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.cluster_world import new_cluster
 
-M = tuple(Member(f"orders-{i}", f"{i}" * 12) for i in range(1, 6))
-A, B, C = M[:3]
-KNOWN = LeaseState(
+MEMBERS = tuple(Member(f"orders-{i}", f"{i}" * 12) for i in range(1, 6))
+A, B, C = MEMBERS[:3]
+NEWEST = LeaseState(
     epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, opened=True, claimed=3, revision=20
 )
-OLDER = replace(KNOWN, epoch=3, holder=B, voters=(A, C), claimed=2, revision=12)
+OLDER = replace(NEWEST, epoch=3, holder=B, voters=(A, C), claimed=2, revision=12)
 
 
 def reporting(
-    member: Member, lease: LeaseState | None = KNOWN, *, leads: bool = False, promised: int = 5, fenced: int = 0
+    member: Member, lease: LeaseState | None = NEWEST, *, leads: bool = False, promised: int = 5, fenced: int = 0
 ) -> Instance:
+    """Return an instance whose agent answers, with `lease` as its copy of the Lease."""
     agent = Agent(
         role="primary" if leads else "replica",
         state="running",
@@ -48,8 +49,8 @@ def silent(member: Member) -> Instance:
 
 
 PRIMARY = reporting(A, leads=True)
-ALONE = replace(KNOWN, mode="alone", voters=(), k=0)
-ASYNC = replace(KNOWN, mode="async", k=0)
+ALONE = replace(NEWEST, mode="alone", voters=(), k=0)
+ASYNC = replace(NEWEST, mode="async", k=0)
 
 
 @pytest.mark.parametrize(
@@ -99,7 +100,7 @@ ASYNC = replace(KNOWN, mode="async", k=0)
         ),
         pytest.param(
             None,
-            (PRIMARY, reporting(B, replace(KNOWN, voters=(C,))), reporting(C)),
+            (PRIMARY, reporting(B, replace(NEWEST, voters=(C,))), reporting(C)),
             None,
             id="diverged histories need manual intervention",
         ),
@@ -108,6 +109,7 @@ ASYNC = replace(KNOWN, mode="async", k=0)
 def test_lease_is_recovered_only_when_no_newer_one_can_exist(
     found: LeaseState | None, instances: tuple[Instance, ...], source: str | None
 ) -> None:
+    """`found` is the Lease in the API server. `source` is the instance whose copy is used, or None for a refusal."""
     result = recover_lease(found, instances)
     if source is None:
         assert isinstance(result, LeaseUnrecoverable)
@@ -115,24 +117,30 @@ def test_lease_is_recovered_only_when_no_newer_one_can_exist(
         return
     assert isinstance(result, RecoveredLease), result
     assert result.source == source
-    assert (result.state.holder, result.state.mode) == (A, instances[0].agent and result.state.mode)
-    assert result.state.claimed == 3
-    assert result.state.epoch > max([5, *(i.agent.promised for i in instances if i.agent), found.epoch if found else 0])
-    assert is_older(KNOWN, result.state)
+    (source_agent,) = (instance.agent for instance in instances if instance.name == source)
+    assert result.state.holder == A
+    assert result.state.mode == source_agent.lease.mode
+    assert result.state.claimed == NEWEST.claimed
+
+    # The recovered Lease supersedes every promise and every other copy.
+    promises = [instance.agent.promised for instance in instances if instance.agent]
+    found_epoch = found.epoch if found else 0
+    assert result.state.epoch > max(NEWEST.epoch, found_epoch, *promises)
+    assert is_older(NEWEST, result.state)
     assert found is None or is_older(found, result.state)
 
 
 @pytest.mark.parametrize(
     ("state", "than", "older"),
     [
-        (KNOWN, KNOWN, False),
-        (OLDER, KNOWN, True),
-        (KNOWN, OLDER, False),
-        (replace(KNOWN, revision=19), KNOWN, True),
-        (replace(KNOWN, revision=0), KNOWN, False),
-        (KNOWN, replace(KNOWN, revision=0), False),
-        (replace(OLDER, epoch=9), KNOWN, True),
-        (replace(KNOWN, epoch=6, revision=1), KNOWN, False),
+        (NEWEST, NEWEST, False),
+        (OLDER, NEWEST, True),
+        (NEWEST, OLDER, False),
+        (replace(NEWEST, revision=19), NEWEST, True),
+        (replace(NEWEST, revision=0), NEWEST, False),
+        (NEWEST, replace(NEWEST, revision=0), False),
+        (replace(OLDER, epoch=9), NEWEST, True),
+        (replace(NEWEST, epoch=6, revision=1), NEWEST, False),
     ],
 )
 def test_is_older_detects_a_superseded_lease(state: LeaseState, than: LeaseState, older: bool) -> None:
@@ -140,11 +148,11 @@ def test_is_older_detects_a_superseded_lease(state: LeaseState, than: LeaseState
 
 
 def test_revision_counts_changes_but_not_renewals() -> None:
-    assert revised(KNOWN, replace(KNOWN, no_voters=True)).revision == 20
-    assert revised(KNOWN, lease_changes.mark_opened(replace(KNOWN, opened=False))).revision == 20, (
+    assert revised(NEWEST, replace(NEWEST, no_voters=True)).revision == 20
+    assert revised(NEWEST, lease_changes.mark_opened(replace(NEWEST, opened=False))).revision == 20, (
         "the content is unchanged"
     )
-    assert revised(KNOWN, lease_changes.reclaimed(KNOWN, [], "n")).revision == 21
+    assert revised(NEWEST, lease_changes.reclaimed(NEWEST, [], "n")).revision == 21
 
 
 class RandomHistory:
@@ -157,10 +165,10 @@ class RandomHistory:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         count = self.random.choice((3, 4, 5))
-        self.members = M[:count]
-        self.lease = replace(KNOWN, voters=self.members[1:], k=self.random.randint(1, count // 2), epoch=1, revision=1)
-        self.past = [self.lease]
-        self.known = dict.fromkeys(self.members, self.lease)
+        self.members = MEMBERS[:count]
+        self.lease = replace(NEWEST, voters=self.members[1:], k=self.random.randint(1, count // 2), epoch=1, revision=1)
+        self.past = [self.lease]  # every state so far
+        self.known = dict.fromkeys(self.members, self.lease)  # each member's copy
         self.promised = dict.fromkeys(self.members, 0)
 
     def write(self, member: Member, state: LeaseState) -> None:
@@ -169,35 +177,41 @@ class RandomHistory:
         self.known[member] = self.lease
 
     def step(self) -> None:
-        lease = self.lease
+        """Take one random action. Those that are listed twice are twice as likely."""
         holder = self.lease.holder
         assert holder is not None
-        match self.random.choice(("see", "see", "elect", "reclaim", "change", "change")):
-            case "see":
-                self.known[self.random.choice(self.members)] = lease
+        match self.random.choice(("read", "read", "elect", "reclaim", "change", "change")):
+            case "read":
+                self.known[self.random.choice(self.members)] = self.lease
             case "elect":
-                epoch = max(lease.epoch, *self.promised.values()) + 1
-                promisers = self.random.sample(lease.voters, self.random.randint(0, len(lease.voters)))
-                self.promised.update(dict.fromkeys(promisers, epoch))
-                if lease.mode == "quorum" and len(promisers) >= lease.election_quorum:
-                    winner = self.random.choice(promisers)
-                    self.write(
-                        winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, 7), "n")
-                    )
+                self.elect()
             case "reclaim":
-                self.write(holder, lease_changes.reclaimed(lease, self.promised.values(), "n"))
-            case "change" if self.known[holder] == lease:
-                if lease.mode == "alone" or self.random.random() < 0.2:
-                    others = [m for m in self.members if m != holder]
-                    if lease.mode == "quorum":
-                        self.write(holder, lease_changes.set_voters(lease, "alone", (), 0))
-                    else:
-                        self.write(holder, lease_changes.set_voters(lease, "quorum", others, 1))
-                    return
-                member = self.random.choice([m for m in self.members if m != holder])
-                voters = set(lease.voters) ^ {member}
-                if len(voters) >= lease.k:
-                    self.write(holder, lease_changes.set_voters(lease, "quorum", voters, lease.k))
+                self.write(holder, lease_changes.reclaimed(self.lease, self.promised.values(), "n"))
+            case "change" if self.known[holder] == self.lease:
+                self.change_voters(holder)
+
+    def elect(self) -> None:
+        """Collect promises from some voters. With a quorum, one of them takes the Lease."""
+        lease = self.lease
+        epoch = max(lease.epoch, *self.promised.values()) + 1
+        promisers = self.random.sample(lease.voters, self.random.randint(0, len(lease.voters)))
+        self.promised.update(dict.fromkeys(promisers, epoch))
+        if lease.mode == "quorum" and len(promisers) >= lease.election_quorum:
+            winner = self.random.choice(promisers)
+            self.write(winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, 7), "n"))
+
+    def change_voters(self, holder: Member) -> None:
+        """Switch between the modes alone and quorum, or add or remove one voter."""
+        lease = self.lease
+        replicas = [m for m in self.members if m != holder]
+        if lease.mode == "alone":
+            self.write(holder, lease_changes.set_voters(lease, "quorum", replicas, 1))
+        elif self.random.random() < 0.2:
+            self.write(holder, lease_changes.set_voters(lease, "alone", (), 0))
+        else:
+            voters = set(lease.voters) ^ {self.random.choice(replicas)}
+            if len(voters) >= lease.k:
+                self.write(holder, lease_changes.set_voters(lease, "quorum", voters, lease.k))
 
 
 @settings(max_examples=400, deadline=None)
@@ -206,15 +220,21 @@ def test_recovery_keeps_newest_holder_and_voters_whichever_agents_answer(seed: i
     history = RandomHistory(seed)
     for _ in range(history.random.randint(1, 25)):
         history.step()
+
+    # The Lease is deleted or rolled back, and only some agents answer.
     found = None if history.random.random() < 0.5 else history.random.choice(history.past)
     instances = []
-    for m in history.members:
-        lease = history.known[m]
-        leads = lease.holder == m and history.random.random() < 0.8  # includes a deposed primary
+    for member in history.members:
+        lease = history.known[member]
+        leads = lease.holder == member and history.random.random() < 0.8  # includes a deposed primary
         answers = history.random.random() < 0.7
-        instances.append(reporting(m, lease, leads=leads, promised=history.promised[m]) if answers else silent(m))
+        instances.append(
+            reporting(member, lease, leads=leads, promised=history.promised[member]) if answers else silent(member)
+        )
     if found is not None and not is_behind(found, instances):
         return
+
+    # The recovery may refuse, but it never brings back an outdated state.
     result = recover_lease(found, instances)
     if isinstance(result, RecoveredLease):
         newest = history.lease
@@ -235,6 +255,7 @@ def test_controller_restores_the_lease_and_the_cluster_becomes_ready(loss: str) 
         cluster.lease = replace(before, epoch=1, voters=(), mode="alone", k=0)
         before = replace(before, epoch=4)
         cluster.copies = dict.fromkeys(cluster.copies, before)
+
     plan = cluster.reconcile()
     assert any(isinstance(a, RestoreLease) for a in plan.actions)
     assert plan.verdict.reason in ("LeaseLost", "LeaseRolledBack")
@@ -255,7 +276,7 @@ def test_pods_are_created_without_a_lease_so_agents_can_report_their_copies() ->
 
 def test_recovered_lease_keeps_a_completed_in_place_restore() -> None:
     """The volume may already hold the restored data. If the Lease lost that record, neither data set could start."""
-    lifted = lease_changes.mark_restored(lease_changes.suspended(KNOWN, "r1"), "r1")
+    lifted = lease_changes.mark_restored(lease_changes.suspended(NEWEST, "r1"), "r1")
     recovered = recover_lease(None, (reporting(A, lifted), reporting(B, lifted), reporting(C, lifted)))
     assert isinstance(recovered, RecoveredLease)
     filling = recovered.state.filling
@@ -266,7 +287,7 @@ def test_recovered_lease_keeps_a_completed_in_place_restore() -> None:
 
 
 def test_recovered_lease_drops_an_in_place_restore_that_is_still_preparing() -> None:
-    held = lease_changes.suspended(KNOWN, "r1")
+    held = lease_changes.suspended(NEWEST, "r1")
     recovered = recover_lease(None, (reporting(A, held), reporting(B, held), reporting(C, held)))
     assert isinstance(recovered, RecoveredLease)
     assert recovered.state.filling is None

@@ -25,10 +25,11 @@ A, B, C = (Member(f"orders-{i}", f"{i}" * 12) for i in (1, 2, 3))
 HELD = LeaseState(
     epoch=5, holder=A, bootstrap="orders-1", mode="quorum", voters=(B, C), k=1, system_identifier="7", opened=True
 )
-LATE = 100 * ELECTION_GRACE
+NOW = 100 * ELECTION_GRACE  # late enough for every grace period that began at time 0 to be over
 
 
-def facts(**given_: object) -> RoleFacts:
+def facts(**overrides: object) -> RoleFacts:
+    """Return the facts of A, which runs as the primary of epoch 5, with the given fields replaced."""
     base = RoleFacts(
         instance="orders-1",
         me=A,
@@ -39,41 +40,52 @@ def facts(**given_: object) -> RoleFacts:
         system_identifier="7",
         authority=5,
         promised=5,
-        now=LATE,
+        now=NOW,
     )
-    return replace(base, **given_)  # type: ignore[arg-type]
+    return replace(base, **overrides)  # type: ignore[arg-type]
 
 
+# The Lease of a new cluster: empty, waiting for Restore r1, and filled by it.
 NEW = initial("orders-1")
 AWAITING_RESTORE = initial("orders-1", "r1")
 FILLED = mark_restored(AWAITING_RESTORE, "r1")
+
+# The Lease during an in-place Restore: on hold, with the new data committed, and running on that data.
 SUSPENDED = suspended(HELD, "r1")
 REPLACED = mark_restored(SUSPENDED, "r1")
-NEWER = bootstrapped(REPLACED, Member("orders-1", "f" * 12), "9", "n")
-ELECTED = replace(HELD, promoting=Promotion(2, 1, 100))
+RESTORED = bootstrapped(REPLACED, Member("orders-1", "f" * 12), "9", "n")
+
+# The Lease during a change of primary.
+ELECTED = replace(HELD, promoting=Promotion(2, 1, 100))  # A has won, and has yet to record its promotion
+TAKEN = replace(ELECTED, holder=B, voters=(A, C))  # the same for B
+SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 100))  # from B to A
+
+# The Lease in the other modes.
 ASYNC = replace(HELD, mode="async", k=0)
 SINGLE = replace(HELD, mode="alone", voters=(), k=0)
 FOLLOWS = replace(SINGLE, mode="follow")
+
+# A runs as the primary, but its restarted agent has only an older copy of the Lease, which names B.
 STALE_COPY = facts(lease=replace(HELD, epoch=4, holder=B, voters=(A, C)), lease_fresh=False, authority=0)
+# A's server has crashed while the API server is unavailable.
 CRASHED = facts(server="stopped", authority=0, api_unavailable=True, settled=True, following=1)
-TAKEN = replace(ELECTED, holder=B, voters=(A, C))
+# A's volume is back under a new claim, which gives it another incarnation.
 REBOUND = facts(me=replace(A, incarnation="b" * 12), server="stopped", lease=SINGLE, authority=0)
-OLD = "the volume is older than what was acknowledged here"
-SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_stop=CleanStop(1, 100))
+ROLLED_BACK = "the volume is older than what was acknowledged here"
 
 
 @pytest.mark.parametrize(
     ("role_facts", "kind"),
     [
         pytest.param(facts(lease=None, server="stopped"), "wait", id="no Lease"),
-        pytest.param(facts(server="stopped", outdated=OLD), "start-standby", id="volume rolled back"),
+        pytest.param(facts(server="stopped", outdated=ROLLED_BACK), "start-standby", id="volume rolled back"),
         pytest.param(
-            facts(server="stopped", authority=0, outdated=OLD),
+            facts(server="stopped", authority=0, outdated=ROLLED_BACK),
             "start-standby",
             id="volume rolled back, after a restart",
         ),
         pytest.param(
-            facts(server="standby", data="standby", outdated=OLD),
+            facts(server="standby", data="standby", outdated=ROLLED_BACK),
             "wait",
             id="volume rolled back, a voter must take over",
         ),
@@ -121,44 +133,44 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
         pytest.param(facts(promise_heard=6), "reclaim", id="interrupted election"),
         pytest.param(facts(server="stopped", authority=0), "reclaim", id="crashed, and no election was possible"),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN_PERIOD + 1), "wait", id="has just started"
+            facts(server="stopped", authority=0, quiet_since=NOW - LISTEN_PERIOD + 1), "wait", id="has just started"
         ),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN_PERIOD, heard=1),
+            facts(server="stopped", authority=0, quiet_since=NOW - LISTEN_PERIOD, heard=1),
             "reclaim",
             id="started, no election heard",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - LISTEN_PERIOD),
+            facts(server="stopped", authority=0, quiet_since=NOW - LISTEN_PERIOD),
             "wait",
             id="started, no peer heard yet",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, quiet_since=LATE - LONG_LISTEN_PERIOD),
+            facts(server="stopped", authority=0, quiet_since=NOW - LONG_LISTEN_PERIOD),
             "reclaim",
             id="started, no peer heard before the timeout",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, lease_known_since=LATE - LISTEN_PERIOD),
+            facts(server="stopped", authority=0, lease_known_since=NOW - LISTEN_PERIOD),
             "wait",
             id="API server just returned, possibly with an older Lease, and no peer heard",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, lease=replace(HELD, k=2), heard=1, quiet_since=LATE - LISTEN_PERIOD),
+            facts(server="stopped", authority=0, lease=replace(HELD, k=2), heard=1, quiet_since=NOW - LISTEN_PERIOD),
             "wait",
             id="one of two required voters heard",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, lease=SINGLE, single=True, quiet_since=LATE),
+            facts(server="stopped", authority=0, lease=SINGLE, single=True, quiet_since=NOW),
             "reclaim",
             id="no peers",
         ),
         pytest.param(
-            facts(server="stopped", authority=0, promise_heard=6, quiet_since=LATE - LISTEN_PERIOD),
+            facts(server="stopped", authority=0, promise_heard=6, quiet_since=NOW - LISTEN_PERIOD),
             "wait",
             id="started, election heard",
         ),
-        pytest.param(facts(server="stopped", fenced=5, quiet_since=LATE - 1), "wait", id="just reported fenced"),
+        pytest.param(facts(server="stopped", fenced=5, quiet_since=NOW - 1), "wait", id="just reported fenced"),
         pytest.param(facts(server="stopped", fenced=5), "reclaim", id="reported fenced, and no voter took over"),
         pytest.param(facts(server="stopped", fenced=4), "start-primary", id="fenced in an older epoch"),
         pytest.param(
@@ -166,7 +178,7 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
                 server="stopped",
                 fenced=5,
                 lease=replace(HELD, switchover_target=B),
-                quiet_since=LATE - SWITCHOVER_GRACE,
+                quiet_since=NOW - SWITCHOVER_GRACE,
             ),
             "reclaim",
             id="switchover target is silent",
@@ -194,7 +206,7 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
             facts(
                 server="standby",
                 data="standby",
-                lease=replace(HELD, mode="alone", voters=(), k=0),
+                lease=SINGLE,
                 single=True,
                 lease_fresh=False,
             ),
@@ -232,27 +244,27 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
         ),
         pytest.param(replace(STALE_COPY, lease=SUSPENDED), "wait", id="stale copy from an aborted Restore"),
         pytest.param(replace(STALE_COPY, lease=SUSPENDED, lease_fresh=True), "halt", id="suspended by a Restore"),
-        pytest.param(replace(STALE_COPY, lease=NEWER), "depose", id="data replaced by a Restore"),
+        pytest.param(replace(STALE_COPY, lease=RESTORED), "depose", id="data replaced by a Restore"),
         pytest.param(replace(STALE_COPY, lease=FOLLOWS), "wait", id="stale copy from before site promotion"),
         pytest.param(facts(me=B, instance="orders-2", server="stopped"), "start-standby", id="not the holder, stopped"),
-        pytest.param(facts(server="stopped", lease=TAKEN, epoch_seen=LATE - 1), "wait", id="successor is promoting"),
+        pytest.param(facts(server="stopped", lease=TAKEN, epoch_seen=NOW - 1), "wait", id="successor is promoting"),
         pytest.param(
-            facts(server="stopped", lease=TAKEN, epoch_seen=LATE - STANDBY_START_DELAY),
+            facts(server="stopped", lease=TAKEN, epoch_seen=NOW - STANDBY_START_DELAY),
             "start-standby",
             id="successor's promotion takes too long",
         ),
         pytest.param(
-            facts(server="stopped", lease=replace(TAKEN, promoting=None), epoch_seen=LATE - 1),
+            facts(server="stopped", lease=replace(TAKEN, promoting=None), epoch_seen=NOW - 1),
             "start-standby",
             id="its successor is promoted",
         ),
         pytest.param(
-            facts(server="stopped", lease=replace(TAKEN, voters=(A,)), epoch_seen=LATE - 1),
+            facts(server="stopped", lease=replace(TAKEN, voters=(A,)), epoch_seen=NOW - 1),
             "start-standby",
             id="its successor needs it",
         ),
         pytest.param(
-            facts(server="stopped", data="standby", lease=TAKEN, epoch_seen=LATE - 1),
+            facts(server="stopped", data="standby", lease=TAKEN, epoch_seen=NOW - 1),
             "start-standby",
             id="a standby that was stopped",
         ),
@@ -299,13 +311,13 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
         pytest.param(replace(CRASHED, lease=ELECTED, timeline=1), "reclaim", id="before its promotion"),
         pytest.param(replace(CRASHED, data="standby"), "reclaim", id="never was the primary"),
         pytest.param(
-            facts(lease=ASYNC, server="stopped", fenced=5, quiet_since=LATE - 1), "wait", id="async: reported fenced"
+            facts(lease=ASYNC, server="stopped", fenced=5, quiet_since=NOW - 1), "wait", id="async: reported fenced"
         ),
         pytest.param(facts(lease=ASYNC, server="stopped", lease_fresh=False), "wait", id="async: no API server"),
         pytest.param(
             facts(
                 single=True,
-                lease=replace(HELD, mode="alone", voters=(), k=0),
+                lease=SINGLE,
                 lease_fresh=False,
                 authority=0,
                 server="stopped",
@@ -314,7 +326,7 @@ SWITCHING = replace(HELD, switchover_target=A, holder=B, voters=(A, C), clean_st
             id="a single instance needs no API server",
         ),
         pytest.param(
-            facts(single=True, lease=replace(HELD, mode="alone", voters=(), k=0), authority=0, server="stopped"),
+            facts(single=True, lease=SINGLE, authority=0, server="stopped"),
             "reclaim",
             id="a single instance uses an available API server",
         ),
@@ -373,31 +385,33 @@ EMPTY_VOLUME = {"server": "stopped", "data": "none", "me": None, "system_identif
             facts(lease=REPLACED, me=B, instance="orders-2", server="stopped"), "wait", id="another instance bootstraps"
         ),
         pytest.param(
-            facts(lease=NEWER, me=B, instance="orders-2", server="stopped", authority=0), "clone", id="replaced data"
+            facts(lease=RESTORED, me=B, instance="orders-2", server="stopped", authority=0), "clone", id="replaced data"
         ),
         pytest.param(
-            facts(lease=NEWER, me=B, instance="orders-2", server="standby", data="standby"),
+            facts(lease=RESTORED, me=B, instance="orders-2", server="standby", data="standby"),
             "depose",
             id="running on replaced data",
         ),
         pytest.param(
-            facts(lease=NEWER, me=B, instance="orders-2", server="stopped", lease_fresh=False),
+            facts(lease=RESTORED, me=B, instance="orders-2", server="stopped", lease_fresh=False),
             "wait",
             id="stale Lease copy",
         ),
         pytest.param(
-            facts(lease=NEWER, me=B, instance="orders-2", server="stopped", epoch_heard=7), "wait", id="outdated Lease"
+            facts(lease=RESTORED, me=B, instance="orders-2", server="stopped", epoch_heard=7),
+            "wait",
+            id="outdated Lease",
         ),
-        pytest.param(facts(lease=NEWER, server="stopped"), "wait", id="primary's volume was rolled back"),
+        pytest.param(facts(lease=RESTORED, server="stopped"), "wait", id="primary's volume was rolled back"),
         pytest.param(
-            facts(lease=NEWER, me=B, instance="orders-2", server="stopped", system_identifier="8"),
+            facts(lease=RESTORED, me=B, instance="orders-2", server="stopped", system_identifier="8"),
             "wait",
             id="foreign data is never wiped",
         ),
         pytest.param(
             facts(
                 single=True,
-                lease=replace(HELD, mode="alone", voters=(), k=0),
+                lease=SINGLE,
                 lease_fresh=False,
                 authority=0,
                 server="stopped",
@@ -439,7 +453,18 @@ any_facts = st.builds(
     data=st.sampled_from(["none", "primary", "standby", "broken"]),
     server=st.sampled_from(["stopped", "starting", "primary", "standby"]),
     lease=st.sampled_from(
-        [None, NEW, HELD, ELECTED, SWITCHING, TAKEN, replace(HELD, holder=B, voters=(A, C)), SUSPENDED, REPLACED, NEWER]
+        [
+            None,
+            NEW,
+            HELD,
+            ELECTED,
+            SWITCHING,
+            TAKEN,
+            replace(HELD, holder=B, voters=(A, C)),
+            SUSPENDED,
+            REPLACED,
+            RESTORED,
+        ]
     ),
     current_restore=st.sampled_from(["", "r0", "r1"]),
     staged_restores=st.sampled_from([(), ("r0",), ("r1",), ("r0", "r1")]),
@@ -450,40 +475,47 @@ any_facts = st.builds(
     promise_heard=st.integers(0, 7),
     fenced=st.integers(0, 5),
     single=st.booleans(),
-    now=st.just(LATE),
-    quiet_since=st.sampled_from([0, LATE]),
+    now=st.just(NOW),
+    quiet_since=st.sampled_from([0, NOW]),
     claiming=st.booleans(),
-    epoch_seen=st.sampled_from([0, LATE]),
+    epoch_seen=st.sampled_from([0, NOW]),
 )
 
 
 @given(any_facts)
 def test_primary_starts_only_as_holder_after_its_own_swap(role_facts: RoleFacts) -> None:
     step = next_step(role_facts)
+    lease = role_facts.lease
+
+    # Only the holder becomes the primary, in an epoch that it wrote itself and that no promise exceeds.
     if step.kind in ("start-primary", "promote"):
-        assert role_facts.lease is not None
-        assert role_facts.lease.holder == role_facts.me
-        assert role_facts.fenced < role_facts.lease.epoch or (role_facts.single and role_facts.lease.mode == "alone")
-        assert role_facts.authority == role_facts.lease.epoch
-        assert max(role_facts.promised, role_facts.promise_heard) <= role_facts.lease.epoch
+        assert lease is not None
+        assert lease.holder == role_facts.me
+        assert role_facts.fenced < lease.epoch or (role_facts.single and lease.mode == "alone")
+        assert role_facts.authority == lease.epoch
+        assert max(role_facts.promised, role_facts.promise_heard) <= lease.epoch
+
+    # A volume that may hold data is never wiped here, unless a restore replaced that data.
     if step.kind == "initialize":
         assert role_facts.data == "none"
-        assert role_facts.lease == NEW
-    if step.kind == "clone":
-        # A volume that may hold data is never wiped here, unless a restore replaced that data.
-        assert role_facts.data in ("none", "broken") or (
-            role_facts.lease is not None and role_facts.system_identifier in role_facts.lease.replaced
-        )
-    if role_facts.lease is not None and role_facts.lease.epoch and role_facts.lease.filling is not None:
+        assert lease == NEW
+    if step.kind == "clone" and role_facts.data not in ("none", "broken"):
+        assert lease is not None
+        assert role_facts.system_identifier in lease.replaced
+
+    if lease is None or lease.epoch == 0:
+        return
+
+    # During an in-place Restore, only that Restore's data is put in place.
+    if lease.filling is not None:
         assert step.kind in ("halt", "wait", "exchange", "record-bootstrap")
-        assert step.kind != "exchange" or (
-            "r1" in role_facts.staged_restores and role_facts.lease.filling.done and role_facts.server == "stopped"
-        )
-        assert step.kind != "record-bootstrap" or role_facts.current_restore == "r1"
-    if (
-        role_facts.server == "primary"
-        and role_facts.lease is not None
-        and role_facts.lease.epoch
-        and role_facts.lease.holder != role_facts.me
-    ):
+        if step.kind == "exchange":
+            assert "r1" in role_facts.staged_restores
+            assert lease.filling.done
+            assert role_facts.server == "stopped"
+        if step.kind == "record-bootstrap":
+            assert role_facts.current_restore == "r1"
+
+    # A primary that is not the holder never leads.
+    if role_facts.server == "primary" and lease.holder != role_facts.me:
         assert step.kind in ("depose", "wait", "halt")

@@ -38,8 +38,9 @@ ALONE = LeaseState(
     wal=WalPosition(3, 900),
 )
 QUORUM = replace(ALONE, mode="quorum", voters=(B, C), k=1, wal=None)
-AT = WalPosition(3, 500)
-ALLOWED = TakeoverFacts(7, B, ALONE, AT, SILENCE_TIMEOUT)
+OWN_WAL_END = WalPosition(3, 500)  # where the WAL ends on the instance that takes over
+# B may take over: the request names the current epoch, and the primary has been silent for long enough.
+ALLOWED = TakeoverFacts(7, B, ALONE, OWN_WAL_END, SILENCE_TIMEOUT)
 
 
 @pytest.mark.parametrize(
@@ -53,56 +54,82 @@ ALLOWED = TakeoverFacts(7, B, ALONE, AT, SILENCE_TIMEOUT)
         (replace(ALLOWED, me=A), "orders-1 is already the primary"),
         (replace(ALLOWED, me=A, outdated=True, silent=0), ""),
         (
-            replace(ALLOWED, me=A, outdated=True, others=[OtherInstance(C, WalPosition(3, 501), True)]),
+            replace(ALLOWED, me=A, outdated=True, others=[OtherInstance(C, WalPosition(3, 501), holds_data=True)]),
             "name orders-3 instead",
         ),
-        (replace(ALLOWED, others=[OtherInstance(A, WalPosition(3, 400), True, outdated=True)]), ""),
+        (replace(ALLOWED, others=[OtherInstance(A, WalPosition(3, 400), holds_data=True, outdated=True)]), ""),
         (replace(ALLOWED, blocker="orders-2 is cloning"), "orders-2 is cloning: wait"),
         (replace(ALLOWED, silent=SILENCE_TIMEOUT - 1), "retry in 1 s"),
         (replace(ALLOWED, silent=4 * SECOND), "retry in 11 s"),
         (replace(ALLOWED, others=[OtherInstance(A, holds_data=True)]), "orders-1 still answers and has its data"),
         (replace(ALLOWED, others=[OtherInstance(replace(A, incarnation="new"))]), ""),
-        (replace(ALLOWED, others=[OtherInstance(C, AT, True, streaming=True)]), "orders-3 streams from orders-1"),
-        (replace(ALLOWED, others=[OtherInstance(C, AT, True)]), ""),
-        (replace(ALLOWED, me=REBOUND, others=[OtherInstance(C, AT, True, streaming=True)]), ""),
         (
-            replace(ALLOWED, me=REBOUND, others=[OtherInstance(C, WalPosition(3, 501), True, streaming=True)]),
+            replace(ALLOWED, others=[OtherInstance(C, OWN_WAL_END, holds_data=True, streaming=True)]),
+            "orders-3 streams from orders-1",
+        ),
+        (replace(ALLOWED, others=[OtherInstance(C, OWN_WAL_END, holds_data=True)]), ""),
+        (replace(ALLOWED, me=REBOUND, others=[OtherInstance(C, OWN_WAL_END, holds_data=True, streaming=True)]), ""),
+        (
+            replace(
+                ALLOWED, me=REBOUND, others=[OtherInstance(C, WalPosition(3, 501), holds_data=True, streaming=True)]
+            ),
             "name orders-3 instead",
         ),
-        (replace(ALLOWED, others=[OtherInstance(C, AT, True, streaming=True), OtherInstance(REBOUND, AT, True)]), ""),
-        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(3, 501), True)]), "name orders-3 instead"),
-        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(4, 10), True)]), "name orders-3 instead"),
-        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(2, 900), True)]), ""),
-        (replace(ALLOWED, others=[OtherInstance(C, None, True)]), "orders-3 answers and may have more WAL"),
+        (
+            replace(
+                ALLOWED,
+                others=[
+                    OtherInstance(C, OWN_WAL_END, holds_data=True, streaming=True),
+                    OtherInstance(REBOUND, OWN_WAL_END, holds_data=True),
+                ],
+            ),
+            "",
+        ),
+        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(3, 501), holds_data=True)]), "name orders-3 instead"),
+        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(4, 10), holds_data=True)]), "name orders-3 instead"),
+        (replace(ALLOWED, others=[OtherInstance(C, WalPosition(2, 900), holds_data=True)]), ""),
+        (replace(ALLOWED, others=[OtherInstance(C, None, holds_data=True)]), "orders-3 answers and may have more WAL"),
     ],
 )
 def test_takeover_is_refused_unless_its_preconditions_hold(facts: TakeoverFacts, fragment: str) -> None:
     refusal = takeover.refusal(facts)
-    assert (fragment in refusal) if fragment else not refusal
+    if fragment:
+        assert fragment in refusal
+    else:
+        assert not refusal
 
 
 @pytest.mark.parametrize(("state", "wal"), [(ALONE, WalPosition(3, 900)), (QUORUM, UNKNOWN)])
 def test_takeover_writes_a_lease_in_mode_alone_and_records_the_loss(state: LeaseState, wal: WalPosition) -> None:
-    forced = lease_changes.force_takeover(state, B, 9, AT, "n")
-    assert (forced.epoch, forced.holder, forced.mode, forced.voters, forced.k) == (9, B, "alone", (), 0)
+    forced = lease_changes.force_takeover(state, B, 9, OWN_WAL_END, "n")
+    assert forced.epoch == 9
+    assert forced.holder == B
+    assert forced.mode == "alone"
+    assert forced.voters == ()
+    assert forced.k == 0
     assert forced.claimed == 5, "above every claim, real or not (I6)"
-    assert forced.loss == Loss(9, A, wal, AT, forced=True)
+    assert forced.loss == Loss(9, A, wal, OWN_WAL_END, forced=True)
     assert lease_codec.decode(lease_codec.encode(forced)) == forced
+
+    # The transition log accepts it only as a forced change.
     assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(forced)) == "force"
     with pytest.raises(IllegalTransition):
         lease_event(
             LeaseSnapshot.of(state), LeaseSnapshot.of(replace(forced, loss=None, mode="quorum", voters=(C,), k=1))
         )
-    for wrong in (7, 6):
+
+    # The epoch must increase.
+    for stale_epoch in (7, 6):
         with pytest.raises(ValueError, match="not above"):
-            lease_changes.force_takeover(state, B, wrong, AT, "n")
-    repeated = lease_changes.force_takeover(state, A, 9, AT, "n")  # its volume was rolled back
+            lease_changes.force_takeover(state, B, stale_epoch, OWN_WAL_END, "n")
+
+    repeated = lease_changes.force_takeover(state, A, 9, OWN_WAL_END, "n")  # its volume was rolled back
     assert (repeated.holder, repeated.voters, repeated.promoting) == (A, (), Promotion(5, 3, 500))
     assert lease_event(LeaseSnapshot.of(state), LeaseSnapshot.of(repeated)) == "force"
 
 
 def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferred() -> None:
-    forced = lease_changes.force_takeover(QUORUM, B, 9, AT, "n")
+    forced = lease_changes.force_takeover(QUORUM, B, 9, OWN_WAL_END, "n")
     desired = DesiredQuorum(("orders-1", "orders-2"), 1, required=True)
     assert standby_names(forced, desired) == UNSATISFIABLE
     assert standby_names(forced, replace(desired, required=False)) == ""
@@ -111,7 +138,7 @@ def test_clients_wait_where_replicas_are_required_and_not_where_they_are_preferr
 @pytest.mark.parametrize("state", [ALONE, QUORUM])
 def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseState) -> None:
     forced = lease_changes.history_recorded(
-        lease_changes.force_takeover(state, B, 9, AT, "n"), (Switch(3, 1, 100), Switch(5, 3, 500))
+        lease_changes.force_takeover(state, B, 9, OWN_WAL_END, "n"), (Switch(3, 1, 100), Switch(5, 3, 500))
     )
     with pytest.raises(ValueError, match="no elections in mode alone"):
         lease_changes.taken_over(forced, A, 10, WalPosition(3, 900), "n")
@@ -122,11 +149,11 @@ def test_the_lost_primary_comes_back_as_a_replica_that_is_rewound(state: LeaseSt
 
 @pytest.mark.parametrize("state", [ALONE, QUORUM])
 def test_renewal_records_the_wal_position_of_the_primary(state: LeaseState) -> None:
-    at = WalPosition(3, 950)
-    renewed = lease_changes.renewed_with(state, no_voters=False, wal=at)
-    assert renewed.wal == at
-    assert lease_changes.renewed_with(renewed, no_voters=False).wal == at
-    assert lease_changes.renewed_with(replace(renewed, mode="follow"), no_voters=False, wal=at).wal is None
+    position = WalPosition(3, 950)
+    renewed = lease_changes.renewed_with(state, no_voters=False, wal=position)
+    assert renewed.wal == position
+    assert lease_changes.renewed_with(renewed, no_voters=False).wal == position
+    assert lease_changes.renewed_with(replace(renewed, mode="follow"), no_voters=False, wal=position).wal is None
 
 
 # --- the controller ---------------------------------------------------------------------------------------------------
@@ -152,7 +179,7 @@ def test_status_suggests_takeover_and_the_lost_pvc_is_not_recreated() -> None:
     del cluster.pods["orders-2"]
     plan = cluster.reconcile()
     assert CreatePod("orders-2") in plan.actions, "the surviving instance must run to take over"
-    assert not any(isinstance(a, CreateClaim) for a in plan.actions)
+    assert not any(isinstance(action, CreateClaim) for action in plan.actions)
     cluster.tick()
     cluster.tick()
     verdict = cluster.reconcile().verdict
@@ -176,9 +203,11 @@ def test_request_is_forwarded_once_and_the_cluster_recovers() -> None:
     epoch = cluster.lease.epoch
     request_takeover(cluster, f"orders-2@{epoch}")
     assert cluster.reconcile().actions == (TakeOver("orders-2", epoch),)
-    assert not any(isinstance(a, TakeOver) for a in cluster.reconcile().actions)
+    assert not any(isinstance(action, TakeOver) for action in cluster.reconcile().actions)
+
+    # The agent takes over, and the lost instance is recreated.
     cluster.lease = lease_changes.force_takeover(
-        cluster.lease, Member("orders-2", cluster.members["orders-2"]), epoch + 1, AT, "n"
+        cluster.lease, Member("orders-2", cluster.members["orders-2"]), epoch + 1, OWN_WAL_END, "n"
     )
     plan = cluster.settle()
     assert plan.verdict.readiness is Readiness.READY, plan.verdict
@@ -186,9 +215,13 @@ def test_request_is_forwarded_once_and_the_cluster_recovers() -> None:
     assert cluster.memory.switchover is not None
     assert cluster.memory.switchover.state == "done"
     assert cluster.memory.failed_over is None, "a requested takeover is not a failover"
-    lost = next(c for c in cluster_conditions(cluster.facts(), plan.verdict, cluster.now) if c.type == "PossibleLoss")
-    assert lost.reason == "ForcedTakeover"
-    assert "orders-1 was replaced by force" in lost.message
+
+    # The status warns of possibly lost commits.
+    loss_condition = next(
+        c for c in cluster_conditions(cluster.facts(), plan.verdict, cluster.now) if c.type == "PossibleLoss"
+    )
+    assert loss_condition.reason == "ForcedTakeover"
+    assert "orders-1 was replaced by force" in loss_condition.message
 
 
 @pytest.mark.parametrize(
@@ -206,7 +239,8 @@ def test_invalid_request_is_refused_immediately_and_not_retried(request_: str, f
     request_takeover(cluster, request_.format(cluster.lease.epoch))
     (announcement,) = cluster.reconcile().actions
     assert isinstance(announcement, RecordEvent)
-    assert (announcement.reason, fragment in announcement.message) == ("TakeoverRefused", True)
+    assert announcement.reason == "TakeoverRefused"
+    assert fragment in announcement.message
     assert cluster.reconcile().actions == ()
 
 
@@ -218,11 +252,13 @@ def test_request_refused_by_a_serving_cluster_is_not_applied_in_a_later_outage()
     (announcement,) = cluster.reconcile().actions
     assert isinstance(announcement, RecordEvent)
     assert "accepts writes" in announcement.message
+
+    # The primary is lost. Only a new request starts a takeover.
     cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
     del cluster.pods["orders-1"], cluster.claims["orders-1"], cluster.members["orders-1"]
-    assert not any(isinstance(a, TakeOver) for _ in range(5) for a in cluster.reconcile().actions)
+    assert not any(isinstance(action, TakeOver) for _ in range(5) for action in cluster.reconcile().actions)
     request_takeover(cluster, f"orders-2@{cluster.lease.epoch}@again")
-    assert any(isinstance(a, TakeOver) for a in cluster.reconcile().actions)
+    assert any(isinstance(action, TakeOver) for action in cluster.reconcile().actions)
 
 
 @pytest.mark.parametrize("count", [1, 2])
@@ -233,23 +269,29 @@ def test_primary_volume_under_a_new_pvc_becomes_primary_again_on_request(count: 
     cluster.lease = lease_changes.set_voters(cluster.lease, "alone", (), 0)
     cluster.claims["orders-1"] = replace(cluster.claims["orders-1"], uid="new")
     cluster.members["orders-1"] = REBOUND.incarnation
+
+    # The cluster stalls, and suggests the takeover.
     for _ in range(3):
         plan = cluster.reconcile()
         cluster.tick()
     assert (plan.verdict.readiness, plan.verdict.reason) == (Readiness.STALLED, "PrimaryMissing")
     assert "PVC orders-1, UID new" in plan.verdict.message
     assert "`matriarch promote orders orders-1 --force`" in plan.verdict.message
+
+    # The takeover runs until the Lease names the new incarnation.
     epoch = cluster.lease.epoch
     request_takeover(cluster, f"orders-1@{epoch}")
     assert TakeOver("orders-1", epoch) in cluster.reconcile().actions
     cluster.reconcile()
     assert cluster.memory.switchover is not None
     assert cluster.memory.switchover.state == "running", "the Lease still names the lost volume"
-    cluster.lease = lease_changes.force_takeover(cluster.lease, REBOUND, epoch + 1, AT, "n")
+    cluster.lease = lease_changes.force_takeover(cluster.lease, REBOUND, epoch + 1, OWN_WAL_END, "n")
     assert cluster.settle().verdict.readiness is Readiness.READY
     assert cluster.memory.switchover.state == "done"
+
+    # A further request is refused.
     request_takeover(cluster, f"orders-1@{epoch + 1}")
-    assert not any(isinstance(a, TakeOver) for a in cluster.reconcile().actions)
+    assert not any(isinstance(action, TakeOver) for action in cluster.reconcile().actions)
     assert cluster.memory.switchover.message == "orders-1 is already the primary."
 
 
@@ -296,4 +338,5 @@ async def test_agent_response_sets_the_state_and_the_event(
     env = SimpleNamespace(agents=SimpleNamespace(take_over=take_over), recorder=SimpleNamespace(record=record))
     memory, _ = await execute(decide(cluster.facts(), cluster.now), view, env)  # type: ignore[arg-type]  # stand-ins
     assert memory.switchover is not None
-    assert (memory.switchover.state, events) == (state, [event] if event else [])
+    assert memory.switchover.state == state
+    assert events == ([event] if event else [])

@@ -26,6 +26,13 @@ from model.replay import MARK, Entry, read, replay
 
 NAMES = ("a", "b", "c", "d")
 MEMBERS = tuple(Member(n, f"{i}{i}{i}") for i, n in enumerate(NAMES))
+END_OF_WAL = 7  # an arbitrary LSN
+STEPS_PER_HISTORY = 60
+SEEDS = st.integers(0, 1 << 32)
+
+# The events of a replica cluster, and other events that the simulation need not produce.
+SITE_EVENTS = {"attach-source", "designate", "line", "site-promote", "site-demote"}
+RARE_EVENTS = {"bootstrap", "take-alone", "claim", "replace", "force", "other"}
 
 
 class Simulation:
@@ -41,7 +48,9 @@ class Simulation:
             opened=True,
             revision=1,
         )
-        self.version = 10
+        self.version = 10  # the Lease's resourceVersion
+
+        # The state of each member. `promised` and `fenced` are epochs, and `count` numbers its process's log lines.
         self.cached_leases = dict.fromkeys(MEMBERS, self.lease)
         self.versions = dict.fromkeys(MEMBERS, self.version)
         self.promised = dict.fromkeys(MEMBERS, 0)
@@ -50,6 +59,7 @@ class Simulation:
         self.role[MEMBERS[0]] = "primary"
         self.logged_role = dict.fromkeys(MEMBERS, "none")
         self.count = dict.fromkeys(MEMBERS, 0)
+
         self.logs: list[LoggedTransition] = []
         for member in MEMBERS:
             self.log_event(member, "start")
@@ -104,21 +114,23 @@ class Simulation:
             self.log_event(member, "promise")
 
     def step(self) -> None:
-        self.random.choice(
-            (
-                self.watch,
-                self.watch,
-                self.elect,
-                self.reclaim,
-                self.lead,
-                self.change_voters,
-                self.restart,
-                self.attach,
-                self.switch_over,
-            )
-        )()
+        """Try one random action. An action whose preconditions do not hold does nothing."""
+        actions = (
+            self.watch,
+            self.watch,
+            self.elect,
+            self.reclaim,
+            self.lead,
+            self.change_voters,
+            self.restart,
+            self.attach,
+            self.switch_over,
+        )
+        action = self.random.choice(actions)
+        action()
 
     def watch(self) -> None:
+        """Let one member read the Lease, and become a standby if it is not the holder."""
         member = self.random.choice(MEMBERS)
         self.read_lease(member)
         if self.role[member] == "primary" and self.lease.holder != member:
@@ -129,6 +141,7 @@ class Simulation:
             self.log_event(member, "start-standby")
 
     def elect(self) -> None:
+        """Collect promises from some voters. With a quorum, one of them usually takes the Lease."""
         lease = self.lease
         standbys = [v for v in lease.voters if self.role[v] == "standby"]
         epoch = max(lease.epoch, *self.promised.values()) + 1
@@ -140,10 +153,11 @@ class Simulation:
             return
         winner = self.random.choice(promisers)
         self.write_lease(
-            winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, 7), f"n{epoch}")
+            winner, lease_changes.taken_over(lease, winner, epoch, WalPosition(lease.claimed, END_OF_WAL), f"n{epoch}")
         )
 
     def reclaim(self) -> None:
+        """Let the holder move to an epoch above all promises."""
         holder = self.lease.holder
         assert holder is not None
         self.read_lease(holder)
@@ -151,6 +165,7 @@ class Simulation:
         self.promise(holder, self.lease.epoch)
 
     def lead(self) -> None:
+        """Let the holder promote or start its server, if its Lease is current and it is neither fenced nor outvoted."""
         holder = self.lease.holder
         lease = self.lease
         assert holder is not None
@@ -171,6 +186,7 @@ class Simulation:
             self.log_event(holder, "start-primary")
 
     def change_voters(self) -> None:
+        """Let the primary change the mode, k, or one voter."""
         lease = self.lease
         holder = self.lease.holder
         assert holder is not None
@@ -186,8 +202,9 @@ class Simulation:
             mode = "async" if lease.mode == "quorum" else "quorum"
             self.write_lease(holder, lease_changes.set_voters(lease, mode, others[:2], 1 if mode == "quorum" else 0))
         elif lease.mode == "async":
-            if voters ^ {member}:
-                self.write_lease(holder, lease_changes.set_voters(lease, "async", voters ^ {member}, 0))
+            candidates = voters ^ {member}  # add the member, or remove it
+            if candidates:
+                self.write_lease(holder, lease_changes.set_voters(lease, "async", candidates, 0))
         elif self.random.random() < 0.2:
             self.write_lease(holder, lease_changes.set_voters(lease, "alone", (), 0))
         elif len(voters) > 1 and self.random.random() < 0.4:
@@ -211,6 +228,7 @@ class Simulation:
             self.log_event(member, "attach")
 
     def switch_over(self) -> None:
+        """Let the primary fence itself and name a target, which usually completes the switchover."""
         lease = self.lease
         holder = self.lease.holder
         assert holder is not None
@@ -220,16 +238,19 @@ class Simulation:
         self.fenced[holder] = lease.epoch
         self.log_event(holder, "fence")
         target = self.random.choice(lease.voters)
-        self.write_lease(holder, lease_changes.set_switchover_target(lease, target, CleanStop(lease.claimed, 7)))
+        self.write_lease(
+            holder, lease_changes.set_switchover_target(lease, target, CleanStop(lease.claimed, END_OF_WAL))
+        )
         if self.role[target] == "standby" and self.random.random() < 0.7:
             epoch = max(self.lease.epoch, self.promised[target]) + 1
             self.promise(target, epoch)
             self.write_lease(
-                target, lease_changes.complete_switchover(self.lease, epoch, WalPosition(self.lease.claimed, 7), "h")
+                target,
+                lease_changes.complete_switchover(self.lease, epoch, WalPosition(self.lease.claimed, END_OF_WAL), "h"),
             )
 
 
-def history(seed: int, steps: int = 60) -> list[LoggedTransition]:
+def history(seed: int, steps: int = STEPS_PER_HISTORY) -> list[LoggedTransition]:
     simulation = Simulation(seed)
     for _ in range(steps):
         simulation.step()
@@ -241,23 +262,24 @@ def entries(lines: list[LoggedTransition]) -> list[Entry]:
 
 
 @settings(max_examples=150, deadline=None)
-@given(st.integers(0, 1 << 32))
+@given(SEEDS)
 def test_protocol_histories_are_legal(seed: int) -> None:
     assert replay(entries(history(seed))) == []
 
 
 def test_the_histories_show_every_event_but_the_rare_ones() -> None:
     shown = {line.event for seed in range(80) for line in history(seed)}
-    assert set(EVENTS) - shown <= {"bootstrap", "take-alone", "claim", "replace", "force", "other"} | SITE_EVENTS
+    assert set(EVENTS) - shown <= RARE_EVENTS | SITE_EVENTS
 
 
-SITE_EVENTS = {"attach-source", "designate", "line", "site-promote", "site-demote"}
+# The Lease fields of a replica cluster.
 FOLLOW = {"mode": "follow", "voters": (), "k": 0}
 
 
 def life_of_a_replica_cluster() -> list[LoggedTransition]:
     """Return the log of a designation, a source failover, a local failover, a promotion and a demotion."""
     b_follows = {**FOLLOW, "holder": "b-2"}
+    b_leads = {**b_follows, "mode": "alone"}
     return [
         line("a-1", "start", 1, before="none", **FOLLOW),
         line("b-2", "start", 1, before="none", **FOLLOW),
@@ -266,10 +288,8 @@ def life_of_a_replica_cluster() -> list[LoggedTransition]:
         line("b-2", "designate", 2, claimed=2, lineage=(2,), **b_follows),
         line("b-2", "attach-source", 2, claimed=2, lineage=(2,), **b_follows),
         line("b-2", "promise", 2, claimed=2, lineage=(2,), promised=3, **b_follows),
-        line("b-2", "site-promote", 3, claimed=9, lineage=(2,), promised=3, **{**b_follows, "mode": "alone"}),
-        line(
-            "b-2", "promote", 3, after="primary", claimed=9, lineage=(2,), promised=3, **{**b_follows, "mode": "alone"}
-        ),
+        line("b-2", "site-promote", 3, claimed=9, lineage=(2,), promised=3, **b_leads),
+        line("b-2", "promote", 3, after="primary", claimed=9, lineage=(2,), promised=3, **b_leads),
         line(
             "b-2",
             "history",
@@ -280,7 +300,7 @@ def life_of_a_replica_cluster() -> list[LoggedTransition]:
             claimed=9,
             lineage=(2, 9),
             promised=3,
-            **{**b_follows, "mode": "alone"},
+            **b_leads,
         ),
         line(
             "b-2",
@@ -303,7 +323,7 @@ def test_the_life_of_a_replica_cluster_is_legal() -> None:
     assert {logged.event for logged in lines} >= SITE_EVENTS
 
 
-@given(st.integers(0, 1 << 32))
+@given(SEEDS)
 @settings(max_examples=30, deadline=None)
 def test_log_line_survives_a_round_trip(seed: int) -> None:
     for line in history(seed, 20):
@@ -318,13 +338,7 @@ def test_log_line_prefixes_are_ignored() -> None:
         list(read("log", [f"{MARK}member=a-1 from=standby"]))
 
 
-def broken(lines: list[LoggedTransition], event: str, **values: object) -> list[LoggedTransition]:
-    """`lines` with the last `event` changed."""
-    at = max(n for n, line in enumerate(lines) if line.event == event)
-    return [*lines[:at], replace(lines[at], **values), *lines[at + 1 :]]  # type: ignore[arg-type]
-
-
-def line(member: str, event: str, epoch: int, **more: object) -> LoggedTransition:
+def line(member: str, event: str, epoch: int, **overrides: object) -> LoggedTransition:
     """Return a log line of a cluster with holder a-1 and voters b-2 and c-3."""
     base = LoggedTransition(
         member=member,
@@ -343,12 +357,13 @@ def line(member: str, event: str, epoch: int, **more: object) -> LoggedTransitio
         fenced=0,
         version=epoch * 10,
     )
-    return replace(base, **more)  # type: ignore[arg-type]
+    return replace(base, **overrides)  # type: ignore[arg-type]
 
 
 TAKEOVER_BY_B = {"holder": "b-2", "voters": ("a-1", "c-3"), "claimed": 2}
 
-BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
+# By name: a history that breaks a rule, and a fragment of the violation's message.
+ILLEGAL_HISTORIES: dict[str, tuple[list[LoggedTransition], str]] = {
     "a promise is forgotten over a restart": (
         [line("b-2", "promise", 1, promised=2), line("b-2", "start", 1, before="none")],
         "goes back from 2 to 0",
@@ -426,83 +441,93 @@ BROKEN: dict[str, tuple[list[LoggedTransition], str]] = {
 }
 
 
-@pytest.mark.parametrize("name", BROKEN)
+@pytest.mark.parametrize("name", ILLEGAL_HISTORIES)
 def test_illegal_history_is_detected(name: str) -> None:
-    lines, fragment = BROKEN[name]
-    found = replay(entries(lines))
-    assert found
-    assert fragment in found[0].why
+    lines, fragment = ILLEGAL_HISTORIES[name]
+    violations = replay(entries(lines))
+    assert violations
+    assert fragment in violations[0].why
 
 
 @settings(max_examples=60, deadline=None)
-@given(st.integers(0, 1 << 32), st.data())
+@given(SEEDS, st.data())
 def test_decreasing_promise_is_detected_in_any_history(seed: int, data: st.DataObject) -> None:
     lines = history(seed)
-    at = data.draw(st.sampled_from([n for n, logged in enumerate(lines) if logged.promised] or [0]))
-    if not lines[at].promised or not any(
-        logged.member == lines[at].member and logged.promised == lines[at].promised for logged in lines[:at]
-    ):
+    indexes_with_promise = [n for n, logged in enumerate(lines) if logged.promised]
+    index = data.draw(st.sampled_from(indexes_with_promise or [0]))
+    chosen = lines[index]
+
+    # A lower value is a decrease only if an earlier line of the member shows the same promise.
+    earlier_promises = {logged.promised for logged in lines[:index] if logged.member == chosen.member}
+    if not chosen.promised or chosen.promised not in earlier_promises:
         return
-    changed = [*lines[:at], replace(lines[at], promised=lines[at].promised - 1), *lines[at + 1 :]]
+    changed = list(lines)
+    changed[index] = replace(chosen, promised=chosen.promised - 1)
     assert replay(entries(changed))
 
 
 @settings(max_examples=100, deadline=None)
-@given(st.integers(0, 1 << 32), st.data())
+@given(SEEDS, st.data())
 def test_reset_resource_versions_are_not_a_violation(seed: int, data: st.DataObject) -> None:
     """The API server's store is restored from a backup, and the Lease is recovered from the members' copies."""
     lines = history(seed)
     since = data.draw(st.sampled_from([logged.version for logged in lines]))
+
+    # Raise the versions up to that point, so that the later ones are lower.
     restored = [replace(logged, version=logged.version + (0 if logged.version > since else 1000)) for logged in lines]
     assert replay(entries(restored)) == []
 
 
-def unpromised(lines: list[LoggedTransition], epoch: int) -> list[LoggedTransition]:
+def without_promises(lines: list[LoggedTransition], epoch: int) -> list[LoggedTransition]:
     """Return the same history without the promises for this epoch."""
-    found = []
+    remaining = []
     promised = dict.fromkeys(map(str, MEMBERS), 0)
     count = dict.fromkeys(map(str, MEMBERS), 0)
     for logged in lines:
         if logged.promised == epoch and logged.event == "promise":
             continue
-        promised[logged.member] = logged.promised if logged.promised != epoch else promised[logged.member]
+        if logged.promised != epoch:
+            promised[logged.member] = logged.promised
         count[logged.member] = 1 if logged.event == "start" else count[logged.member] + 1
-        found.append(replace(logged, promised=promised[logged.member], count=count[logged.member]))
-    return found
+        remaining.append(replace(logged, promised=promised[logged.member], count=count[logged.member]))
+    return remaining
 
 
 @settings(max_examples=60, deadline=None)
-@given(st.integers(0, 1 << 32))
+@given(SEEDS)
 def test_a_takeover_without_promises_is_found(seed: int) -> None:
     simulation = Simulation(seed)
-    for _ in range(60):
+    for _ in range(STEPS_PER_HISTORY):
         simulation.step()
     for member in MEMBERS:
         simulation.read_lease(member)  # otherwise the member's log could be incomplete
     switchovers = {logged.revision + 1 for logged in simulation.logs if logged.heir}  # switchovers need no promises
-    takes = [
+    takeovers = [
         logged
         for logged in simulation.logs
         if logged.event == "take" and logged.member == logged.holder and logged.revision not in switchovers
     ]
-    if takes:
-        found = replay(entries(unpromised(simulation.logs, takes[-1].epoch)))
-        assert found  # illegal, or where a voter's agent restarted meanwhile, unknown
+    if takeovers:
+        violations = replay(entries(without_promises(simulation.logs, takeovers[-1].epoch)))
+        assert violations  # illegal, or where a voter's agent restarted meanwhile, unknown
 
 
 @settings(max_examples=300, deadline=None)
-@given(st.integers(0, 1 << 32), st.data())
+@given(SEEDS, st.data())
 def test_lost_log_lines_are_not_a_violation(seed: int, data: st.DataObject) -> None:
     """Each member loses a range of lines. If that includes a process's first line, all earlier lines are lost too."""
     lines = history(seed)
     for member in map(str, MEMBERS):
         member_lines = [n for n, logged in enumerate(lines) if logged.member == member]
-        first, last = sorted(data.draw(st.tuples(*[st.integers(0, len(member_lines))] * 2)))
-        if first < last < len(member_lines) and any(lines[n].count == 1 for n in member_lines[first:last]):
-            first = 0 if lines[member_lines[last]].count != 1 else first
+        bound = st.integers(0, len(member_lines))
+        first, last = sorted(data.draw(st.tuples(bound, bound)))
+        loses_process_start = any(lines[n].count == 1 for n in member_lines[first:last])
+        resumes_mid_process = last < len(member_lines) and lines[member_lines[last]].count != 1
+        if loses_process_start and resumes_mid_process:
+            first = 0
         lost_lines = set(member_lines[first:last])
         lines = [logged for n, logged in enumerate(lines) if n not in lost_lines]
-    assert [f for f in replay(entries(lines)) if not f.missing] == []
+    assert [violation for violation in replay(entries(lines)) if not violation.missing] == []
 
 
 def test_gaps_in_the_logs_are_reported() -> None:
@@ -514,7 +539,7 @@ def test_gaps_in_the_logs_are_reported() -> None:
         line("b-2", "take", 2, promised=2, count=3, **takeover),
         line("b-2", "history", 2, version=30, promised=2, count=5, **{**takeover, "lineage": (2,), "revision": 8}),
     ]
-    assert [(f.missing, f.why) for f in replay(entries(lines))] == [
+    assert [(violation.missing, violation.why) for violation in replay(entries(lines))] == [
         (True, "whether c-3 promised epoch 2 is not in any log"),
         (True, "what it logged after log:4 is not here"),
         (True, "revisions 6 to 7 of the Lease are not in any log"),

@@ -28,14 +28,17 @@ from matriarch.decide.ha.voters import (
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.standby_names import UNSATISFIABLE
 
-M = [Member(f"orders-{i}", f"{i:012x}") for i in range(1, 7)]
-A, B, C, D, E = M[:5]
-NAMES = tuple(m.instance for m in M)
-THREE = DesiredQuorum(NAMES[:3], 1, required=True)
-TWO_OF_THREE = DesiredQuorum(NAMES[:3], 2, required=False)
+MEMBERS = [Member(f"orders-{i}", f"{i:012x}") for i in range(1, 7)]
+A, B, C, D, E = MEMBERS[:5]
+NAMES = tuple(m.instance for m in MEMBERS)
+
+# Clusters of three instances, by their number of synchronous replicas and their durability.
+ONE_REQUIRED = DesiredQuorum(NAMES[:3], 1, required=True)
+TWO_PREFERRED = DesiredQuorum(NAMES[:3], 2, required=False)
 
 
 def state(mode: str = "quorum", voters: tuple[Member, ...] = (B, C), k: int = 1, **more: object) -> LeaseState:
+    """Return a Lease that A holds. A commit needs the acknowledgement of `k` voters."""
     return LeaseState(epoch=5, holder=A, bootstrap="orders-1", mode=mode, voters=voters, k=k, **more)  # type: ignore[arg-type]
 
 
@@ -51,19 +54,31 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
     ("lease", "desired", "streams", "absent_for", "kind", "voters"),
     [
         pytest.param(
-            ALONE, DesiredQuorum(NAMES[:1], 0, True), stream(B), {}, None, (), id="a single instance has no voters"
+            ALONE,
+            DesiredQuorum(NAMES[:1], 0, required=True),
+            stream(B),
+            {},
+            None,
+            (),
+            id="a single instance has no voters",
         ),
-        pytest.param(ALONE, THREE, stream(B), {}, "to-quorum", (B,), id="the first standby is enough for k 1"),
-        pytest.param(ALONE, DesiredQuorum(NAMES[:5], 2, True), stream(B), {}, None, (), id="k 2 waits for two"),
-        pytest.param(ALONE, THREE, stream(B, lag=SEGMENT_SIZE), {}, None, (), id="not while it is far behind"),
-        pytest.param(state(voters=(B,)), THREE, stream(B, C), {}, "add", (B, C), id="the next standby joins"),
-        pytest.param(state(), THREE, stream(B, C), {}, None, (), id="no change needed"),
-        pytest.param(state(), THREE, stream(B), {C: REMOVE_AFTER - 1}, None, (), id="briefly unavailable"),
-        pytest.param(state(), THREE, stream(B), {C: REMOVE_AFTER}, "remove", (B,), id="unavailable for too long"),
-        pytest.param(state(voters=(B,)), THREE, [], {B: REMOVE_AFTER}, None, (), id="the last voter stays: required"),
+        pytest.param(ALONE, ONE_REQUIRED, stream(B), {}, "to-quorum", (B,), id="the first standby is enough for k 1"),
+        pytest.param(
+            ALONE, DesiredQuorum(NAMES[:5], 2, required=True), stream(B), {}, None, (), id="k 2 waits for two"
+        ),
+        pytest.param(ALONE, ONE_REQUIRED, stream(B, lag=SEGMENT_SIZE), {}, None, (), id="not while it is far behind"),
+        pytest.param(state(voters=(B,)), ONE_REQUIRED, stream(B, C), {}, "add", (B, C), id="the next standby joins"),
+        pytest.param(state(), ONE_REQUIRED, stream(B, C), {}, None, (), id="no change needed"),
+        pytest.param(state(), ONE_REQUIRED, stream(B), {C: REMOVE_AFTER - 1}, None, (), id="briefly unavailable"),
+        pytest.param(
+            state(), ONE_REQUIRED, stream(B), {C: REMOVE_AFTER}, "remove", (B,), id="unavailable for too long"
+        ),
+        pytest.param(
+            state(voters=(B,)), ONE_REQUIRED, [], {B: REMOVE_AFTER}, None, (), id="the last voter stays: required"
+        ),
         pytest.param(
             state(voters=(B,)),
-            DesiredQuorum(NAMES[:2], 1, False),
+            DesiredQuorum(NAMES[:2], 1, required=False),
             [],
             {B: DEGRADE_AFTER},
             "to-alone",
@@ -72,7 +87,7 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(k=2),
-            TWO_OF_THREE,
+            TWO_PREFERRED,
             stream(C),
             {B: DEGRADE_AFTER},
             "lower-k",
@@ -81,7 +96,7 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(k=2),
-            TWO_OF_THREE,
+            TWO_PREFERRED,
             [],
             {B: DEGRADE_AFTER, C: DEGRADE_AFTER - 1},
             None,
@@ -90,45 +105,53 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(k=2),
-            TWO_OF_THREE,
+            TWO_PREFERRED,
             [],
             {B: DEGRADE_AFTER, C: DEGRADE_AFTER},
             "to-alone",
             (),
             id="preferred: no voter streams",
         ),
-        pytest.param(state(k=1), TWO_OF_THREE, stream(B, C), {}, "raise-k", (B, C), id="preferred: both are back"),
-        pytest.param(ALONE, TWO_OF_THREE, stream(B), {}, "to-quorum", (B,), id="preferred: the first is enough"),
-        pytest.param(ALONE, TWO_OF_THREE, [], {}, None, (), id="preferred: alone while no replica streams"),
+        pytest.param(state(k=1), TWO_PREFERRED, stream(B, C), {}, "raise-k", (B, C), id="preferred: both are back"),
+        pytest.param(ALONE, TWO_PREFERRED, stream(B), {}, "to-quorum", (B,), id="preferred: the first is enough"),
+        pytest.param(ALONE, TWO_PREFERRED, [], {}, None, (), id="preferred: alone while no replica streams"),
         pytest.param(
-            state("async", (B, C), 0), TWO_OF_THREE, stream(B), {}, "to-quorum", (B,), id="preferred: also from async"
+            state("async", (B, C), 0), TWO_PREFERRED, stream(B), {}, "to-quorum", (B,), id="preferred: also from async"
         ),
         pytest.param(
-            state(), THREE, stream(B, Member("orders-3", "new")), {C: 1}, "remove", (B,), id="voter has a new volume"
+            state(),
+            ONE_REQUIRED,
+            stream(B, Member("orders-3", "new")),
+            {C: 1},
+            "remove",
+            (B,),
+            id="voter has a new volume",
         ),
         pytest.param(
             state(voters=(C,)),
-            THREE,
+            ONE_REQUIRED,
             stream(Member("orders-3", "new")),
             {C: 1},
             "add",
             (C, Member("orders-3", "new")),
             id="only voter was re-cloned: added before the old incarnation is removed",
         ),
-        pytest.param(state(leaving=("orders-3",)), THREE, stream(B, C), {}, "remove", (B,), id="leaving"),
+        pytest.param(state(leaving=("orders-3",)), ONE_REQUIRED, stream(B, C), {}, "remove", (B,), id="leaving"),
         pytest.param(
             state(leaving=("orders-3",)),
-            DesiredQuorum(NAMES[:2], 1, False),
+            DesiredQuorum(NAMES[:2], 1, required=False),
             stream(C),
             {B: REMOVE_AFTER},
             "remove",
             (C,),
             id="unavailable voter is removed instead of the leaving one",
         ),
-        pytest.param(state(), DesiredQuorum(NAMES[:1], 0, True), stream(B, C), {}, "to-alone", (), id="scaled to one"),
+        pytest.param(
+            state(), DesiredQuorum(NAMES[:1], 0, required=True), stream(B, C), {}, "to-alone", (), id="scaled to one"
+        ),
         pytest.param(
             state(),
-            DesiredQuorum(NAMES[1:2], 0, True),
+            DesiredQuorum(NAMES[1:2], 0, required=True),
             stream(B, C),
             {},
             "remove",
@@ -137,7 +160,7 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(voters=(B,)),
-            DesiredQuorum(NAMES[1:2], 0, True),
+            DesiredQuorum(NAMES[1:2], 0, required=True),
             stream(B),
             {},
             None,
@@ -146,7 +169,7 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             ALONE,
-            DesiredQuorum(NAMES[1:2], 0, True),
+            DesiredQuorum(NAMES[1:2], 0, required=True),
             stream(B),
             {},
             "to-quorum",
@@ -155,7 +178,7 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(voters=(B, C, D), k=1),
-            DesiredQuorum(NAMES[:4], 2, True),
+            DesiredQuorum(NAMES[:4], 2, required=True),
             stream(B, C, D),
             {},
             "raise-k",
@@ -164,7 +187,7 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
         ),
         pytest.param(
             state(voters=(B, C, D), k=2),
-            DesiredQuorum(NAMES[:4], 1, True),
+            DesiredQuorum(NAMES[:4], 1, required=True),
             stream(B, C, D),
             {},
             "lower-k",
@@ -208,11 +231,15 @@ DESIRED_ASYNC = DesiredQuorum(NAMES[:3], 0, required=False, asynchronous=True)
             (),
             id="lag at the limit",
         ),
-        pytest.param(state("async", (B, C), 0), THREE, stream(B, C), {}, "to-quorum", (B, C), id="back to quorum"),
-        pytest.param(state("async", (B, C), 0), THREE, [], {}, None, (), id="no quorum until enough replicas stream"),
+        pytest.param(
+            state("async", (B, C), 0), ONE_REQUIRED, stream(B, C), {}, "to-quorum", (B, C), id="back to quorum"
+        ),
+        pytest.param(
+            state("async", (B, C), 0), ONE_REQUIRED, [], {}, None, (), id="no quorum until enough replicas stream"
+        ),
         pytest.param(
             state("async", (B,), 0),
-            DesiredQuorum(NAMES[:1], 0, False),
+            DesiredQuorum(NAMES[:1], 0, required=False),
             stream(B),
             {},
             "to-alone",
@@ -283,6 +310,7 @@ def test_next_change(
     kind: str | None,
     voters: tuple[Member, ...],
 ) -> None:
+    """`kind` is the expected change, or None for no change. `voters` are the voters after it."""
     change = next_change(lease, desired, streams, absent_for)
     assert (change.kind if change else None) == kind
     if change:
@@ -290,45 +318,53 @@ def test_next_change(
 
 
 def test_names_are_never_empty_before_the_first_client_of_a_required_cluster() -> None:
-    assert standby_names(ALONE, THREE) == "ANY 1 (nobody)"
-    assert standby_names(state("alone", (), 0, opened=True), THREE) == ""  # scaled up from one serving instance
+    assert standby_names(ALONE, ONE_REQUIRED) == "ANY 1 (nobody)"
+    assert standby_names(state("alone", (), 0, opened=True), ONE_REQUIRED) == ""  # scaled up from one serving instance
     assert standby_names(ALONE, DesiredQuorum(NAMES[:2], 1, required=False)) == ""
-    assert standby_names(state(), THREE) == f'ANY 1 ("{B}", "{C}")'
+    assert standby_names(state(), ONE_REQUIRED) == f'ANY 1 ("{B}", "{C}")'
 
 
 def test_names_are_empty_in_mode_async_on_the_holder_alone() -> None:
     asynchronous = state("async", (B, C), 0)
-    assert standby_names(asynchronous, THREE) == "", "the Lease decides, even if the spec requests quorum (I7)"
+    assert standby_names(asynchronous, ONE_REQUIRED) == "", "the Lease decides, even if the spec requests quorum (I7)"
     assert standby_names(state(), DESIRED_ASYNC) == f'ANY 1 ("{B}", "{C}")'
     assert names_if_elected(asynchronous, B) == UNSATISFIABLE, "the mode may change to quorum before the election"
     assert names_if_elected(state(), B) == f'ANY 1 ("{A}", "{C}")'
 
 
-def acknowledging(holder: Member, voters: tuple[Member, ...], k: int) -> list[frozenset[Member]]:
-    return [frozenset({holder, *c}) for c in combinations(voters, k)] if k <= len(voters) else []
+def commit_quorums(holder: Member, voters: tuple[Member, ...], k: int) -> list[frozenset[Member]]:
+    """Return each smallest set of members that has an acknowledged commit."""
+    return [frozenset({holder, *subset}) for subset in combinations(voters, k)] if k <= len(voters) else []
 
 
-def electing(lease: LeaseState) -> list[frozenset[Member]]:
+def election_quorums(lease: LeaseState) -> list[frozenset[Member]]:
+    """Return each smallest set of members that can elect the next primary."""
     if lease.mode != "quorum":
         return [frozenset({A})]  # only the holder itself
-    return [frozenset(c) for c in combinations(lease.voters, lease.election_quorum)]
+    return [frozenset(subset) for subset in combinations(lease.voters, lease.election_quorum)]
 
 
-def check(lease: LeaseState, postgres: tuple[tuple[Member, ...], int]) -> None:
-    """Check I2 for future commits, and I7: PostgreSQL never requires less than the Lease assumes."""
-    for acked in acknowledging(A, *postgres):
-        for chosen in electing(lease):
-            assert acked & chosen, (lease, postgres)
+def assert_quorums_intersect(lease: LeaseState, postgres: tuple[tuple[Member, ...], int]) -> None:
+    """Assert that every election includes a member with each future commit (invariants I2 and I7).
+
+    `postgres` holds the voters and the k of `synchronous_standby_names`.
+    """
+    for commit_quorum in commit_quorums(A, *postgres):
+        for election_quorum in election_quorums(lease):
+            assert commit_quorum & election_quorum, (lease, postgres)
 
 
-subsets = st.lists(st.sampled_from(M[1:]), unique=True).map(lambda ms: tuple(sorted(ms)))
+subsets = st.lists(st.sampled_from(MEMBERS[1:]), unique=True).map(lambda ms: tuple(sorted(ms)))
+# One round: the replicas that stream, the desired replicas, the desired k, whether it is required, and the number of
+# steps after which the change is interrupted.
+any_round = st.tuples(subsets, subsets, st.integers(0, 3), st.booleans(), st.integers(0, 4))
 
 
 @settings(max_examples=300)
 @given(
     subsets.filter(bool),
     st.integers(1, 3),
-    st.lists(st.tuples(subsets, subsets, st.integers(0, 3), st.booleans(), st.integers(0, 4)), max_size=8),
+    st.lists(any_round, max_size=8),
 )
 def test_commit_and_election_quorums_intersect_at_every_step_of_every_change(
     voters: tuple[Member, ...], k: int, rounds: list[tuple[tuple[Member, ...], tuple[Member, ...], int, bool, int]]
@@ -336,25 +372,23 @@ def test_commit_and_election_quorums_intersect_at_every_step_of_every_change(
     """A change may be interrupted after any step. The next round continues from the resulting state."""
     lease = state(voters=voters, k=min(k, len(voters)))
     postgres = (lease.voters, lease.k)
-    for streaming, wanted, number, required, broken_after in rounds:
-        desired = DesiredQuorum((A.instance, *(m.instance for m in wanted)), min(number, len(wanted)), required)
+    for streaming, replicas, number, required, interrupted_at in rounds:
+        desired = DesiredQuorum((A.instance, *(m.instance for m in replicas)), min(number, len(replicas)), required)
         absent_for = {v: REMOVE_AFTER for v in lease.voters if v not in streaming}
         if postgres != (lease.voters, lease.k):
             postgres = (lease.voters, lease.k)  # the primary first aligns PostgreSQL with the Lease
-            check(lease, postgres)
+            assert_quorums_intersect(lease, postgres)
         change = next_change(lease, desired, stream(*streaming), absent_for)
         if change is None:
             continue
-        for i, step in enumerate(STEPS[change.kind]):
-            if i >= broken_after:
-                break
+        for step in STEPS[change.kind][:interrupted_at]:
             if step == "lease":
                 lease = set_voters(lease, change.mode, change.voters, change.k)
             elif step == "postgres":
                 postgres = (change.voters, change.k)
             elif step == "barrier" and sum(v in streaming for v in change.voters) < change.k:
                 break  # a barrier that can't be passed stops the change
-            check(lease, postgres)
+            assert_quorums_intersect(lease, postgres)
 
 
 def test_a_delayed_replica_never_votes() -> None:
@@ -371,44 +405,44 @@ def test_a_delayed_replica_never_votes() -> None:
 def test_preferred_lowers_k_during_an_outage_and_restores_it_afterwards() -> None:
     """After a drain caused a switchover to A, B is unavailable for a minute and C streams."""
     lease = state(k=2)
-    seen = []
+    changes = []
     for streaming, absent_for in (((C,), DEGRADE_AFTER), ((C,), REMOVE_AFTER), ((B, C), 0), ((B, C), 0), ((B, C), 0)):
-        change = next_change(lease, TWO_OF_THREE, stream(*streaming), {B: absent_for})
+        change = next_change(lease, TWO_PREFERRED, stream(*streaming), {B: absent_for})
         if change is not None:
             lease = set_voters(lease, change.mode, change.voters, change.k)
-            seen.append(change.kind)
-    assert seen == ["lower-k", "remove", "add", "raise-k"]
+            changes.append(change.kind)
+    assert changes == ["lower-k", "remove", "add", "raise-k"]
     assert (lease.voters, lease.k) == ((B, C), 2)
 
 
 def test_preferred_raises_k_as_each_replica_joins() -> None:
     lease = ALONE
     desired = DesiredQuorum(NAMES[:4], 3, required=False)
-    seen = []
+    changes = []
     for streaming in ((B,), (B,), (B, C), (B, C), (B, C), (B, C, D), (B, C, D), (B, C, D)):
         change = next_change(lease, desired, stream(*streaming), {})
         if change is not None:
             lease = set_voters(lease, change.mode, change.voters, change.k)
-            seen.append((change.kind, change.k))
-    assert seen == [("to-quorum", 1), ("add", 1), ("raise-k", 2), ("add", 2), ("raise-k", 3)]
+            changes.append((change.kind, change.k))
+    assert changes == [("to-quorum", 1), ("add", 1), ("raise-k", 2), ("add", 2), ("raise-k", 3)]
 
 
 def test_a_change_never_leaves_fewer_voters_than_k() -> None:
     change = next_change(
-        state(voters=(B, C, D), k=2), DesiredQuorum(NAMES[:4], 2, True), stream(B, C), {D: REMOVE_AFTER}
+        state(voters=(B, C, D), k=2), DesiredQuorum(NAMES[:4], 2, required=True), stream(B, C), {D: REMOVE_AFTER}
     )
     assert change == VoterChange("remove", "quorum", (B, C), 2, "orders-4 has not streamed for 10 s")
-    assert next_change(state(k=2), DesiredQuorum(NAMES[:3], 2, True), stream(B), {C: REMOVE_AFTER}) is None
+    assert next_change(state(k=2), DesiredQuorum(NAMES[:3], 2, required=True), stream(B), {C: REMOVE_AFTER}) is None
 
 
-def weakest(lease: LeaseState) -> tuple[bool, bool]:
+def election_waits_for(lease: LeaseState) -> tuple[bool, bool]:
     """Return whether an election from this Lease waits for the voters' peer leases, and for renewals."""
     return lease.mode == "quorum", lease.mode == "async"
 
 
 @given(
     st.sampled_from([("alone", (), 0), ("quorum", (B, C), 1), ("async", (B, C), 0)]),
-    st.sampled_from([DESIRED_ASYNC, THREE, DesiredQuorum(NAMES[:1], 0, False)]),
+    st.sampled_from([DESIRED_ASYNC, ONE_REQUIRED, DesiredQuorum(NAMES[:1], 0, required=False)]),
     st.booleans(),
 )
 def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
@@ -421,7 +455,7 @@ def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
         return
     guard = guard_during(lease, change) or guard_of(lease)
     current_lease = set_voters(lease, change.mode, change.voters, change.k) if landed else lease
-    by_peers, by_renewals = weakest(current_lease)
+    by_peers, by_renewals = election_waits_for(current_lease)
     if by_renewals:
         assert guard is not None
         assert guard.by_lease
@@ -433,7 +467,7 @@ def test_while_the_mode_changes_the_holder_obeys_the_rules_of_both(
 
 def test_mode_change_waits_for_the_longer_fence_and_orders_its_steps_safely() -> None:
     assert ASYNC_FENCE > T_FENCE
-    change = next_change(state("async", (B, C), 0), THREE, stream(B, C), {})
+    change = next_change(state("async", (B, C), 0), ONE_REQUIRED, stream(B, C), {})
     assert change is not None
     assert STEPS[change.kind][0] == "probe"
     assert STEPS[change.kind][-1] == "lease", "PostgreSQL must wait for replicas before the Lease assumes it"

@@ -18,7 +18,7 @@ from matriarch.agent.state import PostgresState, PrimaryState, VolumeState
 from matriarch.common.errors import Refused
 from matriarch.decide.instance.frozen import PROBE_INTERVAL, REPORT_TTL, SECOND
 from tests.unit.agent.election.replay_fakes import END, fake_primary, voter_group, wal_sender
-from tests.unit.agent.primary.peer_fakes import ADDRESSES, _Peers, _readable_after, _sender
+from tests.unit.agent.primary.peer_fakes import ADDRESSES, FakePeers, fake_sender, readable_after
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.herd import A, B, C
 
@@ -108,7 +108,7 @@ async def test_frozen_replica_gets_no_reads_until_the_report_is_cleared_or_expir
     for module in (instance, upstream):
         monkeypatch.setattr(module, "boottime", lambda: now)
     nothing = AsyncMock(return_value=[])
-    peers = _Peers()
+    peers = FakePeers()
     peers.response = {"lets_in": True}
     server = FakeServer(
         member_slots=nothing, replication=nothing, oldest_wal_lsn=AsyncMock(return_value=0), has_tablespaces=nothing
@@ -127,8 +127,8 @@ async def test_frozen_replica_gets_no_reads_until_the_report_is_cleared_or_expir
     )
     holder.is_frozen = lambda name: instance.Instance.is_frozen(holder, name)
     readers = ReadableReplicas(holder)
-    streams = (_sender("orders-2"), _sender("orders-3"))
-    await _readable_after(readers, *streams)
+    streams = (fake_sender("orders-2"), fake_sender("orders-3"))
+    await readable_after(readers, *streams)
     assert readers.readable(streams) == {"orders-2", "orders-3"}
     for cleared_by in ("new report", "expiry"):
         await upstream.report_upstream(holder, "orders-2", frozen=True)
