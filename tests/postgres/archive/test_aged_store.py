@@ -31,7 +31,7 @@ from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, KnownManifest, LocalStore, S3Store, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.undo.wal import ArchivedWal
-from tests.postgres.archive.archivebed import KEY, SEGMENT_NAME_LENGTH
+from tests.postgres.archive.archivebed import KEY
 from tests.postgres.archive.volumes import UID, inspect_volume, volume_in
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
@@ -45,6 +45,7 @@ pytestmark = pytest.mark.timeout(300)
 KEYS = (KEY,)
 FOLDER = "prod/orders-1"
 TO_LATEST = RecoveryTarget(kind="latest")
+CHAIN_LENGTH = 24  # an aged store has one full and 23 incremental backups a day
 MEMORY_TOLERANCE_BYTES = 500_000
 MAX_BISECTION_READS = 100  # the old store has 480 manifests
 MAX_BYTES_PER_SEGMENT = 20  # less than one Python object
@@ -69,7 +70,7 @@ def old(real):
 
 @pytest.fixture
 def changeable(real):
-    """A store that a test may modify, with ten segments per backup and a full backup every 24 backups."""
+    """A store that a test may modify, with ten segments per backup and three chains of backups."""
     return AgedStore(real.store, KEY, backups=72, segments=720)
 
 
@@ -220,10 +221,14 @@ def test_an_old_target_is_found_by_bisection(old, number):
 
 
 def test_choice_passes_any_number_of_bad_backups(changeable):
-    # Break the two newer chains at their full backups. Backup 23 ends the first chain.
-    for manifest in (changeable.manifests[24], changeable.manifests[48], changeable.manifests[-1]):
+    # Break the two newer chains at their full backups. The last backup of the first chain remains.
+    for manifest in (
+        changeable.manifests[CHAIN_LENGTH],
+        changeable.manifests[2 * CHAIN_LENGTH],
+        changeable.manifests[-1],
+    ):
         changeable.delete(manifest.body.object.path)
-    assert chosen_backup_id(changeable, LATEST) == changeable.manifests[23].body.id
+    assert chosen_backup_id(changeable, LATEST) == changeable.manifests[CHAIN_LENGTH - 1].body.id
 
 
 def test_a_backup_without_data_is_neither_recommended_nor_chosen_by_from_store(real, changeable):
@@ -264,7 +269,7 @@ def test_expiry_keeps_no_object_for_each_segment(real, monkeypatch):
 
 def test_expiry_deletes_the_oldest_batch_unless_the_store_was_rolled_back(changeable, monkeypatch):
     monkeypatch.setattr(expire, "MAX_DELETIONS", 100)
-    for manifest in changeable.manifests[:SEGMENT_NAME_LENGTH]:
+    for manifest in changeable.manifests[:CHAIN_LENGTH]:
         catalog.delete_backup(changeable, manifest)
 
     def maintain(**expected):

@@ -25,7 +25,7 @@ from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
 
 pytestmark = pytest.mark.timeout(240)
 
-MAX_STEP_SECONDS = 30.0  # seconds; a push that is not answered would take 60
+MAX_STEP_SECONDS = 30.0  # a push that is not answered would take 60
 
 
 def pending_wal_files(member: Member) -> set[str]:
