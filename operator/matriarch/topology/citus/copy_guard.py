@@ -3,6 +3,9 @@
 Citus sends a statement to the nodes that have all its tables. If a subquery reads a managed table, that is the
 coordinator alone, and Citus reports no error. It writes the shards' copies first, so a trigger on the coordinator's
 copy can check that a shard has also lost one of the replaced rows.
+
+Only the client's role can use the transaction's connection to that shard, so SECURITY DEFINER would not help. If that
+role cannot read the change, the trigger refuses it once the transaction has used a table that only the coordinator has.
 """
 
 from __future__ import annotations
@@ -20,33 +23,87 @@ _CREATE_FUNCTION = """
 _SOURCE = """
 DECLARE
     relation regclass := (SELECT logicalrelid FROM pg_dist_shard WHERE shardid = tg_argv[0]::bigint);
-    replaced text;
-    search text;
-    is_present boolean;
-BEGIN
+    new_source text := CASE tg_op WHEN 'UPDATE' THEN 'new_rows' ELSE '(TABLE old_rows LIMIT 0)' END;
+    difference CONSTANT text := 'SELECT %1$s::text FROM %2$s t EXCEPT SELECT %1$s::text FROM %3$s t LIMIT 1';
+    lookup CONSTANT text := 'SELECT true FROM %s t WHERE %s LIMIT 1';
     -- Citus's connection to the coordinator cannot see what the client's transaction wrote on a shard.
-    IF starts_with(current_setting('application_name'), 'citus_') OR NOT has_table_privilege(relation, 'SELECT') THEN
-        RETURN NULL;
+    can_compare boolean := NOT starts_with(current_setting('application_name'), 'citus_');
+    readable_row text := 'ROW(t.*)';
+    samples text[];  -- a replaced row, and then perhaps a new one
+    sample text;
+    is_new boolean := false;
+    same_key text;
+    search text;
+    on_shard boolean;
+    on_coordinator boolean;
+    is_confirmed boolean := false;
+    local_table regclass;
+BEGIN
+    IF NOT has_table_privilege(relation, 'SELECT') THEN
+        IF NOT has_table_privilege(relation, 'DELETE') AND NOT has_any_column_privilege(relation, 'UPDATE') THEN
+            RETURN NULL;  -- This is a foreign key's action. The trigger of the referenced table checks the statement.
+        END IF;
+        -- NULL replaces each hidden column, which a domain may not allow.
+        SELECT format('ROW(%s)', string_agg(format('%s.%I', source, attname), ', ' ORDER BY attnum)),
+               can_compare AND bool_or(is_readable) AND bool_and(is_readable OR typtype <> 'd')
+        INTO readable_row, can_compare
+        FROM pg_attribute JOIN pg_type y ON y.oid = atttypid,
+             has_column_privilege(relation, attnum, 'SELECT') is_readable,
+             format(CASE WHEN is_readable THEN 't' ELSE '(NULL::%s)' END, relation) source
+        WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped;
     END IF;
-    IF tg_op = 'DELETE' THEN
-        replaced := (SELECT ROW(o.*)::text FROM old_rows o LIMIT 1);
-    ELSE
-        replaced := (SELECT ROW(o.*)::text FROM old_rows o EXCEPT SELECT ROW(n.*)::text FROM new_rows n LIMIT 1);
+
+    IF can_compare AND tg_op = 'DELETE' THEN
+        EXECUTE format('SELECT %s::text FROM old_rows t LIMIT 1', readable_row) INTO sample;
+    ELSIF can_compare THEN
+        EXECUTE format(difference, readable_row, 'old_rows', 'new_rows') INTO sample;
     END IF;
-    IF replaced IS NULL THEN RETURN NULL; END IF;
-    replaced := format('(%L::%s)', replaced, relation);
-    SELECT concat(format('record_image_eq(ROW(t.*), %s)', replaced),
-                  string_agg(format(' AND t.%1$I = %2$s.%1$I', attname, replaced), '')) INTO search
-    FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey[0:indnkeyatts - 1])
-    JOIN pg_type y ON y.oid = atttypid
-    WHERE indrelid = relation AND indisprimary AND typnamespace = 'pg_catalog'::regnamespace;
-    EXECUTE format('SELECT true FROM %s t WHERE %s LIMIT 1', relation, search) INTO is_present;
-    IF is_present IS NULL THEN RETURN NULL; END IF;
-    EXECUTE format('SELECT true FROM %s t WHERE %s LIMIT 1', tg_relid::regclass, search) INTO is_present;
-    IF is_present THEN RETURN NULL; END IF;
+    samples := ARRAY[sample];
+    -- A policy can hide the replaced row on the shard, but then it hides the new row too.
+    IF sample IS NOT NULL AND tg_op = 'UPDATE' AND row_security_active(relation) THEN
+        EXECUTE format(difference, readable_row, 'new_rows', 'old_rows') INTO sample;
+        samples := samples || sample;
+    END IF;
+
+    FOREACH sample IN ARRAY array_remove(samples, NULL) LOOP
+        sample := format('(%L::%s)', sample, relation);
+        SELECT string_agg(format('t.%1$I = %2$s.%1$I', attname, sample), ' AND ') INTO same_key
+        FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey[0:indnkeyatts - 1])
+        JOIN pg_type y ON y.oid = atttypid
+        WHERE indrelid = relation AND indisprimary AND typnamespace = 'pg_catalog'::regnamespace
+          AND has_column_privilege(relation, attnum, 'SELECT');
+        search := concat_ws(' AND ', same_key, format('record_image_eq(%s, %s)', readable_row, sample));
+        IF is_new THEN  -- A trigger may have given each copy its own time.
+            search := coalesce(same_key, search);
+        END IF;
+        EXECUTE format(lookup, relation, search) INTO on_shard;
+        is_confirmed := coalesce(on_shard, false) = is_new;
+        IF NOT is_confirmed THEN
+            EXECUTE format(lookup, tg_relid::regclass, search) INTO on_coordinator;
+            EXIT WHEN on_coordinator IS NOT DISTINCT FROM on_shard;
+            RAISE feature_not_supported USING
+                MESSAGE = format('Citus would change only one copy of the reference table %s', relation),
+                HINT = CASE WHEN is_new THEN 'A policy hides the row on the shards. Use SET LOCAL for its settings.'
+                    ELSE 'Read the table on the coordinator first: WITH s AS (SELECT *, random() FROM ...) UPDATE ...'
+                END;
+        END IF;
+        is_new := true;
+    END LOOP;
+    IF is_confirmed THEN RETURN NULL; END IF;
+    EXECUTE format(difference, 'ROW(t.*)', 'old_rows', new_source) INTO sample;
+    IF sample IS NULL THEN RETURN NULL; END IF;
+
+    -- The checks and actions of foreign keys lock only the shard of a managed table, and in a stronger mode.
+    SELECT c.oid INTO local_table FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+    WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p', 'm', 'f') AND relnamespace <> 'pg_catalog'::regnamespace
+      AND (mode = 'AccessShareLock' OR NOT relation_is_a_known_shard(c.oid))
+      AND NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = c.oid AND (repmodel = 't' OR partmethod = 'h'))
+      AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = tg_name);
+    IF local_table IS NULL THEN RETURN NULL; END IF;
     RAISE feature_not_supported USING
-        MESSAGE = format('Citus would change only one copy of the reference table %s', relation),
-        HINT = 'Read the table on the coordinator first: WITH source AS (SELECT *, random() FROM ...) UPDATE ...';
+        MESSAGE = format('Citus may change only one copy of the reference table %s', relation),
+        DETAIL = format('This transaction has used %s, and cannot read the change on a shard.', local_table),
+        HINT = 'Change the reference table before that, or grant SELECT on its primary key and a changed column.';
 END
 """
 _MISSING_TRIGGERS = """
