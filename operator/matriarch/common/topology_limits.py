@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 UNTESTED_VERSIONS = ["18"]  # with several primaries
+CITUS_POSTGRES_VERSION = "17"  # of the operator's Citus image
 MAX_NAME = 36  # a member's name adds up to four characters, as in `-s12`
 
 _PER_MEMBER = "it names instances, and every member has its own"

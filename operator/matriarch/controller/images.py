@@ -6,12 +6,11 @@ upgrade for them as for any cluster: one tries it first, and the others wait for
 
 from __future__ import annotations
 
+from matriarch.common.topology_limits import CITUS_POSTGRES_VERSION
 from matriarch.controller.settings import Settings
 from matriarch.decide.objects import annotations_of, status_of
 from matriarch.kube.client import Object
 from matriarch.resources.members import NEEDS_CITUS_IMAGE
-
-CITUS_POSTGRES_VERSION = "17"
 
 
 def citus_image(settings: Settings, version: str) -> str:

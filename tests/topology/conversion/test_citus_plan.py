@@ -14,7 +14,7 @@ import yaml
 from dev.host import run
 from dev.migration_tools import prisma
 from matriarch.topology.citus.advice import read_differences
-from matriarch.topology.citus.unenforced import placeholder_sql
+from matriarch.topology.citus.unenforced import default_key_name, placeholder_sql
 from tests.topology.conversion import tenants
 from tests.topology.conversion.plan_command import edit_prisma_schema, planned_tables, read_plan, run_plan
 from tests.topology.conversion.tenants import create_control, execute
@@ -169,6 +169,44 @@ async def test_copied_table_with_the_tenant_column_is_suggested(url):
     assert note.partition(": ")[2] == "--table folder=team"
 
 
+async def test_small_database_is_sharded_by_its_few_tenants(url):
+    script = """
+        CREATE TABLE users (id int PRIMARY KEY);
+        CREATE TABLE feeds (id int PRIMARY KEY, owner int NOT NULL REFERENCES users);
+        CREATE TABLE entries (feed int NOT NULL REFERENCES feeds, owner int NOT NULL REFERENCES users);
+        INSERT INTO users VALUES (1), (2);
+        INSERT INTO feeds SELECT generate_series(1, 20), 1;
+        INSERT INTO entries SELECT id, owner FROM feeds, generate_series(1, 10);
+        ANALYZE users, feeds, entries
+    """
+    await execute(url, script)
+    tables = planned_tables(await read_plan(url, "--mode=sharded"))
+    assert {table.name: table.key for table in tables} == {"users": "id", "feeds": "owner", "entries": "owner"}
+    await execute(url, "INSERT INTO entries SELECT id, owner FROM feeds, generate_series(1, 6000); ANALYZE entries")
+    assert [table.name for table in planned_tables(await read_plan(url, "--mode=sharded"))] == ["feeds", "entries"]
+
+
+async def test_table_that_citus_cannot_recreate_is_copied_instead(url):
+    stars = """
+        CREATE TABLE star (folder int REFERENCES folder);
+        CREATE FUNCTION stars() RETURNS SETOF star LANGUAGE sql AS 'TABLE star'
+    """
+    await execute(url, FOLDERS + stars)
+    plan = await read_plan(url, "--mode=sharded", "--table=page=id")
+    assert plan["obstacles"] == []
+    assert plan["cluster"]["spec"]["replication"]["sharded"]["referenceTables"] == ["public.star"]
+
+
+@pytest.mark.parametrize(("table", "column"), [("page", "folder"), ("t" * 60, "c" * 40), ("ä" * 30, "id")])
+async def test_placeholder_is_named_as_postgresql_names_the_key(session, table, column):
+    await session.execute(f"CREATE TABLE {table} ({column} int PRIMARY KEY REFERENCES {table} REFERENCES {table})")
+    first, second = await session.fetchval(
+        "SELECT array_agg(conname ORDER BY oid) FROM pg_constraint WHERE contype = 'f'"
+    )
+    assert default_key_name(table, [column], []) == first
+    assert default_key_name(table, [column], [first]) == second
+
+
 async def test_django_module_is_the_same_before_and_after_the_sql(url):
     await execute(url, FOLDERS + "CREATE TABLE django_migrations (id int)")
     changes = (await read_plan(url, *BY_TEAM))["changes"]
@@ -211,7 +249,7 @@ async def test_advice_names_keys_until_they_are_dropped(session):
     await session.execute("ALTER TABLE page DROP CONSTRAINT page_folder_fkey")
     for undo in ("DROP CONSTRAINT page_folder_fkey", "DROP COLUMN folder"):
         await session.execute(
-            placeholder_sql(table=("public", "page"), name=None, columns=["folder"], target=("a", "'"))
+            placeholder_sql(table=("public", "page"), name="page_folder_fkey", columns=["folder"], target=("a", "'"))
         )
         assert "page_folder_fkey" in (await advice(session))["ForeignKeysNotEnforced"]
         await session.execute(f"ALTER TABLE page {undo}")

@@ -70,7 +70,8 @@ def plan(
     if mode not in ("multi-primary", "sharded"):
         usage(f"--mode must be multi-primary or sharded, not {mode}.")
     modes.refuse(context, {k: f"--{k} requires --mode {v}." for k, v in _MODE_OF_OPTION.items() if v != mode})
-    if (allow_triggers or change is not None) and (mode != "sharded" or engine == "fdw"):
+    needs_citus = allow_triggers or change is not None
+    if needs_citus and (mode != "sharded" or engine == "fdw"):
         usage("--allow-triggers and --change require --mode sharded with the engine citus.")
     if change is not None and change not in command.CHANGE_TITLES:
         usage(f"--change must be sql, prisma or django, not {change}.")
@@ -81,7 +82,7 @@ def plan(
     options = PlanOptions(
         mode=mode,
         count=shards if mode == "sharded" else writers,
-        engine=parse_engine(engine),
+        engine=parse_engine(engine) or ("citus" if needs_citus else None),
         buckets=buckets,
         tables=parse_tables(table or ()),
         unenforced=unenforced,

@@ -49,7 +49,7 @@ def plan_cluster(name: str, namespace: str | None, options: PlanOptions) -> Conv
             Tunnel(kube, here, name, replica=False).listen(0) as port,
             open_session(name, HOST, login.database, login.user, login.password or "", tls, port=port) as session,
         ):
-            survey = await _survey(session, options, whole_server=True)
+            survey = await _survey(session, options, source)
         lists = await asyncio.gather(*(kube.list(kind, here) for kind in DEPENDANTS))
         dependants = [each for found in lists for each in found if each["spec"].get("cluster") == name]
         plan = plan_conversion(survey, options, source, dependants, datetime.now(UTC))
@@ -68,7 +68,7 @@ def plan_url(url: str, options: PlanOptions) -> ConversionPlan:
             raise Refused("The URL must name the application's database, which cannot be postgres.", reason="Usage")
         session = await server.connect_as_application(str(server.database), name="matriarch plan", schema=None)
         try:
-            survey = await _survey(session, options, whole_server=False)
+            survey = await _survey(session, options, None)
         finally:
             session.terminate()
         return plan_conversion(survey, options, None, (), datetime.now(UTC))
@@ -76,10 +76,10 @@ def plan_url(url: str, options: PlanOptions) -> ConversionPlan:
     return terminal.run(work(), line=lambda: "Reading the catalog", interrupted=_INTERRUPTED)
 
 
-async def _survey(session: Connection, options: PlanOptions, *, whole_server: bool) -> Survey:
+async def _survey(session: Connection, options: PlanOptions, source: Object | None) -> Survey:
     try:
         async with asyncio.timeout(TIME_LIMIT):
-            return await survey_database(session, options, whole_server=whole_server)
+            return await survey_database(session, options, source)
     except TimeoutError as error:
         raise Unavailable(f"Cannot read the catalog within {TIME_LIMIT:g} s. Check for locks.") from error
     except (OSError, asyncpg.InterfaceError, asyncpg.PostgresError) as error:

@@ -102,6 +102,8 @@ def plan_conversion(
         notes.append(f"The new cluster needs the image that the Helm value citus.image names. {_CHOOSE_IMAGE}")
     elif survey.topology.engine == "citus" and not (options.image or survey.has_citus):
         obstacles.append(f"The new cluster would inherit spec.image, which has no Citus. {_CHOOSE_IMAGE}")
+    elif survey.topology.engine == "citus":
+        notes.append(f"If {spec['image']} is from before Matriarch 0.6, rebuild it, or remove unlistedTables.")
     return ConversionPlan(
         manifests=[*manifests, restore], cluster=cluster, obstacles=obstacles, notes=notes, changes=survey.changes
     )
@@ -124,7 +126,9 @@ def _replication(topology: Topology, options: PlanOptions) -> Object:
         for table in topology.tables
     ]
     sharded = {"engine": topology.engine, "shards": options.count, "buckets": topology.buckets}
-    layout = {"unlistedTables": topology.unlisted_tables} if topology.engine == "citus" else {}
+    layout: Object = {"unlistedTables": topology.unlisted_tables} if topology.engine == "citus" else {}
+    if topology.reference_tables:
+        layout["referenceTables"] = [f"{table.schema}.{table.name}" for table in topology.reference_tables]
     return {"mode": options.mode, "sharded": {**sharded, **layout, "tables": tables}}
 
 

@@ -7,10 +7,12 @@ from dataclasses import dataclass, field, replace
 from typing import cast
 
 from matriarch.cli.terminal import usage
+from matriarch.common.topology_limits import CITUS_POSTGRES_VERSION
 from matriarch.jobs.topology_spec import EngineName, Table, Topology
+from matriarch.kube.client import Object
 from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.hints import GUIDE, TRIGGER_PARAMETER
-from matriarch.topology.citus.review.run import Changes, Review, review_database
+from matriarch.topology.citus.review.run import Changes, Review, propose_reference_tables, review_database
 from matriarch.topology.conversion.obstacles import default_engine, read_obstacles
 from matriarch.topology.conversion.shard_keys import read_proposal
 from matriarch.topology.engine import Obstacle
@@ -29,6 +31,14 @@ _ENGINE_NOTES = {
     "checked: read docs/advanced/fdw.md, and test it on a converted copy.",
     "citus": f"The application's queries were not checked: read {GUIDE}, and test it on a converted copy.",
 }
+_NO_CITUS_IMAGE = (
+    f"This plan uses fdw, because the operator's Citus image is only for PostgreSQL {CITUS_POSTGRES_VERSION} without "
+    "spec.image. Most applications need Citus: name an image that has it with --image."
+)
+_REFERENCE_TABLES = (
+    "The tables in referenceTables are copied only because a function, rule, policy or column depends on them. To keep "
+    "one on the coordinator, drop that object, plan again, and create it again after the conversion."
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,24 +86,47 @@ def parse_tables(entries: Sequence[str]) -> tuple[Table, ...]:
     return tuple(tables.values())
 
 
-async def survey_database(session: Connection, options: PlanOptions, *, whole_server: bool) -> Survey:
+def choose_engine(options: PlanOptions, source: Object | None, *, version: int, has_citus: bool) -> EngineName:
+    """Prefer Citus, unless the new cluster cannot get the operator's Citus image and has no other. Pure."""
+    if options.mode != "sharded":
+        return "pglogical"
+    if options.engine or options.image or has_citus:
+        return options.engine or "citus"
+    inherits_image = source is not None and "image" in source["spec"]
+    return "fdw" if inherits_image or version > int(CITUS_POSTGRES_VERSION) else "citus"
+
+
+async def survey_database(session: Connection, options: PlanOptions, source: Object | None) -> Survey:
+    """`source` is the DatabaseCluster, or None for a URL."""
     (database,) = await session.fetch(_DATABASE)
     is_sharded = options.mode == "sharded"
+    whole_server = source is not None
+    version = session.get_server_version().major
+    has_citus = await default_engine(session, options.mode) == "citus"
+    engine = choose_engine(options, source, version=version, has_citus=has_citus)
+    listed = options.tables if is_sharded else ()
+    if is_sharded and not listed:
+        listed = await read_proposal(session, options.buckets, expect_tenants=engine == "citus")
     topology = Topology(
-        engine=(options.engine or "citus") if is_sharded else "pglogical",
+        engine=engine,
         database=database["datname"],
         owner=database["owner"],
         members=(),
-        tables=(options.tables or await read_proposal(session, options.buckets)) if is_sharded else (),
+        tables=listed,
         buckets=options.buckets,
         home_writer=None if is_sharded else "w1",
     )
     review = Review()
     if topology.engine == "citus":
         topology = replace(topology, unlisted_tables="coordinator")
+        topology = replace(topology, reference_tables=await propose_reference_tables(session, topology))
         review = await review_database(session, topology)
     found = await read_obstacles(session, topology, whole_server=whole_server)
     notes = [_ENGINE_NOTES[topology.engine], *review.notes]
+    if engine == "fdw" and options.engine is None:
+        notes.insert(0, _NO_CITUS_IMAGE)
+    if topology.reference_tables:
+        notes.append(_REFERENCE_TABLES)
     if options.unenforced:
         accepted = {obstacle.unenforced for obstacle in found}
         lost = (each for each in found if each.unenforced and each.foreign_key not in review.kept_keys)
@@ -121,13 +154,13 @@ async def survey_database(session: Connection, options: PlanOptions, *, whole_se
         locale |= {"localeProvider": "libc", "locale": database["datcollate"]}
     return Survey(
         topology=topology,
-        version=str(session.get_server_version().major),
+        version=str(version),
         size_bytes=database["size"],
         locale=locale,
         obstacles=tuple(obstacles),
         notes=tuple(notes),
         changes=review.changes,
-        has_citus=await default_engine(session, options.mode) == "citus",
+        has_citus=has_citus,
     )
 
 

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import cast
 
 from matriarch.jobs.topology_spec import Topology
 from matriarch.sql import keys
 from matriarch.sql.catalog import read_tables_by_oid
-from matriarch.sql.sequences import read_sequence_uses
+from matriarch.sql.sequences import SequenceUse, read_sequence_uses
 from matriarch.sql.sessions import Connection
 from matriarch.sql.user_objects import USER_TABLE
-from matriarch.topology.citus.schema import ForeignKey, Relation
+from matriarch.topology.citus.schema import ForeignKey, Kind, Relation
 
 _RELATIONS = f"""
     SELECT c.oid, nspname, relname, relkind = 'p' AS is_partitioned, pg_has_role($1, relowner, 'USAGE') AS is_owned,
@@ -57,27 +58,32 @@ async def read_relations(session: Connection, topology: Topology, *, has_citus: 
     rows = {row["oid"]: row for row in await session.fetch(_RELATIONS, topology.owner)}
     unique_keys = await keys.read_keys(session, rows)
     uses = await read_sequence_uses(session, rows)
-    return [
-        Relation(
+    relations = []
+    for oid, row in rows.items():
+        kind, shard_key = distributed.get(oid, ("local", None))
+        serials = [use for use in uses[oid] if _is_serial(use)]
+        can_be_sharded = row["is_owned"] and not row["inherits"]
+        relation = Relation(
             name=(row["nspname"], row["relname"]),
-            kind=distributed[oid][0] if oid in distributed else "local",
-            key=distributed[oid][1] if oid in distributed else None,
+            kind=cast("Kind", kind),
+            key=shard_key,
             columns=dict(row["columns"]),
             unhashable=tuple(row["unhashable"]),
             unique_keys=tuple(tuple(key.columns) for key in unique_keys[oid]),
-            serials=tuple(
-                (use.column_type, use.sequence.printed_name)
-                for use in uses[oid]
-                if use.is_owned and not use.is_identity and use.column_type == use.sequence.type
-            ),
-            can_be_sharded=row["is_owned"] and not row["inherits"],
-            can_be_reference=row["is_owned"] and not (row["inherits"] or row["is_partitioned"]),
+            serials=tuple((use.column_type, use.sequence.printed_name) for use in serials),
+            is_partitioned=row["is_partitioned"],
+            can_be_sharded=can_be_sharded,
+            can_be_reference=can_be_sharded and not row["is_partitioned"],
             triggers=tuple(row["triggers"]),
             subquery_policies=tuple(row["subquery_policies"]),
             dependents=tuple(row["dependents"]),
         )
-        for oid, row in rows.items()
-    ]
+        relations.append(relation)
+    return relations
+
+
+def _is_serial(use: SequenceUse) -> bool:
+    return use.is_owned and not use.is_identity and use.column_type == use.sequence.type
 
 
 async def read_foreign_keys(session: Connection) -> list[ForeignKey]:

@@ -61,15 +61,25 @@ def target_kinds(topology: Topology, relations: Sequence[Relation], keys: Sequen
     return {relation.name: kind_of(relation.name) for relation in relations}
 
 
+def unmanageable_tables(topology: Topology, relations: Sequence[Relation], keys: Sequence[ForeignKey]) -> list[Name]:
+    """Return the tables that Citus cannot recreate as managed ones, but can copy to the shards as they are."""
+    kinds = target_kinds(topology, relations, keys)
+    managed = [relation for relation in relations if kinds[relation.name] == "managed"]
+    return [relation.name for relation in managed if relation.dependents and relation.can_be_reference]
+
+
 def pending_tables(topology: Topology, relations: Sequence[Relation], keys: Sequence[ForeignKey]) -> dict[Name, Kind]:
     """Return the target kinds of the tables that are not yet as in the spec.
 
-    A table that stays local is pending while it has a foreign key to a sharded one, which must be left out.
+    With `unlistedTables: coordinator`, a table that stays local is pending while it has a foreign key to a sharded
+    one, which must be left out.
     """
     sharded = sharded_tables(topology, relations)
     kinds = target_kinds(topology, relations, keys)
     on_shards = {relation.name for relation in relations if relation.kind == "sharded"}
-    referring = {key.table for key in keys if key.target in on_shards}
+    referring: set[Name] = set()
+    if topology.unlisted_tables == "coordinator":
+        referring = {key.table for key in keys if key.target in on_shards}
 
     def is_pending(relation: Relation) -> bool:
         if relation.name in sharded:

@@ -31,7 +31,7 @@ from matriarch.topology.citus.defaults import equal_copies
 from matriarch.topology.citus.hints import way_out
 from matriarch.topology.citus.nodes import require_registered
 from matriarch.topology.citus.rules import foreign_key_obstacles, refusal
-from matriarch.topology.citus.schema import ForeignKey, Name, adapt_foreign_key, sharded_tables
+from matriarch.topology.citus.schema import ForeignKey, Name, adapt_foreign_key, gets_placeholder, sharded_tables
 from matriarch.topology.citus.tables import (
     COPY_REFERENCE_TABLES,
     SEQUENTIAL,
@@ -41,7 +41,7 @@ from matriarch.topology.citus.tables import (
     read_distribution,
     set_deploying,
 )
-from matriarch.topology.citus.unenforced import placeholder_sql
+from matriarch.topology.citus.unenforced import default_key_name, placeholder_sql
 from matriarch.topology.engine import Members
 
 _ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?(?P<table>{QUALIFIED})"
@@ -57,6 +57,7 @@ _DROP_CONSTRAINT = re.compile(r"\bDROP\s+CONSTRAINT\s+(?!\s|IF\s)", re.IGNORECAS
 _RESOLVE = """
     SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)
 """
+_CONSTRAINT_NAMES = "SELECT ARRAY(SELECT conname::text FROM pg_constraint WHERE conrelid = to_regclass($1))"
 _ANY_DISTRIBUTED = "SELECT EXISTS (SELECT FROM pg_dist_partition)"
 _IS_DISTRIBUTED = "SELECT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = to_regclass($1))"
 
@@ -122,9 +123,9 @@ class CitusDatabase(PostgresDatabase):
                 guard = ShardedStepGuard(self._session, self._deploy, step)
                 for statement in step.statements:
                     line = statement.line
-                    text = await self._adapt(statement)
-                    async with guard.around([statement]), equal_copies(self._session, statement):
-                        await backfill.execute(self._session, text)
+                    if text := await self._adapt(statement):
+                        async with guard.around([statement]), equal_copies(self._session, statement):
+                            await backfill.execute(self._session, text)
                 line = None
                 row = make_row()
                 await self._judge_step(is_last=row.migration_name == self._last_migration and bool(row.finished_at))
@@ -156,8 +157,8 @@ class CitusDatabase(PostgresDatabase):
         if required or not plan.obstacles:
             await self._distribute(plan)
 
-    async def _adapt(self, statement: Statement) -> str:
-        """Prepare for a statement, and return the text to run."""
+    async def _adapt(self, statement: Statement) -> str | None:
+        """Prepare for a statement, and return the text to run, or None to leave it out."""
         session = self._session
         topology = self._members.topology
         code = block_code(statement) if statement.match(r"DO\b") else statement.code
@@ -170,27 +171,39 @@ class CitusDatabase(PostgresDatabase):
                 await self._distribute_linked(links, required=distributed[0] and not all(distributed))
         await self._allow_unenforced_keys(statement)
         if found := statement.match(_FOREIGN_KEY):
-            if not await session.fetchval(_IS_DISTRIBUTED, found["table"]):
-                return statement.text
-            key = ForeignKey(
-                name=found["name"] or f"({found['columns']})",
-                table=await self._resolve(found["table"]),
-                columns=parse_name(found["columns"], "postgresql"),
-                target=await self._resolve(found["target"]),
-                target_columns=parse_name(found["target_columns"] or "", "postgresql"),
-                definition=statement.text,
-            )
-            relations = await read_relations(session, topology)
-            sharded = sharded_tables(topology, relations)
-            if obstacles := list(foreign_key_obstacles(key, sharded, {r.name: r for r in relations})):
-                raise refusal([*obstacles, *(await read_distribution(session, topology)).obstacles])
-            name = parse_name(found["name"], "postgresql")[0] if found["name"] else None
-            placeholder = placeholder_sql(table=key.table, name=name, columns=key.columns, target=key.target)
-            return adapt_foreign_key(key, sharded) or placeholder
+            return await self._adapt_foreign_key(statement, found)
         unenforced = any(table.unenforced for table in topology.tables)
         if unenforced and statement.match(rf"{_ALTER_TABLE} DROP CONSTRAINT\b"):  # It may have been left out.
             return _DROP_CONSTRAINT.sub("DROP CONSTRAINT IF EXISTS ", statement.text, count=1)
         return statement.text
+
+    async def _adapt_foreign_key(self, statement: Statement, found: re.Match[str]) -> str | None:
+        session = self._session
+        topology = self._members.topology
+        if not await session.fetchval(_IS_DISTRIBUTED, found["table"]):
+            return statement.text
+        key = ForeignKey(
+            name=found["name"] or f"({found['columns']})",
+            table=await self._resolve(found["table"]),
+            columns=parse_name(found["columns"], "postgresql"),
+            target=await self._resolve(found["target"]),
+            target_columns=parse_name(found["target_columns"] or "", "postgresql"),
+            definition=statement.text,
+        )
+        relations = await read_relations(session, topology)
+        sharded = sharded_tables(topology, relations)
+        if obstacles := list(foreign_key_obstacles(key, sharded, {r.name: r for r in relations})):
+            raise refusal([*obstacles, *(await read_distribution(session, topology)).obstacles])
+        if adapted := adapt_foreign_key(key, sharded):
+            return adapted
+        if not gets_placeholder(key, topology, relations):
+            return None
+        if found["name"]:
+            name = parse_name(found["name"], "postgresql")[0]
+        else:
+            taken = await session.fetchval(_CONSTRAINT_NAMES, found["table"])
+            name = default_key_name(key.table[1], key.columns, taken)
+        return placeholder_sql(table=key.table, name=name, columns=key.columns, target=key.target)
 
     async def _link(self, table: str, target: str, definition: str) -> ForeignKey:
         """Describe a future foreign key as far as the kinds of its tables depend on it."""

@@ -29,6 +29,7 @@ class Relation:
     unhashable: tuple[str, ...] = ()  # the columns that cannot be a shard key
     unique_keys: tuple[tuple[str, ...], ...] = ()  # including exclusion constraints
     serials: tuple[tuple[str, str], ...] = ()  # the type and the sequence of each serial column
+    is_partitioned: bool = False
     can_be_reference: bool = True  # false with partitions or inheritance, or if another role owns it
     can_be_sharded: bool = True  # the same, but one level of partitions is allowed
     triggers: tuple[str, ...] = ()  # those that Citus refuses on the shards
@@ -75,7 +76,7 @@ def plan_statements(
     sharded = sharded_tables(topology, relations)
     chosen = [r for r in relations if tables.get(r.name, "local") != "local"]
     affected = [key for key in foreign_keys if key.table in tables or key.target in tables]
-    drops = [f"ALTER TABLE {quote(*(k.partition or k.table))} DROP CONSTRAINT {quote(k.name)}" for k in affected]
+    drops = [_drop_foreign_key(key) for key in affected]
     sequences = [statement for relation in chosen for statement in _copy_sequences(relation)]
     parts: dict[str, Sequence[str | Rebuild]] = {"Preparing the tables.": drops + sequences}
     for number, relation in enumerate(chosen, 1):
@@ -83,8 +84,25 @@ def plan_statements(
         parts[message] = _convert(relation, tables[relation.name], sharded.get(relation.name), topology.buckets)
     # With each new constraint, Citus checks the table's unique keys again.
     allow_keys = f"SET LOCAL citus.allow_unsafe_constraints = {any(t.unenforced for t in sharded.values())}"
-    parts["Checking foreign keys."] = [allow_keys, *(_add_foreign_key(key, sharded) for key in affected)]
+    added = [key for key in affected if not crosses_shards(key, sharded) or gets_placeholder(key, topology, relations)]
+    parts["Checking foreign keys."] = [allow_keys, *(_add_foreign_key(key, sharded) for key in added)]
     return parts
+
+
+def gets_placeholder(key: ForeignKey, topology: Topology, relations: Sequence[Relation]) -> bool:
+    """Return whether a check constraint records that this key is left out. See `unenforced.py`.
+
+    ATTACH PARTITION requires the parent's check constraints, which applications on the older layout do not expect.
+    """
+    if topology.unlisted_tables == "coordinator" or key.partition:
+        return True
+    return not any(relation.is_partitioned for relation in relations if relation.name == key.table)
+
+
+def _drop_foreign_key(key: ForeignKey) -> str:
+    """The key may have been left out already, when the table at its other end was distributed."""
+    table = key.partition or key.table
+    return f"ALTER TABLE {quote(*table)} DROP CONSTRAINT IF EXISTS {quote(key.name)}"
 
 
 def _add_foreign_key(key: ForeignKey, sharded: Mapping[Name, Table]) -> str:

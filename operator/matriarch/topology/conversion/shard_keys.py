@@ -1,11 +1,13 @@
 """Propose which tables to shard, and by which columns.
 
 Rows that reference one parent row, such as a tenant, belong on its shard. The proposal is the largest such family.
+A development database has too few tenants to tell them from a list of states, so there the tables' names count too.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -15,6 +17,11 @@ from matriarch.sql.user_objects import USER_RELATION
 
 TableName: TypeAlias = tuple[str, str]  # schema and table
 ColumnName: TypeAlias = tuple[TableName, str]
+
+_SMALL_DATABASE_ROWS = 100_000
+_TENANT_NAME = re.compile(
+    r"(^|_)(tenant|org|organi[sz]ation|company|companies|workspace|team|account|customer|user)s?$", re.IGNORECASE
+)
 
 _TABLES = f"""
 SELECT nspname, relname, pg_catalog.pg_relation_size(c.oid),
@@ -42,7 +49,7 @@ SELECT child.name, parent.name
    AND parent.relname !~* '(^|_)(type|kind|status|language|locale)(s|es)?$'
    AND NOT EXISTS (SELECT FROM pg_catalog.pg_stats s
                     WHERE (schemaname, tablename, s.attname) = (child.nspname, child.relname, child.attname)
-                      AND most_common_freqs[1] > 0.5)
+                      AND most_common_freqs[1] > 0.5 AND parent.relname <> ALL ($1::text[]))
  ORDER BY EXISTS (SELECT FROM pg_catalog.pg_index
                    WHERE indrelid = conrelid AND indisprimary AND own = ANY (indkey)) DESC, own
 """
@@ -55,13 +62,21 @@ class TableSize:
     first_key_column: str | None
 
 
-async def read_proposal(session: Connection, buckets: int) -> tuple[Table, ...]:
+async def read_proposal(session: Connection, buckets: int, *, expect_tenants: bool = False) -> tuple[Table, ...]:
+    """With `expect_tenants`, a small database's table with a name such as `team` is expected to grow."""
     tables = {(row[0], row[1]): TableSize(*row[2:]) for row in await session.fetch(_TABLES)}
-    return propose_tables(tables, [(row[0], row[1]) for row in await session.fetch(_REFERENCES)], buckets)
+    tenants = []
+    if expect_tenants and sum(table.rows for table in tables.values()) < _SMALL_DATABASE_ROWS:
+        tenants = [name for _, name in tables if _TENANT_NAME.search(name)]
+    references = [(child, parent) for child, parent in await session.fetch(_REFERENCES, tenants)]
+    return propose_tables(tables, references, buckets, tenants)
 
 
 def propose_tables(
-    tables: Mapping[TableName, TableSize], references: Sequence[tuple[ColumnName, ColumnName]], buckets: int
+    tables: Mapping[TableName, TableSize],
+    references: Sequence[tuple[ColumnName, ColumnName]],
+    buckets: int,
+    tenants: Collection[str] = (),
 ) -> tuple[Table, ...]:
     """Return the best family, with its root first. `references` pairs each child column with its parent. Pure."""
     children: dict[ColumnName, list[ColumnName]] = {}
@@ -82,7 +97,9 @@ def propose_tables(
         return found
 
     def merit(columns: list[ColumnName]) -> tuple[bool, int, int]:
-        fills_buckets = tables[columns[0][0]].rows >= buckets  # unlike a list of states or languages
+        root, _ = columns[0]
+        is_tenant = root[1] in tenants and len(columns) > 1
+        fills_buckets = is_tenant or tables[root].rows >= buckets  # unlike a list of states or languages
         return fills_buckets, sum(tables[name].size_bytes for name, _ in columns), len(columns)
 
     best = max(map(family, sorted(roots)), key=merit, default=[])

@@ -6,9 +6,11 @@ from dataclasses import dataclass, field
 
 import asyncpg
 
-from matriarch.jobs.topology_spec import Topology
+from matriarch.jobs.topology_spec import Table, Topology
 from matriarch.postgres.sql import quote, quote_list
 from matriarch.sql.sessions import Connection
+from matriarch.topology.citus.catalog import read_foreign_keys, read_relations
+from matriarch.topology.citus.layout import unmanageable_tables
 from matriarch.topology.citus.review.facts import SchemaFacts, read_facts
 from matriarch.topology.citus.review.key_sql import migration_sql
 from matriarch.topology.citus.review.notes import review_notes
@@ -32,8 +34,17 @@ class Changes:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Review:
     changes: Changes = field(default_factory=Changes)
-    kept_keys: frozenset[tuple[Name, str]] = frozenset()  # that the SQL replaces, by table and name
+    kept_keys: frozenset[tuple[Name, str]] = frozenset()  # the table and name of each key that the SQL replaces
     notes: tuple[str, ...] = ()
+
+
+async def propose_reference_tables(session: Connection, topology: Topology) -> tuple[Table, ...]:
+    """Return the tables that would block the conversion if they stayed on the coordinator."""
+    async with session.transaction(isolation="repeatable_read", readonly=True):
+        await session.execute("SET LOCAL search_path = pg_catalog, pg_temp")
+        relations = await read_relations(session, topology, has_citus=False)
+        keys = await read_foreign_keys(session)
+    return tuple(Table(schema=schema, name=name) for schema, name in unmanageable_tables(topology, relations, keys))
 
 
 async def review_database(session: Connection, topology: Topology) -> Review:
