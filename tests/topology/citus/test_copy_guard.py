@@ -59,7 +59,7 @@ async def test_only_changes_of_one_copy_are_refused(empty, clerk, readable):
     await assert_refused(clerk, *ON_COORDINATOR_ONLY)
     for statement in (
         "SELECT count(*) FROM purchase; UPDATE customer SET secret = 'new', avatar = 1",
-        'UPDATE customer SET "Total" = 7',
+        'UPDATE customer SET secret = NULL; UPDATE customer SET "Total" = 7',
         "DELETE FROM customer",
     ):
         assert (await clerk.execute(statement)).endswith(" 2")

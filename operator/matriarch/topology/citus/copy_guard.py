@@ -93,12 +93,15 @@ BEGIN
     EXECUTE format(difference, 'ROW(t.*)', 'old_rows', new_source) INTO sample;
     IF sample IS NULL THEN RETURN NULL; END IF;
 
-    -- The checks and actions of foreign keys lock only the shard of a managed table, and in a stronger mode.
-    SELECT c.oid INTO local_table FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
-    WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p', 'm', 'f') AND relnamespace <> 'pg_catalog'::regnamespace
-      AND (mode = 'AccessShareLock' OR NOT relation_is_a_known_shard(c.oid))
-      AND NOT EXISTS (SELECT FROM pg_dist_partition WHERE logicalrelid = c.oid AND (repmodel = 't' OR partmethod = 'h'))
-      AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = tg_name);
+    -- Foreign keys also lock the shard of a managed table. It counts only if Citus's own statement names it.
+    -- This avoids pg_class, because Citus locks each relation that a query finds there.
+    SELECT l.relation INTO local_table FROM pg_locks l, pg_identify_object('pg_class'::regclass, l.relation, 0) o
+    WHERE pid = pg_backend_pid() AND o.type IN ('table', 'foreign table', 'materialized view')
+      AND o.schema <> 'pg_catalog'
+      AND (strpos(current_query(), o.name) > 0
+           OR rtrim(split_part(o.name, '_', -1), '"') NOT IN (SELECT shardid::text FROM pg_dist_shard))
+      AND l.relation NOT IN (SELECT logicalrelid FROM pg_dist_partition WHERE repmodel = 't' OR partmethod = 'h')
+      AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = l.relation AND tgname = tg_name);
     IF local_table IS NULL THEN RETURN NULL; END IF;
     RAISE feature_not_supported USING
         MESSAGE = format('Citus may change only one copy of the reference table %s', relation),
