@@ -71,7 +71,7 @@ async def transferring(connect: Callable[[], Awaitable[Connection]], clients: in
         await session.execute(
             f"BEGIN; UPDATE account SET balance = balance - 7 WHERE id = {first};"
             f"UPDATE account SET balance = balance + 7 WHERE id = {second};"
-            f"INSERT INTO receipt VALUES ({number}); INSERT INTO audit VALUES ({number});"
+            f"INSERT INTO audit VALUES ({number}); INSERT INTO receipt VALUES ({number});"
             f"INSERT INTO transfer VALUES ({first}, {number}); COMMIT",
             timeout=30,
         )

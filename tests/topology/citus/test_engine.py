@@ -45,6 +45,9 @@ async def test_shards_are_added_and_removed_under_writes(servers: Servers, layou
     assert [kinds[name] for name in ("account", "transfer", "branch")] == ["sharded", "sharded", "reference"]
     expected = ("managed", None) if layout == "coordinator" else ("reference", "reference")
     assert (kinds["receipt"], kinds.get("currency")) == expected
+    # Citus locks reference tables in this order to copy them. Transfers follow it, because another can deadlock.
+    lock_order = await servers.value("co", "SELECT array_agg(logicalrelid::text ORDER BY shardid) FROM pg_dist_shard")
+    assert layout == "coordinator" or lock_order.index("audit") < lock_order.index("receipt")
     async with transferring(lambda: servers.client("co")) as transfers:
         await servers.add("s3")
         await servers.journal.begin(Operation("backup"))
@@ -53,6 +56,7 @@ async def test_shards_are_added_and_removed_under_writes(servers: Servers, layou
         await servers.journal.end()
         await servers.settle()
         assert buckets(await servers.reconcile()) == {"s1": 2, "s2": 2, "s3": 2}
+        assert transfers.errors == []
 
         servers.change("s3", leaving=True)
         await servers.reconcile_until(lambda outcome: outcome.members["s3"].state == "Leaving")
@@ -63,7 +67,7 @@ async def test_shards_are_added_and_removed_under_writes(servers: Servers, layou
         assert buckets(await servers.reconcile()) == {"s1": 3, "s2": 3}
         servers.remove("s3")
         await transfers.more()
-    # Citus locks all reference tables to copy them, which can deadlock with a transfer that writes two of them.
+    # citus_remove_node locks the reference tables in no fixed order, and only this layout's transfers write two.
     assert all(layout == "reference" and "DeadlockDetected" in error for error in transfers.errors), transfers.errors
     print(f"{len(transfers.acknowledged)} transfers, longest {transfers.longest_seconds:.2f} s")
     await check(servers, transfers)
