@@ -5,10 +5,15 @@ from __future__ import annotations
 import pytest
 
 from matriarch.backup.postgresql.dump import large_tables
+from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.restore import restore
 from matriarch.common.progress import ProgressTracker
+from matriarch.jobs.spec import RestoreTask
 from matriarch.jobs.topology_spec import Table
+from matriarch.postgres.providers import LeftOut
 from matriarch.sql.server import Server
 from matriarch.topology.export.run import export
+from tests.postgres.backup.bed import local_store
 from tests.topology.ordinary import back_up, deploy_to_members, execute, ordinary_database
 
 SCHEMA = """
@@ -18,6 +23,18 @@ CREATE TABLE offer (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, kind int RE
 INSERT INTO kind VALUES (1, 5);
 INSERT INTO offer (kind) VALUES (1), (1);
 """
+
+
+async def check_restore(servers, folder, *, with_citus):
+    """Restore a logical backup on a single server."""
+    parameters = servers.engine.parameters("shard") if with_citus else {}
+    target = await servers.new_box().primary(parameters={"shared_buffers": "16MB", **parameters})
+    address = {"host": str(target.paths.socket_dir), "port": str(target.box.port), "user": "postgres"}
+    left_out = None if with_citus else LeftOut(extensions=("citus",))
+    task = RestoreTask(backup="latest", mode="new", restore_id="r", allow_unencrypted=True, left_out=left_out)
+    await restore(RestoreRequest(store=local_store(folder), servers=[Server(address)], keys=(), task=task))
+    assert await target.value("SELECT count(*) FROM item") == 5000
+    assert await target.value("INSERT INTO offer (kind) VALUES (1) RETURNING id") == 3
 
 
 @pytest.mark.usefixtures("layout")
@@ -39,6 +56,9 @@ async def test_all_rows_are_copied(servers, tmp_path, monkeypatch):
         files = [file for file in (folder / "store").rglob("*") if file.is_file()]
         assert sum(file.read_bytes().count(b"\tsharded row\n") for file in files) == 5000
         assert not any(b"offer_102" in file.read_bytes() for file in files), "a hidden shard is in the backup"
+
+    await check_restore(servers, tmp_path / "1/store", with_citus=False)
+    await check_restore(servers, tmp_path / "1/store", with_citus=True)
 
     target = await ordinary_database(servers, SCHEMA)
     await export([Server.from_url(owner)], Server.from_url(target), ProgressTracker(), replace=True)

@@ -20,6 +20,8 @@ from matriarch.postgres.providers import PROVIDER_EXTENSION, PROVIDER_ROLE, Left
 from matriarch.repository.manifest_body import Database
 from matriarch.sql.server import Session
 
+# A sharded cluster detaches these from the extension, so they are dumped although CREATE EXTENSION creates them.
+_CITUS_VIEWS = {("VIEW", "public", "citus_tables"), ("VIEW", "public", "citus_schemas")}
 _IF_PRESENT = b"""DO $%(tag)s_$ BEGIN
     EXECUTE $%(tag)s$%(sql)s$%(tag)s$;
 EXCEPTION WHEN undefined_function OR undefined_table OR undefined_column OR undefined_object OR invalid_schema_name THEN
@@ -76,6 +78,8 @@ class DumpFilter:
         entry = self._entry = read_entry(statement.comments.decode(errors="replace"), strict=False) or self._entry
         if statement.outline.startswith((b"\\", b"SET ", b"RESET ", b"SELECT pg_catalog . set_config ")):
             return False
+        if "citus" in self._database.extensions and (entry.kind, entry.schema, entry.name) in _CITUS_VIEWS:
+            return True
         if statement.outline.startswith(b"COPY ") and b" pg_temp . " not in statement.outline:
             _, schema, name, *_ = identifiers(statement.sql.decode(errors="replace"))  # It may have no comment.
             entry = self._entry = DumpEntry(name, "TABLE DATA", schema)
