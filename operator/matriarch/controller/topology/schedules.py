@@ -19,7 +19,7 @@ from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import annotations_of, child_metadata, is_owned_by, labels_of, status_of
 from matriarch.decide.topology.backup import PHYSICAL_ONLY
-from matriarch.decide.topology.schedule import drill_record, drill_state, retention_state
+from matriarch.decide.topology.schedule import drill_record, drill_state, member_schedule_spec, retention_state
 from matriarch.kube.client import Object
 from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import members
@@ -50,7 +50,7 @@ async def write_copies(schedule: Object, cluster: Object | None, env: Env) -> No
     }
     for member in members(cluster or {}):
         copy = f"{name}-{member['name']}"
-        spec = {**schedule["spec"], "cluster": member["cluster"], "method": "physical"}
+        spec = member_schedule_spec(schedule["spec"], cluster or {}, member)
         found = existing.pop(copy, None)
         if found is None and await env.kube.get("BackupSchedule", namespace, copy) is not None:
             raise Refused(f"This schedule needs the name {copy} for a member: rename one of the two schedules.")

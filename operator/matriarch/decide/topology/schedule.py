@@ -1,4 +1,4 @@
-"""Sum up the drills and the retention of the members' schedules for the parent's. Pure.
+"""Derive the members' schedules from the parent's, and sum up their drills and retention. Pure.
 
 `copies` has the status of each member's BackupSchedule by its name.
 """
@@ -10,10 +10,20 @@ from typing import Any
 
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.decide.objects import without_none
+from matriarch.decide.topology.members import COORDINATOR
 
 Status = Mapping[str, Any]
 
 _SLOWEST = ("downloadSeconds", "replaySeconds", "checkSeconds", "rtoSeconds", "rpoSeconds")
+
+
+def member_schedule_spec(spec: Mapping[str, Any], cluster: Mapping[str, Any], member: Status) -> dict[str, Any]:
+    """Return the spec of a member's copy. A shard that lacks the unlisted tables cannot run the drill's queries."""
+    copy = {**spec, "cluster": member["cluster"], "method": "physical"}
+    sharded = cluster["spec"]["replication"].get("sharded", {})
+    if "drill" in spec and sharded.get("unlistedTables") == "coordinator" and member["name"] != COORDINATOR:
+        copy["drill"] = {field: value for field, value in spec["drill"].items() if field != "queries"}
+    return copy
 
 
 def drill_state(copies: Mapping[str, Status]) -> dict[str, Any]:

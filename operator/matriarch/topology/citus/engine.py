@@ -24,6 +24,7 @@ from matriarch.topology.citus.nodes import (
     require_registered,
     shards_of,
     update_addresses,
+    update_shard_addresses,
 )
 from matriarch.topology.citus.rebalance import REBALANCE
 from matriarch.topology.citus.reference_copies import repair_copies
@@ -118,6 +119,10 @@ async def _reconcile(coordinator: Connection, members: Members, journal: Journal
         await coordinator.execute(statement)
     facts, problems = await _visit_shards(coordinator, members)
     nodes = match_nodes(await read_nodes(coordinator), shards, facts)
+    for name in nodes.keys() & facts.keys():
+        if facts[name].lacks_addresses:
+            async with members.connect(topology.member(name)) as session:
+                await update_shard_addresses(session, topology, nodes)
     await update_addresses(coordinator, topology, nodes)
     participants = dict(facts)
     if topology.unlisted_tables == "coordinator":

@@ -1,7 +1,7 @@
 """Match the nodes in the coordinator's catalog with the cluster's shards.
 
 A shard is registered by its Service name, so a failover changes nothing in the catalog. The catalog of a restored copy
-names the Services of its original. Its shards are recognized by their group number, which is part of their data.
+has unreachable addresses instead. Its shards are recognized by their group number, which is part of their data.
 
 With `unlistedTables: coordinator`, the coordinator is a node too. It then connects to itself as the client's role,
 whose password the operator does not know, so those connections use its Unix socket and peer authentication.
@@ -16,6 +16,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Member, Topology
 from matriarch.postgres.config.hba import SERVER_MAP
 from matriarch.postgres.conninfo import conninfo_value
+from matriarch.postgres.restored_hosts import UNREACHABLE_PREFIX
 from matriarch.sql.sessions import Connection
 
 _NODES = """
@@ -32,6 +33,10 @@ _USE_SOCKET = """
     WHERE groupid = 0 AND noderole = 'primary' AND poolinfo IS DISTINCT FROM $1
     ON CONFLICT (nodeid) DO UPDATE SET poolinfo = excluded.poolinfo
 """
+_SET_ADDRESS = """
+    UPDATE pg_dist_node SET nodename = $2, nodeport = $3
+    WHERE nodeid IN (SELECT nodeid FROM pg_dist_node WHERE groupid = $1 AND noderole = 'primary' FOR UPDATE SKIP LOCKED)
+"""
 _SHARD = """
     SELECT (SELECT groupid FROM pg_dist_local_group), extract(epoch FROM now() - min(prepared))::float8,
            (SELECT coalesce(max(apply_error_count + sync_error_count), 0) FROM pg_stat_subscription_stats
@@ -39,7 +44,8 @@ _SHARD = """
            (SELECT coalesce(extract(epoch FROM now() - min(waitstart)), 0)::float8
             FROM pg_locks JOIN pg_stat_activity USING (pid)
             WHERE application_name ~* '^citus(_rebalancer|_shard_move_| background task)'
-               OR backend_type = 'walsender' AND query LIKE '%citus_shard_move_%')
+               OR backend_type = 'walsender' AND query LIKE '%citus_shard_move_%'),
+           EXISTS (SELECT FROM pg_dist_node WHERE starts_with(nodename, $1))
     FROM pg_prepared_xacts WHERE database = current_database()
 """
 
@@ -62,6 +68,7 @@ class ShardFacts:
     oldest_prepared_seconds: float | None = None
     move_errors: int = 0  # how often applying the changes of a moving bucket has failed
     move_wait_seconds: float = 0.0  # how long a move has waited for a lock or an open transaction
+    lacks_addresses: bool = False  # after a restore
 
 
 async def read_nodes(coordinator: Connection) -> list[Node]:
@@ -69,7 +76,7 @@ async def read_nodes(coordinator: Connection) -> list[Node]:
 
 
 async def read_shard(shard: Connection) -> ShardFacts:
-    return ShardFacts(*(await shard.fetch(_SHARD))[0])
+    return ShardFacts(*(await shard.fetch(_SHARD, UNREACHABLE_PREFIX))[0])
 
 
 def shards_of(topology: Topology) -> list[Member]:
@@ -101,8 +108,9 @@ def match_nodes(nodes: Sequence[Node], shards: Sequence[Member], facts: Mapping[
         found = facts.get(name or "")
         # A shard's group number is still 0 while the transaction that registered it is prepared.
         if name is None or (found and found.group != node.group and found.oldest_prepared_seconds is None):
+            host = node.host.removeprefix(UNREACHABLE_PREFIX)
             raise Refused(
-                f"No shard has the data that the coordinator expects at {node.host}. If this is a restored copy, it "
+                f"No shard has the data that the coordinator expects at {host}. If this is a restored copy, it "
                 "needs as many shards as its backup. Otherwise restore a backup into a new cluster.",
                 reason="ShardDataLost",
             )
@@ -120,6 +128,13 @@ async def update_addresses(coordinator: Connection, topology: Topology, nodes: M
             for name, node in stale.items():
                 member = topology.member(name)
                 await coordinator.execute("SELECT citus_update_node($1, $2, $3)", node.id, member.host, member.port)
+
+
+async def update_shard_addresses(shard: Connection, topology: Topology, nodes: Mapping[str, Node]) -> None:
+    """Give a restored shard the members' addresses. Citus sends none to a shard that was restored alone."""
+    by_group = {node.group: topology.member(name) for name, node in nodes.items()}
+    by_group[0] = topology.members[0]
+    await shard.executemany(_SET_ADDRESS, [(group, member.host, member.port) for group, member in by_group.items()])
 
 
 async def register_coordinator(coordinator: Connection, member: Member) -> None:

@@ -39,16 +39,25 @@ async def count_contents(temporary: TemporaryServer) -> ContentSummary:
     """
     names = [name for name in await read_databases(temporary.server) if name != "template1"]
     tables = 0
+    is_shard = False
     for name in names:
         async with temporary.server.session(name, name="matriarch drill") as session:
             tables += len(await find_tables(session))
-    if tables == 0:
+            is_shard |= await _is_citus_shard(session)
+    if tables == 0 and not is_shard:
         raise Corrupt(
             "The restored server has no user tables: the server was empty or had already lost its data when "
             "it was backed up. Check the cluster and its earlier backups.",
             reason=Reason.EMPTY_BACKUP,
         )
     return ContentSummary(len(names), tables)
+
+
+async def _is_citus_shard(session: Session) -> bool:
+    """A registered shard has no table while all of them are on the coordinator."""
+    if not await session.fetchval("SELECT to_regclass('pg_catalog.pg_dist_local_group') IS NOT NULL"):
+        return False
+    return bool(await session.fetchval("SELECT groupid <> 0 FROM pg_dist_local_group"))
 
 
 async def amcheck(temporary: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from matriarch.backup.postgresql.drill.server import TemporaryServer, remove_folder, temporary_server
 from matriarch.backup.postgresql.recovery import restore, settings
+from matriarch.backup.postgresql.recovery.member_links import cut_member_links
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.replay import TARGET_NOT_REACHED_LINE
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
@@ -200,8 +201,11 @@ async def replay_plan(
     except Corrupt as error:
         if TARGET_NOT_REACHED_LINE not in str(error):
             raise
-        return await _recover_to_end(temporary, plan)
-    return await _read_end(temporary, plan.route if plan.target == LATEST else None)
+        end = await _recover_to_end(temporary, plan)
+    else:
+        end = await _read_end(temporary, plan.route if plan.target == LATEST else None)
+    await cut_member_links(temporary.server)
+    return end
 
 
 def retarget_to_end(data: Path, plan: RecoveryPlan) -> bool:

@@ -4,7 +4,7 @@ The server has no network listener and no clients. None of the source's configur
 files, libraries and memory that are not available here. The minimum settings that the data requires (`floors`, for
 prepared transactions and their locks) come from pg_control. track_commit_timestamp is on, because otherwise the server
 discards the existing commit timestamps. Subscriptions receive nothing during replay, and are disabled before any other
-process starts the copy.
+process starts the copy. The same holds for the links between the members of a sharded or multi-primary cluster.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from pathlib import Path
 
 from matriarch.backup.postgresql import interrupted_import, subscriptions
 from matriarch.backup.postgresql.drill.server import ServerExitedError, TemporaryServer
+from matriarch.backup.postgresql.recovery.member_links import cut_member_links
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -79,6 +80,7 @@ async def replay(temporary: TemporaryServer, tracker: ProgressTracker, *, own: b
         last, disabled, closed = await _disable_subscriptions(temporary, own)
         replayed = replace(_end(temporary.data, last), subscriptions=disabled, closed_by_import=closed)
         tracker.step("Finishing")
+        await cut_member_links(temporary.server)
         async with asyncio.timeout(_STOP_TIMEOUT):
             await temporary.shut_down()
     except TimeoutError:
