@@ -9,13 +9,22 @@ import pytest
 
 from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource
-from tests.e2e.topology.members import TIMEOUT, ids, make_cluster, migrate, run
+from tests.e2e.topology.members import TABLE, TIMEOUT, ids, make_cluster, migrate, run
 from tests.topology.citus.bank import IMAGE_VARIABLE
 
 __all__ = ["make_cluster"]
 
 pytestmark = pytest.mark.timeout(850)
 
+RARELY = "0 0 29 2 *"
+UNSHARDED_TABLES = """
+    CREATE TABLE kind (id int PRIMARY KEY);
+    CREATE TABLE offer (kind int REFERENCES kind);
+    CREATE TABLE note (kind int);
+    INSERT INTO kind VALUES (1);
+    INSERT INTO offer VALUES (1);
+    INSERT INTO note VALUES (1);
+"""
 NEEDS_CITUS = pytest.mark.skipif(not os.environ.get(IMAGE_VARIABLE), reason=f"set {IMAGE_VARIABLE}")
 
 
@@ -33,9 +42,9 @@ def insert(cluster, numbers):
     cluster.database().run(write)
 
 
-def back_up(cluster):
+def back_up(cluster, **spec):
     """Take a Backup that counts as one of the schedule `rare`."""
-    schedule = resource("BackupSchedule", "rare", {"cluster": "shop", "cron": "0 0 29 2 *"})
+    schedule = resource("BackupSchedule", "rare", {"cluster": "shop", "cron": RARELY, **spec})
     cluster.kubectl.apply(schedule, namespace=cluster.namespace)
     backup = resource("Backup", "first", {"cluster": "shop"})
     backup["metadata"]["labels"] = {"matriarch.dev/schedule": "rare"}
@@ -87,13 +96,19 @@ def restore_elsewhere(kubectl, namespace):
 
 @pytest.mark.parametrize("engine", ["fdw", pytest.param("citus", marks=NEEDS_CITUS)])
 def test_a_shard_is_lost_and_then_the_namespace(request, make_cluster, restore_elsewhere, engine):
+    sharded = {"engine": engine, "buckets": 4, "tables": [{"name": "item", "key": "id"}]}
     if engine == "citus":
         request.getfixturevalue("citus")
-    sharded = {"engine": engine, "buckets": 4, "tables": [{"name": "item", "key": "id"}]}
+        sharded |= {"unlistedTables": "coordinator", "referenceTables": ["kind"]}
     live = make_cluster({"mode": "sharded", "sharded": sharded}, objectives={"rpo": "5m"})
+    schedule = {}
+    if engine == "citus":
+        files = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "files"}}
+        live.kubectl.apply(files | {"data": {"1_init.sql": TABLE + UNSHARDED_TABLES}}, namespace=live.namespace)
+        schedule["drill"] = {"cron": RARELY, "queries": [{"name": "notes", "sql": "SELECT count(*) = 1 FROM note"}]}
     migrate(live, backup={"enabled": False})
     assert condition(live.get(), "ObjectivesMet")["reason"] == "RpoMissed"
-    back_up(live)
+    back_up(live, **schedule)
     insert(live, range(40))
     wait_until_archived(Cluster(live.kubectl, live.namespace, "shop-s2"))
     assert condition(live.get(), "ObjectivesMet")["reason"] == "NotDrilled"
@@ -112,7 +127,12 @@ def test_a_shard_is_lost_and_then_the_namespace(request, make_cluster, restore_e
 
     insert(live, range(40, 80))
     wait_for_point(live)  # needs a new backup of the restored shard
-    assert ids(restore_elsewhere(live)) == list(range(80))
+    copy = restore_elsewhere(live)
+    assert ids(copy) == list(range(80))
+    if engine == "citus":
+        assert [copy.database().value(f"SELECT count(*) FROM {table}") for table in ("kind", "offer", "note")] == [
+            1
+        ] * 3
 
 
 def test_writers_are_drilled_and_come_back_with_their_archived_writes(make_cluster, restore_elsewhere):
