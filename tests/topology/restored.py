@@ -51,4 +51,4 @@ async def isolated_copy(original, *names):
             await copy.add(name)
         copy.template = original.template
         yield copy
-    assert contacted_ports == []
+    assert not contacted_ports, f"the copy connected to its original on the ports {contacted_ports}"
