@@ -155,7 +155,7 @@ def _report(context: Context, active: list[str], lags: Mapping[str, int], *, cha
 
 
 def _member_states(context: Context, active: list[str], withheld: Container[str]) -> dict[str, MemberState]:
-    """The `withheld` writers get no clients. Clock skew is measured against the first writer that responded."""
+    """The `withheld` writers get no clients. Clock skew is measured against the first responding writer by name."""
     writers = context.writers
     operation = context.journal.operation
     reference = writers[min(writers)] if writers else None
