@@ -9,6 +9,7 @@ from typing import Any
 from matriarch.jobs.topology_spec import EngineName, Table
 from matriarch.migrations.deploy import DeployResult, deploy
 from matriarch.migrations.source import read_migrations
+from matriarch.postgres.config.preload import SYNC_WAIT
 from matriarch.topology.citus.engine import coordinator_defaults, node_conninfo
 from matriarch.topology.citus.migration import open_database
 from tests.postgres import pgbox
@@ -26,7 +27,7 @@ class CitusServers(Servers):
         local = {"citus.node_conninfo": node_conninfo(self.ca_file), "citus.local_hostname": HOST}
         if name == "co":
             local |= coordinator_defaults(self.topology.unlisted_tables)
-        return await super().add(name, standby=standby, parameters=local, **settings)
+        return await super().add(name, standby=standby, parameters=local, preload=(SYNC_WAIT,), **settings)
 
     def declare(self, *tables: Table) -> None:
         self.topology = replace(self.topology, tables=tables)

@@ -35,9 +35,7 @@ TRIGGER = """
 async def shared_bank(citus_root, pg_template):
     servers = CitusServers(citus_root, pg_template)
     try:
-        await servers.start("citus", tables=TABLES, buckets=2, unlisted_tables="coordinator")
-        for name in ("co", "s1"):
-            await servers.add(name, preload=("matriarch_syncwait",))
+        await servers.start("citus", "co", "s1", tables=TABLES, buckets=2, unlisted_tables="coordinator")
         await servers.run(f"{SCHEMA}; {TRIGGER}")
         await servers.settle()
         await servers.settle()

@@ -14,7 +14,7 @@ from tests.topology.citus.support import TABLES
 
 async def test_a_shard_does_not_commit_what_no_standby_of_the_coordinator_has(servers):
     await servers.start("citus", tables=TABLES, buckets=2, unlisted_tables="coordinator")
-    coordinator = await servers.add("co", preload=("matriarch_syncwait",))
+    coordinator = await servers.add("co")
     await servers.add("s1")
     await servers.settle()
     await servers.run(SCHEMA)
