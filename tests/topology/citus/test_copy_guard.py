@@ -84,15 +84,24 @@ async def test_statement_over_the_coordinators_own_connection_is_checked(empty, 
     assert await empty.unequal_copies() == []
 
 
-async def test_update_that_a_policy_hides_from_the_shards_is_refused(empty, clerk):
-    await empty.run_each("""
-        GRANT SELECT ON customer TO clerk;
+@pytest.mark.parametrize("columns", ["", '(id, "Total")'])
+async def test_change_that_a_policy_hides_from_the_shards_is_refused(empty, clerk, columns):
+    await empty.run_each(f"""
+        GRANT SELECT, DELETE ON address TO clerk;
+        ALTER TABLE address ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY other_role ON customer AS RESTRICTIVE TO app USING (false);
+        GRANT SELECT {columns} ON customer TO clerk;
         CREATE POLICY own ON customer USING (id::text = current_setting('app.customer', true));
         ALTER TABLE customer ENABLE ROW LEVEL SECURITY
     """)
-    update = "UPDATE customer SET secret = 'new'"
-    await assert_refused(clerk, f"SELECT set_config('app.customer', '1', true); {update}")
+    update = 'UPDATE customer SET "Total" = 1'
+    delete = "DELETE FROM customer WHERE id = 1"
+    for statement in (update, delete, "UPDATE customer SET secret = 'new'"):
+        await assert_refused(clerk, f"SELECT set_config('app.customer', '1', true); {statement}")
     async with clerk.transaction():
         await clerk.execute("SET LOCAL app.customer = '1'")
         assert await clerk.execute(f"TABLE basket; {update}") == "UPDATE 1"
+    async with clerk.transaction():
+        await clerk.execute("SET LOCAL app.customer = '1'")
+        assert await clerk.execute(delete) == "DELETE 1"
     assert await empty.unequal_copies() == []

@@ -37,6 +37,13 @@ DECLARE
     on_shard boolean;
     on_coordinator boolean;
     is_confirmed boolean := false;
+    policies text;
+    evaluation CONSTANT text :=
+        'SELECT (SELECT ARRAY[%s] FROM (SELECT %s.*) %s), count(*) FROM (SELECT 1 FROM %s LIMIT 0) location';
+    table_name text := (pg_identify_object('pg_class'::regclass, relation, 0)).name;
+    shard_permits boolean[];  -- whether the policies permit SELECT, and DELETE
+    coordinator_permits boolean[];
+    policy_hint CONSTANT text := 'A policy hides the row on the shards. Use SET LOCAL for its settings.';
     local_table regclass;
 BEGIN
     IF NOT has_table_privilege(relation, 'SELECT') THEN
@@ -83,15 +90,39 @@ BEGIN
             EXIT WHEN on_coordinator IS NOT DISTINCT FROM on_shard;
             RAISE feature_not_supported USING
                 MESSAGE = format('Citus would change only one copy of the reference table %s', relation),
-                HINT = CASE WHEN is_new THEN 'A policy hides the row on the shards. Use SET LOCAL for its settings.'
+                HINT = CASE WHEN is_new THEN policy_hint
                     ELSE 'Read the table on the coordinator first: WITH s AS (SELECT *, random() FROM ...) UPDATE ...'
                 END;
         END IF;
         is_new := true;
     END LOOP;
+
+    -- A delete leaves no new row to search for, so both nodes evaluate the policies for the deleted one.
+    IF is_confirmed AND tg_op = 'DELETE' AND row_security_active(relation) THEN
+        SELECT string_agg(format('((%s) AND %s) IS TRUE', permissive, restrictive), ', ' ORDER BY command DESC)
+        INTO policies FROM unnest('{r, d}'::"char"[]) command, LATERAL (
+            SELECT coalesce(string_agg(condition, ' OR ') FILTER (WHERE polpermissive), 'false') AS permissive,
+                   coalesce(string_agg(condition, ' AND ') FILTER (WHERE NOT polpermissive), 'true') AS restrictive
+            FROM pg_policy, pg_get_expr(polqual, polrelid) condition
+            WHERE polrelid = relation AND polcmd IN ('*', command)
+              AND EXISTS (SELECT FROM unnest(polroles) grantee WHERE grantee = 0 OR pg_has_role(grantee, 'USAGE'))) p;
+        EXECUTE format(evaluation, policies, sample, table_name, relation) INTO shard_permits;
+        EXECUTE format(evaluation, policies, sample, table_name, tg_relid::regclass) INTO coordinator_permits;
+        IF shard_permits <> coordinator_permits THEN
+            RAISE feature_not_supported USING
+                MESSAGE = format('Citus would change only one copy of the reference table %s', relation),
+                HINT = policy_hint;
+        END IF;
+        is_confirmed := shard_permits[1];
+    END IF;
     IF is_confirmed THEN RETURN NULL; END IF;
     EXECUTE format(difference, 'ROW(t.*)', 'old_rows', new_source) INTO sample;
     IF sample IS NULL THEN RETURN NULL; END IF;
+    IF row_security_active(relation) AND NOT has_table_privilege(relation, 'SELECT') THEN
+        RAISE feature_not_supported USING
+            MESSAGE = format('Citus may change only one copy of the reference table %s', relation),
+            HINT = 'Grant SELECT on its primary key, a changed column, and the columns that its policies read.';
+    END IF;
 
     -- Foreign keys also lock the shard of a managed table. It counts only if Citus's own statement names it.
     -- This avoids pg_class, because Citus locks each relation that a query finds there.
