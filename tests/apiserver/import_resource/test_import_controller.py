@@ -15,6 +15,7 @@ from matriarch.controller.operations import database_hold, import_hold
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import RECONCILERS
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER
+from matriarch.controller.writes import apply_status
 from matriarch.decide.operations.holder import DECLARATIONS, MIGRATION
 from matriarch.jobs.import_spec import Report
 from matriarch.kube import kinds
@@ -200,3 +201,25 @@ async def test_import_of_a_further_database_waits_for_it_and_then_holds_it(impor
     assert (route["database"], route["owner"]) == ("wiki", "shop")
     assert await reason_of(imports, "Database", "wiki") == "ImportInProgress"
     assert not await database_hold(world.env, world.namespace, "orders", "blog")
+
+
+@pytest.mark.parametrize(("kind", "name"), [("Database", "app"), ("DatabaseRole", "reports")])
+async def test_applied_resource_stays_ready_during_an_import_until_its_spec_changes(imports, world, kind, name):
+    for cluster in ("old", "orders"):
+        await imports.create_cluster(cluster)
+    await world.create(kind, name, {"cluster": "orders", "name": name})
+    applied = {"phase": "Ready", "appliedGeneration": 1}
+    await apply_status(world.env, await imports.get(kind, name), applied, if_same="uid")
+    await imports.create()
+    await imports.reconcile()
+    await report_as_worker(imports, "Following")
+    key = Key(ROLES_OF_CLUSTER, world.namespace, "orders") if kind == "DatabaseRole" else None
+
+    async def readiness():
+        await reason_of(imports, kind, name, key)
+        return status_and_reason(await imports.get(kind, name), "Ready")
+
+    for _ in range(2):
+        assert await readiness() == ("True", "ImportInProgress")
+    await world.kube.patch(kind, world.namespace, name, {"spec": {"deletionPolicy": "Delete"}})
+    assert await readiness() == ("False", "ImportInProgress")

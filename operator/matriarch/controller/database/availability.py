@@ -30,11 +30,16 @@ def unsupported(cluster: DatabaseCluster) -> Verdict | None:
     return None
 
 
+def is_applied(database: Database) -> bool:
+    """Return whether the current spec has been applied in full."""
+    status = database.status
+    is_current = status.applied_generation == database.metadata.generation
+    return is_current and (status.phase == Readiness.READY or not status.pending)
+
+
 def applied_before_hibernation(database: Database, cluster: DatabaseCluster) -> Verdict | None:
     """Keep an applied Database ready, because GitOps tools would otherwise wait until the cluster wakes up."""
-    status = database.status
-    is_applied = status.applied_generation == database.metadata.generation
-    if cluster.spec.hibernate and is_applied and (status.phase == Readiness.READY or not status.pending):
+    if cluster.spec.hibernate and is_applied(database):
         return Verdict.ready("ClusterHibernated", f"The spec was applied before {cluster.name} hibernated.")
     return None
 

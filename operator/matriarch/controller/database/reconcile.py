@@ -9,7 +9,7 @@ from matriarch.api.database import Database
 from matriarch.api.model import refusals
 from matriarch.controller import sql
 from matriarch.controller.database.apply import Connect, apply_database, drop_database
-from matriarch.controller.database.availability import applied_before_hibernation, not_writable, unsupported
+from matriarch.controller.database.availability import applied_before_hibernation, is_applied, not_writable, unsupported
 from matriarch.controller.database.libraries import extension_uses, record_extensions
 from matriarch.controller.database.pooler import awaited_poolers, record_row_security
 from matriarch.controller.database.spec import desired_database, list_databases, managers
@@ -24,6 +24,7 @@ from matriarch.decide.database.libraries import use_conflict
 from matriarch.decide.database.plan import Pending
 from matriarch.decide.database.report import Outcome, overall_verdict
 from matriarch.decide.objects import has_finalizer
+from matriarch.decide.online_import.holds import already_applied
 from matriarch.decide.operations.holder import DECLARATIONS
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -92,7 +93,7 @@ async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
     else:
         held = await database_hold(env, cluster.metadata.namespace, cluster.name, desired.name)
     if held:
-        return _blocked(held)
+        return _blocked(already_applied(held) if is_applied(database) else held)
 
     if database.spec.deletion_policy == "Delete" and not desired.is_application_database:
         await set_finalizer(env, resource, FINALIZER, present=True)

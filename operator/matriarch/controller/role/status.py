@@ -12,6 +12,7 @@ from matriarch.controller.role.server import Outcome
 from matriarch.controller.writes import apply_status
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.objects import rfc3339, status_of
+from matriarch.decide.online_import.holds import HELD, already_applied
 from matriarch.decide.role.facts import DesiredRole
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -39,8 +40,11 @@ async def report(env: Env, view: RoleView, now: datetime) -> None:
     previous = status_of(view.resource)
     verdict = view.verdict or _verdict(view.outcome)
     was_applied = view.role.status.applied_generation == metadata.generation
-    if verdict.reason in _PAUSES and was_applied and previous.get("phase") == Readiness.READY:
-        return  # A failover or hibernation changes nothing about the role.
+    if was_applied and previous.get("phase") == Readiness.READY:
+        if verdict.reason in _PAUSES:
+            return  # A failover or hibernation changes nothing about the role.
+        if verdict.reason == HELD:
+            verdict = already_applied(verdict)
     status = {**previous, **_applied_fields(view, verdict)}
     drift = list(dict.fromkeys(c.summary for c in view.outcome.changes if c.is_drift)) if was_applied else []
     if drift:

@@ -42,6 +42,11 @@ def hold(imports: Iterable[Object], cluster: str, kind: OperationKind) -> Verdic
     return None
 
 
+def already_applied(held: Verdict) -> Verdict:
+    """Keep a held resource ready. GitOps tools would otherwise wait for it, and never apply the Import's next stage."""
+    return Verdict.ready(HELD, f"The spec is applied, but is not enforced for now. {held.message}")
+
+
 def _operation_on(resource: Object, cluster: str) -> Operation | None:
     side = side_of(resource, cluster)
     if side is None:
