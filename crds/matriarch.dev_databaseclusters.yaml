@@ -1808,11 +1808,15 @@ spec:
                   maxProperties: 200
                   type: object
                   additionalProperties:
-                    maxItems: 0
+                    allOf:
+                      - anyOf:
+                          - enum:
+                              - one value; write a list as a string, such as 'auto_explain,pgaudit'
+                          - maxItems: 0
+                            maxProperties: 0
+                            minItems: 1
+                            minProperties: 1
                     maxLength: 4096
-                    maxProperties: 0
-                    minItems: 1
-                    minProperties: 1
                     x-kubernetes-preserve-unknown-fields: true
                 pgHba:
                   description: Lines of pg_hba.conf for clients. They follow the operator's own rules. `trust` is refused.
@@ -2037,11 +2041,15 @@ spec:
                       maxProperties: 200
                       type: object
                       additionalProperties:
-                        maxItems: 0
+                        allOf:
+                          - anyOf:
+                              - enum:
+                                  - one value; write a list as a string, such as 'auto_explain,pgaudit'
+                              - maxItems: 0
+                                maxProperties: 0
+                                minItems: 1
+                                minProperties: 1
                         maxLength: 4096
-                        maxProperties: 0
-                        minItems: 1
-                        minProperties: 1
                         x-kubernetes-preserve-unknown-fields: true
                     resources:
                       description: Compute resources of each pooler container.

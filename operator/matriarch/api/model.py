@@ -222,9 +222,15 @@ def scalar(max_length: int) -> Any:
     """Return annotations for a field that accepts a string, a number or a boolean, and parses to a string.
 
     A structural schema has no unions, so the field has no type. Its bounds are ones that no list and no map can meet.
+    As in `resource_amount`, an alternative makes the API server print an explanation.
     """
     no_collections = {"minItems": 1, "maxItems": 0, "minProperties": 1, "maxProperties": 0}
-    schema = {"x-kubernetes-preserve-unknown-fields": True, "maxLength": max_length, **no_collections}
+    explanation = {"enum": ["one value; write a list as a string, such as 'auto_explain,pgaudit'"]}
+    schema = {
+        "x-kubernetes-preserve-unknown-fields": True,
+        "maxLength": max_length,
+        "allOf": [{"anyOf": [explanation, no_collections]}],
+    }
     return (BeforeValidator(_text), WithJsonSchema(schema))
 
 

@@ -87,6 +87,7 @@ def with_store(**kind):
         ("DatabaseCluster", {"resources": {"requests": {"cpu": 0.5}}}, "cpu", "500m"),
         ("DatabaseCluster", {"resources": {"limits": {"memory": "4GB"}}}, "memory", "4Gi"),
         ("DatabaseCluster", {"cache": {"memory": "256MB"}}, "memory", "500Mi"),
+        ("DatabaseCluster", {"parameters": {"search_path": ["app"]}}, "search_path", "auto_explain,pgaudit"),
         ("Backup", {"maxRate": "20MB/s"}, "maxRate", "500Mi"),
         ("BackupSchedule", {"drill": {"cron": "@weekly", "resources": {"limits": {"cpu": 1.5}}}}, "cpu", "500m"),
         ("Restore", {"source": {"backup": None, "store": {"s3": {"bucket": "acme/path"}}}}, "bucket", "acme-backups"),

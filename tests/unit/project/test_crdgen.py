@@ -51,9 +51,10 @@ def _all() -> list[tuple[str, dict[str, Any]]]:
 
 def test_every_part_is_structural() -> None:
     for path, schema in _all():
-        allowed = {"allOf"} if schema.get("x-kubernetes-int-or-string") else set()  # see `resource_amount`
+        is_untyped = schema.get("x-kubernetes-int-or-string") or path.endswith("parameters[]")
+        allowed = {"allOf"} if is_untyped else set()  # see `resource_amount`
         assert FORBIDDEN & set(schema) <= allowed, path
-        if schema.get("x-kubernetes-int-or-string") or path.endswith("parameters[]"):
+        if is_untyped:
             assert "type" not in schema, path
         else:
             assert schema["type"] in TYPES, path

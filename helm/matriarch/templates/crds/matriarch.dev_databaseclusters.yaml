@@ -1815,11 +1815,15 @@ spec:
                   maxProperties: 200
                   type: object
                   additionalProperties:
-                    maxItems: 0
+                    allOf:
+                      - anyOf:
+                          - enum:
+                              - one value; write a list as a string, such as 'auto_explain,pgaudit'
+                          - maxItems: 0
+                            maxProperties: 0
+                            minItems: 1
+                            minProperties: 1
                     maxLength: 4096
-                    maxProperties: 0
-                    minItems: 1
-                    minProperties: 1
                     x-kubernetes-preserve-unknown-fields: true
                 pgHba:
                   description: Lines of pg_hba.conf for clients. They follow the operator's own rules. `trust` is refused.
@@ -2044,11 +2048,15 @@ spec:
                       maxProperties: 200
                       type: object
                       additionalProperties:
-                        maxItems: 0
+                        allOf:
+                          - anyOf:
+                              - enum:
+                                  - one value; write a list as a string, such as 'auto_explain,pgaudit'
+                              - maxItems: 0
+                                maxProperties: 0
+                                minItems: 1
+                                minProperties: 1
                         maxLength: 4096
-                        maxProperties: 0
-                        minItems: 1
-                        minProperties: 1
                         x-kubernetes-preserve-unknown-fields: true
                     resources:
                       description: Compute resources of each pooler container.

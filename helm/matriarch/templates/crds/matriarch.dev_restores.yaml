@@ -1480,11 +1480,15 @@ spec:
                           maxProperties: 200
                           type: object
                           additionalProperties:
-                            maxItems: 0
+                            allOf:
+                              - anyOf:
+                                  - enum:
+                                      - one value; write a list as a string, such as 'auto_explain,pgaudit'
+                                  - maxItems: 0
+                                    maxProperties: 0
+                                    minItems: 1
+                                    minProperties: 1
                             maxLength: 4096
-                            maxProperties: 0
-                            minItems: 1
-                            minProperties: 1
                             x-kubernetes-preserve-unknown-fields: true
                         backup:
                           description: Replaces the source cluster's stores.
