@@ -32,10 +32,13 @@ _TABLES = """
     ORDER BY n.nspname, c.relname
 """
 
+USER_COLUMN = "attnum > 0 AND NOT attisdropped"
+"""SQL condition on pg_attribute, for functions that run in the server and so cannot use this module's readers."""
+
 COLUMN_NAMES = f"""
     SELECT nspname, relname, attname
     FROM pg_attribute JOIN pg_class c ON c.oid = attrelid JOIN pg_namespace n ON n.oid = relnamespace
-    WHERE {USER_TABLE} AND attnum > 0 AND NOT attisdropped
+    WHERE {USER_TABLE} AND {USER_COLUMN}
 """  # noqa: S608 - made of constants
 """SQL query for the columns of all users' tables, for code that runs in the server."""
 

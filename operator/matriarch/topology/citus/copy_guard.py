@@ -11,6 +11,7 @@ role cannot read the change, the trigger refuses it once the transaction has use
 from __future__ import annotations
 
 from matriarch.postgres.sql import literal
+from matriarch.sql.catalog import USER_COLUMN
 from matriarch.sql.sessions import Connection
 
 _FUNCTION = "pg_catalog.matriarch_citus_copy_guard()"
@@ -20,7 +21,7 @@ _CREATE_FUNCTION = """
     SET search_path = pg_catalog, pg_temp SET extra_float_digits = 3 SET DateStyle = ISO SET IntervalStyle = postgres
     SET citus.task_assignment_policy = 'round-robin' SET citus.allow_nested_distributed_execution = on AS {source}
 """
-_SOURCE = """
+_SOURCE = f"""
 DECLARE
     relation regclass := (SELECT logicalrelid FROM pg_dist_shard WHERE shardid = tg_argv[0]::bigint);
     new_source text := CASE tg_op WHEN 'UPDATE' THEN 'new_rows' ELSE '(TABLE old_rows LIMIT 0)' END;
@@ -57,7 +58,7 @@ BEGIN
         FROM pg_attribute JOIN pg_type y ON y.oid = atttypid,
              has_column_privilege(relation, attnum, 'SELECT') is_readable,
              format(CASE WHEN is_readable THEN 't' ELSE '(NULL::%s)' END, relation) source
-        WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped;
+        WHERE attrelid = relation AND {USER_COLUMN};
     END IF;
 
     IF can_compare AND tg_op = 'DELETE' THEN
@@ -100,7 +101,7 @@ BEGIN
     -- A delete leaves no new row to search for, so both nodes evaluate the policies for the deleted one.
     IF is_confirmed AND tg_op = 'DELETE' AND row_security_active(relation) THEN
         SELECT string_agg(format('((%s) AND %s) IS TRUE', permissive, restrictive), ', ' ORDER BY command DESC)
-        INTO policies FROM unnest('{r, d}'::"char"[]) command, LATERAL (
+        INTO policies FROM unnest('{{r, d}}'::"char"[]) command, LATERAL (
             SELECT coalesce(string_agg(condition, ' OR ') FILTER (WHERE polpermissive), 'false') AS permissive,
                    coalesce(string_agg(condition, ' AND ') FILTER (WHERE NOT polpermissive), 'true') AS restrictive
             FROM pg_policy, pg_get_expr(polqual, polrelid) condition
@@ -139,7 +140,7 @@ BEGIN
         DETAIL = format('This transaction has used %s, and cannot read the change on a shard.', local_table),
         HINT = 'Change the reference table before that, or grant SELECT on its primary key and a changed column.';
 END
-"""
+"""  # noqa: S608 - made of constants
 _MISSING_TRIGGERS = """
     SELECT format('CREATE TRIGGER %I AFTER %s ON %s REFERENCING OLD TABLE old_rows %s '
                   'EXECUTE FUNCTION pg_catalog.matriarch_citus_copy_guard(%s)', name, event, copy, new_rows, shardid)
