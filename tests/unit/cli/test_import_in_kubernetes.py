@@ -62,3 +62,13 @@ def test_the_wait_ends_at_the_timeout(monkeypatch):
     result = CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
     assert (result.exit_code, "timed out" in result.stderr) == (Exit.UNREACHABLE, True)
     kube.delete.assert_not_called()
+
+
+@pytest.mark.parametrize("action", ["start", "status", "cutover"])
+def test_each_warning_is_shown_once(action):
+    status = {
+        "findings": [{"severity": "warning", "reason": "LeftOut", "message": "Table log is left out."}],
+        "warnings": ["Table log is left out.", "Role web has no password."],
+    }
+    text = online_import.render({"metadata": {"name": "shop"}, "status": status}, action)
+    assert [text.count(warning) for warning in status["warnings"]] == [1, 1]

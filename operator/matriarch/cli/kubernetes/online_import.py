@@ -96,12 +96,10 @@ def render(resource: Object, action: str) -> str:
     lines += [
         f"Copying {table['name']}: {table['percent']}%" for table in status.get("progress", {}).get("copying", ())
     ]
-    if action in ("check", "start", "status"):
-        lines += [
-            f"{finding['severity']}: {finding['message']} [{finding['reason']}]"
-            for finding in status.get("findings", ())
-        ]
-    lines += [f"warning: {warning}" for warning in status.get("warnings", ())]
+    findings = status.get("findings", ()) if action in ("check", "start", "status") else ()
+    lines += [f"{finding['severity']}: {finding['message']} [{finding['reason']}]" for finding in findings]
+    shown = {finding["message"] for finding in findings}
+    lines += [f"warning: {warning}" for warning in status.get("warnings", ()) if warning not in shown]
     if action == "verify":
         result = status["verification"]
         lines += result.get("differences") or [f"The schemas and {counted(result['rows'], 'row', ',')} are equal."]

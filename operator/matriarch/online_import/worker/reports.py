@@ -55,7 +55,7 @@ def status_fields(status: ImportStatus) -> dict[str, Any]:
         "retainedWalBytes": status.retained_bytes,
         "retainedWalLimitBytes": status.retained_limit_bytes,
         "rollbackAvailable": status.rollback_available,
-        "warnings": _lines(status.warnings) or None,
+        "warnings": _lines(map(_text, status.warnings)) or None,
         "rolesWithoutPassword": _lines(status.roles_without_password) or None,
     }
     if status.verified_at:
