@@ -178,6 +178,13 @@ class Importer:
                 await settle(run)
             return await read_status(run)
 
+    async def update_credentials(self) -> str | None:
+        """Give the subscription the current login, and change nothing else. Return a warning if that login fails."""
+        async with self._open_sides() as (source, target, state):
+            if state is None or not state.should_replicate:
+                return None
+            return await ReplicationLink(self._run(source, target, state), state.live).update_credentials()
+
     async def finish(self) -> ImportStatus:
         return await self._end(Phase.FINISHED)
 
@@ -233,6 +240,7 @@ class Importer:
             state.failure = ""
             run = self._run(source, target, state)
             await settle(run)
+            await _update_credentials(run)
             if state.phase != Phase.COPYING:
                 if not (problem := await _reason_to_copy_again(run)):
                     return await read_status(run)
@@ -400,6 +408,7 @@ class Importer:
             await settle(run)
             if state.phase not in phases:
                 raise _wrong_phase(action, state.phase)
+            await _update_credentials(run)
             yield run
 
     @asynccontextmanager
@@ -420,6 +429,11 @@ async def _apply_scope(state: State | None, *sides: Side) -> None:
     if state and (state.left_out or state.provider_triggers):
         for side in sides:
             await scope.leave_out(side, state.left_out, state.provider_triggers)
+
+
+async def _update_credentials(run: ImportRun) -> None:
+    if warning := await ReplicationLink(run, run.state.live).update_credentials():
+        run.tracker.warnings.append(warning)
 
 
 def _require_can_end(state: State, phase: Phase) -> None:

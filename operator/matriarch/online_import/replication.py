@@ -6,17 +6,19 @@ import asyncio
 import secrets
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.online_import.catalog import relations
+from matriarch.online_import.credentials import with_credentials, without_secrets
 from matriarch.online_import.model import FAILED, SLOT_LOST, STALLED, SideName
 from matriarch.online_import.settings import set_apply_defaults
 from matriarch.online_import.side import Side, execute_secret
 from matriarch.online_import.state import ImportRun, State
-from matriarch.postgres.conninfo import render_conninfo
+from matriarch.postgres.conninfo import parse_conninfo, render_conninfo
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql import replication
 from matriarch.sql.replication import SENDER_OPTIONS, LogicalSlot
@@ -82,6 +84,9 @@ class ReplicationLink:
             options += f", streaming = off, run_as_owner = {as_superuser}"
             options += ", origin = none" if subscriber.name == "source" else ""
         conninfo = f"connect_timeout=10 {self._conninfo or _conninfo(self.publisher)} options='{SENDER_OPTIONS}'"
+        settings = parse_conninfo(conninfo)
+        if settings:  # `update_credentials` renders the same text, so an unchanged login does not restart replication.
+            conninfo = render_conninfo(settings)
         name = quote(self.name)
         try:
             await execute_secret(
@@ -97,6 +102,46 @@ class ReplicationLink:
                 f"{safe_error_text(error)}. If it needs another address or login, give that URL with {option}.",
                 reason=FAILED,
             ) from None
+        self._run.state.connections[self.publisher.name] = without_secrets(settings)
+        await self._run.save()
+
+    async def update_credentials(self) -> str | None:
+        """Give the subscription, if there is one, the current login. Return a warning if that login fails."""
+        session = self.subscriber.session
+        oid = await self.subscription_oid()
+        # The server would log its warning about a missing publication together with the statement and its password.
+        if not oid or not await replication.has_publication(self.publisher.session, self.name):
+            return None
+        stored = self._run.state.connections.get(self.publisher.name, {})
+        if self.subscriber.superuser:
+            query = "SELECT subconninfo FROM pg_subscription WHERE oid = $1"
+            stored = parse_conninfo(await session.fetchval(query, oid))
+        given = parse_conninfo(self._conninfo or _conninfo(self.publisher))
+        # The command's own login must not replace one that was chosen for replication.
+        desired = with_credentials(stored, given, may_change_user=bool(self._conninfo))
+        if desired == stored:
+            return None
+        conninfo = render_conninfo(desired)
+        try:
+            await self._try_connection(conninfo)
+            await execute_secret(session, f"ALTER SUBSCRIPTION {quote(self.name)} CONNECTION {literal(conninfo)}")
+        except asyncpg.PostgresError as error:
+            if session.is_closed():
+                raise
+            return f"The subscription on the {self.subscriber.name} keeps its credentials: {safe_error_text(error)}."
+        self._run.state.connections[self.publisher.name] = without_secrets(desired)
+        await self._run.save()
+        return None
+
+    async def _try_connection(self, conninfo: str) -> None:
+        """Make the subscriber's server log in to the publisher, which ALTER SUBSCRIPTION does not do."""
+        statement = f"""
+            CREATE SUBSCRIPTION {quote(f"{self.name}_trial")} CONNECTION {literal(conninfo)}
+            PUBLICATION {quote(self.name)} WITH (create_slot = false, enabled = false, copy_data = false)
+        """
+        with suppress(asyncpg.UndefinedTableError, asyncpg.InvalidSchemaNameError):  # These come after the login.
+            async with self.subscriber.rolled_back():
+                await execute_secret(self.subscriber.session, statement)
 
     async def subscription_oid(self) -> int | None:
         oid: int | None = await self.subscriber.session.fetchval(_SUBSCRIPTION, self.name)
@@ -162,7 +207,7 @@ class ReplicationLink:
     def stalled(self) -> Refused:
         return Refused(
             f"Replication to the {self.subscriber.name} makes no progress. Its server log has the cause, which is "
-            "often a schema change.",
+            "often a schema change or a changed password.",
             reason=STALLED,
         )
 

@@ -67,6 +67,8 @@ class State:
     paused_tables: list[str] = field(default_factory=list)
     agreed: list[str] | None = None  # see description.fingerprints; only between two major versions
     failure: str = ""  # of the last `start`
+    # By publisher, the subscription's libpq settings without secrets. Only a superuser can read them in the catalog.
+    connections: dict[str, dict[str, str]] = field(default_factory=dict)
 
     @property
     def should_replicate(self) -> bool:

@@ -23,6 +23,8 @@ SERVICE_FILE = "pg_service.conf"
 SLOT_PREFIX = "matriarch_"
 SITE_SLOT_PREFIX = "matriarch_site_"  # slots that keep WAL for replica clusters
 
+_PARAMETER = re.compile(r"\s*(\w+)\s*=\s*(?:'((?:\\.|[^\\'])*)'|(?!')((?:\\.|[^\\\s])*))\s*", re.DOTALL | re.ASCII)
+
 # These settings detect a dead node within five seconds.
 _TRANSPORT = {
     "connect_timeout": "2",
@@ -88,6 +90,17 @@ def slot_name(instance: str) -> str:
 def render_conninfo(parameters: Mapping[str, str]) -> str:
     """Render a libpq keyword/value connection string, with every value quoted."""
     return " ".join(f"{key}={conninfo_value(value)}" for key, value in parameters.items())
+
+
+def parse_conninfo(text: str) -> dict[str, str]:
+    """Parse a libpq keyword/value connection string. The result is empty for any other text, such as a URL."""
+    parameters = {}
+    position = 0
+    while match := _PARAMETER.match(text, position):
+        key, quoted, bare = match.groups("")
+        parameters[key] = re.sub(r"\\(.)", r"\1", quoted or bare, flags=re.DOTALL)
+        position = match.end()
+    return parameters if position == len(text) else {}
 
 
 def primary_conninfo(upstream: Upstream) -> str:

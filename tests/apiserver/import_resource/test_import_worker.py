@@ -286,3 +286,34 @@ async def test_further_database_moves_while_both_databases_take_writes(imports, 
     owners = await target.sql("SELECT tableowner FROM pg_tables WHERE schemaname = 'public'", database="web-store")
     assert {owner for (owner,) in owners} == {"seller"}
     assert await source.sql(LEFTOVERS, database="store") + await target.sql(LEFTOVERS, database="web-store") == []
+
+
+async def test_subscriptions_and_route_follow_changed_secrets(imports, running, outside, source, target):
+    async def change_secret(name, data, subscriber):
+        query = "SELECT subconninfo FROM pg_subscription"
+        previous = await subscriber.value(query)
+        await imports.kube.patch("Secret", imports.namespace, name, {"stringData": data})
+
+        async def has_changed():
+            await asyncio.sleep(0.5)
+            return await subscriber.value(query) != previous
+
+        await eventually(has_changed, "the subscription has the new password")
+
+    await source.sql("GRANT pg_create_subscription TO seller")
+    await imports.world.create("Secret", "url", stringData={"uri": outside})
+    await imports.create(cluster="shop", source={"secretName": "url"}, consent=True)
+    assert await running.command("start") == (0, "Following")
+
+    await source.sql("ALTER ROLE seller PASSWORD 'hunter2-rotated'")
+    rotated = outside.replace("hunter2", "hunter2-rotated")
+    await change_secret("url", {"uri": rotated}, target)
+    assert (await imports.route("shop"))["url"] == rotated
+    await execute(source, "INSERT INTO writes (number) VALUES (2)", "store")
+    assert await running.command("cutover", "--yes") == (0, "CutOver")
+
+    await change_secret("shop-ca", {"heartbeat.key": "rotated"}, source)  # The target's password derives from it.
+    await execute(target, "INSERT INTO writes (number) VALUES (3)")
+    assert await running.command("rollback", "--yes") == (0, "RolledBack")
+    assert await written_numbers(source, "store") == [-1, 2, 3]
+    assert running.started == 1

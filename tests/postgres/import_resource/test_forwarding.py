@@ -155,3 +155,20 @@ async def test_a_new_pod_finds_the_live_side_on_a_slow_primary(target, route, mo
     await execute(target, CLOSE)
     async with pooler_pod(target, route) as pod:
         assert await (await pod.connect()).fetchval(WHERE) == f"shop@{DATABASE}"
+
+
+@pytest.mark.parametrize("owner", ["app", "shop"])
+async def test_forwarding_follows_a_new_password_of_the_source(source, target, route, owner):
+    await target.sql("CREATE ROLE shop LOGIN PASSWORD 'secret'")
+    await target.sql(CLOSE)
+    route = replace(route, owner=owner)
+    async with pooler_pod(target, route) as pod:
+        client = await pod.connect(owner)
+        assert await client.fetchval(WHERE) == f"shop@{DATABASE}"
+
+        await source.sql("ALTER ROLE shop PASSWORD 'rotated'")
+        pod.forwarding.set_route(replace(route, url=route.url.replace(quote(PASSWORD), "rotated")))
+        await pod.forwarding.refresh()
+        await source.sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'shop'")
+        assert await (await pod.connect(owner)).fetchval(WHERE) == f"shop@{DATABASE}"
+        assert await client.fetchval(WHERE) == f"shop@{DATABASE}"

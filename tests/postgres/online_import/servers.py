@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 import asyncpg
 import pytest
@@ -105,9 +106,10 @@ class Database:
     server: LocalServer
     name: str
     login: str  # of the import
+    password: str = PASSWORD
 
     def url(self, user: str | None = None) -> str:
-        return f"postgresql://{user or self.login}:{PASSWORD}@127.0.0.1:{self.server.port}/{self.name}"
+        return f"postgresql://{user or self.login}:{quote(self.password)}@127.0.0.1:{self.server.port}/{self.name}"
 
     @contextlib.asynccontextmanager
     async def session(self, user: str = "admin") -> AsyncIterator[asyncpg.Connection]:

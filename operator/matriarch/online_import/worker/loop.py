@@ -110,6 +110,8 @@ class Worker:
         facts = self._facts(request, status)
         step = next_step(facts)
         if isinstance(step, Verdict):
+            if status:
+                await self._steps.update_credentials(status)
             if NO_IDENTITY in facts.problems:
                 await self._steps.repair_identities()
             has_problem = step.readiness is Readiness.READY and facts.problems

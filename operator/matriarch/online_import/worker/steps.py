@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -33,6 +34,8 @@ from matriarch.online_import.worker.access import SideAccess
 from matriarch.online_import.worker.poolers import PoolerRouter
 from matriarch.postgres.providers import LeftOut
 
+log = logging.getLogger(__name__)
+
 OBSERVE_TIMEOUT = 30.0  # seconds
 
 
@@ -54,6 +57,7 @@ class ImportSteps:
         self._target = target = SideAccess(config.target, folder / "target")
         self._sides = {"source": source, "target": target}
         self._stage = ""  # for which the current step runs
+        self._are_credentials_current = False
         self.tracker = ProgressTracker()
         self.router = PoolerRouter(
             http, self._sides, lambda: request().poolers, self._require_same_stage, config.longest_drain
@@ -93,6 +97,23 @@ class ImportSteps:
         with suppress(MatriarchError, TimeoutError):
             async with asyncio.timeout(OBSERVE_TIMEOUT):
                 await Importer(self._source.server, self._target.server, self._options).recover()
+
+    async def update_credentials(self, status: ImportStatus) -> None:
+        """Give the subscription the credentials of this configuration. After a success, this does nothing."""
+        has_slot = status.retained_bytes is not None
+        if self._are_credentials_current or not has_slot or status.phase not in (Phase.FOLLOWING, Phase.CUT_OVER):
+            return
+        publisher = self._source if status.phase == Phase.FOLLOWING else self._target
+        try:
+            async with asyncio.timeout(OBSERVE_TIMEOUT):
+                await publisher.create_login(reads_tables=publisher is self._source)
+                await self._exchange_cas()
+                problem = await self._importer().update_credentials()
+        except (MatriarchError, *DRIVER_ERRORS) as error:
+            problem = reports.error_verdict(error).message
+        if problem:
+            log.warning("cannot update the subscription's credentials: %s", problem)
+        self._are_credentials_current = not problem
 
     async def run(self, step: ImportStep, phase: str, *, may_copy_again: bool) -> None:
         self._stage = self._request().stage
