@@ -135,7 +135,7 @@ def _backup_step(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
 def _wait(facts: UpgradeFacts, upgrade: Upgrade) -> UpgradePlan:
     if facts.window_opens is not None:
         plan = _working(facts, upgrade, f"The maintenance window opens at {facts.window_opens:%Y-%m-%d %H:%M %Z}.")
-        return replace(plan, verdict=replace(plan.verdict, readiness=facts.cluster.readiness))  # Deployments can go on.
+        return replace(plan, verdict=replace(plan.verdict, readiness=facts.cluster.readiness))  # Deploys can continue.
     if facts.busy or not facts.healthy:
         plan = _working(facts, upgrade, f"Waiting for {facts.busy or 'all instances to be ready'}.")
         return replace(plan, verdict=replace(plan.verdict, queued=True)) if facts.healthy else plan
