@@ -25,7 +25,24 @@ from matriarch.repository.stores.base import ObjectExists, Store, delete_all
 
 DATA = ("logical", "physical")  # folders that hold data objects
 CHECKS = "checks"  # see `failed_checks.py`
-RECORDS = ("running/", "tombstones/", "manifests/", f"{CHECKS}/")  # always written in a single request
+# The keys and folders that are always written in a single request. Any other unfinished upload may still be running,
+# and may belong to another program or to a repository in a nested prefix.
+RECORDS = (
+    "owner.json",
+    "probe:",  # a local directory's test of file names
+    f"{CHECKS}/",
+    "expire/",
+    "expiring/",
+    "generations/",
+    "idle/",
+    "keys/",
+    "manifests/",
+    "restore-points/",
+    "running/",
+    "tended/",
+    "tombstones/",
+    "wal/",
+)
 Kind = Literal["logical", "physical"]
 STALE_AFTER = timedelta(minutes=15)  # a running backup renews its marker every minute; an older marker means it died
 ORPHAN_AFTER = timedelta(hours=48)  # age at which leftovers without a marker are swept; a running backup has a marker
@@ -265,6 +282,12 @@ def _is_referenced(referenced: set[str], key: str) -> bool:
     return key in referenced or key.rpartition("/")[0] in referenced
 
 
+def _is_record(key: str) -> bool:
+    # A nested repository's prefix can have the name of a record folder, as in `keys/logical/...`.
+    is_backup_data = any(f"/{folder}/" in key for folder in DATA)
+    return key.startswith(RECORDS) and not is_backup_data
+
+
 def _may_have_leftovers(store: Store) -> bool:
     """Return False if the listings alone show one object or folder for each manifest, and nothing else."""
     stored = {"/".join(e.key.split("/")[:2]): _backup_of(e.key) for folder in DATA for e in store.list(folder)}
@@ -311,7 +334,7 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
 
     for upload in uploads:
         age = now - upload.begun
-        if is_abandoned(_backup_of(upload.key), age) or (upload.key.startswith(RECORDS) and age > STALE_AFTER):
+        if is_abandoned(_backup_of(upload.key), age) or (_is_record(upload.key) and age > STALE_AFTER):
             store.discard(upload)
             deleted.append(f"upload of {upload.key}")
     leftovers = []

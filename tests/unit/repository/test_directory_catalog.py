@@ -103,16 +103,55 @@ def test_sweep_removes_only_leftovers_of_killed_backup(store: LocalDirectory) ->
     upload.abort()
 
 
-def test_a_marker_that_was_being_written_when_its_backup_was_killed_is_swept(store: LocalDirectory) -> None:
-    marker = store.upload(catalog.marker_key("abc"), estimate=0)
-    marker.write(b"{")
-    assert catalog.sweep(store) == []
+def leave_unfinished_upload(store, key, age):
+    """Leave the temporary file of a writer that was killed `age` ago."""
+    upload = store.upload(key, estimate=0)
     (part,) = store.unfinished()
-    hour_ago = time.time() - 3600
-    os.utime(part.id, (hour_ago, hour_ago))
-    assert catalog.sweep(store) == ["upload of running/abc.json"]
+    upload.abort()  # closes the file
+    Path(part.id).write_bytes(b"{")
+    killed_at = time.time() - age.total_seconds()
+    os.utime(part.id, (killed_at, killed_at))
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "owner.json",
+        "probe:0a1b2c3d",
+        "running/abc.json",
+        "manifests/0000000001-abc.json",
+        "tombstones/0000000001-abc.json",
+        "checks/abc.json",
+        "expiring/nightly/abc.json",
+        "expire/wal.json",
+        "generations/2.json",
+        "idle/wal.json.zst",
+        "keys/abc/def.json",
+        "restore-points/20270101T000000Z-release.json.zst",
+        "tended/abc.json",
+        "wal/00000001/000000010000000000000001.zst",
+    ],
+)
+def test_sweep_removes_half_written_record(store, key):
+    leave_unfinished_upload(store, key, timedelta(hours=1))
+
+    assert catalog.sweep(store) == [f"upload of {key}"]
     assert list(store.unfinished()) == []
-    marker.abort()
+
+
+@pytest.mark.parametrize(
+    ("key", "age"),
+    [
+        pytest.param("owner.json", timedelta(minutes=1), id="recent record"),
+        pytest.param("keys/physical/abc/base.tar.zst", timedelta(hours=1), id="backup in a nested prefix"),
+        pytest.param("export.json", timedelta(hours=1), id="another program's file"),
+    ],
+)
+def test_sweep_keeps_upload_that_may_be_running(store, key, age):
+    leave_unfinished_upload(store, key, age)
+
+    assert catalog.sweep(store) == []
+    assert [upload.key for upload in store.unfinished()] == [key]
 
 
 def test_discard_removes_failed_attempt_but_keeps_complete_backup(store: LocalDirectory) -> None:
