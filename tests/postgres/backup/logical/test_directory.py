@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -273,13 +275,20 @@ def failed_backup(source: Postgres, folder: Path, name: str, **options: Any) -> 
     raise AssertionError("a backup session is still open")
 
 
-@pytest.mark.parametrize("which", ["rows 1", "rows 3"])
-def test_terminated_session_fails_the_backup(
-    source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, which: str
-) -> None:
-    end = f"""SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity
-              WHERE application_name ~ '^matriarch backup .* {which}$'"""
-    at_first_rows(monkeypatch, lambda: source.sql(end))
+@pytest.mark.parametrize("failing_copy", [1, 4])
+def test_terminated_session_fails_the_backup(source, tmp_path, monkeypatch, big, failing_copy):
+    """The session is chosen by its work, because a worker that connects late may get no rows to read."""
+    original = copy_reader.copy_batch
+    copy_numbers = itertools.count(1)
+
+    async def terminate_then_copy(session, *arguments):
+        if next(copy_numbers) == failing_copy:
+            # Block this event loop, so that the driver does not notice the loss before the COPY starts.
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(source.sql, f"SELECT pg_terminate_backend({session.get_server_pid()}, 5000)").result()
+        return await original(session, *arguments)
+
+    monkeypatch.setattr(copy_reader, "copy_batch", terminate_then_copy)
     error = failed_backup(source, tmp_path / "store", big)
     assert isinstance(error, Unavailable)
     assert error.reason == "SourceChanged"
