@@ -259,7 +259,7 @@ def failed_backup(source: Postgres, folder: Path, name: str, **more: Any) -> Ref
     raise AssertionError("a backup session is still open")
 
 
-@pytest.mark.parametrize("session_name", ["rows 1", "1", "2"])
+@pytest.mark.parametrize("session_name", [pytest.param("rows [0-9]+", id="readers"), "1", "2"])
 def test_terminated_session_leaves_no_partial_backup(
     source: Postgres, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, big: str, session_name: str
 ) -> None:
@@ -276,8 +276,8 @@ def test_terminated_session_leaves_no_partial_backup(
         make_backup(store, source, task={"databases": (big,)})
     except Unavailable as error:
         reason = error.reason
-    # "rows 1" is still reading its table
-    assert reason == "SourceChanged" or (reason == "" and session_name != "rows 1")
+    # The reader that received the first rows is still reading its table.
+    assert reason == "SourceChanged" or (reason == "" and not session_name.startswith("rows"))
     if reason:
         assert keys_in(store, "logical") == keys_in(store, "manifests") == []
     assert make_backup(store, source, task={"databases": (big,)}).body.rows == 20002
