@@ -88,6 +88,16 @@ def _garbage_collection_paused():
             gc.enable()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keep the garbage collector from scanning the collected modules and tests, which live until the run ends."""
+    with _garbage_collection_paused():
+        result = yield
+    gc.collect()
+    gc.freeze()
+    return result
+
+
 @pytest.hookimpl(trylast=True)  # after the terminal reporter is registered
 def pytest_configure(config: pytest.Config) -> None:
     # In Python 3.11.7, ast.parse raises SystemError if a finalizer formats a traceback meanwhile, because that parses
