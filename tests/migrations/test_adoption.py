@@ -13,8 +13,6 @@ from matriarch.migrations.resolve import adopt
 from tests.migrations.folders import FOLDERS, execute, insert_log_sql, logged_numbers, write_sql_migrations
 from tests.migrations.project import Project
 
-pytestmark = pytest.mark.core
-
 COUNTER = "schema_migrations (version bigint, dirty boolean)"
 GOOSE = "goose_db_version (id integer, version_id bigint, is_applied boolean)"
 DRIZZLE = "__drizzle_migrations (id integer, hash text, created_at numeric)"

@@ -14,8 +14,6 @@ from matriarch.migrations.database import open_database
 from matriarch.migrations.rehearsal import Loss, check_rehearsal, rehearse
 from tests.migrations.project import Project
 
-pytestmark = pytest.mark.core
-
 START = """CREATE TABLE t (id integer PRIMARY KEY, e text, n integer); CREATE TABLE keyless (n integer);
 INSERT INTO t VALUES (1, 'a', 1), (2, 'b', NULL), (3, 'c', 3); INSERT INTO keyless VALUES (1), (1), (2);"""
 REBUILD = "CREATE TABLE n ({}); INSERT INTO n SELECT {} FROM t; DROP TABLE t; ALTER TABLE n RENAME TO t;"

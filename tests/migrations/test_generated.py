@@ -21,7 +21,7 @@ from tests.migrations.project import Project
 from tests.postgres.backup.bed import Postgres
 
 MIGRATIONS = 25
-SEEDS = [pytest.param(1, marks=pytest.mark.core), 2, 3]
+SEEDS = [1, 2, 3]
 TABLES = ("team", "player", "log")
 SCHEMA = """CREATE TABLE team (id integer PRIMARY KEY, n integer);
 CREATE TABLE player (id {0} PRIMARY KEY, n integer, team integer REFERENCES team ON UPDATE CASCADE ON DELETE CASCADE);

@@ -21,8 +21,6 @@ from matriarch.migrations.rehearsal import rehearse
 from tests.migrations.folders import FOLDERS, execute, insert_log_sql, logged_numbers, write_sql_migrations
 from tests.migrations.project import Project
 
-pytestmark = pytest.mark.core
-
 
 @pytest.mark.parametrize("layout", FOLDERS)
 def test_each_up_section_runs_once(project: Project, layout: str) -> None:

@@ -88,7 +88,6 @@ def test_without_the_api_server_the_primary_stops_and_comes_back(
     assert metrics.lost == ()
 
 
-@pytest.mark.core
 def test_the_mode_changes_under_load_in_both_directions(events: Cluster, artifacts: Path) -> None:
     events.wait_ready(timeout=240)
     with Load(events.database(), artifacts / "load-mode.log") as load:
