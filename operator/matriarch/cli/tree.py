@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
 from itertools import takewhile
-from typing import Annotated, Any, get_type_hints
+from typing import Annotated, Any, TypeVar, get_type_hints
 
 import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
@@ -25,6 +25,10 @@ from matriarch.common.errors import MatriarchError
 
 _LISTED_FIRST = ("--url", "--store", "--backup", "--to", "--dry-run", "--yes")
 _LISTED_LAST = ("--scratch", "--key-file", "--endpoint", "--namespace", "--context", "--kubeconfig", "--output")
+_OTHER_OPTIONS = "Other options"
+_OPTION_SECTIONS: dict[object, Mapping[str, Sequence[str]]] = {}
+
+_Function = TypeVar("_Function", bound=Callable[..., None])
 
 
 class App(typer.Typer):
@@ -62,6 +66,16 @@ class App(typer.Typer):
                 self.add_typer(command, name=name, rich_help_panel=heading)
             else:
                 self.command(name, rich_help_panel=heading)(command)
+
+
+def option_sections(sections: Mapping[str, Sequence[str]]) -> Callable[[_Function], _Function]:
+    """Decorate a command whose help lists its options under headings. `sections` has the flags of each, in order."""
+
+    def decorate(function: _Function) -> _Function:
+        _OPTION_SECTIONS[function] = sections
+        return function
+
+    return decorate
 
 
 class _Callback:
@@ -130,9 +144,38 @@ class _Command(TyperCommand):
         if any(parameter.name == "namespace" for parameter in self.params):
             self.params += _kubeconfig_options()
         self.params.sort(key=_position)
+        self.sections = _OPTION_SECTIONS.get(getattr(self.callback, "function", None), {})
+        if self.sections:
+            self.params.sort(key=self._position_in_sections)
         for parameter in self.params:
             if isinstance(parameter, TyperOption):
                 parameter.__class__ = _Option  # Typer has no setting for the class of an option.
+
+    def _position_in_sections(self, parameter: Any) -> int:
+        if parameter.param_type_name == "argument":
+            return -1
+        flags = [flag for section in self.sections.values() for flag in section]
+        return flags.index(parameter.opts[0]) if parameter.opts[0] in flags else len(flags)
+
+    def _heading(self, parameter: Any) -> str:
+        if parameter.param_type_name == "argument":
+            return "Arguments"
+        for heading, flags in self.sections.items():
+            if parameter.opts[0] in flags:
+                return heading
+        return _OTHER_OPTIONS
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        if not self.sections:
+            super().format_options(ctx, formatter)
+            return
+        rows: dict[str, list[tuple[str, str]]] = {}
+        for parameter in self.get_params(ctx):
+            if record := parameter.get_help_record(ctx):
+                rows.setdefault(self._heading(parameter), []).append(record)
+        for heading, records in rows.items():
+            with formatter.section(heading):
+                formatter.write_dl(records)
 
     def invoke(self, ctx: Any) -> Any:
         file = ctx.params.pop("kubeconfig", None)

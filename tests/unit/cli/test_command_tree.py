@@ -110,6 +110,17 @@ def test_every_top_level_command_is_in_a_short_section() -> None:
     assert re.findall(r"^ (\w.*):$", run("-h").stdout, re.MULTILINE) == list(dict.fromkeys(sections))
 
 
+def test_restore_lists_its_options_by_task_with_the_common_ones_first() -> None:
+    sections = re.findall(r"^\w[\w ]*:\n((?:  .*\n)+)", run("restore -h").stdout, re.MULTILINE)
+    _arguments, *flags = [re.findall(r"^  (?:-\w, )?(--[a-z-]+)", section, re.MULTILINE) for section in sections]
+    assert {"--backup", "--target-time", "--dry-run"} <= set(flags[0])
+    assert max(map(len, flags)) <= 10
+    command = COMMANDS["restore"]
+    shown = [option.opts[0] for option in command.params if option.opts[0].startswith("--") and not option.hidden]
+    assert [flag for section in flags for flag in section] == [*shown, "--help"]
+    assert {flag for section in command.sections.values() for flag in section} <= set(shown)
+
+
 def test_the_help_starts_with_commands_that_exist() -> None:
     suggested = set(re.findall(r"\? +matriarch (\w+)", run("-h").stdout))
     assert {"demo", "status", "doctor", "inspect", "insights", "audit"} <= suggested <= COMMANDS.keys()

@@ -14,8 +14,42 @@ from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
 from matriarch.cli.options import Endpoint, KeyFile, RequiredStore, StoreOptions, parse_rate
 from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import confirm, usage
+from matriarch.cli.tree import option_sections
+
+# An option that is not listed here is shown last, under "Other options".
+_SECTIONS = {
+    "Common options": ("--backup", "--target-time", "--to", "--in-place", "--database", "--dry-run", "--yes"),
+    "Read from another store": ("--store", "--endpoint", "--key-file", "--allow-unencrypted"),
+    "Restore single tables": ("--table", "--into-schema", "--scratch"),
+    "Restore in Kubernetes": (
+        "--as",
+        "--application",
+        "--skip-safety-backup",
+        "--accept-data-loss",
+        "--wait",
+        "--namespace",
+        "--context",
+        "--kubeconfig",
+    ),
+    "Choose another recovery target": ("--target-lsn", "--target-xid", "--target-name", "--target", "--wal-archive"),
+    "Restore a logical backup into a server": (
+        "--drop-old",
+        "--amcheck",
+        "--exclude-schema",
+        "--exclude-extension",
+        "--locale-fallback",
+        "--trust-source",
+    ),
+    "Restore a physical backup into a directory": (
+        "--to-directory",
+        "--reuse",
+        "--restore-command",
+        "--accept-suspect",
+    ),
+}
 
 
+@option_sections(_SECTIONS)
 def restore(context: typer.Context, options: RestoreOptions) -> None:
     """Restore a backup into your project's database, a cluster, a server, a directory or a SQLite file.
 
