@@ -19,7 +19,8 @@ def serve(
     """Back up one database on a schedule, and serve its REST API and dashboard, without Kubernetes.
 
     It takes a backup at each time of BACKUP_SCHEDULE (default "0 2 * * *" in UTC, or "off"), makes up for a missed or
-    failed one, and keeps them for BACKUP_RETENTION_DAYS (default 30). Without a store, it takes no backups. The server
+    failed one, and keeps them for BACKUP_RETENTION_DAYS (default 30). With --continuous, it also stores the changes
+    every REPLICATION_SYNC_INTERVAL milliseconds (default 30000). Without a store, it takes no backups. The server
     listens only on localhost and asks for no token.
     """
     if systemd:

@@ -13,6 +13,7 @@ from typing import TypeVar, get_args
 from matriarch import __version__
 from matriarch.cli.serve import responses
 from matriarch.cli.serve.backups import SCHEDULE, Backups
+from matriarch.cli.serve.continuous import ContinuousBackup
 from matriarch.cli.serve.database import Database
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.overview import overview
@@ -54,6 +55,7 @@ class LocalBackend:
         self.name = _cluster_name(database.name)
         self.address = database.address
         self.repository = Backups(settings, database)
+        self.continuous = ContinuousBackup(settings, database, self.repository)
         self._settings = settings
         self._database = database
         self._source = source

@@ -23,6 +23,12 @@ class ServeOptions:
     url: ProjectUrl = None
     store: Store = None
     port: Port = 3001
+    continuous: Annotated[
+        bool,
+        typer.Option(
+            "--continuous", help="Also store changes as they happen, for point-in-time recovery. Or BACKUP_CONTINUOUS."
+        ),
+    ] = False
     allow_restore: Annotated[
         bool, typer.Option("--allow-restore", help="Let every program on this machine restore backups.")
     ] = False

@@ -1,4 +1,4 @@
-"""Run the local server with its two background tasks, the backup schedule and the sampling of statistics."""
+"""Run the local server with its background tasks: scheduled backups, the continuous backup, and statistics."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def _serve(settings: Settings, port: int) -> None:
         create_directory(spec)
     async with local_backend(settings) as backend:
         app = application(lambda _: backend, only_local_callers, waits_for_restores=True)
-        async with serving(app, port) as bound:
+        async with serving(app, port) as bound, backend.continuous.running():
             _announce(settings, backend, bound)
             await run_schedule(backend.repository, settings.backups, backend.name)
             await asyncio.Event().wait()
@@ -82,6 +82,8 @@ def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:
         note(f"warning: no backup can be taken. {NO_KEY}")
     elif policy.cron is not None:
         note(printable(f"backing up to {store} at {policy.cron} (UTC), for {counted(policy.retention_days, 'day')}"))
+    if policy.continuous and not policy.lacks_key:
+        note(f"storing changes continuously, every {policy.sync_interval:g} s")
     note(printable(f"serving {backend.address} at http://localhost:{port}/ (stop with Ctrl-C)"))
 
 

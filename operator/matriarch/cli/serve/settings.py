@@ -12,7 +12,13 @@ from cronsim import CronSim, CronSimError
 
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.settings import stores, variables
-from matriarch.cli.settings.backup import DEFAULT_SCHEDULE, parse_cron, retention_days
+from matriarch.cli.settings.backup import (
+    DEFAULT_SCHEDULE,
+    SYNC_INTERVAL,
+    parse_cron,
+    retention_days,
+    sync_interval_milliseconds,
+)
 from matriarch.cli.settings.project import Project
 from matriarch.cli.standalone.backups.notification import Notifier, read_notifier
 from matriarch.cli.standalone.backups.own_backups import Subject, subject_of
@@ -29,7 +35,13 @@ NO_KEY = (
     "Backups are encrypted, and no key was given. Restart with --key-file, with BACKUP_ENCRYPTION_KEY set to a key or "
     "to passphrase:TEXT, or with --unencrypted."
 )
-_POLICY_NAMES = ("BACKUP_SCHEDULE", "BACKUP_RETENTION_DAYS", "BACKUP_COMPRESSION", "BACKUP_ENCRYPTION")
+_POLICY_NAMES = (
+    "BACKUP_SCHEDULE",
+    "BACKUP_RETENTION_DAYS",
+    "BACKUP_COMPRESSION",
+    "BACKUP_ENCRYPTION",
+    "BACKUP_CONTINUOUS",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +52,9 @@ class BackupPolicy:
     compress: bool = True
     encrypt: bool = True
     keys: tuple[Kek, ...] = field(default=(), repr=False)
+    continuous: bool = False
+    sync_interval: float = 30.0
+    """The seconds between two rounds of the continuous backup."""
 
     @property
     def lacks_key(self) -> bool:
@@ -82,11 +97,15 @@ def read_settings(options: ServeOptions) -> Settings:
     encrypts = not options.unencrypted and stores.is_on(project, "BACKUP_ENCRYPTION")
     keys = stores.read_keys(project, options.key_file or [], required=encrypts)
     policy = backup_policy(project.values(_POLICY_NAMES), keys, unencrypted=options.unencrypted)
+    if options.continuous and not specs:
+        raise Refused(f"--continuous needs a store. {stores.NO_STORE}", reason="NoStore")
+    if options.continuous or policy.continuous:
+        policy = replace(policy, continuous=True, sync_interval=_sync_interval(project))
     is_project = bool(database.file) or not (options.url or options.store)
     return Settings(
         url=unwrap_url(database.url),
         stores=specs,
-        backups=policy if specs else replace(policy, cron=None),
+        backups=policy if specs else replace(policy, cron=None, continuous=False),
         migrations=_migrations_directory(options.migrations, project),
         tool=options.tool or project.tool or "prisma",
         allow_restore=options.allow_restore,
@@ -97,6 +116,12 @@ def read_settings(options: ServeOptions) -> Settings:
         notifier=read_notifier(project, options.notify_url),
         unused=tuple(stores.unused_settings(everything, overridden)),
     )
+
+
+def _sync_interval(project: Project) -> float:
+    """Read only for continuous backups, because the application may use this variable with other values."""
+    given = variables.Settings(project.values([SYNC_INTERVAL]))
+    return sync_interval_milliseconds(given) / 1000
 
 
 def _restore_command(options: ServeOptions, store: StoreSpec) -> str:
@@ -138,6 +163,7 @@ def backup_policy(environment: Mapping[str, str], keys: tuple[Kek, ...], *, unen
         compress=given.is_on("BACKUP_COMPRESSION"),
         encrypt=given.is_on("BACKUP_ENCRYPTION") and not unencrypted,
         keys=keys,
+        continuous=given.is_on("BACKUP_CONTINUOUS", default=False),
     )
     try:
         policy.next_run(datetime.now(UTC))

@@ -16,15 +16,22 @@ from matriarch.cli.terminal import usage, warn
 def project_unit(options: ServeOptions) -> str:
     """Every user can read a unit, so it gets no option that could hold a secret."""
     project = Project.find()
-    public = ServeOptions(port=options.port, allow_restore=options.allow_restore, allow_cancel=options.allow_cancel)
+    public = ServeOptions(
+        port=options.port,
+        continuous=options.continuous,
+        allow_restore=options.allow_restore,
+        allow_cancel=options.allow_cancel,
+    )
     if not project.is_initialized or options != public:
         usage(
             f"The service takes its settings from {PROJECT_FILE}. Run `matriarch init` first, and combine --systemd "
-            "only with --port, --allow-restore and --allow-cancel."
+            "only with --port, --continuous, --allow-restore and --allow-cancel."
         )
     if exported := sorted(name for name in os.environ if name.startswith(("BACKUP_", "DATABASE_URL", "AWS_ACCESS"))):
         warn(f"The service does not get your exported {', '.join(exported)}. See docs/local/settings.md.")
     flags = " --allow-restore" * options.allow_restore + " --allow-cancel" * options.allow_cancel
+    if options.continuous:
+        flags += " --continuous"
     values = {
         "User": getpass.getuser(),
         "WorkingDirectory": str(project.root),

@@ -38,10 +38,18 @@ NAMES = frozenset(
     }
 )
 LOCAL_NAMES = frozenset(
-    {"BACKUP_STORE", "BACKUP_KEY_FILE", "BACKUP_S3_ENDPOINT", "BACKUP_NOTIFY_URL", "BACKUP_NOTIFY_ON"}
+    {
+        "BACKUP_STORE",
+        "BACKUP_KEY_FILE",
+        "BACKUP_S3_ENDPOINT",
+        "BACKUP_NOTIFY_URL",
+        "BACKUP_NOTIFY_ON",
+        "BACKUP_CONTINUOUS",
+    }
 )
 """The settings that apply only without Kubernetes."""
 DEFAULT_SCHEDULE = "0 2 * * *"
+SYNC_INTERVAL = "REPLICATION_SYNC_INTERVAL"
 _AZURE_CREDENTIALS = ("BACKUP_AZURE_KEY", "BACKUP_AZURE_SAS_TOKEN", "BACKUP_AZURE_CONNECTION_STRING")
 
 # The CLI does not depend on the API's models. A test compares this with `api.backup.rules`.
@@ -83,6 +91,10 @@ class AzureSettings:
 
 def retention_days(settings: Settings) -> int:
     return settings.number("BACKUP_RETENTION_DAYS", 30, 1, 36_500, "days")
+
+
+def sync_interval_milliseconds(settings: Settings) -> int:
+    return settings.number(SYNC_INTERVAL, default=30_000, least=1000, most=3_600_000, unit="milliseconds")
 
 
 def parse_cron(text: str) -> str:

@@ -183,6 +183,6 @@ def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[st
     in_local_file = Project(project.root, env_files=(".env.local",)).names("BACKUP_")
     if unread := sorted(_KNOWN.intersection(in_local_file).difference(configured)):
         unused.append(f"These settings in .env.local are not used: {', '.join(unread)}. Move them to .env.")
-    if replication := project.names("REPLICATION_"):
+    if replication := [name for name in project.names("REPLICATION_") if name != backup.SYNC_INTERVAL]:
         unused.append(f"Only `matriarch import-settings` uses {', '.join(replication)}.")
     return unused

@@ -46,8 +46,8 @@ class Settings:
             raise bad_value(f"{name} must be {expected}, not {quoted(value)}.")
         return value
 
-    def is_on(self, name: str) -> bool:
-        value = self.text(name, "true")
+    def is_on(self, name: str, *, default: bool = True) -> bool:
+        value = self.text(name, "true" if default else "false")
         if value.lower() not in BOOLEANS:
             raise bad_value(f"{name} must be true or false, not {quoted(value)}.")
         return BOOLEANS[value.lower()]

@@ -7,6 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from matriarch.cli.settings.backup import sync_interval_milliseconds
 from matriarch.cli.settings.variables import Settings, bad_value, quoted
 from matriarch.cli.settings_import.manifests import Object
 
@@ -55,7 +56,7 @@ def translate_replication(cluster: str, settings: Settings) -> Object:
     if not settings.is_on("REPLICATION_HEALTH_CHECK"):
         untranslated.append("REPLICATION_HEALTH_CHECK: health checks cannot be turned off.")
 
-    sync = settings.number("REPLICATION_SYNC_INTERVAL", 30_000, 1000, 3_600_000, "milliseconds")
+    sync = sync_interval_milliseconds(settings)
     interval = settings.number("REPLICATION_HEALTH_INTERVAL", 10_000, 1000, 600_000, "milliseconds")
     timeout = settings.number(
         "REPLICATION_HEALTH_TIMEOUT", min(5000, interval), 100, min(60_000, interval), "milliseconds"

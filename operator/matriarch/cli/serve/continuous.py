@@ -1,0 +1,98 @@
+"""Run the continuous backup of `matriarch serve --continuous` beside the scheduled backups."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import Protocol
+
+from matriarch.backup.continuous import ContinuousState, Failure
+from matriarch.cli.serve.backups import Backups
+from matriarch.cli.serve.database import Database
+from matriarch.cli.serve.settings import Settings
+from matriarch.common.errors import MatriarchError, Refused
+
+POLL_SECONDS = 1.0
+RESTART_SECONDS = 30.0
+
+log = logging.getLogger(__name__)
+
+
+class Worker(Protocol):
+    """One engine's continuous backup."""
+
+    @property
+    def state(self) -> ContinuousState:
+        """Must not block: it is read on the event loop."""
+
+    async def run(self) -> None:
+        """Run until cancelled. If it raises, the error becomes the failure, and it is called again later."""
+
+
+def _create_worker(settings: Settings, database: Database, backups: Backups) -> Worker:
+    """Load only the engine that the database needs."""
+    raise Refused(f"Continuous backups are not available for {database.engine}.", reason="Unsupported")
+
+
+class ContinuousBackup:
+    def __init__(self, settings: Settings, database: Database, backups: Backups) -> None:
+        self._settings = settings
+        self._database = database
+        self._backups = backups
+        self._worker: Worker | None = None
+        self._crash: Failure | None = None
+
+    @property
+    def state(self) -> ContinuousState | None:
+        """None unless this process runs a continuous backup."""
+        if self._worker is None:
+            return None
+        if self._crash is not None:
+            return replace(self._worker.state, failure=self._crash)
+        return self._worker.state
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Run the worker if the settings ask for it, and wait for it to clean up at the end."""
+        policy = self._settings.backups
+        if not policy.continuous or policy.lacks_key:
+            yield
+            return
+        self._worker = _create_worker(self._settings, self._database, self._backups)
+        tasks = [asyncio.create_task(self._keep_running(self._worker)), asyncio.create_task(self._report_changes())]
+        try:
+            yield
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+
+    async def _keep_running(self, worker: Worker) -> None:
+        while True:
+            self._crash = None
+            try:
+                await worker.run()
+            except MatriarchError as error:
+                self._crash = Failure.of(error)
+            except Exception:  # a bug must not end the continuous backup for good
+                log.exception("the continuous backup failed")
+                self._crash = Failure("InternalError", "Internal error: see the server's output for details.")
+            await asyncio.sleep(RESTART_SECONDS)
+
+    async def _report_changes(self) -> None:
+        """Record one event for each new reason of a failure, and one when the recovery point advances again."""
+        subject = f"Database/{self._database.name}"
+        record = self._backups.operations.record
+        failed: ContinuousState | None = None
+        while (state := self.state) is not None:
+            if state.failure is not None:
+                if failed is None or failed.failure is None or failed.failure.reason != state.failure.reason:
+                    record(subject, "ContinuousBackupFailed", state.failure.message, warning=True)
+                failed = state
+            elif failed is not None and state.recovery_point != failed.recovery_point:
+                record(subject, "ContinuousBackupResumed", "Changes are stored again.")
+                failed = None
+            await asyncio.sleep(POLL_SECONDS)
