@@ -11,6 +11,7 @@ from typing import Any
 
 import asyncpg
 
+from matriarch.cli.standalone.last_results import state_folder
 from matriarch.cli.terminal import note
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.insights.postgresql import inspections
@@ -44,7 +45,7 @@ def history_path(url: str) -> Path | None:
         server = postgresql.Server.from_url(url)
         address = f"{server.address}/{server.database or 'postgres'}"
     try:
-        folder = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "matriarch"
+        folder = state_folder()
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     except (OSError, RuntimeError) as error:
         note(f"warning: the metrics history is kept in memory only: {error}")

@@ -1,0 +1,57 @@
+"""Remember the last backup, drill and maintenance run of a database on this machine, for `status` and the dashboard.
+
+The results are kept in the project's `.matriarch/`, which cron and `serve` share, or else in the user's state
+directory. They are a convenience: no command fails because they cannot be written or read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import os
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice, Project
+from matriarch.common.errors import MatriarchError
+
+_ERRORS = (OSError, RuntimeError, ValueError, MatriarchError)  # RuntimeError: the user has no home directory
+
+
+def state_folder() -> Path:
+    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "matriarch"
+
+
+def save(url: str, kind: str, document: Any) -> None:
+    with contextlib.suppress(*_ERRORS):
+        path = _path(url, kind)
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
+        try:
+            with os.fdopen(descriptor, "w") as file:
+                # The folder is private, and its owner must be able to read what root has written.
+                os.fchmod(descriptor, 0o644)
+                json.dump(document, file)
+            Path(temporary).replace(path)
+        finally:
+            Path(temporary).unlink(missing_ok=True)
+
+
+def load(url: str, kind: str) -> Any:
+    """Return the saved document, or None."""
+    try:
+        return json.loads(_path(url, kind).read_bytes())
+    except _ERRORS:
+        return None
+
+
+def _path(url: str, kind: str) -> Path:
+    project = Project.find()
+    folder = project.root / PRIVATE_FOLDER
+    if not (project.is_initialized and folder.is_dir()):
+        folder = state_folder()
+    identity = DatabaseChoice(url).identity
+    digest = hashlib.sha256(os.fsencode(f"{identity.server}/{identity.name}")).hexdigest()
+    return folder / f"last-{kind}-{digest[:16]}.json"
