@@ -9,6 +9,7 @@ import contextlib
 import os
 from pathlib import Path
 
+from matriarch.common.folder_owner import open_file
 from matriarch.copies.provenance import DatabaseIdentity, Provenance
 
 _ATTRIBUTE = "user.matriarch.copy"
@@ -34,7 +35,7 @@ def write_provenance(path: Path, provenance: Provenance) -> None:
         with contextlib.suppress(OSError):
             os.setxattr(path, _ATTRIBUTE, record)
             return
-    with _hidden_file(path).open("xb") as file:
+    with open_file(_hidden_file(path), "xb") as file:
         file.write(record)
 
 

@@ -25,6 +25,7 @@ from dataclasses import asdict, fields
 from pathlib import Path
 from typing import Any, NamedTuple, TypedDict, TypeVar
 
+from matriarch.common.folder_owner import create_if_missing, make_folder
 from matriarch.insights.redact import redact
 from matriarch.reports.insights import History, MetricPoint
 
@@ -494,7 +495,8 @@ class HistoryStore:
             return
         self._disconnect()  # Another process may have replaced a damaged file.
         if self._path:
-            self._path.parent.mkdir(parents=True, exist_ok=True)
+            make_folder(self._path.parent)
+            create_if_missing(self._path)
         self._connection = sqlite3.connect(
             self._path or ":memory:", timeout=LOCK_TIMEOUT, isolation_level=None, check_same_thread=False
         )

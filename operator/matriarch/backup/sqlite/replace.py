@@ -20,6 +20,7 @@ import apsw
 from matriarch.backup.sqlite import in_use
 from matriarch.common.errors import Refused
 from matriarch.common.files import fsync
+from matriarch.common.folder_owner import inherit_owner
 from matriarch.common.reasons import Reason
 from matriarch.sql.sqlite.database import translate_errors
 
@@ -29,12 +30,14 @@ _LOGS = ("-wal", "-journal")
 def replace_database(path: Path, checked: Path, *, keep_old: bool = True) -> Path | None:
     """Move `checked`, a closed file on the same file system, to `path`. Return where the old database was kept.
 
-    The new file gets the old one's mode and owner. Raises Refused (DatabaseInUse, PermissionDenied).
+    The new file gets the old one's mode and owner, or else its folder's owner.
+    Raises Refused (DatabaseInUse, PermissionDenied).
     """
     path = path.resolve()  # a symbolic link keeps pointing at the database
     kept_path = _unused_name(path) if keep_old else None
     with translate_errors(path):
         if not path.exists():
+            inherit_owner(checked)
             _switch(path, checked, kept_path)
             return None
         in_use.require_unused(path)
@@ -59,19 +62,27 @@ def _has_content(path: Path) -> bool:
 
 
 def _copy_permissions(old: os.stat_result, new: Path) -> None:
+    descriptor = os.open(new, os.O_RDONLY | os.O_NOFOLLOW)  # The folder's owner could put a link in its place.
     try:
-        os.chown(new, old.st_uid, old.st_gid)
+        _copy_owner(old, descriptor)
+        os.fchmod(descriptor, stat.S_IMODE(old.st_mode))
+    finally:
+        os.close(descriptor)
+
+
+def _copy_owner(old: os.stat_result, new: int) -> None:
+    try:
+        os.fchown(new, old.st_uid, old.st_gid)
     except PermissionError:
         # Only root can give a file away. The owner keeps access if the group, which shares the file, stays the same.
         shared = old.st_mode & stat.S_IWGRP and old.st_gid in (os.getegid(), *os.getgroups())
         if shared:
-            os.chown(new, -1, old.st_gid)
+            os.fchown(new, -1, old.st_gid)
         elif old.st_uid != os.geteuid():
             raise Refused(
                 f"The database belongs to user {old.st_uid}, who would lose access to it. Restore as that user.",
                 reason=Reason.PERMISSION_DENIED,
             ) from None
-    new.chmod(stat.S_IMODE(old.st_mode))
 
 
 def _apply_logs(path: Path) -> bool:

@@ -17,6 +17,7 @@ from matriarch.backup.sqlite import in_use
 from matriarch.backup.sqlite.replace import replace_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.folder_owner import make_folder
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
@@ -162,7 +163,7 @@ def staging_file(path: Path) -> Iterator[tuple[Path, IO[bytes]]]:
     """Create a private file beside `path`, and remove those that killed restores left there."""
     prefix = f".{path.name}.restoring-"
     with database.translate_errors(path):
-        path.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(path.parent)
         for leftover in (entry for entry in path.parent.iterdir() if entry.name.startswith(prefix)):
             with contextlib.suppress(OSError), leftover.open("rb") as file:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # fails while its restore is running

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, make_private_folder
 from matriarch.cli.terminal import note, printable, warn
+from matriarch.common.folder_owner import open_descriptor, open_file
 from matriarch.common.plural import counted
 
 _HEADER = """\
@@ -39,7 +40,7 @@ def settings_text(values: Mapping[str, str]) -> str:
 def create(path: Path, text: str, mode: int = 0o600) -> None:
     if path.parent.name == PRIVATE_FOLDER.name:
         make_private_folder(path.parent)
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as file:
+    with os.fdopen(open_descriptor(path, os.O_WRONLY | os.O_EXCL, mode), "w", encoding="utf-8") as file:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())  # A backup must not outlive its key in a crash.
@@ -56,7 +57,7 @@ def ignore(root: Path, private: Sequence[Path]) -> None:
         content = path.read_bytes() if path.exists() else b""
         if missing := [line for line in map(os.fsencode, patterns) if line not in content.splitlines()]:
             end = b"\r\n" if b"\r\n" in content else b"\n"
-            with path.open("ab") as file:
+            with open_file(path, "ab") as file:
                 file.write((end if content else b"") + end.join([b"# Matriarch's keys and data", *missing, b""]))
             note(f"added {counted(len(missing), 'pattern')} to {path.name}")
 

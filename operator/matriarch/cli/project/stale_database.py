@@ -24,6 +24,7 @@ from matriarch.cli.settings.sources.reference import Reference, resolve
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.database_variables import is_main_setting
 from matriarch.common.errors import Refused
+from matriarch.common.folder_owner import write_file
 from matriarch.common.reasons import Reason
 
 MOVED_FILE = PRIVATE_FOLDER / "moved-file"
@@ -147,4 +148,4 @@ def _read_lines(project: Project, file: Path) -> list[str] | None:
 
 def _write_lines(project: Project, file: Path, lines: list[str]) -> None:
     make_private_folder(project.root / PRIVATE_FOLDER)
-    (project.root / file).write_bytes(os.fsencode("".join(f"{line}\n" for line in lines)))
+    write_file(project.root / file, os.fsencode("".join(f"{line}\n" for line in lines)))

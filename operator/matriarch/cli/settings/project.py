@@ -23,6 +23,7 @@ from matriarch.cli.store_syntax import BUCKET_VARIABLES
 from matriarch.cli.terminal import note, printable, usage, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
+from matriarch.common.folder_owner import make_folder, write_file
 
 PROJECT_FILE = "matriarch.env"
 PRIVATE_FOLDER = Path(".matriarch")
@@ -300,6 +301,6 @@ def read_file(path: Path) -> bytes:
 
 def make_private_folder(folder: Path) -> None:
     """Create the folder with an ignore file of its own, which also holds in a repository that is created later."""
-    folder.mkdir(mode=0o700, exist_ok=True)
+    make_folder(folder, 0o700, parents=False)
     if not (ignore := folder / ".gitignore").exists():
-        ignore.write_text("*\n")
+        write_file(ignore, b"*\n")

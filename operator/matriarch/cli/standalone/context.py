@@ -29,6 +29,7 @@ from matriarch.cli.standalone.transfer import Transfer
 from matriarch.cli.terminal import note, warn
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.folder_owner import make_folder
 from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
@@ -63,7 +64,7 @@ def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
             if path.parent.name == PRIVATE_FOLDER.name:
                 make_private_folder(path.parent)
             if in_empty_parent or any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
-                path.mkdir(mode=0o700)
+                make_folder(path, 0o700, parents=False, exist_ok=False)
                 return True
     return False
 

@@ -14,6 +14,7 @@ import asyncpg
 from matriarch.cli.standalone.last_results import state_folder
 from matriarch.cli.terminal import note
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.folder_owner import make_folder
 from matriarch.insights.postgresql import inspections
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import PostgresSource
@@ -46,7 +47,7 @@ def history_path(url: str) -> Path | None:
         address = f"{server.address}/{server.database or 'postgres'}"
     try:
         folder = state_folder()
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(folder, 0o700)
     except (OSError, RuntimeError) as error:
         note(f"warning: the metrics history is kept in memory only: {error}")
         return None

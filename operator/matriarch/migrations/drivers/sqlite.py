@@ -22,6 +22,7 @@ from typing import Any, TypeVar
 import apsw
 
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.folder_owner import create_if_missing, make_folder, open_file, write_file
 from matriarch.migrations.comparison.sqlite import SqliteValueReader
 from matriarch.migrations.drivers.base import (
     Column,
@@ -126,7 +127,7 @@ class SqliteDatabase:
 
         async def try_lock() -> bool:
             with self._translate_errors():
-                self._path.parent.mkdir(parents=True, exist_ok=True)
+                make_folder(self._path.parent)
                 return _try_lock_file(lock_path, held)
 
         with contextlib.ExitStack() as held:
@@ -138,6 +139,7 @@ class SqliteDatabase:
     def _reconnect(self) -> None:
         with self._translate_errors():
             self._connection.close()
+            create_if_missing(self._path)
             self._connection = self._tracker.connection = self._connect(str(self._path))
         self._has_settings = False
 
@@ -291,7 +293,7 @@ class SqliteDatabase:
     async def set_development(self, *, marked: bool) -> None:
         with self._translate_errors():
             if marked:
-                self._mark.write_bytes(bytes(self._path))
+                write_file(self._mark, bytes(self._path))
             else:
                 self._mark.unlink(missing_ok=True)
 
@@ -338,7 +340,7 @@ class SqliteDatabase:
 def _try_lock_file(path: Path, held: contextlib.ExitStack) -> bool:
     """Lock the file without waiting. On success, `held` deletes and unlocks it when it closes."""
     with contextlib.ExitStack() as attempt:
-        file = attempt.enter_context(path.open("ab"))
+        file = attempt.enter_context(open_file(path, "ab"))
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if not os.path.samestat(os.fstat(file.fileno()), path.stat()):

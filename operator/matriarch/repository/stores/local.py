@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.folder_owner import make_folder, open_descriptor
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.base import Entry, ObjectExists, UnfinishedUpload, is_stray
@@ -78,8 +79,8 @@ class LocalDirectory:
         folder, _, name = key.partition("/")
         if folder == "manifests":  # create tombstones/ while there is space: a directory needs a block
             with _translate_errors(self._base):
-                self._base.mkdir(mode=0o700, parents=True, exist_ok=True)
-                (self._base / "tombstones").mkdir(mode=0o700, exist_ok=True)
+                make_folder(self._base, 0o700)
+                make_folder(self._base / "tombstones", 0o700)
         try:
             self._write(key, data, replace=not if_absent)
         except Unavailable as error:
@@ -206,8 +207,8 @@ class _LocalUpload:
         self._replace = replace
         self._part = path.with_name(f".{path.name}.{secrets.token_hex(8)}{_PART}")
         with _translate_errors(self._part):
-            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self._fd = os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+            make_folder(path.parent, 0o700)
+            self._fd = open_descriptor(self._part, os.O_WRONLY | os.O_EXCL, 0o600)
         self._open = True
         self._size = self._writeback_from = 0
 

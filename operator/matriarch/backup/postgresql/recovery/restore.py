@@ -28,6 +28,7 @@ from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.files import fsync
+from matriarch.common.folder_owner import make_folder, pass_owner_down
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
@@ -151,7 +152,7 @@ def _refuse_filled(directory: Path) -> None:
 def _make_directory(directory: Path) -> bool:
     """Create the directory if necessary, and return whether it was created."""
     try:
-        directory.mkdir(mode=0o700, parents=True)
+        make_folder(directory, 0o700, exist_ok=False)
     except FileExistsError:
         directory.chmod(0o700)  # PostgreSQL refuses to start with loose permissions.
         return False
@@ -216,6 +217,8 @@ def _fill(
     if request.alone:
         standalone.write_local_hba(root)
     (root / "recovery.signal").touch(mode=0o600)
+    if request.alone:
+        pass_owner_down(root)
     if not request.temporary:
         _sync(root, contents, request.stop)
     (root / (CONTROL + file_writer.UNFINISHED)).rename(root / CONTROL)

@@ -18,6 +18,7 @@ from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private
 from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.folder_owner import write_file
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog, generations, ownership
 from matriarch.repository.catalog import BackupFilter
@@ -55,7 +56,7 @@ async def identify(url: str) -> BackupWriter:
 def record_restored_file(project: Project, path: Path) -> None:
     """Keep the file from being taken for the moved original, which may be in use on another machine. Raises OSError."""
     make_private_folder(project.root / PRIVATE_FOLDER)
-    (project.root / _RESTORED_FILE).write_bytes(os.fsencode(path.resolve()))
+    write_file(project.root / _RESTORED_FILE, os.fsencode(path.resolve()))
 
 
 def is_restored_file(path: Path) -> bool:
