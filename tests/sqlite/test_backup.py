@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from matriarch.backup.postgresql import job_handlers
+from matriarch.backup.sqlite.job_handlers import run_backup
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
@@ -23,6 +24,7 @@ from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import BackupTask, JobSpec, VerifyTask
 from matriarch.repository import catalog, expire, ownership, pipeline
 from matriarch.repository.spec import ClusterIdentity, LocalStore, Retention, StoreSpec
+from matriarch.sql.sqlite.check_request import requested_at
 from tests.sqlite.support import NOTES, Project, application_process, crash_after, execute, query
 
 pytestmark = pytest.mark.core
@@ -133,6 +135,21 @@ def test_damaged_database_is_not_stored(project: Project, offset: int) -> None:
     assert caught.value.reason == Reason.DATABASE_CORRUPT
     assert {entry.key for entry in project.store.list("")} <= {"owner.json"}
     assert list(project.store.unfinished()) == []
+
+
+async def test_backup_job_that_finds_damage_asks_the_pod_for_a_check(project: Project) -> None:
+    execute(project.database, NOTES)
+    store = StoreSpec(local=LocalStore(path=project.store.address))
+    task = BackupTask(encryption=False)
+    job = Job(JobSpec(task="backup", cluster=CLUSTER, store=store, backup=task, sqlite_file=str(project.database)))
+    assert (await run_backup(job, task)).ok
+    assert requested_at(project.database) is None
+    with project.database.open("r+b") as file:
+        file.seek(4096)
+        file.write(b"\xff" * 64)
+    with pytest.raises(Corrupt):
+        await run_backup(job, task)
+    assert requested_at(project.database) is not None
 
 
 def test_file_that_ends_within_its_last_page_is_not_stored(project: Project) -> None:

@@ -18,6 +18,7 @@ from matriarch.agent.election.leases import Leases
 from matriarch.agent.election.renewals import keep_renewing
 from matriarch.agent.election.transitions import log_lease_change, log_transition
 from matriarch.agent.events import EventReporter
+from matriarch.agent.faults import FaultMonitor
 from matriarch.agent.heartbeat import heartbeat_loss
 from matriarch.agent.heartbeat.client import HeartbeatClient
 from matriarch.agent.heartbeat.clock_jump import watch_clock
@@ -124,6 +125,7 @@ class Agent:
             "replaced data": ReplacedData(instance).run,
             "old timeline cleanup": OldTimelineCleanup(instance).run,
             "WAL summarizer": Summarizer(instance).run,
+            "faults": FaultMonitor(instance).run,
             "monitor": MonitorProcess(instance).run,
             "heap trimming": trim_heap,
         }

@@ -166,6 +166,8 @@ class StatusReport:
     reason: str = ""
     warnings: dict[str, str] = field(default_factory=dict)  # duty → its current problem
     site: dict[str, Any] = field(default_factory=dict)  # source and promotion status of a replica cluster
+    failing_logins: str = ""  # why logins keep failing (`decide/instance/failing_logins.py`)
+    checksum_failed: bool = False  # PostgreSQL's statistics count a page with a wrong checksum
 
 
 @dataclass(slots=True)

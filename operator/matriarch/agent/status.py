@@ -97,6 +97,8 @@ def _agent_fields(instance: Instance) -> dict[str, Any]:
         "archive": instance.volume.archive,
         "illness": instance.standby.diagnosis,
         "slow": instance.primary.slow_cause,
+        "failing_logins": instance.report.failing_logins,
+        "checksum_failed": instance.report.checksum_failed,
     }
 
 

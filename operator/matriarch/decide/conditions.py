@@ -35,6 +35,22 @@ from matriarch.decide.verdict import Readiness, Verdict
 LOSS_SEEN = "matriarch.dev/loss-seen"
 """The annotation that acknowledges a possible data loss. Its value is the epoch of the loss."""
 
+_LOGIN_FAULTS = {
+    "authentication": (
+        "AuthenticationFailed",
+        "authentication fails. Restart applications that have an old password, and check your pg_hba rules",
+    ),
+    "too_many_connections": (
+        "TooManyConnections",
+        "a connection limit is reached. Close idle sessions, use a pooler, or raise the limit",
+    ),
+    "unknown_database": (
+        "UnknownDatabase",
+        "the database does not exist. Correct its name in the client or its health check",
+    ),
+}
+"""The reason and the explanation for each cause that an agent reports."""
+
 
 @dataclass(frozen=True, slots=True)
 class Condition:
@@ -71,6 +87,8 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
         _volumes_expanded(facts),
         _pooler(facts) if facts.desired.poolers else None,
         _primary_slow(facts),
+        _logins_succeed(facts),
+        _data_intact(facts),
         _advice(facts),
         _instance_warnings(facts),
     ]
@@ -180,6 +198,31 @@ def _primary_slow(facts: ClusterSnapshot) -> Condition | None:
             reason = "SlowResponses"
             cause = "a lock or a hung process. Check pg_stat_activity and its log"
     return Condition("PrimarySlow", "True", reason, f"{primary.name} responds slowly, probably waiting for {cause}.")
+
+
+def _logins_succeed(facts: ClusterSnapshot) -> Condition | None:
+    """Return the LoginsSucceed condition while logins keep failing. A count in its message would cause writes."""
+    for cause, (reason, explanation) in _LOGIN_FAULTS.items():
+        affected = [i.name for i in facts.instances if i.agent is not None and i.agent.failing_logins == cause]
+        if affected:
+            message = (
+                f"Logins keep failing on {', '.join(affected)}, because {explanation}. "
+                f"`kubectl logs {affected[0]}` shows the user and the client's address."
+            )
+            return Condition("LoginsSucceed", "False", reason, message)
+    return None
+
+
+def _data_intact(facts: ClusterSnapshot) -> Condition | None:
+    damaged = [i.name for i in facts.instances if i.agent is not None and i.agent.checksum_failed]
+    if not damaged:
+        return None
+    message = (
+        f"PostgreSQL has read a page with a wrong checksum on {', '.join(damaged)}. Check the storage. Switch over to "
+        "an intact instance and re-clone the damaged one, or restore a backup; either clears this condition. After "
+        "another kind of repair, clear it with SELECT pg_stat_reset() in that database on that instance."
+    )
+    return Condition("DataIntact", "False", "ChecksumFailure", message)
 
 
 def _possible_loss_condition(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:

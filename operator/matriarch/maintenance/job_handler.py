@@ -26,6 +26,7 @@ from matriarch.maintenance.sqlite import SqliteDatabase
 from matriarch.postgres.temporary_login import CLEANUP_LOGIN
 from matriarch.sql import server as postgresql
 from matriarch.sql.sessions import Connection
+from matriarch.sql.sqlite.check_request import request_check
 
 log = logging.getLogger(__name__)
 
@@ -69,7 +70,7 @@ async def run_maintenance(job: Job, task: MaintainTask) -> Result:
 
 def _database(spec: JobSpec, task: MaintainTask) -> Database:
     if spec.sqlite_file is not None:
-        return SqliteDatabase(Path(spec.sqlite_file), task, checks_file_mode=False)
+        return SqliteDatabase(Path(spec.sqlite_file), task, checks_file_mode=False, on_damage=request_check)
     assert spec.server is not None
     superuser = postgresql.Server.from_spec(spec.server, spec.server.hosts[0])
 

@@ -42,6 +42,7 @@ class SqliteDatabase:
     task: MaintainTask
     checks_file_mode: bool = True
     """False in Kubernetes, where the file is open to every Pod that mounts its volume."""
+    on_damage: Callable[[Path], None] | None = None
 
     async def lagging_replica(self) -> str | None:
         return None
@@ -68,7 +69,7 @@ class SqliteDatabase:
         result.log("SQLite cannot rebuild an index without blocking writes. See the task index-review.", "skipped")
 
     async def check_integrity(self, seconds: float) -> Inspection:
-        return await SqliteSource(self.path, time_limit=seconds).inspect("integrity")
+        return await SqliteSource(self.path, time_limit=seconds, on_damage=self.on_damage).inspect("integrity")
 
     async def audit(self) -> Audit:
         return audit_sqlite(self.path) if self.checks_file_mode else Audit()

@@ -12,6 +12,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.exposition import Metrics
 from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.monitor.settings import Settings
+from matriarch.sql.sqlite.check_request import request_check
 
 LOCK_TIMEOUT = 5.0  # seconds
 _HEADER = struct.Struct(">16sH10xI4xI")  # the magic string, the page size, the pages and the free pages
@@ -23,7 +24,11 @@ class SqliteEngine:
 
     def __init__(self, path: Path, settings: Settings) -> None:
         self.source = SqliteSource(
-            path, settings.history_path, settings.config.instance, volume_usage=settings.volume_usage
+            path,
+            settings.history_path,
+            settings.config.instance,
+            volume_usage=settings.volume_usage,
+            on_damage=request_check,
         )
         self._path = path
         self._header = b""

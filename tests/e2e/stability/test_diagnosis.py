@@ -99,6 +99,34 @@ def test_slot_that_stays_on_the_old_primary(kubectl, namespace):
     wait("the end of the warning", lambda: "plain" not in warnings() or None, timeout=60, show=cluster.describe)
 
 
+def test_failing_logins_and_a_wrong_checksum_reach_the_conditions(kubectl, namespace):
+    cluster = Cluster(kubectl, namespace, "faults")
+    cluster.apply(instances=1)
+    cluster.wait_ready(timeout=240)
+    shell = PodShell(cluster, "faults-1")
+
+    def reasons():
+        return [condition_of(cluster, kind).get("reason") for kind in ("LoginsSucceed", "DataIntact")]
+
+    shell.sql("CREATE TABLE t WITH (autovacuum_enabled = false) AS SELECT generate_series(1, 1000) AS n")
+    shell.sql("CREATE EXTENSION pg_buffercache")
+    shell.sql("CHECKPOINT")
+    shell.sql("SELECT pg_buffercache_evict(bufferid) FROM pg_buffercache WHERE relfilenode = 't'::regclass")
+    file = shell.sql("SELECT current_setting('data_directory') || '/' || pg_relation_filepath('t')").strip()
+    shell.run("sh", "-c", f"echo damage | dd of={file} bs=1 seek=8000 conv=notrunc")
+    with pytest.raises(DevError):
+        shell.sql("SELECT count(*) FROM t")
+    login = "PGPASSWORD=wrong psql -h 127.0.0.1 -U app -d app -c ''"
+    shell.run("sh", "-c", f"(until [ -e /tmp/stop ]; do {login}; sleep 2; done) >/dev/null 2>&1 &")
+    expected = ["AuthenticationFailed", "ChecksumFailure"]
+    wait("both conditions", lambda: reasons() == expected or None, timeout=180, show=cluster.describe)
+    assert condition_of(cluster, "Ready")["status"] == "True"
+
+    shell.run("touch", "/tmp/stop")
+    shell.sql("SELECT pg_stat_reset()")
+    wait("the end of both", lambda: reasons() == [None, None] or None, timeout=180, show=cluster.describe)
+
+
 def test_diagnosis_while_clients_use_up_the_cpu_limit(kubectl, namespace):
     cluster = Cluster(kubectl, namespace, "busy")
     cluster.apply(instances=1, resources={"limits": {"cpu": "300m", "memory": "1Gi"}})

@@ -10,11 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.controller.cluster import facts as cluster_facts
+from matriarch.controller.cluster.status import OWN_CONDITIONS
 from matriarch.decide.cluster.assessment import LOST_AFTER, STALLED_AFTER, assess
 from matriarch.decide.cluster.facts import ClusterSnapshot, Pod, ReplicaFault, SavedState
 from matriarch.decide.cluster.volume_growth import size_text, with_rejected_expansion
 from matriarch.decide.conditions import Condition, cluster_conditions, conditions, readiness_conditions
 from matriarch.decide.ha.lease import Loss
+from matriarch.decide.topology.readiness import MEMBER_FAULTS, MemberFacts, TopologyFacts, topology_conditions
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.support.cluster_world import START, World, instance_names, new_cluster
@@ -220,6 +222,50 @@ def test_a_slow_primary_is_reported_and_stays_ready(slow: str, limit: str, reaso
     assert (found["PrimarySlow"].reason if "PrimarySlow" in found else None) == reason
     assert found["Ready"].status == found["Available"].status == "True"
     assert "Advice" not in found
+
+
+@pytest.mark.parametrize(
+    ("reported", "faults"),
+    [
+        ({}, {}),  # an older agent
+        ({"failing_logins": "a cause of a newer agent"}, {}),
+        ({"failing_logins": "authentication"}, {"LoginsSucceed": "AuthenticationFailed"}),
+        ({"failing_logins": "too_many_connections"}, {"LoginsSucceed": "TooManyConnections"}),
+        ({"failing_logins": "unknown_database"}, {"LoginsSucceed": "UnknownDatabase"}),
+        ({"checksum_failed": True}, {"DataIntact": "ChecksumFailure"}),
+    ],
+    ids=str,
+)
+def test_an_instance_with_failing_logins_or_checksums_is_named_and_stays_ready(reported, faults):
+    cluster = ready(3)
+    parsed = cluster_facts.agent(reported)
+    *others, last = cluster.facts().instances
+    agent = replace(last.agent, failing_logins=parsed.failing_logins, checksum_failed=parsed.checksum_failed)
+    facts = replace(cluster.facts(), instances=(*others, replace(last, agent=agent)))
+    found = conditions_by_type(facts, assess(facts, cluster.memory, None, cluster.now), cluster.now)
+    assert {kind: found[kind].reason for kind in MEMBER_FAULTS if kind in found} == faults
+    for kind in faults:
+        assert found[kind].status == "False"
+        assert last.name in found[kind].message
+        assert kind in OWN_CONDITIONS
+    assert found["Ready"].status == found["Available"].status == "True"
+
+
+def test_a_cluster_repeats_the_faults_of_its_members():
+    def member(name, *faults):
+        verdict = Verdict.ready("AllInstancesReady", "")
+        return MemberFacts(
+            name=name, cluster=f"s-{name}", state="Active", verdict=verdict, available=True, faults=faults
+        )
+
+    damage = Condition("DataIntact", "False", "ChecksumFailure", "Damaged.")
+    logins = Condition("LoginsSucceed", "False", "UnknownDatabase", "Failing.")
+    members = (member("w1"), member("w2", damage), member("w3", damage, logins))
+    verdict, listed = topology_conditions(TopologyFacts(members=members))
+    faults = {condition.type: condition for condition in listed if condition.status == "False"}
+    assert verdict.readiness is Readiness.READY
+    assert [(kind, fault.reason) for kind, fault in faults.items()] == [(c.type, c.reason) for c in (damage, logins)]
+    assert [m.name for m in members if m.cluster in faults["DataIntact"].message] == ["w2", "w3"]
 
 
 def test_creation_names_what_it_waits_for() -> None:

@@ -91,6 +91,8 @@ SELECT quote_ident(datname) AS name, greatest(age(datfrozenxid), mxid_age(datmin
   FROM pg_database ORDER BY 2 DESC, 1
 """
 
+_CHECKSUM_FAILED = "SELECT EXISTS (SELECT FROM pg_stat_database WHERE checksum_failures > 0)"
+
 # A standby cannot commit, so there the canary tests only the connection.
 _CANARY = """
 SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_logical_emit_message(true, 'matriarch', 'canary') END
@@ -147,6 +149,10 @@ class StatusQueries:
         """Return the transaction ID or multixact age of every database, oldest first."""
         rows = await self._handle.sessions.fetch("transaction ID age", _AGEING, timeout=timeout)
         return [XidAge(r["name"], r["age"], r["resorted"]) for r in rows]
+
+    async def has_checksum_failures(self, *, timeout: float = 1.0) -> bool:
+        """Return whether this server has read a page with a wrong checksum since its statistics were reset."""
+        return bool((await self._handle.sessions.fetchrow("checksum failures", _CHECKSUM_FAILED, timeout=timeout))[0])
 
     async def icu_changed(self, *, timeout: float = 2.0) -> bool:
         """Return whether the data was written with another version of ICU than the server's."""

@@ -28,6 +28,7 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job, reason_of
 from matriarch.jobs.spec import BackupTask, RestoreTask, TablesTask
 from matriarch.repository import catalog
+from matriarch.sql.sqlite.check_request import request_check
 from matriarch.sql.sqlite.database import translate_errors
 
 LOCK_TIMEOUT = 600.0  # seconds that a restore waits for the Pod's integrity check to end
@@ -67,6 +68,8 @@ def _back_up(job: Job, task: BackupTask) -> Result:
     except MatriarchError as error:
         if reason_of(error) == Reason.STORE_FULL:  # leftovers may be the cause: free space for the next attempt
             _sweep(job, task)
+        elif reason_of(error) == Reason.DATABASE_CORRUPT:
+            request_check(request.path)
         raise
     body = opened.body
     return job.completed(

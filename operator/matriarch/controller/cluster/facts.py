@@ -247,6 +247,8 @@ def agent(response: Object) -> Agent:
         fenced=int(response.get("fenced") or 0),
         refusal=str(response.get("refusal") or "")[:_MAX_AGENT_MESSAGE],
         slow=str(response.get("slow") or ""),
+        failing_logins=str(response.get("failing_logins") or ""),
+        checksum_failed=bool(response.get("checksum_failed")),
         stuck=str(response.get("stuck") or "")[:_MAX_AGENT_MESSAGE],
         free_bytes=disk.get("free_bytes") if disk.get("total_bytes") else None,
         total_bytes=disk.get("total_bytes") or None,

@@ -58,6 +58,8 @@ OWN_CONDITIONS = frozenset(
         "Available",
         "SyncDegraded",
         "PrimarySlow",
+        "LoginsSucceed",
+        "DataIntact",
         "PoolerAvailable",
         "OwnCertificate",
         "ReplicasHealthy",

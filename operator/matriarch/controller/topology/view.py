@@ -14,8 +14,9 @@ from matriarch.controller.cluster.credentials.password_sources import ownership_
 from matriarch.controller.cluster.spec import findings, parse
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.conditions import Condition
 from matriarch.decide.topology.members import wanted_members
-from matriarch.decide.topology.readiness import MemberFacts
+from matriarch.decide.topology.readiness import MEMBER_FAULTS, MemberFacts
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.jobs.topology_spec import Table
 from matriarch.kube.client import Object
@@ -101,7 +102,14 @@ class TopologyView:
             ready = conditions["Ready"]
             verdict = Verdict(Readiness.READY if "Ready" in true else unready, ready["reason"], ready["message"])
         cluster = topology.member_cluster(self.blueprint.name, name)
-        return MemberFacts(name=name, cluster=cluster, state=state, verdict=verdict, available="Available" in true)
+        faults = tuple(
+            Condition(kind, "False", conditions[kind]["reason"], conditions[kind]["message"])
+            for kind in MEMBER_FAULTS
+            if kind in conditions
+        )
+        return MemberFacts(
+            name=name, cluster=cluster, state=state, verdict=verdict, available="Available" in true, faults=faults
+        )
 
 
 async def read_view(resource: Object, env: Env) -> TopologyView:

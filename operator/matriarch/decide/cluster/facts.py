@@ -189,6 +189,8 @@ class Agent:
     writes_stopped: bool = False  # because the volume is full
     stuck: str = ""  # why a primary that admits clients commits nothing
     slow: str = ""  # what the commits of a slow primary wait for; see `decide/ha/canary.py`
+    failing_logins: str = ""  # why logins keep failing; see `decide/instance/failing_logins.py`
+    checksum_failed: bool = False  # PostgreSQL has read a page with a wrong checksum
     read_only: bool = False  # its volume is read-only, and PostgreSQL is not running
     lease: LeaseState | None = None  # the newest Lease that this member has seen, kept on its volume
     promised: int = 0

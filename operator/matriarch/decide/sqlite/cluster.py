@@ -192,6 +192,12 @@ def cluster_conditions(facts: SqliteFacts, verdict: Verdict) -> list[Condition]:
     else:
         cause = _obstacle(facts) or available
         conditions.append(Condition("Available", "False", cause.reason, cause.message))
+    if report is not None and report.index_mismatch:
+        message = (
+            f"An index on {facts.instance} does not match its table, so queries can miss rows. `matriarch inspect "
+            "integrity` names it. Run REINDEX in the application, or restore a backup; either clears this condition."
+        )
+        conditions.append(Condition("DataIntact", "False", "IndexMismatch", message))
     if report is not None and report.free_bytes < LOW_BELOW * report.total_bytes:
         message = f"The volume {facts.instance} has {size(report.free_bytes)} free. Raise spec.storage.size."
         conditions.append(Condition("VolumePressure", "True", "SeeMessage", message))

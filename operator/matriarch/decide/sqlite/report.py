@@ -31,3 +31,4 @@ class Report:
     checked_at: str | None = None  # end of the last integrity check, RFC 3339
     replaced_files: tuple[str, ...] = ()  # paths of the files that restores have replaced and kept
     shipping: ShippingState | None = field(default=None, metadata=LEFT_OUT)  # None without the sidecar
+    index_mismatch: bool = field(default=False, metadata=LEFT_OUT)  # the pages are intact, but an index is wrong

@@ -11,6 +11,9 @@ from matriarch.decide.verdict import Readiness, Verdict
 _CHANGES = {"join": "Joining", "leave": "Leaving", "rebalance": "Rebalancing", "repair": "Repairing"}
 """The operations during which the cluster is not Ready, with their reasons."""
 
+MEMBER_FAULTS = ("DataIntact", "LoginsSucceed")
+"""The conditions that a cluster repeats from its members. They appear only as False, and leave a member Ready."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberFacts:
@@ -20,6 +23,8 @@ class MemberFacts:
     verdict: Verdict
     """From the member's own conditions, for its current spec."""
     available: bool
+    faults: tuple[Condition, ...] = ()
+    """Its conditions of the types in `MEMBER_FAULTS`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,11 +49,26 @@ def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]
         )
         return verdict, hibernation_conditions(verdict, stopped=stopped)
     verdict = _verdict(facts)
-    conditions = [*readiness_conditions(verdict), _available(facts, verdict)]
+    conditions = [*readiness_conditions(verdict), _available(facts, verdict), *_member_faults(facts)]
     if facts.warnings:
         reasons, messages = zip(*facts.warnings, strict=True)
         conditions.append(Condition("Advice", "True", reasons[0], " ".join(messages)))
     return verdict, conditions
+
+
+def _member_faults(facts: TopologyFacts) -> list[Condition]:
+    """Return one condition of each type, with the first affected member's message and the names of the others."""
+    conditions = []
+    for kind in MEMBER_FAULTS:
+        affected = {m.cluster: fault for m in facts.members for fault in m.faults if fault.type == kind}
+        if not affected:
+            continue
+        first, *others = affected
+        message = f"Member {first}: {affected[first].message}"
+        if others:
+            message += f" Also affected: {', '.join(others)}."
+        conditions.append(Condition(kind, "False", affected[first].reason, message))
+    return conditions
 
 
 def _verdict(facts: TopologyFacts) -> Verdict:

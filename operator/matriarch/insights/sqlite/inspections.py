@@ -33,6 +33,11 @@ def inspect(reader: Reader, topic: Topic) -> Inspection:
     return reader.read(_inspect_tables if topic == "tables" else _inspect_indexes)
 
 
+def shows_damage(inspection: Inspection) -> bool:
+    """Return whether SQLite's own check failed. Rows that violate a foreign key are no damage to the file."""
+    return inspection.topic == "integrity" and any(row[:2] == ("integrity_check", "failed") for row in inspection.rows)
+
+
 def _inspect_size(reader: Reader) -> Inspection:
     path = reader.path
     pages = reader.read(collectors.read_pages)

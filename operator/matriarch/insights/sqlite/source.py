@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from matriarch.common.database_url import require_file
-from matriarch.common.errors import Unavailable
+from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.files import file_size
 from matriarch.common.reasons import Reason
 from matriarch.insights.history import HistoryStore
@@ -31,7 +31,8 @@ class SqliteSource:
     """A database file and its history. Without `history_path`, the history is kept in memory.
 
     SQLite records no statements, so index advice needs the application's statements as `queries`, one per item.
-    `time_limit` applies to each check that reads the whole file.
+    `time_limit` applies to each check that reads the whole file. `on_damage` is called with the path of a file that
+    turns out to be damaged.
     """
 
     def __init__(
@@ -43,6 +44,7 @@ class SqliteSource:
         *,
         time_limit: float = TIME_LIMIT,
         volume_usage: Callable[[], tuple[int, int] | None] | None = None,
+        on_damage: Callable[[Path], None] | None = None,
     ) -> None:
         self.store = HistoryStore(history_path)
         self._path = Path(path)
@@ -50,6 +52,7 @@ class SqliteSource:
         self._queries = tuple(queries)
         self._time_limit = time_limit
         self._volume_usage = volume_usage or self._disk_usage
+        self._on_damage = on_damage
 
     async def sample(self) -> None:
         await self._in_thread(lambda _: self.store.record_metrics(self._measure()))
@@ -68,9 +71,12 @@ class SqliteSource:
         return await asyncio.to_thread(build_forecasts, self.store, self._instance, time.time())
 
     async def inspect(self, topic: Topic) -> Inspection:
-        from matriarch.insights.sqlite.inspections import inspect
+        from matriarch.insights.sqlite.inspections import inspect, shows_damage
 
-        return await self._in_thread(lambda reader: inspect(reader, topic))
+        inspection = await self._in_thread(lambda reader: inspect(reader, topic))
+        if shows_damage(inspection):
+            self._report_damage()
+        return inspection
 
     async def queries(self, seconds: int) -> QueryList:
         return QueryList(time.time(), 0, notes=("SQLite keeps no statement statistics.",))
@@ -80,6 +86,10 @@ class SqliteSource:
 
     async def cancel(self, statement_id: str) -> Cancellation:
         raise sqlite_has_no_activity()
+
+    def _report_damage(self) -> None:
+        if self._on_damage is not None:
+            self._on_damage(self._path)
 
     def _disk_usage(self) -> tuple[int, int]:
         disk = shutil.disk_usage(self._path)
@@ -100,6 +110,9 @@ class SqliteSource:
         reader = Reader(self._path, self._time_limit)
         try:
             return await asyncio.to_thread(work, reader)
+        except Corrupt:
+            self._report_damage()
+            raise
         except OSError as error:
             raise Unavailable(f"Cannot read {self._path}: {error}.", reason=Reason.SOURCE_UNAVAILABLE) from error
         finally:

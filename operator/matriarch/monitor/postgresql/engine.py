@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import contextlib
 
+from matriarch.common.error_counters import read_error_counts
 from matriarch.common.exposition import Metrics
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import ExtraMetrics, PostgresSource
 from matriarch.monitor import container
 from matriarch.monitor.postgresql.connections import STATISTICS_DATABASE, connect
 from matriarch.monitor.postgresql.cpu import postgres_cpu_seconds
-from matriarch.monitor.postgresql.error_counters import read_error_counts
 from matriarch.monitor.postgresql.exporter import Exporter
 from matriarch.monitor.settings import Settings
 from matriarch.postgres.monitoring import INSIGHTS_ROLE, MONITOR_ROLE

@@ -16,12 +16,12 @@ from typing import NamedTuple
 import asyncpg
 
 from matriarch.common.cache import Cached
+from matriarch.common.error_counters import read_error_counts
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.exposition import Metrics
 from matriarch.monitor.postgresql import collectors
 from matriarch.monitor.postgresql.connections import DATABASE_ERRORS, STATISTICS_DATABASE, Connection, session
 from matriarch.monitor.postgresql.custom_queries import run_custom_query
-from matriarch.monitor.postgresql.error_counters import read_error_counts
 from matriarch.monitor.postgresql.expiry import SEQUENCES, add_certificate_expiry
 from matriarch.monitor.postgresql.statements import QueryLatency, add_statements
 from matriarch.monitor.settings import Settings
