@@ -129,6 +129,16 @@ def test_a_prisma_8_project_is_recognised(app, monkeypatch):
     dropping_the_note_needs_an_allowance(app)
 
 
+def test_a_command_that_does_not_load_env_gets_its_variables(sqlite, monkeypatch):
+    monkeypatch.chdir(sqlite.root)
+    sqlite.prepare("CREATE TABLE guest (id)")
+    (sqlite.root / ".env").write_text("SHOP_TABLE=visit\n")
+    connect = "import os, sqlite3; sqlite3.connect(os.environ['DATABASE_URL'], uri=True)"
+    code = connect + ".execute('CREATE TABLE %s (id)' % os.environ['SHOP_TABLE'])"
+    report = deploy(sqlite, "--yes", "--store", "store", "--tool", "command", "--", sys.executable, "-c", code)
+    assert (bool(report["rehearsal"]), sqlite.sql("SELECT count(*) FROM visit")) == (True, [(0,)])
+
+
 def test_another_command_needs_consent_and_is_guarded(sqlite, monkeypatch):
     def command(sql):
         code = f"import os, sqlite3; sqlite3.connect(os.environ['DATABASE_URL'], uri=True).executescript({sql!r})"

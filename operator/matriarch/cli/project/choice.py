@@ -7,18 +7,24 @@ import shlex
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NoReturn
 
 import typer
 
-from matriarch.cli.project.candidates import Candidate, Rank, distinct, unattended_choice
+from matriarch.cli.project import backup_service
+from matriarch.cli.project.candidates import Candidate, Rank, distinct, is_auxiliary, unattended_choice
 from matriarch.cli.project.discovery import Discovery
 from matriarch.cli.settings.project import PROJECT_FILE, DatabaseChoice
 from matriarch.cli.settings.sources.reference import services_behind
-from matriarch.cli.terminal import note, printable, usage, warn
+from matriarch.cli.terminal import fail, note, printable, usage, warn
+from matriarch.common.database_url import sqlite_path
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
 from matriarch.migrations.project_tool import ProjectTool
 
 _MAX_LISTED = 20
 _USE_URL = "add --url file:./dev.db or --url postgresql://user@host/database"
+_URL_IN_CONTAINER = "`matriarch init --url file:PATH`, with its path in the container, prints the service to add."
 
 
 def choose_database(root: Path, tool: ProjectTool | None) -> Candidate:
@@ -26,10 +32,13 @@ def choose_database(root: Path, tool: ProjectTool | None) -> Candidate:
     discovery.search()
     warn(*discovery.doubts)
     candidates = distinct(discovery.candidates)[:_MAX_LISTED]
+    _report_unreachable(root, candidates)
     if not candidates:
+        folders = ", ".join(backup_service.data_folders(root))
+        in_volume = printable(f" Is it a SQLite file in a Compose volume, at {folders}? {_URL_IN_CONTAINER}")
         usage(
             "No database was found in this folder's settings, Compose files or SQLite files. Create the application's "
-            f".env or its database first, or {_USE_URL}."
+            f".env or its database first, or {_USE_URL}.{in_volume if folders else ''}"
         )
     chosen = unattended_choice(candidates, has_doubts=bool(discovery.doubts))
     is_only_one = all(each.rank is Rank.AUXILIARY for each in candidates[1:])
@@ -54,12 +63,45 @@ def choose_database(root: Path, tool: ProjectTool | None) -> Candidate:
     return chosen
 
 
+def _report_unreachable(root: Path, candidates: Sequence[Candidate]) -> None:
+    """Print the backup service if the project's only database is open to containers alone. Name any others."""
+    files = [file for file in backup_service.volume_files(root) if not is_auxiliary(str(file.path))]
+    servers = [
+        each for each in candidates if services_behind(root, each.file, each.url) and not is_auxiliary(each.origin)
+    ]
+    is_only_one = len(files) + len(servers) == 1 and all(each.rank is Rank.AUXILIARY for each in candidates)
+    if is_only_one and servers:
+        require_published_port(root, servers[0])
+    if is_only_one and files:
+        _refuse_volume_file(files[0])
+    for file in files:
+        warn(f"Also found: {file}, which needs a backup service. {_URL_IN_CONTAINER}")
+
+
 def require_published_port(root: Path, candidate: Candidate) -> None:
     if services := services_behind(root, candidate.file, candidate.url):
+        backup_service.print_for_postgresql(services[0], candidate.url)
         usage(
-            f"{candidate.origin} leads to the Compose service {services[0].name}, which has no single published port. "
-            'Add `ports: ["127.0.0.1:5432:5432"]` to the service and start it again, or run Matriarch in its network.'
+            f"Nothing is backed up yet: {candidate.origin} leads to the Compose service {services[0].name}, which has "
+            'no single published port. Add the service above, or publish `ports: ["127.0.0.1:5432:5432"]`, start the '
+            "database again and repeat this command."
         )
+
+
+def refuse_if_in_volume(root: Path, url: str) -> None:
+    """The file of `url` does not exist on this machine. Print the backup service if a Compose volume has it."""
+    named = backup_service.volume_files(root)
+    files = backup_service.volume_files(root, url) or [
+        file for file in named if file.path.name == sqlite_path(url).name
+    ]
+    if files:
+        _refuse_volume_file(files[0], Reason.DATABASE_NOT_FOUND)
+
+
+def _refuse_volume_file(file: backup_service.VolumeFile, reason: str = "Usage") -> NoReturn:
+    backup_service.print_for_sqlite(file)
+    message = f"Nothing is backed up yet: only a container can open {file}. Add the service above."
+    fail(Refused(message, reason=reason))
 
 
 def _ask(candidates: Sequence[Candidate]) -> Candidate:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import stat
 from collections.abc import Iterator
 from dataclasses import replace
@@ -30,7 +31,7 @@ from matriarch.cli.settings.sources.reference import (
 )
 from matriarch.cli.terminal import warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
-from matriarch.common.database_variables import find_settings, is_main_setting, names_other_engine
+from matriarch.common.database_variables import DatabaseSetting, find_settings, is_main_setting, names_other_engine
 from matriarch.common.errors import Refused
 from matriarch.common.prisma_project import find_project
 from matriarch.common.project_folders import project_folders
@@ -40,6 +41,7 @@ from matriarch.sql.url import parse_url
 _SQLITE_HEADER = b"SQLite format 3\0"
 _SMALLEST_PAGE = 512  # bytes
 _MAX_FILES = 2000  # in one folder
+_PLACEHOLDER = r"%\w+\.[\w.]+%"  # as in %kernel.project_dir%
 
 
 class Discovery:
@@ -149,6 +151,11 @@ class Discovery:
         file = reference.file
         if is_auxiliary(str(reference)) or self._is_partial(reference):
             return Rank.AUXILIARY
+        if self._lacks_name(reference):
+            # Any other description of that server knows better which database the application uses.
+            server = DatabaseChoice(locate(self._root, file, url)).identity.server
+            is_described = any(candidate.identity.server == server for candidate in self.candidates)
+            return Rank.AUXILIARY if is_described else Rank.POSSIBLE
         if file == Path("alembic.ini"):
             return Rank.CONVENTIONAL
         if file.name == "database.yml" and reference.key != os.environ.get("RAILS_ENV", "development"):
@@ -159,14 +166,20 @@ class Discovery:
             return Rank.AUXILIARY
         return Rank.CONFIGURED if self._is_own(file) else Rank.POSSIBLE
 
+    def _dotenv_setting(self, reference: Reference) -> DatabaseSetting | None:
+        if not is_dotenv(reference.file.name):
+            return None
+        settings = read_dotenv(self._root / reference.file, with_exported=False)
+        return next((each for each in settings if each.variable == reference.key), None)
+
+    def _lacks_name(self, reference: Reference) -> bool:
+        setting = self._dotenv_setting(reference)
+        return setting is not None and "host" in setting.names and "name" not in setting.names
+
     def _is_partial(self, reference: Reference) -> bool:
         """Pieces without a host often only feed a URL or a Compose service, which then has the whole address."""
-        file = reference.file
-        if not is_dotenv(file.name):
-            return False
-        settings = read_dotenv(self._root / file, with_exported=False)
-        setting = next(each for each in settings if each.variable == reference.key)
-        if "name" not in setting.names or "host" in setting.names or setting.url is None:
+        setting = self._dotenv_setting(reference)
+        if setting is None or "name" not in setting.names or "host" in setting.names or setting.url is None:
             return False
         name = DatabaseChoice(setting.url).identity.name
         return any(candidate.identity.name == name and candidate.rank < Rank.AUXILIARY for candidate in self.candidates)
@@ -177,12 +190,11 @@ class Discovery:
             str(reference),
             rank,
             reference,
-            is_guess=is_compose(reference.file.name),
+            is_guess=is_compose(reference.file.name) or self._lacks_name(reference),
         )
         if is_sqlite_url(url) and not (path := sqlite_path(candidate.url)).exists():
             # The application may start a relative path elsewhere, as Flask does in `instance`.
-            ending = "/" + os.path.relpath(path, application_folder(self._root, reference.file))
-            matches = [file for file in self._sqlite_files if f"/{file}".endswith(ending)]
+            matches = self._files_like(os.path.relpath(path, application_folder(self._root, reference.file)))
             if len(matches) == 1 and not is_auxiliary(str(matches[0])):
                 origin = f"a search for the file in {reference}"
                 candidate = Candidate(
@@ -191,6 +203,15 @@ class Discovery:
             elif rank is Rank.CONFIGURED:
                 candidate = replace(candidate, rank=Rank.POSSIBLE)
         self._add(candidate)
+
+    def _files_like(self, path: str) -> list[Path]:
+        """Return the SQLite files whose path ends like this one, in which a framework may replace placeholders."""
+        ending = re.sub(f"^(.*/)?{_PLACEHOLDER}/", "", path)  # That one stands for the project's folder.
+        parts = re.split(_PLACEHOLDER, ending)
+        pattern = re.compile("(.*/)?" + "[^/]*".join(map(re.escape, parts)))
+        matches = [file for file in self._sqlite_files if pattern.fullmatch(str(file))]
+        # Symfony's data_%kernel.environment%.db also matches the file of its tests.
+        return [file for file in matches if len(parts) == 1 or not is_auxiliary(str(file))]
 
     def _add_django(self, tool: ProjectTool) -> None:
         file = tool.folder / "manage.py"

@@ -20,7 +20,7 @@ from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.project import files
 from matriarch.cli.project.candidates import Candidate
-from matriarch.cli.project.choice import choose_database, require_published_port
+from matriarch.cli.project.choice import choose_database, refuse_if_in_volume, require_published_port
 from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
 from matriarch.cli.project.stale_database import record_other_databases
 from matriarch.cli.settings import stores
@@ -167,6 +167,7 @@ def _check_database(url: str, *, has_backups: bool) -> bool:
         return terminal.run(_check_server(Server.from_url(url), has_backups=has_backups))
     path = sqlite_path(url)
     if not path.is_file() and not has_backups:
+        refuse_if_in_volume(Path.cwd(), url)
         raise Refused(
             f"{path} does not exist, and no backup of it was found. Run your migrations first, or name another "
             "file with --url. To restore it, set the store that has its backups.",

@@ -16,6 +16,7 @@ from typing import Any
 
 from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice, Project
 from matriarch.common.errors import MatriarchError
+from matriarch.common.folder_owner import make_folder
 
 _ERRORS = (OSError, RuntimeError, ValueError, MatriarchError)  # RuntimeError: the user has no home directory
 
@@ -27,7 +28,7 @@ def state_folder() -> Path:
 def save(url: str, kind: str, document: Any) -> None:
     with contextlib.suppress(*_ERRORS):
         path = _path(url, kind)
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_folder(path.parent, 0o700)
         descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
         try:
             with os.fdopen(descriptor, "w") as file:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from matriarch.cli.settings.project import DatabaseChoice, Project
-from matriarch.cli.settings.sources.dotenv import read_values
+from matriarch.cli.settings.sources.dotenv import read_layers, read_values
 from matriarch.cli.standalone.migrate import Target
 from matriarch.cli.terminal import note, usage
+from matriarch.common.database_variables import find_settings
 from matriarch.common.errors import Refused
 from matriarch.common.prisma_project import package_folder
 from matriarch.migrations.database import Timeouts
@@ -23,6 +24,8 @@ from matriarch.migrations.source import Tool
 
 if TYPE_CHECKING:  # It loads the backup engines.
     from matriarch.migrations.other_tools.local_command import LocalCommand
+
+_NOT_PASSED_ON = ("BACKUP_", "PG")  # Matriarch's own secrets, and libpq's variables, which lead to the real server
 
 
 def choose_files(url: str, directory: Path | None, tool: Tool | None, placeholders: Sequence[str]) -> Target:
@@ -103,4 +106,22 @@ def _application_settings(url: str, folder: Path) -> ApplicationSettings:
         folders=folders,
         is_main_known=configured is not None,
         loaded_by_default=default_files | dict(os.environ),
+        passed_on=_variables_to_pass_on([folder / ".env", project.root / ".env"], files),
     )
+
+
+def _variables_to_pass_on(paths: Sequence[Path], all_files: Sequence[Mapping[str, str]]) -> dict[str, str]:
+    """Return the variables of `.env` for a tool that does not load the file, because a start script exports it."""
+    variables = {}
+    with contextlib.suppress(OSError, Refused):
+        for name, variable in read_layers(*paths).items():
+            # A tool that does load its files would prefer an exported value to that of `.env.local`.
+            is_overridden = any(file.get(name, variable.text) != variable.text for file in all_files)
+            if not (variable.problem or is_overridden or name.startswith(_NOT_PASSED_ON)):
+                variables[name] = variable.text
+    # The redirection exports the addresses that it knows. Any other would bring a real database into a rehearsal.
+    for setting in find_settings(variables):
+        for piece, name in setting.names.items():
+            if piece != "engine":
+                variables.pop(name, None)
+    return variables

@@ -184,7 +184,7 @@ class LocalCommand:
 
     def _copy_environment(self, url: str, hidden: Mapping[str, str] | None = None) -> dict[str, str]:
         # PGSERVICE or PGHOSTADDR would lead libpq back to the real server.
-        variables = _inherited_variables(without=(_KEY_VARIABLE, "PG"))
+        variables = {**self.settings.passed_on, **_inherited_variables(without=(_KEY_VARIABLE, "PG"))}
         variables |= hidden or {}
         variables |= self.settings.for_copy(url)
         variables |= self._standard_variables(url, is_copy=True)
@@ -196,7 +196,7 @@ class LocalCommand:
 
     def _deploy_environment(self, deploy: DeploySettings) -> dict[str, str]:
         url = deploy.url
-        variables = _inherited_variables(without=(_KEY_VARIABLE,))
+        variables = {**self.settings.passed_on, **_inherited_variables(without=(_KEY_VARIABLE,))}
         # The rehearsal had no PG* variables. The deploy may need those for the login, but none that choose a server.
         for name, value in list(variables.items()):
             is_unrehearsed_url = deploy.is_rehearsed and name.startswith("PG") and standard_url(value)

@@ -32,6 +32,7 @@ class ApplicationSettings:
     folders: Sequence[Path] = ()  # where a relative path may start
     is_main_known: bool = True  # whether DATABASE_URL or DATABASE_FROM names the application's database
     loaded_by_default: Mapping[str, str] = field(default_factory=dict, repr=False)  # exported, `.env` and `.env.local`
+    passed_on: Mapping[str, str] = field(default_factory=dict, repr=False)  # from `.env`, as a start script exports it
 
     def value(self, name: str) -> str | None:
         return next((source[name] for source in self.sources if source.get(name)), None)

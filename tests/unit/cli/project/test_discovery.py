@@ -23,6 +23,7 @@ from tests.unit.cli.project.support import json_output, run
 SQLITE = None  # as a file's content
 SHOP = "postgresql://app:0123@localhost:5433/shop"
 PIECES = "DB_HOST=localhost\nDB_PORT=5433\nDB_NAME=shop\nDB_USER=app\nDB_PASSWORD=0123\n"
+WITHOUT_NAME = "POSTGRES_HOST=localhost\nPOSTGRES_PORT=5433\nPOSTGRES_USER=app\nPOSTGRES_PASSWORD=0123\n"
 UNPUBLISHED = """
 services:
   metrics:
@@ -101,6 +102,8 @@ def current_file():
         ({"compose.yaml": COMPOSE, "app.env": "DSN=postgresql://app:0123@db:5432/shop"}, "app.env:DSN"),
         ({"compose.yaml": "services: [", ".env": PIECES, "cities.db": SQLITE}, ".env:DB_NAME"),
         ({"config/database.yml": RAILS, ".env": "SHOP_PASSWORD=0123"}, "config/database.yml:development"),
+        ({"compose.yaml": COMPOSE + "    container_name: pg", ".env": "DSN=postgresql://app:0123@pg/shop"}, ".env:DSN"),
+        ({"compose.yaml": COMPOSE, ".env": WITHOUT_NAME}, "compose.yaml:db"),
         ({"config/dev.exs": ECTO}, "config/dev.exs:Shop.Repo"),
         ({"api/alembic.ini": f"[alembic]\nsqlalchemy.url = {SHOP}"}, "api/alembic.ini"),
     ],
@@ -118,11 +121,37 @@ def test_a_server_is_found_and_its_setting_can_be_followed(files, source):
         {"instance/test.db": SQLITE, "node_modules/x/a.db": SQLITE, "notes.db": "x" * 512},
         {".env": "SQLALCHEMY_DATABASE_URI=sqlite:///app.db", "other.db": SQLITE},
         {".env": "DATABASE_URL=instance/app.db", "other.db": SQLITE},
+        {".env": 'DATABASE_URL="sqlite:///%kernel.project_dir%/instance/app.db"', "other.db": SQLITE},
+        {
+            ".env": "DATABASE_URL=sqlite:///%kernel.project_dir%/instance/%kernel.environment%.db",
+            "instance/test.db": SQLITE,
+        },
     ],
 )
 def test_a_sqlite_file_is_found(files):
     write({"instance/app.db": SQLITE, **files})
     assert choose().url == f"file:{Path.cwd()}/instance/app.db"
+
+
+def test_a_database_without_a_name_is_named_after_its_user():
+    write({".env": WITHOUT_NAME})
+    assert choose().is_guess
+    write({"matriarch.env": f"DATABASE_FROM={choose().reference}"})
+    assert Project.find().database(None).url == "postgresql://app:0123@localhost:5433/app"
+
+
+def test_later_commands_find_the_file_behind_a_placeholder():
+    write({"var/app.db": SQLITE, ".env": 'DATABASE_URL="sqlite:///%kernel.project_dir%/var/app.db"'})
+    run("init")
+    run("backup")
+    assert len(json_output("backups")["backups"]) == 2
+
+
+def test_a_tool_gets_the_rest_of_env_but_no_address_or_secret_of_backups():
+    unsafe = "LEGACY_URL=postgresql://db/legacy\nPGPASSWORD=a\nBACKUP_S3_SECRET_KEY=b\nMODE=a\n"
+    write({".env": f"{PIECES}DB_TYPE=postgres\nFEATURE=on\n{unsafe}", ".env.local": "MODE=b", "alembic.ini": ""})
+    command = choose_command(SHOP, None, None, (), Timeouts())
+    assert command.settings.passed_on == {"DB_TYPE": "postgres", "FEATURE": "on"}
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")

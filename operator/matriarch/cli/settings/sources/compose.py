@@ -1,4 +1,7 @@
-"""Read the PostgreSQL services of a Compose file, and the addresses at which this machine reaches them."""
+"""Read the services of a Compose file, and the addresses at which this machine reaches its PostgreSQL servers.
+
+Compose itself merges the files where it is installed. Otherwise, only the file and its override file are read.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.cli.settings.env_file import decode
+from matriarch.cli.settings.sources.compose_program import ask_compose, with_overrides
 from matriarch.cli.settings.sources.documents import as_list, as_mapping, parse_yaml
 from matriarch.cli.settings.sources.dotenv import read_content, read_values
 from matriarch.common.database_variables import Piece, postgresql_url
@@ -19,6 +23,7 @@ _IMAGE = re.compile(r"(.*/)?(postgres(ql)?|postgis|pgvector|timescaledb(-ha)?|pa
 # $$, $NAME, ${NAME}, ${NAME:-default}, ${NAME:+replacement} and ${NAME:?error}
 _REFERENCE = re.compile(r"\$(?:\$|(?P<bare>\w+)|\{(?P<name>\w+)(?::?(?P<sign>[-?+])(?P<text>(?:\$\{.*?\}|[^}])*))?\})")
 _PORT = re.compile(r"(?:(?P<host>.*):)?(?P<published>\d+):(?P<target>\d+)(?:/tcp)?")
+_NAMED_VOLUME = re.compile(r"(?P<source>\w[\w.-]*):(?P<target>/[^:]*)(?::.*)?")
 _ONE_INTERFACE = re.compile(r"[1-9][\d.]+")  # an IPv4 address other than 0.0.0.0
 
 
@@ -27,33 +32,90 @@ class PostgresService:
     name: str
     address: str | None  # HOST:PORT, or None if the service publishes no fixed port
     login: Mapping[Piece, str] = field(repr=False)
+    file: Path
+    host_names: frozenset[str]  # by which other services reach it
+    inner_port: str
+    networks: tuple[str, ...]
 
     @property
     def url(self) -> str:
         return postgresql_url({**self.login, "host": self.address or self.name})
 
 
+@dataclass(frozen=True, slots=True)
+class Service:
+    name: str
+    environment: Mapping[str, str] = field(repr=False)
+    volumes: Mapping[str, str]  # the named volume at each mount point
+    working_dir: str = ""
+    postgres: PostgresService | None = None
+
+
 def is_compose(name: str) -> bool:
     return bool(_FILE.fullmatch(name)) and not re.search("override|example|sample", name)
 
 
+def compose_files(folder: Path) -> list[Path]:
+    """Return the folder's Compose files other than those for tests. The shortest name is usually the main one."""
+    files = [path for path in folder.glob("*compose*") if is_compose(path.name) and "test" not in path.name]
+    return sorted(files, key=lambda path: (len(path.name), path))
+
+
 def read_services(path: Path) -> list[PostgresService]:
-    """Read the file together with its override file. Raises OSError and Refused."""
+    """Raises OSError and Refused."""
+    return [service.postgres for service in read_stack(path) if service.postgres]
+
+
+def read_stack(path: Path) -> list[Service]:
+    """Raises OSError and Refused."""
     variables = read_values(path.with_name(".env")) | dict(os.environ)
+    if complete := ask_compose(path, variables):
+        documents = [complete]
+    else:
+        documents = [parse_yaml(decode(read_content(file)), file) for file in with_overrides(path)]
     merged: dict[str, dict[str, Any]] = {}
-    for file in (path, path.with_suffix(".override.yml"), path.with_suffix(".override.yaml")):
-        document = parse_yaml(decode(read_content(file)), file)
+    for document in documents:
         for name, content in as_mapping(document.get("services")).items():
             service = as_mapping(content)
             earlier = merged.get(name, {})
-            environment = earlier.get("environment", {}) | _environment(service, file.parent, variables)
-            environment |= _from_secrets(environment, as_mapping(document.get("secrets")), file.parent)
+            environment = earlier.get("environment", {}) | _environment(service, path.parent, variables)
+            environment |= _from_secrets(environment, as_mapping(document.get("secrets")), path.parent)
             merged[name] = {**earlier, **service, "environment": environment}
     return [
-        PostgresService(name, _published_address(service, variables), _login(service["environment"]))
+        Service(
+            name=name,
+            environment=service["environment"],
+            volumes=_named_volumes(service, variables),
+            working_dir=_interpolate(service.get("working_dir", ""), variables),
+            postgres=_postgres(name, service, path, variables) if _runs_postgresql(service, variables) else None,
+        )
         for name, service in merged.items()
-        if _runs_postgresql(service, variables)
     ]
+
+
+def _postgres(name: str, service: Mapping[str, Any], file: Path, variables: Mapping[str, str]) -> PostgresService:
+    networks = service.get("networks")
+    other_names = [service.get("container_name"), service.get("hostname")]
+    for network in as_mapping(networks).values():
+        other_names += as_list(as_mapping(network).get("aliases"))
+    return PostgresService(
+        name=name,
+        address=_published_address(service, variables),
+        login=_login(service["environment"]),
+        file=file,
+        host_names=frozenset({name, *(_interpolate(other, variables) for other in other_names if other)}),
+        inner_port=_inner_port(service),
+        networks=tuple(map(str, as_mapping(networks) or as_list(networks))),
+    )
+
+
+def _named_volumes(service: Mapping[str, Any], variables: Mapping[str, str]) -> dict[str, str]:
+    volumes = {}
+    for entry in as_list(service.get("volumes")):
+        text = f"{entry.get('source', '')}:{entry.get('target', '')}" if isinstance(entry, dict) else entry
+        if mount := _NAMED_VOLUME.fullmatch(_interpolate(text, variables)):
+            volumes[mount["target"]] = mount["source"]
+    return volumes
 
 
 def _runs_postgresql(service: Mapping[str, Any], variables: Mapping[str, str]) -> bool:
@@ -107,8 +169,12 @@ def _login(environment: Mapping[str, str]) -> dict[Piece, str]:
     }
 
 
+def _inner_port(service: Mapping[str, Any]) -> str:
+    return str(service["environment"].get("PGPORT") or "5432")
+
+
 def _published_address(service: Mapping[str, Any], variables: Mapping[str, str]) -> str | None:
-    inner_port = service["environment"].get("PGPORT") or "5432"
+    inner_port = _inner_port(service)
     if service.get("network_mode") == "host":
         return f"localhost:{inner_port}"
     addresses = {}

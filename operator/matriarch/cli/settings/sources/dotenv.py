@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from matriarch.cli.settings.env_file import Variable, read_variables
-from matriarch.common.database_variables import DatabaseSetting, find_settings
+from matriarch.common.database_variables import DatabaseSetting, find_settings, postgresql_url
 
 MAX_FILE_BYTES = 1 << 20
 _DOTENV = re.compile(r"\.env([.-].+)?|.+\.env|\.envrc|\.flaskenv|\.dev\.vars")
@@ -55,4 +57,14 @@ def read_dotenv(path: Path, *, with_exported: bool) -> list[DatabaseSetting]:
             continue
         if not any(variables[name].problem for name in names):
             settings.append(setting)
-    return settings
+    if any(setting.url for setting in settings):
+        return settings
+    return [_named_after_user(setting, values) for setting in settings]
+
+
+def _named_after_user(setting: DatabaseSetting, values: Mapping[str, str]) -> DatabaseSetting:
+    """Without a name, PostgreSQL's image and libpq both take the user's."""
+    if setting.names.get("user") not in ("POSTGRES_USER", "PGUSER") or "host" not in setting.names:
+        return setting
+    pieces = {piece: values[name].strip() for piece, name in setting.names.items()}
+    return replace(setting, url=postgresql_url({**pieces, "name": pieces["user"]}))

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from matriarch.cli.settings.env_file import decode
 from matriarch.cli.settings.sources import frameworks
-from matriarch.cli.settings.sources.compose import PostgresService, is_compose, read_services
+from matriarch.cli.settings.sources.compose import PostgresService, compose_files, is_compose, read_services
 from matriarch.cli.settings.sources.django import ask_django
 from matriarch.cli.settings.sources.dotenv import is_dotenv, read_content, read_dotenv, read_values
 from matriarch.cli.settings.variables import bad_value, quoted
@@ -136,16 +136,15 @@ def services_behind(root: Path, file: Path, url: str) -> list[PostgresService]:
     parts = _PLAIN_HOST.fullmatch(url)
     if parts is None or parts["host"] == "localhost":
         return []
-    services = [service for service in _services_near(root, file) if service.name == parts["host"]]
+    services = [service for service in _services_near(root, file) if parts["host"] in service.host_names]
     return services if services and not is_known_host(parts["host"]) else []
 
 
 def _services_near(root: Path, file: Path) -> Iterator[PostgresService]:
     for folder in file.parents:
-        for path in (root / folder).glob("*compose*"):
-            if is_compose(path.name) and "test" not in path.name:
-                with contextlib.suppress(OSError, Refused):
-                    yield from read_services(path)
+        for path in compose_files(root / folder):
+            with contextlib.suppress(OSError, Refused):
+                yield from read_services(path)
 
 
 def is_known_host(name: str) -> bool:
