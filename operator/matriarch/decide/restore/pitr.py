@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Literal
 
+from matriarch.common.reasons import Reason
 from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, leads, reach, timeline_at, timeline_starts
 from matriarch.decide.restore.segment_ranges import SegmentRanges
 from matriarch.decide.restore.wal_gaps import SETTLED_AFTER
@@ -89,8 +90,13 @@ class Archive:
 
         That file may describe the target timeline, or PostgreSQL may request it on the way there. PostgreSQL requests
         no history file from before the backup's timeline, because the later files include their content.
+
+        The backup's own history may be older than its key. The fetcher then lets PostgreSQL use the copy in the backup.
         """
-        return next((cause for timeline, cause in sorted(self.unread.items()) if timeline >= base.timeline), None)
+        for timeline, cause in sorted(self.unread.items()):
+            if timeline > base.timeline or (timeline == base.timeline and cause.reason != Reason.WRONG_KEY):
+                return cause
+        return None
 
 
 @dataclass(frozen=True, slots=True)

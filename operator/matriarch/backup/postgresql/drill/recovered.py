@@ -102,7 +102,14 @@ class PlanFetcher(Fetcher):
         system = int(plan.opened.body.origin.system_identifier)
         parallel = min(ahead, 4)
         open_wal = partial(source.open_wal, system, outage=_STORE_OUTAGE, connections=parallel + 2)
-        super().__init__(open_wal, lambda: system, place.spool, prefetch=ahead * SEGMENT_SIZE, parallel=parallel)
+        super().__init__(
+            open_wal,
+            lambda: system,
+            place.spool,
+            prefetch=ahead * SEGMENT_SIZE,
+            parallel=parallel,
+            pg_wal=place.data / "pg_wal",
+        )
         self.failures: list[FetchResult] = []
         self._tracker = source.tracker
         self._server = place

@@ -23,6 +23,7 @@ from matriarch.backup.postgresql.wal_archive.names import WalName, following, pa
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.backoff import backoffs
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 log = logging.getLogger(__name__)
@@ -48,7 +49,7 @@ class Fetcher:
     """The WAL fetcher of one recovery. The spool holds at most `prefetch` bytes.
 
     `open_repository` is called in a thread at the first request. `own_system` is called at every request, and raises if
-    the archive no longer belongs to the local data directory.
+    the archive no longer belongs to the local data directory. `pg_wal` is the WAL directory of the recovering server.
     """
 
     def __init__(
@@ -60,7 +61,9 @@ class Fetcher:
         prefetch: int,
         parallel: int = 4,
         patience: float = OUTAGE_TIMEOUT,
+        pg_wal: Path | None = None,
     ) -> None:
+        self._pg_wal = pg_wal
         self._open_repository = open_repository
         self._own_system = own_system
         self._spool = spool
@@ -89,6 +92,8 @@ class Fetcher:
                 await asyncio.sleep(pause)
                 continue
             except (Refused, Corrupt) as error:
+                if error.reason == Reason.WRONG_KEY and await self._in_thread(lambda: self._is_local_history(name)):
+                    return FetchResult("missing", f"{name} needs a key that was replaced, but pg_wal has a copy")
                 log.error("%s: %s", name, error)
                 return FetchResult("no", str(error), error.reason)
             if not is_spooled:
@@ -96,6 +101,10 @@ class Fetcher:
             if name.kind == "segment":
                 await self._start_prefetch(name)
             return FetchResult("ok", str(self._spool / name.text))
+
+    def _is_local_history(self, name: WalName) -> bool:
+        """A backup contains its timeline's history file. PostgreSQL reads that copy if the archive has none."""
+        return name.kind == "history" and self._pg_wal is not None and (self._pg_wal / name.text).is_file()
 
     async def _get(self, name: WalName) -> bool:
         """Ensure that the file is in the spool. Return False if the archive does not have it."""

@@ -80,6 +80,7 @@ class Keyring:
         with self._lock:
             if (cached := self._opened_keys.get(dek_id)) is not None:
                 return cached
+            self._renew()  # A replica wraps nothing, but compares files that the primary wrote with a new key.
         all_slots = list(slots)
         all_slots += added_slots(dek_id, all_slots, self._keys, read, list_folder)
         dek = open_slots(dek_id, all_slots, self._keys, what="The WAL")

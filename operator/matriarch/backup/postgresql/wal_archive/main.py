@@ -15,6 +15,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive.archiver import Archiver
@@ -149,7 +150,8 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
             leads=config.leads,
             patience=config.patience,
         )
-    fetcher = (ArchiveFollower if config.mode == "follow" else Fetcher)(
+    new_fetcher = ArchiveFollower if config.mode == "follow" else partial(Fetcher, pg_wal=Path(config.pgdata, "pg_wal"))
+    fetcher = new_fetcher(
         lambda: open_wal_repository(config, folder.own_system(), stop, keys),
         folder.own_system,
         Path(config.spool),

@@ -65,7 +65,7 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         uid=uid,
     )
     contents = restorable(store, keys, listing=snapshot.listing, backups=snapshot.backups)
-    contents = _without_locked_bases(contents, max(snapshot.listing.segments.timelines, default=1))
+    contents = _without_locked_bases(contents)
     action = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
     if task.delete and snapshot.plan.frozen is None:
         expire_records(store, snapshot.known)
@@ -79,22 +79,13 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
     )
 
 
-def _without_locked_bases(contents: Restorable, newest_timeline: int) -> Restorable:
-    """Leave out the base backups whose recovery would stop at a history file that needs a replaced key.
-
-    That includes backups with the new key, until a new timeline begins. See `Archive.history_error`.
-    """
+def _without_locked_bases(contents: Restorable) -> Restorable:
+    """Leave out the base backups whose recovery would stop at a later history file that needs another key."""
     bases = [base_of(backup.manifest.body) for backup in contents.backups if backup.id in contents.good]
-    usable = frozenset(base.id for base in bases if base.timeline > contents.locked_timeline)
+    usable = frozenset(base.id for base in bases if base.timeline >= contents.locked_timeline)
     if usable or not bases:
         return replace(contents, good=usable)
-    if newest_timeline > contents.locked_timeline:
-        cause = f"no backup leads to timeline {newest_timeline}."
-    else:
-        cause = (
-            f"{history_file(contents.locked_timeline)} needs a key that was replaced. First run `matriarch keys "
-            "rotate` with that key, or switch over to start a new timeline."
-        )
+    cause = f"{history_file(contents.locked_timeline)} needs another key."
     gap = WalGap(since=max(base.finished for base in bases), until=None, lacking=cause)
     return replace(contents, good=usable, gaps=(gap,))
 

@@ -198,9 +198,11 @@ def restorable(
         system = system or int(physical[0].manifest.body.origin.system_identifier)
         recoverable = replace(recoverable, reaches=_end_at_commits(recoverable.reaches, store, listing, keys, system))
     usable = [base for base in bases if base.id in (good if keys else intact)]  # finding a gap needs no key
+    locked = {timeline for timeline, error in unread.items() if error.reason == Reason.WRONG_KEY}
+    for timeline in locked.intersection(base.timeline for base in usable):
+        del reason[timeline]  # The backup has its own copy of that history.
     gaps = find_gaps(usable, segments.without(useless), lines, store.now(), reason)
-    locked = max((timeline for timeline, error in unread.items() if error.reason == Reason.WRONG_KEY), default=0)
-    return Restorable(recoverable, good, len(segments), tuple(listing.strange), backups, gaps, locked)
+    return Restorable(recoverable, good, len(segments), tuple(listing.strange), backups, gaps, max(locked, default=0))
 
 
 def _end_at_commits(

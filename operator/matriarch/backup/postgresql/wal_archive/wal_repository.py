@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import hmac
 import json
+import logging
 import re
 from collections.abc import Callable, Iterator, Sequence
 from itertools import takewhile
@@ -36,6 +37,8 @@ from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex, id_in_
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import ObjectExists, Store, read_head
+
+log = logging.getLogger(__name__)
 
 _HEADER_READ_BYTES = 1 << 20  # Bytes to read, enough for any header and its slots.
 
@@ -133,7 +136,13 @@ class WalRepository:
             stored = self._store.get(key)
             return None if stored is None else objects.expand(name, stored) == data
         peeked = objects.peek(name, read_head(self._store, key, _HEADER_READ_BYTES))
-        dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get, self._store.list)
+        try:
+            dek = self._keys.open(peeked.header.dek_id, peeked.slots, self._store.get, self._store.list)
+        except Refused as error:
+            if error.reason == StoreReason.WRONG_KEY and self._has_size_of(peeked, size, data):
+                log.warning("%s is stored with a key that was replaced, so only its size was compared", name)
+                return True
+            raise
         claimed = objects.authenticate_header(name, peeked.header, dek, self._system)
         if size != peeked.size:
             raise Corrupt(
@@ -142,6 +151,11 @@ class WalRepository:
                 reason=StoreReason.OBJECT_CORRUPT,
             )
         return hmac.compare_digest(objects.digest(dek, data), claimed)
+
+    def _has_size_of(self, head: objects.ObjectHead, stored_size: int, data: bytes | bytearray) -> bool:
+        """Compare a file whose key is gone. Refusing it would stop all later WAL, until the volume is full."""
+        packed_size = len(objects.compress(data, self._level))
+        return stored_size == head.size and int(head.header.context["packed"]) == packed_size
 
     def get(self, name: WalName) -> bytes | None:
         """Return the verified content of a file, or None if it is not in the archive.

@@ -450,8 +450,9 @@ async def test_nothing_is_fetched_for_replaced_data_directory(tmp_path: Path) ->
     assert (found.word, "instead of" in found.text) == ("no", True)
 
 
-async def test_archiving_continues_with_new_key_if_old_key_is_available(tmp_path: Path) -> None:
-    """After a failover, each archiver compares the timeline history, which may be encrypted with an older key."""
+@pytest.mark.parametrize("old_keys", [(KEY,), ()], ids=["old key kept", "old key replaced"])
+async def test_archiving_continues_with_a_new_key(tmp_path: Path, old_keys: tuple[Kek, ...]) -> None:
+    """A new process compares the timeline history and the unacknowledged segments, which may have an older key."""
     new = Kek.generate()
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
@@ -459,15 +460,23 @@ async def test_archiving_continues_with_new_key_if_old_key_is_available(tmp_path
     first = data.finish(2, 1)
     second = data.finish(2, 2)
     for name in (history, first):
-        wal_repository(store).put(name, (data.wal / name.text).read_bytes())
+        wal_repository(store, level=-5).put(name, (data.wal / name.text).read_bytes())
     data.acknowledge(history)
-    async with running(data, store, keys=(new,), patience=0.5) as archiver:
-        assert await push(archiver, data, second) == "no"
-        assert archiver.report().reason == "WrongKey"
-    async with running(data, store, keys=(new, KEY)) as archiver:
+    async with running(data, store, keys=(new, *old_keys), patience=5) as archiver:
         assert [await push(archiver, data, name) for name in (first, second)] == ["ok", "ok"]
         assert archiver.report().error == ""
     assert wal_repository(store, keys=(new,)).get(second) == (data.wal / second.text).read_bytes()
+    assert wal_repository(store).get(history) == (data.wal / history.text).read_bytes()
+
+
+async def test_other_content_under_an_unknown_key_is_not_acknowledged(tmp_path: Path) -> None:
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    history = data.write("00000003.history", b"1\t0/1000000\tpromoted\n")
+    wal_repository(store).put(history, b"1\t0/1000000\tpromoted\n2\t0/2000000\tpromoted\n")
+    async with running(data, store, keys=(Kek.generate(),), patience=0.5) as archiver:
+        assert await push(archiver, data, history) == "no"
+        assert archiver.report().reason == "WrongKey"
 
 
 @pytest.mark.parametrize("can_allocate", [True, False], ids=["Linux", "macOS"])
