@@ -125,3 +125,62 @@ def test_every_column_with_a_value_of_a_deleted_row_is_named(table, value):
     result = check(schema, f"DELETE FROM {table}", is_strict=True)
     assert result.repeated_in == ("mail.email", "person.email")
     assert "mail.email" in result.summary()
+
+
+NUMBERS = "WITH RECURSIVE n (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n LIMIT 200)"
+CLUB = f"""
+CREATE TABLE member (id INTEGER PRIMARY KEY, email, role);
+INSERT INTO member {NUMBERS} SELECT id, 'person' || id || '@real.test', iif(id < 20, 'coach', NULL) FROM n;
+CREATE TABLE login_history AS {NUMBERS} SELECT 'visitor' || id || '@real.test' AS email FROM n LIMIT 50;
+"""
+SCRUB_MEMBERS = "UPDATE member SET email = 'user' || id || '@example.com'"
+SENT_MAIL = "CREATE TABLE sent_mail AS SELECT * FROM login_history;"
+STAFF = "UPDATE member SET email = 'staff' || id || '@club.test' WHERE role = 'coach';"
+
+
+@pytest.mark.parametrize(
+    ("schema", "script", "column"),
+    [
+        ("", f"{SCRUB_MEMBERS} WHERE role <> 'admin'", "member.email"),
+        ("", f"{SCRUB_MEMBERS} WHERE id > 40", "member.email"),
+        ("", f"{SCRUB_MEMBERS} WHERE role = 'mistyped'", "member.email"),
+        (STAFF, f"{SCRUB_MEMBERS} WHERE role <> 'admin'", "member.email"),
+        (SENT_MAIL, f"{SCRUB_MEMBERS}; DELETE FROM login_history", "sent_mail.email"),
+    ],
+)
+def test_strict_scrub_fails_on_missed_addresses(schema, script, column):
+    with pytest.raises(Refused, match=column) as failure:
+        check(CLUB + schema, script, is_strict=True)
+    assert failure.value.reason == "VerificationFailed"
+    assert "real.test" not in str(failure.value)
+    assert column in str(check(CLUB + schema, script, is_strict=True, allowed_columns=[column]))
+    assert column in str(check(CLUB + schema, script))
+
+
+@pytest.mark.parametrize(
+    ("schema", "script"),
+    [
+        pytest.param("", f"{SCRUB_MEMBERS} WHERE id > 8", id="a few administrators"),
+        pytest.param(STAFF, f"{SCRUB_MEMBERS} WHERE role IS NULL", id="staff with their own domain"),
+        pytest.param(SCRUB_MEMBERS, SCRUB_MEMBERS, id="a source that is already scrubbed"),
+        pytest.param(
+            f"{STAFF} INSERT INTO login_history SELECT email FROM member;",
+            f"{SCRUB_MEMBERS} WHERE role IS NULL; DELETE FROM login_history",
+            id="a log of the staff's logins",
+        ),
+        pytest.param(
+            f"CREATE TABLE setting AS {NUMBERS} SELECT id, 'https://shop.test/page/' || id AS value FROM n;",
+            "UPDATE setting SET value = '' WHERE id = 7",
+            id="one secret among settings",
+        ),
+        pytest.param(
+            "CREATE TABLE sender AS SELECT * FROM login_history LIMIT 2;",
+            "DELETE FROM login_history",
+            id="the site's own addresses in a log",
+        ),
+    ],
+)
+def test_strict_scrub_accepts_values_that_are_meant_to_stay(schema, script):
+    result = check(CLUB + schema, script, is_strict=True)
+    assert result.remaining_in == ()
+    assert result.unchanged or result.repeated_in

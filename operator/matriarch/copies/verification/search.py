@@ -1,7 +1,7 @@
 """Compare the samples from before and after a scrub, and record where the missing values still occur. Pure.
 
 A value counts as removed only if its own column no longer has it. Rows that the script leaves on purpose, such as the
-accounts of staff, are therefore only counted.
+accounts of staff, are therefore counted separately.
 """
 
 from __future__ import annotations
@@ -103,11 +103,22 @@ class Search:
 
     def unchanged(self) -> Iterator[UnchangedValues]:
         """After all tables were scanned, yield each scrubbed column that still has some of its sampled fields."""
-        for name, unseen in sorted(self._unseen.items()):
+        for name in self.partly_scrubbed():
             sampled = self.before.fields[name].total()
+            yield UnchangedValues(str(name), sampled - self._unseen[name].total(), sampled)
+
+    def partly_scrubbed(self) -> Iterator[ColumnName]:
+        for name, unseen in sorted(self._unseen.items()):
             changed = unseen.total()
-            if changed < sampled and (changed or name in self._assigned):
-                yield UnchangedValues(str(name), sampled - changed, sampled)
+            if changed < self.before.fields[name].total() and (changed or name in self._assigned):
+                yield name
+
+    def addresses(self, name: ColumnName) -> tuple[set[str], set[str]]:
+        """Return a column's sampled fields that are email addresses: those that it kept, and those that it lost."""
+        fields = {value for value in self.before.values[name] if value.is_whole_field}
+        kept = {value.address for value in fields - self._missing[name] if value.address}
+        lost = {value.address for value in fields & self._missing[name] if value.address}
+        return kept, lost
 
     def removed(self) -> Iterator[tuple[ColumnName, Value, set[ColumnName]]]:
         """After all tables were scanned, yield each removed value with its column, and the columns that have it now."""

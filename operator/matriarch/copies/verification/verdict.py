@@ -14,6 +14,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.copies.script import ScrubScript, looks_like_log
+from matriarch.copies.verification.addresses import count_repeated, count_skipped
 from matriarch.copies.verification.search import ColumnName, Search, UnchangedValues
 
 
@@ -82,13 +83,16 @@ class Evidence:
         allowed = {*policy.allowed_columns, *(name.removeprefix("public.") for name in policy.allowed_columns)}
         warnings = self._possibly_intended(check.unchanged, repeats, allowed)
         reported = sorted(column for column in remainders if str(column) not in allowed)
-        if not reported:
+        problems = []
+        if columns := ", ".join(remainders[column].describe(column) for column in reported):
+            problems.append(f"Values that {self.script.file} replaced remain in {columns}.")
+        missed = self._missed_addresses(repeats)
+        if counts := [f"{column} ({missed[column]})" for column in sorted(missed) if str(column) not in allowed]:
+            problems.append(f"Sampled email addresses of the source remain in {', '.join(counts)}.")
+        if not problems:
             return check, warnings
-        columns = ", ".join(remainders[column].describe(column) for column in reported)
-        problem = (
-            f"Values that {self.script.file} replaced remain in {columns}. Scrub these columns in the script too, or "
-            "accept one with --allow-remaining TABLE.COLUMN."
-        )
+        advice = "Scrub these columns in the script too, or accept one with --allow-remaining TABLE.COLUMN."
+        problem = " ".join([*problems, advice])
         if policy.is_strict or any(remainders[column].triggers for column in reported):
             findings = " ".join([problem, *warnings])
             raise Refused(
@@ -100,7 +104,7 @@ class Evidence:
     def _possibly_intended(
         self, unchanged: Sequence[UnchangedValues], repeats: dict[ColumnName, _Remainder], allowed: Collection[str]
     ) -> list[str]:
-        """Return the warnings that never fail a copy, because a correct script can cause them."""
+        """Return the warnings that a correct script can cause too."""
         warnings = []
         if counts := [str(values) for values in unchanged if values.column not in allowed]:
             warnings.append(
@@ -113,6 +117,34 @@ class Evidence:
                 "or accept one with --allow-remaining TABLE.COLUMN."
             )
         return warnings
+
+    def _missed_addresses(self, repeats: Collection[ColumnName]) -> dict[ColumnName, int]:
+        """Count the addresses in skipped rows and in `repeats`, where there are too many to be intended."""
+        search = self.search
+        script = " ".join(statement.text for statement in self.script.statements).casefold()
+        missed = {}
+        for column, addresses in self._addresses_of_deleted_rows().items():
+            if column in repeats:
+                missed[column] = count_repeated(addresses, script)
+        for column in search.partly_scrubbed():
+            kept, replaced = search.addresses(column)
+            missed[column] = count_skipped(kept, replaced, search.before.fields[column].total(), script)
+        return {column: count for column, count in missed.items() if count}
+
+    def _addresses_of_deleted_rows(self) -> dict[ColumnName, set[str]]:
+        """Return them by the column that has them now, unless their owner's own row is meant to stay."""
+        named_tables = self.script.names()
+        scrubbed = set(self.search.partly_scrubbed())
+        found: defaultdict[ColumnName, set[str]] = defaultdict(set)
+        for origin, value, locations in self.search.removed():
+            table = self.search.before.tables[origin.table]
+            # A log that the copy has emptied by itself may repeat any table.
+            if value.address is None or table.name not in named_tables:
+                continue
+            if not any(location in scrubbed or location.table in table.parents for location in locations):
+                for location in locations:
+                    found[location].add(value.address)
+        return found
 
     def _other_matches(self, remainders: Collection[ColumnName]) -> dict[ColumnName, _Remainder]:
         matches: defaultdict[ColumnName, _Remainder] = defaultdict(_Remainder)
