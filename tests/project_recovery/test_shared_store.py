@@ -171,6 +171,28 @@ def test_a_moved_folder_keeps_its_backups(projects, tmp_path):
     assert stored_ids() == [newest, of_blog]
 
 
+def test_a_missing_file_is_filled_from_another_project_only_by_name(tmp_path):
+    projects = Projects(tmp_path / "first", tmp_path / "store", None)
+    projects.create("shop")
+    of_shop = json_output("backup")["id"]
+    projects.enter("blog")
+    for flag in ("--yes", "--dry-run"):
+        assert "[BackupAmbiguous]" in run("restore", flag, code=2).output
+    assert not Path("app.db").exists()
+    run("restore", "--backup", of_shop)
+    assert projects.owner("blog", "shop") == "shop"
+
+
+def test_a_restore_from_a_vacant_path_names_that_path(tmp_path):
+    projects = Projects(tmp_path / "first", tmp_path / "store", None)
+    projects.create("shop")
+    run("backup")
+    projects.drop("shop")
+    projects.enter("renamed")
+    assert str(tmp_path / "first/shop/app.db") in run("restore").stderr
+    assert projects.owner("renamed", "shop") == "shop"
+
+
 def test_an_old_key_does_not_select_an_old_backup(projects):
     projects.create("shop")
     run("init")

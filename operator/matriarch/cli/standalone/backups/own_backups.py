@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice
+from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice, Project
 from matriarch.cli.standalone.backups.own_folder import is_restored_file
 from matriarch.common.bookkeeping_tables import is_bookkeeping
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
@@ -188,6 +188,25 @@ def own_backups(subject: Subject, keys: tuple[Kek, ...], *, may_open: bool = Tru
     if isinstance(subject, Path):
         return FileBackups(subject, keys, may_open=may_open)
     return ServerBackups(subject, keys)
+
+
+def check_other_file(backup: Manifest, path: Path, store: Store) -> list[str]:
+    """Check the newest backup before it fills a project's missing file. Return warnings.
+
+    A missing file has no tables to compare, so a backup of another path may be its own, from a lost machine, or another
+    project's. Raises Refused (BackupAmbiguous) if that other file is still there.
+    """
+    source = Path(_path_of(backup))
+    is_private = f"/{PRIVATE_FOLDER}/backups" in store.address
+    if is_private or source.is_relative_to(Project.find().root.resolve()) or source == path.resolve():
+        return []
+    finding = f"{path} has no backup of its own. The newest that fits, {backup.body.name}, is of {source}"
+    if source.exists() and not (path.exists() and source.samefile(path)):
+        raise Refused(
+            f"{finding}, which still exists. To fill this file with a copy of it, add --backup {backup.body.name}.",
+            reason=Reason.BACKUP_AMBIGUOUS,
+        )
+    return [f"{finding}. Check that this was the same application's database."]
 
 
 def _path_of(manifest: Manifest) -> str:

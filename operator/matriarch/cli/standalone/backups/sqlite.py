@@ -10,6 +10,7 @@ from matriarch.cli.backup_options import BackupOptions, RestoreOptions
 from matriarch.cli.project.files import warn_unless_ignored
 from matriarch.cli.project.handover import continue_backups
 from matriarch.cli.restore_preview import show_preview
+from matriarch.cli.standalone.backups.own_backups import check_other_file
 from matriarch.cli.standalone.backups.own_folder import check_latest
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import note, printable, show, show_json, warn
@@ -70,6 +71,8 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
     store, opened, replaces = access.call(prepare, "reading manifests")
     if options.backup_id == "latest":
         warn(*access.run(check_latest(access.spec, access.open_folder, url, access.among), "reading manifests"))
+        if is_project and options.store is None and not replaces:
+            warn(*check_other_file(opened.manifest, path, store))
     if options.dry_run:
         show_preview(opened.body.name, str(path), options, replaces=replaces)
         return
