@@ -98,7 +98,8 @@ async def test_an_answer_before_the_end_and_a_client_that_leaves(waits, prefer, 
     delay(monkeypatch, "restore", release.wait)
     async with serve(store="backups", waits=waits) as (client, _, _):
         await back_up(client)
-        assert (await post(client, RESTORE, Prefer=prefer, **key))["state"] == "Running"
+        answer = await post(client, RESTORE, Prefer=prefer, **key)
+        assert (answer["state"], "watch" in answer["message"]) == ("Running", prefer != "respond-async")
         response = await client.post(BACKUPS, json=RESTORE, headers={"Prefer": "wait=120", **key})
         assert (response.status, "Location" in response.headers) == (202, True)
         response.close()

@@ -60,11 +60,17 @@ async def start_backup_or_restore(backend: Backend, call: Call) -> web.Response:
     request = requests.parse_request(call.body, call.parameters, call.idempotency_key)
     started = await backend.submit(_selection(request.given), request)
     is_restore = request.kind == "Restore"
-    response = _accepted(started)
+    # A script that did not choose to poll may take the 202 for the result.
+    describe = waiting.with_restore_warning if is_restore and call.wait != 0 else dict
+    response = _accepted(describe(started))
     default = waiting.MAX_WAIT if is_restore and call.waits_for_restores else 0
     if seconds := default if call.wait is None else call.wait:
         read = backend.restore if is_restore else backend.backup
-        response.body = waiting.final_state(started, lambda: read(started["namespace"], started["name"]), seconds)
+
+        async def poll() -> Mapping[str, Any]:
+            return describe(await read(started["namespace"], started["name"]))
+
+        response.body = waiting.final_state(describe(started), poll, seconds)
         response.headers["X-Accel-Buffering"] = "no"  # nginx would hold back the white space
     return response
 

@@ -32,13 +32,25 @@ def preferred_wait(header: str) -> float | None:
     return 0 if "respond-async" in preferences else None
 
 
+def with_restore_warning(state: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Begin the message of an unfinished restore with what that means."""
+    if _has_ended(state):
+        return state
+    warning = "Nothing is restored yet. Poll `watch` until `state` is Complete, or send `Prefer: wait`."
+    return {**state, "message": f"{warning} {state['message'] or ''}".rstrip()}
+
+
+def _has_ended(state: Mapping[str, Any]) -> bool:
+    return bool(state["completed"]) or state["state"] == "Failed"
+
+
 async def final_state(
     state: Mapping[str, Any], poll: Callable[[], Awaitable[Mapping[str, Any]]], seconds: float
 ) -> AsyncIterator[bytes]:
     """Yield the body. After `seconds`, it has the last state that was seen."""
     deadline = time.monotonic() + seconds
     pause = _FIRST_PAUSE
-    while not state["completed"] and state["state"] != "Failed":
+    while not _has_ended(state):
         remaining = deadline - time.monotonic()
         if remaining <= 0:
             break

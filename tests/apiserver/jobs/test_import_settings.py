@@ -27,6 +27,8 @@ async def test_a_cluster_gets_its_backups_and_keeps_the_rest(cluster_world: Clus
         assert "b" not in result.stdout.split(), "no secret is shown"
     spec = (await cluster_world.resource())["spec"]
     assert (spec["instances"], [s["name"] for s in spec["backup"]["stores"]]) == (2, ["main", "s3"])
+    assert spec["backup"]["walArchive"] == {"store": "s3", "recoveryWindowDays": 30}
+    assert await cluster_world.get("BackupSchedule", "orders-s3-physical") is not None
     keys = {"BACKUP_ENCRYPTION_KEY": "1" * 64}
     result = matriarch(
         "import-settings", "orders", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS, **keys

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -24,7 +25,7 @@ from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import PodShell, condition_of, wait_condition
-from tests.e2e.sqlite_cluster.application import NOTES, Application, create_sqlite_cluster
+from tests.e2e.sqlite_cluster.application import NOTES, QUERY, create_sqlite_cluster
 
 pytestmark = pytest.mark.timeout(420)
 
@@ -77,6 +78,21 @@ def count(cluster: Cluster) -> int:
     return int(cluster.database().value("SELECT count(*) FROM orders"))
 
 
+def advised(report: Object, pattern: str) -> str:
+    (value,) = re.findall(pattern, " ".join(report["followUp"]))
+    return str(value)
+
+
+def next_write_lands_in(cluster: Cluster, report: Object) -> str | None:
+    """Write with the Secret that the report names. Return the serving cluster if its primary has that write."""
+    table = f"after_{uuid.uuid4().hex[:8]}"
+    client = replace(cluster, name=advised(report, r"the Secret ([\w-]+)-app"))
+    client.database().execute(f"CREATE TABLE {table} ()")
+    serving = replace(cluster, name=report["servingCluster"])
+    found = PodShell(serving, serving.primary).sql(f"SELECT count(*) FROM pg_class WHERE relname = '{table}'")
+    return serving.name if found == "1" else None
+
+
 def volume_uid(cluster: Cluster, instance: str) -> str:
     return str(cluster.kubectl.require("pvc", instance, cluster.namespace)["metadata"]["uid"])
 
@@ -122,20 +138,26 @@ def shop_namespace(kubectl: Kubectl, operator: Operator) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def shop(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, shop_namespace: str) -> Shop:
-    """Two instances with a WAL archive. Half of the rows were written after the only Backup."""
+def store(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, shop_namespace: str) -> Object:
     server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
+    kubectl.apply(secret, namespace=shop_namespace)
+    return s3_store("s3", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
+
+
+@pytest.fixture(scope="module")
+def shop(kubectl: Kubectl, shop_namespace: str, store: Object) -> Shop:
+    """Two instances with a WAL archive. Half of the rows were written after the only Backup."""
     schedule = resource(
         "BackupSchedule", "yearly", {"cluster": "shop", "cron": "0 0 29 2 *", "immediate": False, "method": "physical"}
     )
-    kubectl.apply(secret, schedule, namespace=shop_namespace)
+    kubectl.apply(schedule, namespace=shop_namespace)
     cluster = Cluster(kubectl, shop_namespace, "shop")
     cluster.apply(
         instances=2,
-        backup={"stores": [s3_store("s3", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])], "walArchive": {}},
+        backup={"stores": [store], "walArchive": {}},
         objectives={"rto": "critical", "rpo": "user-data"},
         pgHba=["hostssl all all all scram-sha-256"],
         deletionPolicy="Delete",
@@ -187,6 +209,7 @@ def test_corruption_of_the_primary_is_restored_into_a_copy_across_an_interruptio
     assert report["dataLoss"] == {"seconds": 0, "objectiveSeconds": 300, "met": True}
     assert 0 < report["recoveryTime"]["seconds"] < report["recoveryTime"]["objectiveSeconds"] == 900
     assert Cluster(kubectl, namespace, "repaired").database().value("SELECT count(note) FROM orders") == ROWS
+    assert next_write_lands_in(cluster, report) == "repaired"
     kubectl.delete("databasecluster", "repaired", namespace, "--wait=false")
 
 
@@ -253,6 +276,7 @@ def test_ransomware_keeps_the_evidence_and_restores_dropped_tables_with_new_cred
 
     copy = shop.cluster = Cluster(kubectl, namespace, report["servingCluster"])
     assert count(copy) == ROWS
+    assert next_write_lands_in(cluster, report) == copy.name
     assert copy.database().value("SELECT to_regclass('pay_us')") is None
     assert report["dataLoss"]["seconds"] > 0
     assert copy.credentials()["ca.crt"] != old["ca.crt"]
@@ -295,6 +319,7 @@ def test_site_promotes_the_replica_cluster_only_after_its_source_is_lost(shop: S
 
     assert actions(report) == ["promote-site"]
     assert report["dataLoss"]["seconds"] > 0
+    assert next_write_lands_in(standby, report) == "standby"
     standby.database().execute("INSERT INTO orders (note) VALUES ('after')")
     assert count(standby) == ROWS + 2
     kubectl.delete("databasecluster", standby.name, namespace, "--wait=false")
@@ -308,18 +333,56 @@ def test_site_restores_from_the_store_without_a_replica_cluster(shop: Shop, tmp_
     other_cluster = replace(shop.cluster, name="elsewhere")
     report = recover(other_cluster, "site", "--restore-file", str(tmp_path / "restore.yaml"), "--yes")
     assert (report["servingCluster"], count(other_cluster)) == ("elsewhere", ROWS // 2)
+    assert next_write_lands_in(other_cluster, report) == "elsewhere"
     assert report["dataLoss"]["seconds"] > 0
 
 
-def test_a_damaged_sqlite_file_is_restored_into_a_copy(kubectl: Kubectl, shop_namespace: str) -> None:
-    notes, application = create_sqlite_cluster(kubectl, shop_namespace, {"name": "disk", "local": {"size": "300Mi"}})
+def follow_sqlite_advice(kubectl: Kubectl, namespace: str, report: Object) -> None:
+    """Change only what the report names in the stopped application, and start it."""
+    deployment = kubectl.require("deployment", "notes-web", namespace)
+    template = deployment["spec"]["template"]
+    pod = template["spec"]
+    label = {"matriarch.dev/sqlite": advised(report, r"matriarch.dev/sqlite: ([\w-]+)")}
+    template["metadata"]["labels"] |= label
+    (affinity,) = pod["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+    affinity["labelSelector"]["matchLabels"] = label
+    pod["volumes"][0]["persistentVolumeClaim"]["claimName"] = advised(report, r"claimName: ([\w-]+)")
+    pod["containers"][0]["env"][0]["valueFrom"]["secretKeyRef"]["name"] = advised(report, r"Secret ([\w-]+)")
+    kubectl.patch("deployment", "notes-web", namespace, {"spec": {"replicas": 1, "template": template}})
+
+
+def test_sqlite_advice_leads_the_next_write_to_the_copy(
+    kubectl: Kubectl, shop_namespace: str, store: Object, tmp_path: Path
+) -> None:
+    def stop_application() -> None:
+        kubectl.patch("deployment", "notes-web", shop_namespace, {"spec": {"replicas": 0}})
+        wait("the application to stop", lambda: not kubectl.list("pod", shop_namespace, "app=notes"), timeout=60)
+
+    def write_after(report: Object) -> list[list[str]]:
+        """Return the copy's rows, as its own Pod reads them."""
+        follow_sqlite_advice(kubectl, shop_namespace, report)
+        application.sql("INSERT INTO notes VALUES ('next')")
+        stop_application()
+        url = f"DATABASE_URL={kubectl.secret('notes-app', shop_namespace)['DATABASE_URL']}"
+        command = ("env", url, "python", "-c", QUERY, "SELECT text FROM notes")
+        return list(
+            json.loads(kubectl.run("exec", f"{report['servingCluster']}-1", "-n", shop_namespace, "--", *command))
+        )
+
+    notes, application = create_sqlite_cluster(kubectl, shop_namespace, store)
     application.deploy()
     application.sql(NOTES)
-    one_shot(kubectl, resource("Backup", "notes", {"cluster": "notes"}), shop_namespace, timeout=180)
-    kubectl.delete("deployment", "notes-web", shop_namespace, "--cascade=foreground")
+    backup = one_shot(kubectl, resource("Backup", "notes", {"cluster": "notes"}), shop_namespace, timeout=180)
+    stop_application()
     damage = "cd /var/lib/matriarch/sqlite; rm -f app.db-*; echo not a database > new; chmod 666 new; mv new app.db"
     kubectl.run("exec", "notes-1", "-n", shop_namespace, "--", "sh", "-c", damage)
-    assert actions(recover(notes, "corruption", "--as", "copy", "--yes")) == ["restore"]
-    application = Application(replace(notes, name="copy"))
-    application.deploy()
-    assert application.sql("SELECT text FROM notes") == [["first"]]
+    report = recover(notes, "corruption", "--as", "copy", "--yes")
+    assert actions(report) == ["restore"]
+    assert write_after(report) == [["first"], ["next"]]
+
+    # At another site, only the restored cluster shows the engine.
+    status = backup["status"]
+    source = {"s3": status["store"]["s3"], "cluster": status["folder"], "keySecret": status["keySecret"]}
+    (tmp_path / "restore.yaml").write_text(json.dumps(resource("Restore", "any", {"source": {"store": source}})))
+    report = recover(replace(notes, name="far"), "site", "--restore-file", str(tmp_path / "restore.yaml"), "--yes")
+    assert write_after(report) == [["first"], ["next"]]

@@ -55,6 +55,7 @@ def import_settings(
     """Configure a cluster from BACKUP_* and REPLICATION_* settings.
 
     Creates the stores, schedules and Secrets that a .env file or the environment describes, and sets up replication.
+    A bucket also gets continuous protection, unless BACKUP_CONTINUOUS is false.
     """
     from matriarch.cli.settings_import.translation import translate
 
@@ -73,10 +74,13 @@ def import_settings(
     gcs_key = _read_gcs_key(variables, files, required=not printed)
     translation = translate(name, variables, from_files=bool(files), volume=volume, gcs_key=gcs_key)
     if printed:
+        translation = translation.protected(translation.replication)
         _print(translation, namespace, storage, hide_secrets=sys.stdout.isatty() and not show_secrets)
     else:
-        _apply(translation, namespace)
+        translation = _apply(translation, namespace)
     _report(translation.notes)
+    if translation.rpo is not None:
+        note(f"data loss after a failure (RPO): {printable(translation.rpo)}")
 
 
 def _read_variables(files: list[Path]) -> Mapping[str, str]:
@@ -138,21 +142,26 @@ def _print(translation: Translation, namespace: str | None, storage: str | None,
         show("---")
         if obj["kind"] == "DatabaseCluster" and not new_cluster:
             show("# A partial DatabaseCluster. Merge it into your own, or add --storage SIZE for a complete one.")
+            if "walArchive" in obj["spec"].get("backup", {}):
+                show("# For SQLite, leave out walArchive and the physical schedule, or run this without --dry-run.")
         if obj["kind"] == "Secret" and hide_secrets:
             show("# The values are hidden. Redirect the output to a file, or add --show-secrets.")
             obj["stringData"] = dict.fromkeys(obj["stringData"], HIDDEN)
         show(yaml.safe_dump(obj, sort_keys=False).rstrip())
 
 
-def _apply(translation: Translation, namespace: str | None) -> None:
+def _apply(translation: Translation, namespace: str | None) -> Translation:
+    """Return the translation as it was fitted to the cluster."""
     from matriarch.cli.kubernetes.cluster import call, get_cluster
+    from matriarch.cli.recover.diagnose import read_cluster
     from matriarch.cli.settings_import.replication import fit_to_cluster
 
-    async def apply(kube: Kube, current_namespace: str) -> list[Object]:
+    async def apply(kube: Kube, current_namespace: str) -> tuple[Translation, list[Object]]:
         cluster = await get_cluster(kube, current_namespace, translation.cluster)
         replication, left_out = fit_to_cluster(translation.replication, cluster["spec"])
         translation.notes.untranslated += left_out
-        manifests = translation.manifests({})
+        fitted = translation.protected(cluster["spec"], read_cluster(cluster).archive_store)
+        manifests = fitted.manifests({})
         await _refuse_key_change(kube, current_namespace, manifests)
         if replication:
             # With server-side apply, a later import without REPLICATION_* would remove these fields.
@@ -161,10 +170,12 @@ def _apply(translation: Translation, namespace: str | None) -> None:
             obj["metadata"]["namespace"] = current_namespace
             # Server-side apply leaves the cluster's other stores and fields to their own managers.
             await kube.apply(obj, manager="matriarch-import")
-        return translation.manifests(replication)
+        return fitted, fitted.manifests(replication)
 
-    for obj in call(apply, namespace):
+    applied, objects = call(apply, namespace)
+    for obj in objects:
         show(f"{obj['kind']} {obj['metadata']['name']}")
+    return applied
 
 
 async def _refuse_key_change(kube: Kube, namespace: str, manifests: list[Object]) -> None:

@@ -15,6 +15,7 @@ from matriarch.cli.recover.context import Context, StepFailed
 from matriarch.cli.recover.journal import Journal, read_journal, write_journal
 from matriarch.cli.terminal import ago, confirm, note, printable, show, show_json, show_result
 from matriarch.common.errors import MatriarchError, Refused
+from matriarch.decide.recover.advice import for_restored_sqlite
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import Action, Plan, RecoveryStep
 
@@ -129,6 +130,10 @@ async def run_steps(context: Context, journal: Journal) -> None:
         except MatriarchError:
             note(f"the step did not finish; {_CONTINUE}")
             raise
+        if step.action is Action.RESTORE:
+            restored = await context.kube.get("DatabaseCluster", context.namespace, step.subject)
+            if restored is not None and restored["spec"].get("engine") == "sqlite":
+                journal.plan = for_restored_sqlite(journal.plan)
         await write_journal(context.kube, context.namespace, journal)
 
 

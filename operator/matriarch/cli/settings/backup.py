@@ -5,11 +5,15 @@ An unset variable keeps the default that it had in the applications that use the
 
 from __future__ import annotations
 
+import math
 import re
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from itertools import islice, pairwise, takewhile
 
 from matriarch.cli.settings.variables import Settings, bad_value, quoted
 from matriarch.common.errors import Refused
+from matriarch.common.plural import counted
 from matriarch.repository.crypto import passphrase
 from matriarch.repository.crypto.key_text import KEY_BYTES
 from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
@@ -47,7 +51,7 @@ LOCAL_NAMES = frozenset(
         "BACKUP_CONTINUOUS",
     }
 )
-"""The settings that apply only without Kubernetes."""
+"""The settings that Matriarch adds to those of the applications. Most apply only without Kubernetes."""
 DEFAULT_SCHEDULE = "0 2 * * *"
 SYNC_INTERVAL = "REPLICATION_SYNC_INTERVAL"
 _AZURE_CREDENTIALS = ("BACKUP_AZURE_KEY", "BACKUP_AZURE_SAS_TOKEN", "BACKUP_AZURE_CONNECTION_STRING")
@@ -55,6 +59,7 @@ _AZURE_CREDENTIALS = ("BACKUP_AZURE_KEY", "BACKUP_AZURE_SAS_TOKEN", "BACKUP_AZUR
 # The CLI does not depend on the API's models. A test compares this with `api.backup.rules`.
 CRON_FORM = r"^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$"
 _MAX_CRON_LENGTH = 120
+_COMPARED_RUNS = 11_000  # more than a week of runs at every minute
 _CRON_LIMITS = (59, 23, 31, 12, 7)  # minute, hour, day of the month, month, day of the week
 _CRON_VALUE = re.compile(r"(?<![/\d])\d+")  # a number that is not a step, as in */15
 _CRON_MACROS = {
@@ -108,6 +113,24 @@ def parse_cron(text: str) -> str:
             f"such as 0 2 * * *, not {quoted(text)}."
         )
     return cron
+
+
+def longest_interval(cron: str) -> str:
+    """Describe the longest time between two runs of a schedule, such as `24 hours`."""
+    from cronsim import CronSim, CronSimError
+
+    try:
+        times = islice(CronSim(cron, datetime(2024, 1, 1, tzinfo=UTC)), _COMPARED_RUNS)
+        runs = list(takewhile(lambda time: time.year < 2030, times))
+    except CronSimError:
+        runs = []
+    if len(runs) < 2:
+        return "an unknown time"
+    minutes = round(max(later - earlier for earlier, later in pairwise(runs)).total_seconds() / 60)
+    if minutes < 120:
+        return counted(minutes, "minute")
+    hours = math.ceil(minutes / 60)
+    return counted(hours, "hour") if hours <= 48 else counted(math.ceil(hours / 24), "day")
 
 
 def _exceeds_cron_limits(fields: list[str]) -> bool:

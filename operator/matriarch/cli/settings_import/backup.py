@@ -17,6 +17,7 @@ class BackupResources:
     secrets: list[Object]
     spec: Object  # the cluster's `spec.backup`
     schedules: list[Object]
+    is_continuous: bool  # whether changes may be stored between the backups, see `protection.py`
 
 
 def translate_backup(cluster: str, settings: Settings, *, volume: str, gcs_key: str | None) -> BackupResources:
@@ -45,13 +46,20 @@ def translate_backup(cluster: str, settings: Settings, *, volume: str, gcs_key: 
         )
         for store in stores
     ]
-    return BackupResources(secrets, spec, schedules)
+    return BackupResources(secrets, spec, schedules, settings.is_on("BACKUP_CONTINUOUS"))
 
 
 def _s3(cluster: str, settings: Settings, secrets: list[Object]) -> list[Object]:
     if (found := backup.read_s3(settings)) is None:
+        if "BACKUP_S3_ENDPOINT" in settings.given:
+            settings.notes.untranslated.append("BACKUP_S3_ENDPOINT is ignored: BACKUP_S3_BUCKET is not set.")
         return []
     s3: Object = {"bucket": found.bucket}
+    expected = "a URL without a bucket or path, such as https://storage.example.com:9000"
+    if endpoint := settings.matching("BACKUP_S3_ENDPOINT", r"https?://[^/?#@\s]+/?", expected):
+        s3["endpoint"] = endpoint
+    else:
+        settings.notes.defaulted.append("BACKUP_S3_ENDPOINT is not set, so the bucket is at Amazon.")
     if found.keys:
         access, key = found.keys
         secret = f"{cluster}-backup-s3"

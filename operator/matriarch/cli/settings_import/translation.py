@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import difflib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Any
 
 from matriarch.cli.settings.backup import LOCAL_NAMES, NAMES, read_azure
 from matriarch.cli.settings.variables import Notes, Settings
 from matriarch.cli.settings_import import backup, replication
 from matriarch.cli.settings_import.manifests import Object, manifest
+from matriarch.cli.settings_import.protection import protect
 from matriarch.common.errors import Refused
 
 _NAMES = sorted(NAMES | replication.NAMES)
+_ONLY_LOCAL_NAMES = LOCAL_NAMES - {"BACKUP_S3_ENDPOINT", "BACKUP_CONTINUOUS"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +24,14 @@ class Translation:
     backup: backup.BackupResources | None
     replication: Object  # fields of the cluster's spec
     notes: Notes
+    rpo: str | None = None
+
+    def protected(self, spec: Mapping[str, Any], archive_store: str = "") -> Translation:
+        """Add the continuous protection that fits a cluster with this spec."""
+        if self.backup is None:
+            return self
+        protection = protect(self.cluster, self.backup, spec, archive_store)
+        return replace(self, backup=protection.resources, rpo=protection.rpo)
 
     def manifests(self, spec: Object) -> list[Object]:
         """Return the Secrets, a DatabaseCluster with `spec` and the backup settings, and the schedules."""
@@ -47,6 +58,9 @@ def translate(
         raise Refused(
             f"The files set none of the supported settings, which are {', '.join(_NAMES)}.", reason="NoSettings"
         )
+    if not has_backup:
+        unused = sorted(settings.given.keys() & (LOCAL_NAMES - _ONLY_LOCAL_NAMES))
+        settings.notes.untranslated += [f"{name}: no other BACKUP_* setting is given." for name in unused]
     return Translation(
         cluster,
         backup.translate_backup(cluster, settings, volume=volume, gcs_key=gcs_key) if has_backup else None,
@@ -81,5 +95,5 @@ def _check_names(settings: Settings, *, from_files: bool) -> None:
             f"Unknown settings: {', '.join(refused)}. The supported settings are {', '.join(_NAMES)}.", reason="Unknown"
         )
     settings.notes.untranslated += [f"{name}: this setting is not known." for name in unknown]
-    local = sorted(settings.given.keys() & LOCAL_NAMES)
+    local = sorted(settings.given.keys() & _ONLY_LOCAL_NAMES)
     settings.notes.untranslated += [f"{name}: this setting applies only without Kubernetes." for name in local]

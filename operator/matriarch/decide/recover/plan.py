@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from matriarch.common.errors import Refused
+from matriarch.decide.recover.advice import after_copy
 from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Instance, Request, Scenario
 from matriarch.decide.recover.restore import restore_step
 from matriarch.decide.recover.steps import SPLIT_BRAIN, Action, Plan, RecoveryStep
@@ -52,13 +53,18 @@ def plan_recovery(request: Request, diagnosis: Diagnosis) -> Plan:
     )
 
 
+def _is_sqlite(diagnosis: Diagnosis) -> bool:
+    if diagnosis.cluster is not None:
+        return diagnosis.cluster.sqlite
+    return any(backup.sqlite for backup in diagnosis.backups)
+
+
 def _check(request: Request, diagnosis: Diagnosis) -> None:
     name = request.cluster
     cluster = diagnosis.cluster
     if request.before is not None and request.before > diagnosis.now:
         raise Refused(f"--before {request.before.isoformat()} is in the future. Check its time zone.", reason="Usage")
-    sqlite = cluster.sqlite if cluster is not None else any(backup.sqlite for backup in diagnosis.backups)
-    if sqlite and request.scenario in (Scenario.SITE, Scenario.RANSOMWARE):
+    if _is_sqlite(diagnosis) and request.scenario in (Scenario.SITE, Scenario.RANSOMWARE):
         raise Refused(
             f"{name} has engine sqlite, which has no replica cluster, network access or passwords. Stop the "
             "application, then use --scenario corruption, with --before for an earlier state. At another site, add "
@@ -105,14 +111,19 @@ def _restore(request: Request, diagnosis: Diagnosis, draft: _Draft) -> str:
     draft.steps.append(step)
     if "recoveryTarget" not in step.details["spec"]:
         draft.warnings.append("No archived changes are replayed, so all writes after the backup are lost.")
-    if request.in_place:
+    sqlite = _is_sqlite(diagnosis)
+    if request.in_place and sqlite:
+        draft.warnings.append("Stop the application first: the Restore waits until no other Pod mounts the volume.")
+        draft.follow_up.append("Start the application again. Its settings stay the same.")
+    elif request.in_place:
         draft.warnings.append(f"{step.subject} rejects clients while its data is backed up and replaced.")
-        return step.subject
-    if cluster is not None and cluster.available and request.scenario is not Scenario.RANSOMWARE:
-        draft.warnings.append(f"Stop the application first: the copy lacks what {request.cluster} accepts from now on.")
-    draft.follow_up.append(f"Point the clients at {step.subject}, with the Secret {step.subject}-app.")
-    lacking = "replicas, backup stores and BackupSchedules" if cluster is None else "its own BackupSchedules"
-    draft.follow_up.append(f"Give {step.subject} {lacking}, and take a backup.")
+    else:
+        # An application can still write to a SQLite file that the cluster reports as damaged.
+        if cluster is not None and (cluster.available or sqlite) and request.scenario is not Scenario.RANSOMWARE:
+            draft.warnings.append(
+                f"Stop the application first: the copy lacks what {request.cluster} accepts from now on."
+            )
+        draft.follow_up += after_copy(step.subject, sqlite=sqlite, inherits_spec=cluster is not None)
     return step.subject
 
 
@@ -158,7 +169,8 @@ def _hardware(request: Request, diagnosis: Diagnosis, cluster: Cluster, draft: _
         return
     survivors = [instance for instance in cluster.instances if instance not in failed and instance.promotable]
     if cluster.sqlite or not survivors:
-        draft.findings.append("No instance is left that could become the primary.")
+        cause = "SQLite has no replicas." if cluster.sqlite else "No instance is left that could become the primary."
+        draft.findings.append(cause)
         _restore(request, diagnosis, draft)
         return
     if any(instance.name == cluster.leader for instance in failed):

@@ -21,7 +21,8 @@ def test_the_environment_is_read_by_default() -> None:
     assert "BACKUP_RETENTION_DAYS=30" in result.stderr
     found = list(yaml.safe_load_all(result.stdout))
     assert {o["metadata"]["namespace"] for o in found} == {"prod"}
-    assert [o["kind"] for o in found] == ["Secret", "DatabaseCluster", "BackupSchedule", "BackupSchedule"]
+    assert [o["kind"] for o in found] == ["Secret", "DatabaseCluster", *["BackupSchedule"] * 3]
+    assert "RPO" in result.stderr
 
 
 @pytest.mark.parametrize(("terminal", "asked"), [(False, False), (True, False), (True, True)])

@@ -11,10 +11,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Refused
+from matriarch.decide.recover.advice import for_restored_sqlite
 from matriarch.decide.recover.diagnosis import Backup, Cluster, Diagnosis, Instance, Request, Scenario
 from matriarch.decide.recover.outcome import Measure, StepResult, data_loss, recovery_time, restore_loss
 from matriarch.decide.recover.plan import plan_recovery
 from matriarch.decide.recover.steps import Action, Plan
+from matriarch.resources import names
+from matriarch.resources.sqlite import VOLUME_LABEL
 
 NOW = datetime(2026, 3, 1, 15, tzinfo=UTC)
 HOUR = timedelta(hours=1)
@@ -212,3 +215,25 @@ def test_restore_loss(target: object, status: object, seconds: int | None) -> No
 def test_recovery_from_an_attack_names_the_secrets_with_old_passwords() -> None:
     planned = plan("ransomware", orders(password_sources=("orders-db",)), before=NOW - HOUR)
     assert any("orders-db" in advice for advice in planned.follow_up)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "cluster"),
+    [
+        ("corruption", orders({}, sqlite=True)),
+        ("corruption", orders({}, sqlite=True, available=False)),
+        ("hardware", orders(LOST, sqlite=True, available=False)),
+        ("corruption", None),
+        ("hardware", None),
+    ],
+)
+def test_a_sqlite_application_is_sent_to_the_volume_of_the_copy(scenario: str, cluster: Cluster | None) -> None:
+    advice = " ".join(plan(scenario, cluster, (replace(DUMP, sqlite=True),)).follow_up)
+    assert f"claimName: {names.instances('orders-recovered', 1)[0]}" in advice
+    assert f"{VOLUME_LABEL}: orders-recovered" in advice
+
+
+def test_the_advice_for_a_restore_file_is_corrected_once_the_engine_is_known() -> None:
+    planned = plan("site", None, (), restore_spec={"source": {"store": {}}})
+    assert "claimName" not in " ".join(planned.follow_up)
+    assert "claimName: orders-1" in " ".join(for_restored_sqlite(planned).follow_up)
