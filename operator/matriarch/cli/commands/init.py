@@ -26,9 +26,9 @@ def init(
     """Set up the project in this folder, and take its first backup.
 
     It finds the database in the application's settings, in a Compose file or as a SQLite file, and asks if there are
-    several. It makes a key, saves the settings in matriarch.env, and keeps keys and copies of data out of Git. Nothing
-    is overwritten, and no backup is taken if a store already has one. Afterwards, backup, backups, restore, status,
-    doctor, migrate, dashboard and serve need no options.
+    several. It makes a key, saves the settings in matriarch.env, and keeps keys and copies of data out of Git. In a
+    terminal, it offers continuous backups. Nothing is overwritten, and no backup is taken if a store already has one.
+    Afterwards, backup, backups, restore, status, doctor, migrate, dashboard and serve need no options.
     """
     from matriarch.cli.project.setup import set_up
 

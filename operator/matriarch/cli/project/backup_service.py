@@ -152,7 +152,10 @@ def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str]) 
     for variable, description in needed.items():
         if not defined.get(variable):
             note(printable(f"In .env, set {variable} to {description}."))
-    note(f"Then run `docker compose up --detach {name}`, and `docker compose run --rm {name} status`.")
+    note('A failure loses up to 24 hours. With BACKUP_CONTINUOUS: "true" in its environment, about a minute.')
+    note(
+        f"Start it with `docker compose up --detach {name}`, and check it with `docker compose run --rm {name} status`."
+    )
     note("`docker compose down --volumes` deletes these backups too, so give the service a bucket: BACKUP_S3_BUCKET.\n")
 
 

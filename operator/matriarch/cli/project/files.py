@@ -17,15 +17,22 @@ _HEADER = """\
 # Matriarch's settings. Commit this file, and keep secrets in .env or the environment.
 # Flags and exported variables override this file, which overrides .env.
 """
-_EXAMPLES = """
+_EXAMPLES = (
+    """
 # When `matriarch serve` backs up, in UTC, and how long it keeps those backups:
 # BACKUP_SCHEDULE="0 2 * * *"
 # BACKUP_RETENTION_DAYS=30
-
+""",
+    """
+# Whether it also stores changes continuously, for point-in-time recovery:
+# BACKUP_CONTINUOUS=true
+""",
+    """
 # A copy off this machine, with BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY in .env:
 # BACKUP_S3_BUCKET=my-backups
 # BACKUP_S3_ENDPOINT=https://s3.example.com
-"""
+""",
+)
 _COPIES = ("**/*.before-restore-*", "**/.*.restoring-*")  # unencrypted, beside a SQLite file
 
 
@@ -34,7 +41,9 @@ def quote_value(text: str) -> str:
 
 
 def settings_text(values: Mapping[str, str]) -> str:
-    return _HEADER + "".join(f"{name}={value}\n" for name, value in values.items()) + _EXAMPLES
+    lines = "".join(f"{name}={value}\n" for name, value in values.items())
+    examples = [example for example in _EXAMPLES if not any(f"# {name}=" in example for name in values)]
+    return _HEADER + lines + "".join(examples)
 
 
 def create(path: Path, text: str, mode: int = 0o600) -> None:

@@ -22,6 +22,7 @@ from matriarch.cli.project import files
 from matriarch.cli.project.candidates import Candidate
 from matriarch.cli.project.choice import choose_database, refuse_if_in_volume, require_published_port
 from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
+from matriarch.cli.project.possible_loss import CONTINUOUS, describe_loss, offer_continuous
 from matriarch.cli.project.stale_database import record_other_databases
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, DatabaseChoice, Project
@@ -48,7 +49,7 @@ Next:
   matriarch restore         bring back the newest one
   matriarch migrate check   try the pending migrations on a copy
   matriarch copy --to URL   make or refresh a copy
-  matriarch serve           back up every night; nothing is scheduled without it"""
+  matriarch serve           keep backing up; nothing is scheduled without it"""
 
 
 @dataclass(repr=False)
@@ -75,6 +76,8 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         earlier = [backups for backups in occupied if not backups.is_shared]
         key = _plan_key(project, earlier, additions)
         is_present = _check_database(database.url, has_backups=bool(earlier))
+        if offer_continuous(project, database.url, yes=yes):
+            additions.settings[CONTINUOUS] = "true"
         question = "Save these settings?" if earlier else "Save these settings and take a backup?"
         # Nothing is replaced, so a script needs no --yes.
         terminal.confirm(question, yes=yes or not sys.stdin.isatty())
@@ -98,6 +101,10 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
                 note(f"\nKeep a copy of {printable(key)} elsewhere, as in a password manager. Every restore needs it.")
         if all(spec.local for spec in specs):
             note(f"The backups are only on this machine. {PROJECT_FILE} shows how to add a bucket.")
+        try:
+            note(describe_loss(Project.find(), database.url))
+        except Refused as error:  # The backup did not need these settings.
+            warn(f"`matriarch serve` will not start. {error}")
         note(_NEXT)
 
 

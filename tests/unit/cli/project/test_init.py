@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
+import typer
 
 from dev.host import run as run_program
 from matriarch.cli.project.choice import choose_database
+from matriarch.cli.project.setup import set_up
+from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.serve.settings import read_settings
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.sources.django import django_url
 from matriarch.cli.terminal import Exit
@@ -136,3 +141,22 @@ def test_the_url_of_a_django_database(host):
     found = parse_url(django_url(entry | {"HOST": host, "PORT": 5433, "OPTIONS": {"sslmode": "require", "pool": True}}))
     expected = {"user": "a@b", "dbname": "my shop", "port": "5433", "sslmode": "require"}
     assert (found.password, found.settings.pop("host", ""), found.settings) == ("p/?#%@", host, expected)
+
+
+def test_a_script_learns_the_possible_loss_and_keeps_nightly_backups():
+    Path(".env").write_text(URL + "BACKUP_SCHEDULE=0 */6 * * *\n")
+    output = run("init").stderr
+    assert ("6 hours" in output, "BACKUP_CONTINUOUS=true" in output) == (True, True)
+    assert Project.find().get("BACKUP_CONTINUOUS") is None
+
+
+@pytest.mark.parametrize(("accepts", "saved"), [(True, "true"), (False, None)])
+def test_a_terminal_is_offered_continuous_backups_only_for_a_new_project(monkeypatch, accepts, saved):
+    answers = iter([accepts, True, True])  # the offer, and the confirmation of each run
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+    monkeypatch.setattr(typer, "confirm", lambda *_, **__: next(answers))
+    for _ in range(2):
+        set_up(None, None, None, yes=False)
+        assert read_settings(ServeOptions()).backups.continuous == accepts
+        assert Project.find().get("BACKUP_CONTINUOUS") == saved
+    assert list(answers) == []
