@@ -4762,6 +4762,14 @@ spec:
                     lastFailureAt:
                       format: date-time
                       type: string
+                    nextRun:
+                      description: When the next scheduled backup starts.
+                      format: date-time
+                      type: string
+                    restoreProvedAt:
+                      description: When a drill last passed.
+                      format: date-time
+                      type: string
                     store:
                       type: string
                     keyId:

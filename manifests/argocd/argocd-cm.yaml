@@ -46,6 +46,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -132,6 +135,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -218,6 +224,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -304,6 +313,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -390,6 +402,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -476,6 +491,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -562,6 +580,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -648,6 +669,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -734,6 +758,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do
@@ -820,6 +847,9 @@ data:
       TablesProtected = "False",
       Maintained = "False",
       ImportHealthy = "False",
+      Restorable = "False",
+      MigrationsApplied = "False",
+      SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
     for _, condition in ipairs(status.conditions or {}) do

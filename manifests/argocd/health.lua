@@ -42,6 +42,9 @@ local worth = {
   TablesProtected = "False",
   Maintained = "False",
   ImportHealthy = "False",
+  Restorable = "False",
+  MigrationsApplied = "False",
+  SearchIndexesCurrent = "False",
 }
 local found, notes = {}, {}
 for _, condition in ipairs(status.conditions or {}) do

@@ -185,6 +185,8 @@ class TaskStatus(Model):
     """`done`, `skipped`, `unfinished` or `failed`."""
     findings: int = 0
     """Its warnings and critical findings."""
+    damage: bool | None = None
+    """Whether the task `integrity` found damage."""
     config_map: str
     """Its report."""
     completed_on: str | None = None

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from matriarch.cli.doctor.check import Area, Check
+from matriarch.cli.doctor.check import Diagnosis
 from matriarch.cli.prisma_indexes import PrismaModel, schema_change
 from matriarch.cli.terminal import Exit, note, printable, run, show, table
 from matriarch.common.errors import MatriarchError
@@ -170,9 +170,9 @@ def _format_queries(queries: Sequence[QueryStats]) -> str:
     return table(("SHARE", "CALLS", "MEAN", "ROWS", "DATABASE", "ID", "QUERY"), rows)
 
 
-def format_diagnosis(diagnosis: Mapping[Area, Sequence[Check]]) -> str:
-    sections = []
-    for area, checks in diagnosis.items():
+def format_diagnosis(diagnosis: Diagnosis) -> str:
+    sections = [diagnosis.assessment.summary] if diagnosis.assessment else []
+    for area, checks in diagnosis.checks.items():
         width = max(len(check.name) for check in checks)
         lines = []
         for check in checks:

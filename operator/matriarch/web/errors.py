@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
+from functools import partial
 
 from aiohttp import web
 
+from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.errors import ApiError, WebhookUnavailable
 
@@ -21,6 +24,7 @@ _REASONS = {
 }
 _STATUS = {reason: status for status, reasons in _REASONS.items() for reason in reasons}
 """The HTTP status for each reason of a Refused error. The default is 400."""
+_dumps = partial(json.dumps, default=to_document)
 
 
 class Unauthorized(MatriarchError):  # noqa: N818 - named after the outcome
@@ -64,4 +68,4 @@ def problem(status: int, reason: str, message: str, headers: Mapping[str, str] |
 
 def json_response(body: object, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
     fixed = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff"}
-    return web.json_response(body, status=status, headers={**fixed, **(headers or {})})
+    return web.json_response(body, status=status, headers={**fixed, **(headers or {})}, dumps=_dumps)

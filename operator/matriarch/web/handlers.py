@@ -107,14 +107,12 @@ async def get_health(backend: Backend, call: Call) -> web.Response:
 
 async def get_replication(backend: Backend, call: Call) -> web.Response:
     overview = await backend.overview(call.selection)
-    health.require_replication(overview["summary"])
+    health.require_replication(overview["summary"]["name"], overview["summary"]["engine"])
     return json_response(overview["replication"])
 
 
 async def get_replication_health(backend: Backend, call: Call) -> web.Response:
-    overview = await backend.overview(call.selection)
-    health.require_replication(overview["summary"])
-    return _health_response(health.replication_health(overview))
+    return _health_response(health.replication_health(await backend.overview(call.selection)))
 
 
 async def start_promote(backend: Backend, call: Call) -> web.Response:

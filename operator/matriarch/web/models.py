@@ -1,12 +1,14 @@
 """The typed responses of the REST API, from which the OpenAPI document is generated.
 
-They are TypedDicts, so a response is its own JSON. Every key is always present, and None means unknown or not
-applicable. The text in an `Annotated` type becomes the field's description.
+They are TypedDicts, so a response is its own JSON, apart from the dataclasses of `reports/`. Every key is always
+present, and None means unknown or not applicable. The text in an `Annotated` type becomes the field's description.
 """
 
 from __future__ import annotations
 
 from typing import Annotated, Literal, NewType, TypeAlias, TypedDict
+
+from matriarch.reports.health import Assessment
 
 Time = NewType("Time", str)
 """An RFC 3339 time."""
@@ -112,6 +114,7 @@ class ConditionSummary(TypedDict):
 class Health(TypedDict):
     """The health of a cluster's backups."""
 
+    assessment: Assessment
     healthy: bool
     message: str
     cluster: str
@@ -170,6 +173,7 @@ class Migration(TypedDict):
 
 
 class Migrations(TypedDict):
+    assessment: Assessment
     upToDate: Annotated[bool, "Whether the cluster has Migrations, and all of them are deployed."]
     cluster: str
     namespace: str
@@ -301,6 +305,7 @@ class Replication(TypedDict):
 
 
 class ReplicationHealth(TypedDict):
+    assessment: Assessment
     healthy: bool
     message: str
     cluster: str
@@ -330,6 +335,7 @@ class Connection(TypedDict):
 
 
 class Overview(TypedDict):
+    assessment: Assessment
     summary: ClusterSummary
     conditions: list[Condition]
     replication: Replication
@@ -345,6 +351,7 @@ class Check(TypedDict):
 
 
 class DatabaseHealth(TypedDict):
+    assessment: Assessment
     healthy: Annotated[bool, "Whether the database serves clients. The other checks affect only `status`."]
     status: Literal["healthy", "degraded", "unavailable"]
     message: str

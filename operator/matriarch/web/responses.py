@@ -3,35 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
 
 from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
+from matriarch.decide.health.cluster import assess_cluster
 from matriarch.kube.client import Object
 from matriarch.repository import records
 from matriarch.web import models
+from matriarch.web.health import BACKUP_TYPES, backup_faults
 from matriarch.web.routes import BACKUPS, RESTORES
 
-CONDITIONS = (
-    "BackupHealthy",
-    "ArchivingWal",
-    "StoreIntact",
-    "WalContinuous",
-    "BackupKeysPresent",
-    "BackupsEncrypted",
-    "BackupKeySaved",
-    "WalExpiry",
-    "ObjectivesMet",
-)
+CONDITIONS = (*BACKUP_TYPES, "BackupsEncrypted", "BackupKeySaved", "WalExpiry", "ObjectivesMet")
 """The DatabaseCluster conditions that concern backups."""
-BACKUP_HEALTH_CONDITIONS = ("BackupHealthy", "ArchivingWal", "StoreIntact", "WalContinuous", "BackupKeysPresent")
-"""The conditions that determine health. If one is False, a backup or part of one is missing, or will be."""
-OVERDUE_AFTER = timedelta(minutes=15)
-"""How far a schedule's next run may be in the past before the operator is reported as not working.
-
-The operator advances `nextRun` whenever it starts a run.
-"""
 
 
 def timestamp(time: datetime) -> models.Time:
@@ -131,22 +116,14 @@ def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> model
     ]
     upcoming = min(runs, default=None)
     conditions = [condition for kind in CONDITIONS if (condition := _condition(cluster, kind))]
-    problems = [
-        condition.get("message") or condition["type"]
-        for condition in conditions
-        if condition["type"] in BACKUP_HEALTH_CONDITIONS and condition["status"] == "False"
-    ]
+    assessment = assess_cluster(cluster, now)
+    problems = backup_faults(assessment)
     backup_healthy = _condition(cluster, "BackupHealthy")
     if backup_healthy.get("status") not in ("True", "False"):
         problems.append("The cluster's backup health is not known yet.")
-    if upcoming is not None:
-        run_time, schedule_name = upcoming
-        if datetime.fromisoformat(run_time) + OVERDUE_AFTER < now:
-            problems.append(
-                f"The run of {schedule_name} at {run_time} has not started: check that the operator is running."
-            )
     success = occurrence(backup_status.get("lastSuccessAt"), now)
     return {
+        "assessment": assessment,
         "healthy": not problems,
         "message": " ".join(problems) or backup_healthy.get("message") or "",
         "cluster": cluster["metadata"]["name"],
@@ -180,6 +157,7 @@ def migrations(cluster: Object, found: Iterable[Object]) -> models.Migrations:
     """Return the state of a cluster's Migrations. `upToDate` is false if there is none, because nothing is known."""
     entries = [_migration(obj) for obj in sorted(found, key=lambda obj: obj["metadata"]["name"])]
     return {
+        "assessment": assess_cluster(cluster, datetime.now(UTC)),
         "upToDate": bool(entries) and all(entry["upToDate"] for entry in entries),
         "cluster": cluster["metadata"]["name"],
         "namespace": cluster["metadata"]["namespace"],

@@ -2,12 +2,11 @@
 
 import pytest
 
-from matriarch.cli.doctor.replication import check_replication
-from matriarch.cli.kubernetes.doctor import replication_facts
 from matriarch.common.errors import Unavailable
 from matriarch.controller.autoscaling import reconcile
 from matriarch.reports.insights import History, MetricPoint
 from tests.apiserver.cluster_world import cluster_world
+from tests.unit.cli.test_doctor import replication_checks
 
 __all__ = ["cluster_world"]
 
@@ -52,6 +51,6 @@ async def test_an_unfinished_expansion(cluster_world, monkeypatch, instance, sta
     await reconcile.reconcile_autoscaler(world.key, world.env)
     assert (await world.status()).get("autoscaling", {}).get("volumeSize") == ("130Gi" if grows else None)
     assert (await world.condition("Autoscaling"))["reason"] == ("Active" if grows else reason)
-    checks = check_replication(replication_facts(await world.resource()))
+    checks = replication_checks(await world.resource())
     assert [check.result for check in checks if found["message"] in check.detail] == [result]
     assert await provide("1Ti") is None

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 import pytest
 
 from matriarch.cli.doctor.restores import check_restores
-from matriarch.cli.kubernetes.doctor import check_predecessor
 from matriarch.common.reasons import Reason
 from matriarch.controller.bootstrap import unrestored
 from matriarch.controller.cluster.reconcile import reconcile_cluster
@@ -30,6 +29,7 @@ from tests.apiserver.backup_world import (
     world,
 )
 from tests.apiserver.recovery_world import backup_file, mark_recovered_cluster_available, recover_result
+from tests.unit.cli.test_doctor import backup_checks, replication_checks
 from tests.unit.support.predecessors import History
 from tests.unit.support.stored_backups import KEY, fail_check
 
@@ -103,7 +103,7 @@ async def test_an_unreachable_store_holds_the_cluster_until_it_proves_empty(orde
     await world.fail_job(job, failed_result("predecessor", Reason.STORE_UNAVAILABLE, "No route."))
     cluster = await orders.reconcile()
     assert status_and_reason(cluster, "Stalled") == ("True", "StoreUnavailable")
-    assert [check.result for check in check_predecessor(cluster)] == ["fail"]
+    assert "fail" in [check.result for check in replication_checks(cluster)]
     assert await orders.get("Lease") is None
 
     await world.kube.patch("Secret", world.namespace, "s3", {"stringData": {"ACCESS_KEY_ID": "corrected"}})
@@ -188,7 +188,8 @@ async def test_the_last_commit_and_later_writes_are_reported(orders: Orders, wor
         e["involvedObject"]["kind"] for e in await world.kube.list("Event", world.namespace) if e["reason"] == CONDITION
     }
     assert warned == ({"Restore", "DatabaseCluster"} if missing else set())
-    for found in (check_restores(cluster, []), check_restores({**cluster, "status": {}}, [restore])):
+    of_cluster = [check for check in backup_checks(cluster, []) if check.name == "restore"]
+    for found in (of_cluster, check_restores({**cluster, "status": {}}, [restore])):
         assert [check.result for check in found] == (["warn"] if missing else [])
 
     await orders.patch(metadata={"annotations": {SEEN: name}})
@@ -236,7 +237,8 @@ async def test_without_the_option_the_predecessor_is_reported(orders: Orders, wo
     await orders.run_job()
     cluster = await check()
     assert status_and_reason(cluster, "PredecessorFound") == ("True", "NotRestored")
-    assert orders.store.name(1) in check_predecessor(cluster)[0].detail
+    (warning,) = (check for check in backup_checks(cluster, []) if check.name == "predecessor")
+    assert orders.store.name(1) in warning.detail
     assert "PredecessorFound" in event_reasons(await world.kube.list("Event", world.namespace))
     await orders.patch(metadata={"annotations": {unrestored.IGNORE: "true"}})
     assert status_and_reason(await check(), "PredecessorFound") is None

@@ -2,14 +2,13 @@
 
 from dataclasses import replace
 
-from matriarch.cli.doctor.replication import check_replication
-from matriarch.cli.kubernetes.doctor import replication_facts
 from matriarch.controller.zones import refresh_zones
 from matriarch.decide.cluster.placement import ZONE_LABEL
 from matriarch.kube.client import Kube
 from matriarch.kube.config import Credentials, connection
 from matriarch.kube.kinds import KINDS
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
+from tests.unit.cli.test_doctor import replication_checks
 
 __all__ = ["cluster_world"]
 
@@ -40,7 +39,7 @@ async def test_one_of_several_zones_holds_the_quorum(cluster_world: ClusterWorld
         found = await condition(kube)
         assert (found["status"], found["reason"]) == ("False", "QuorumInOneZone")
         assert await world.condition("Ready") == ready
-        checks = check_replication(replication_facts(await world.resource()))
+        checks = replication_checks(await world.resource())
         assert [check.result for check in checks if check.detail == found["message"]] == ["warn"]
 
         assert await condition(unprivileged) is None

@@ -13,9 +13,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.backup.postgresql.wal_archive.maintenance import maintain_store
-from matriarch.cli.doctor.backups import check_backups
 from matriarch.cli.kubernetes.cluster import render_backups, render_status
-from matriarch.cli.kubernetes.doctor import backup_facts
 from matriarch.cli.main import app
 from matriarch.cli.serve.backend import LocalBackend
 from matriarch.cli.serve.settings import BackupPolicy, Settings
@@ -34,6 +32,7 @@ from matriarch.web.backend import Selection
 from matriarch.web.kubernetes import clusters
 from matriarch.web.kubernetes.recovery import recovery
 from tests.sqlite.support import execute
+from tests.unit.cli.test_doctor import backup_checks
 from tests.unit.support import backups_namespace as kubernetes
 from tests.unit.support.predecessors import PHYSICAL
 from tests.unit.support.stored_backups import add_backup, backup_ids, fail_check, store
@@ -193,7 +192,7 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
         "REST /health": backups_check(clusters.overview(cluster)),
         "dashboard": clusters.summary(cluster)["backupsHealthy"],
         "status NAME": "NOT OK" not in render_status(cluster, now),
-        "doctor NAME": all(c.result != "fail" for c in check_backups(backup_facts(cluster, resources, now))),
+        "doctor NAME": all(c.result != "fail" for c in backup_checks(cluster, resources)),
         "REST": responses.health(cluster, [], now)["healthy"],
         "alert": not gauges["matriarch_backup_unhealthy"],
     }

@@ -10,6 +10,7 @@ from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.migrations import check_migrations
 from matriarch.cli.doctor.replication import check_replication
 from matriarch.cli.kubernetes.doctor import backup_facts, migration_facts, replication_facts
+from matriarch.decide.health.cluster import assess_cluster
 from matriarch.decide.migration.facts import MigrationStep
 
 NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
@@ -29,10 +30,23 @@ def cluster(*conditions: str, spec: dict | None = None, **replica: object) -> di
     return resource(*conditions, *healthy, spec=spec, primary="orders-1", instanceStatuses=instances, backup=backup)
 
 
+def listed(state: dict) -> tuple:
+    assessment = assess_cluster(state, NOW)
+    return (*assessment.problems, *assessment.advice)
+
+
+def replication_checks(state: dict) -> list:
+    return check_replication(replication_facts(state), listed(state))
+
+
+def backup_checks(state: dict, backups: list) -> list:
+    return check_backups(backup_facts(state, backups, NOW), listed(state))
+
+
 def test_the_cause_of_the_last_failover_is_shown():
     state = cluster()
     state["status"] |= {"lastFailoverAt": "2026-11-21T02:00:00Z", "lastFailoverCause": "The volume stalled."}
-    assert "The volume stalled." in check_replication(replication_facts(state))[-1].detail
+    assert "The volume stalled." in replication_checks(state)[-1].detail
     state["status"]["phase"] = "StatusStale"  # A later failover may be missing from it.
     assert not replication_facts(state).last_failover
 
@@ -48,7 +62,7 @@ def problems(checks) -> set[str]:
         (cluster(lagSeconds=900), set()),  # an idle primary
         (cluster(lagBytes=1 << 30), {"sync warn"}),
         (cluster(lagBytes=1 << 30, spec={"replication": {"delayed": [{"instance": "orders-2"}]}}), set()),
-        (cluster(ready=False, state="unreachable"), {"network fail", "nodes fail"}),
+        (cluster(ready=False, state="unreachable"), {"network fail"}),
         (cluster("ReplicasHealthy False NoStream"), {"network fail"}),
         (cluster("ReplicasHealthy False CrashLoop"), {"nodes fail"}),
         (cluster("Ready False AgentsUnreachable"), {"network fail"}),
@@ -59,7 +73,7 @@ def problems(checks) -> set[str]:
     ],
 )
 def test_replication(state, expected):
-    assert problems(check_replication(replication_facts(state))) == expected
+    assert problems(replication_checks(state)) == expected
 
 
 @pytest.mark.parametrize(
@@ -70,9 +84,9 @@ def test_a_failed_backup_counts_until_its_own_store_has_a_newer_one(reason, chec
     failed = resource("Failed True Failed", created="2", error={"reason": reason, "message": "why"})
     state = cluster("BackupHealthy False LastBackupFailed")
     in_other_store = resource("Complete True Complete", created="3", spec={"store": "other"})
-    assert problems(check_backups(backup_facts(state, [failed, in_other_store], NOW))) == {f"{check} fail"}
+    assert problems(backup_checks(state, [failed, in_other_store])) == {f"{check} fail"}
     newer = resource("Complete True Complete", created="3")
-    assert problems(check_backups(backup_facts(cluster(), [newer, failed], NOW))) == set()
+    assert problems(backup_checks(cluster(), [newer, failed])) == set()
 
 
 @pytest.mark.parametrize(
@@ -86,12 +100,14 @@ def test_a_failed_backup_counts_until_its_own_store_has_a_newer_one(reason, chec
     ],
 )
 def test_backup_conditions(condition, expected):
-    assert problems(check_backups(backup_facts(cluster(condition), [], NOW))) == expected
+    assert problems(backup_checks(cluster(condition), [])) == expected
 
 
 @pytest.mark.parametrize(("free", "expected"), [(300, set()), (150, {"space warn"}), (50, {"space fail"})])
 def test_space_for_the_next_backup(free, expected):
-    assert problems(check_backups(BackupFacts(store="s", latest="b", free_bytes=free, needed_bytes=100))) == expected
+    assert (
+        problems(check_backups(BackupFacts(store="s", latest="b", free_bytes=free, needed_bytes=100), ())) == expected
+    )
 
 
 @pytest.mark.parametrize(

@@ -277,9 +277,12 @@ def test_the_status_of_a_healthy_cluster() -> None:
                 "upstream": "orders-2",
             },
         ],
-        backup={"lastSuccessAt": "2026-11-23T02:00:00Z"},
+        backup={"lastSuccessAt": "2026-11-23T02:00:00Z", "coveredUntil": "2026-11-23T01:58:00Z"},
     )
-    assert render_status(obj, NOW).splitlines() == [
+    loss, *lines = render_status(obj, NOW).splitlines()
+    assert "2026-11-23T01:58:00Z" in loss
+    assert lines == [
+        "",
         "orders (prod)   PostgreSQL 17.6   READY   2/3   gen 12 seen",
         "primary     orders-1   a   ready   running   timeline 4",
         "replica     orders-2   b   ready   running   lag 16.0 KiB / 0.1 s",
@@ -291,18 +294,19 @@ def test_the_status_of_a_healthy_cluster() -> None:
 def test_status_of_stalled_cluster() -> None:
     obj = cluster(
         {"type": "Ready", "status": "False", "reason": "NoQuorum", "message": "Two of three are gone.\x1b[2J"},
-        {"type": "Stalled", "status": "True", "reason": "NoQuorum"},
+        {"type": "Stalled", "status": "True", "reason": "NoQuorum", "message": "Two of three are gone.\x1b[2J"},
         {"type": "BackupHealthy", "status": "False", "reason": "Overdue", "message": "Nothing since Friday."},
     )
     obj["status"]["observedGeneration"] = 11
     text = render_status(obj, NOW)
     assert "STALLED (NoQuorum)" in text
     assert "gen 12, seen 11" in text
-    assert "why         Two of three are gone.?[2J" in text
-    assert "backup      NOT OK   none yet   Nothing since Friday." in text
+    assert text.count("Two of three are gone.?[2J") == 1
+    assert "critical    BackupHealthy: Nothing since Friday." in text
+    assert "backup      NOT OK   none yet" in text
 
 
-def test_only_unhealthy_conditions_are_shown_as_warnings() -> None:
+def test_only_unhealthy_conditions_are_shown_and_critical_ones_come_first() -> None:
     obj = cluster(
         {"type": "Ready", "status": "True", "reason": "AllInstancesReady"},
         {"type": "Available", "status": "True", "reason": "PrimaryServes"},
@@ -311,10 +315,10 @@ def test_only_unhealthy_conditions_are_shown_as_warnings() -> None:
         {"type": "InstanceWarnings", "status": "True", "reason": "SeeMessage", "message": "Look at it."},
         {"type": "ArchivingWal", "status": "False", "reason": "ArchiveBehind", "message": "Too slow."},
     )
-    assert [line for line in render_status(obj, NOW).splitlines() if line.startswith("warning")] == [
+    assert [line for line in render_status(obj, NOW).splitlines() if line.startswith(("critical", "warning"))] == [
+        "critical    ArchivingWal: Too slow.",
         "warning     PossibleLoss: Some are missing.",
         "warning     InstanceWarnings: Look at it.",
-        "warning     ArchivingWal: Too slow.",
     ]
 
 

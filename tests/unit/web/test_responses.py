@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from dev.generate import openapi
+from matriarch.common.documents import to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import from_response
 from matriarch.web import models, responses
@@ -27,6 +28,7 @@ TYPES: dict[str, Any] = {
 
 def conforms(value: Any, schema: dict[str, Any], at: str = "") -> None:
     """The part of JSON Schema that the description uses."""
+    value = to_document(value)
     types = schema["type"] if isinstance(schema["type"], list) else [schema["type"]]
     assert type(value) in {TYPES[name] for name in types}, f"{at}: {value!r} is no {types}"
     if isinstance(value, dict):
@@ -141,12 +143,11 @@ def test_health_follows_backup_conditions(obj: dict[str, Any], healthy: bool, me
 
 def test_stopped_operator_is_reported_as_unhealthy() -> None:
     """Without an operator the conditions go stale, so only an overdue next run reveals the problem."""
-    assert responses.health(cluster(HEALTHY), [SCHEDULE], datetime(2026, 3, 3, 2, 10, tzinfo=UTC))["healthy"]
-    late = responses.health(cluster(HEALTHY), [SCHEDULE], datetime(2026, 3, 3, 2, 20, tzinfo=UTC))
+    stale = cluster(HEALTHY, backup={"nextRun": "2026-03-03T02:00:00Z"})
+    assert responses.health(stale, [SCHEDULE], datetime(2026, 3, 3, 2, 10, tzinfo=UTC))["healthy"]
+    late = responses.health(stale, [SCHEDULE], datetime(2026, 3, 3, 2, 20, tzinfo=UTC))
     assert not late["healthy"]
-    assert "nightly" in late["message"]
-    suspended = {**SCHEDULE, "spec": {"cluster": "orders", "suspend": True}}
-    assert responses.health(cluster(HEALTHY), [suspended], datetime(2026, 3, 4, tzinfo=UTC))["healthy"]
+    assert [problem.reason for problem in late["assessment"].problems] == ["Overdue"]
 
 
 def test_health_has_the_times() -> None:

@@ -4769,6 +4769,14 @@ spec:
                     lastFailureAt:
                       format: date-time
                       type: string
+                    nextRun:
+                      description: When the next scheduled backup starts.
+                      format: date-time
+                      type: string
+                    restoreProvedAt:
+                      description: When a drill last passed.
+                      format: date-time
+                      type: string
                     store:
                       type: string
                     keyId:

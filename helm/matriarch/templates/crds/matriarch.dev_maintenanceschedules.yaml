@@ -441,6 +441,9 @@ spec:
                       findings:
                         description: Its warnings and critical findings.
                         type: integer
+                      damage:
+                        description: Whether the task `integrity` found damage.
+                        type: boolean
                       configMap:
                         description: Its report.
                         type: string

@@ -279,6 +279,10 @@ class ClusterBackupStatus(Model):
     """When the newest good backup started."""
     last_success_at: Time | None = None
     last_failure_at: Time | None = None
+    next_run: Time | None = None
+    """When the next scheduled backup starts."""
+    restore_proved_at: Time | None = None
+    """When a drill last passed."""
     store: str | None = None
     key_id: str | None = None
     """ID of the default store's encryption key (not secret)."""

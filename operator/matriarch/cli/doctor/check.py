@@ -1,10 +1,12 @@
-"""The result of one check."""
+"""The result of one check, and of all."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
+
+from matriarch.reports.health import Assessment
 
 Area = Literal["migrations", "backups", "replication", "performance"]
 Result = Literal["pass", "warn", "fail", "skip"]
@@ -18,14 +20,21 @@ class Check:
     next_step: str | None = None
 
 
-class Problem(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    checks: Mapping[Area, list[Check]]
+    assessment: Assessment | None
+    """None for a URL or a store on the command line, which do not show what protects the database."""
+
+
+class Fault(NamedTuple):
     """An error or a condition that reports a fault."""
 
     reason: str
     message: str
 
     @classmethod
-    def of(cls, error: Exception) -> Problem:
+    def of(cls, error: Exception) -> Fault:
         return cls(getattr(error, "reason", ""), str(error))
 
 

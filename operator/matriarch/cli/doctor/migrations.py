@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from matriarch.cli.doctor.check import Check, Problem, listed, or_pass
+from matriarch.cli.doctor.check import Check, Fault, listed, or_pass
 from matriarch.decide.migration.advice import physical_rollback
 
 
@@ -26,9 +26,9 @@ class MigrationHistory:
 @dataclass(frozen=True, slots=True)
 class MigrationFacts:
     resource: str | None = None  # the Migration, in Kubernetes
-    connection: Problem | None = None
-    files: Problem | None = None
-    run: Problem | None = None  # why the Migration's latest run failed
+    connection: Fault | None = None
+    files: Fault | None = None
+    run: Fault | None = None  # why the Migration's latest run failed
     job: str | None = None
     history: MigrationHistory | None = None
     backup: str | None = None  # the one to roll back to

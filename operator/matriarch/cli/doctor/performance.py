@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from matriarch.cli.doctor.check import Check, Problem, or_pass
+from matriarch.cli.doctor.check import Check, Fault, or_pass
 from matriarch.common.progress import size
 from matriarch.reports.insights import Finding, MetricPoint, Report
 
@@ -20,13 +20,13 @@ _LOCKS = {"blocking-chain", "idle-transaction", "prepared-transaction"}
 
 @dataclass(frozen=True, slots=True)
 class PerformanceFacts:
-    report: Report | Problem
+    report: Report | Fault
     metrics: MetricPoint | None = None  # the newest of the primary
 
 
 def check_performance(facts: PerformanceFacts) -> list[Check]:
     report = facts.report
-    if isinstance(report, Problem):
+    if isinstance(report, Fault):
         return [Check("statistics", "fail", report.message, "Make the database available, then run this again.")]
     checks: list[Check] = []
     for name in ("queries", "indexes", "locks", "resources"):

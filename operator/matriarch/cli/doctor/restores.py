@@ -10,9 +10,9 @@ from matriarch.decide.restore.later_writes import CONDITION, how_to_acknowledge,
 
 
 def check_restores(cluster: Object, restores: Iterable[Object]) -> list[Check]:
-    """Repeat the warning of `bootstrap.fromStore`, or else that of the last Restore that provided the data."""
-    if message := _warning(cluster):
-        return [Check("restore", "warn", message, "`matriarch verify --store STORE --recovery` shows the gaps.")]
+    """Repeat the warning of the last Restore that provided the data."""
+    if _warning(cluster):  # That of `bootstrap.fromStore` is in the list of problems.
+        return []
 
     full_restores = (restore for restore in restores if _is_full_restore_into(cluster, restore))
     last = max(full_restores, key=lambda restore: restore["status"]["finishedAt"], default=None)

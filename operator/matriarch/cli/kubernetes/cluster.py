@@ -14,21 +14,24 @@ from typing import Any, TypeVar
 
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
+from matriarch.cli.health_output import advice_lines, assessment_lines
 from matriarch.cli.kubernetes.kubeconfig import connect, kubectl
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, printable, show, show_json, show_result, table
-from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
+from matriarch.common.documents import to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.stalls import DAY, MAX_RUN_SECONDS
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.recoverable import recovery_windows
 from matriarch.decide.cluster import stale_status
+from matriarch.decide.health.cluster import assess_cluster
 from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import list_leases, with_current_status
 from matriarch.kube.errors import Conflict, Forbidden, NotFound
+from matriarch.reports.health import Assessment
 from matriarch.repository import records
 from matriarch.resources.homes import homes
 from matriarch.resources.members import members, total_instances
@@ -170,18 +173,24 @@ def list_clusters(namespace: str | None, *, all_namespaces: bool, as_json: bool)
 
 def status(name: str, namespace: str | None, *, as_json: bool) -> None:
     obj = call(lambda kube, current_namespace: get_current_cluster(kube, current_namespace, name), namespace)
+    now = datetime.now(UTC)
     if as_json:
-        show_json(obj)
+        show_json(status_document(obj, now))
     else:
-        show(render_status(obj, datetime.now(UTC)))
-    if not is_true(obj, "Ready") or condition(obj, "BackupHealthy").get("status") == "False":
+        show(render_status(obj, now))
+    if not is_true(obj, "Ready") or assess_cluster(obj, now).is_data_at_risk:
         raise SystemExit(Exit.DEGRADED)
 
 
+def status_document(obj: Object, now: datetime) -> Object:
+    return {"assessment": to_document(assess_cluster(obj, now)), **obj}
+
+
 def render_status(obj: Object, now: datetime) -> str:
-    """Format the output of `matriarch status`: health, instances, the last backup and warnings."""
+    """Format the output of `matriarch status`: the possible loss, the problems, the instances and the last backup."""
     state = obj.get("status", {})
-    lines = [_headline(obj)]
+    assessment = assess_cluster(obj, now)
+    lines = [*assessment_lines(assessment), "", _headline(obj)]
     stale = stale_status.is_stale(obj)
     lines += [
         f"home        {home.cluster}   connect to {home.host}   Secret {home.secret}, key {home.uri_key}"
@@ -191,7 +200,7 @@ def render_status(obj: Object, now: datetime) -> str:
     if not members(obj):
         instances = state.get("instanceStatuses") or ()
         lines += [_instance_line(instance, state, now, stale=stale) for instance in instances]
-    lines.append("backup      " + _backup_line(obj, now))
+    lines.append("backup      " + _backup_line(obj, assessment, now))
     lines += [f"recovery    {since} to {until}" for since, until in recovery_windows(state)]
     if members(obj):
         lines += _recovery_lines(obj, now)
@@ -200,9 +209,7 @@ def render_status(obj: Object, now: datetime) -> str:
     switchover = state.get("switchover") or {}
     if switchover.get("state") == "running":
         lines.append(f"switchover  to {switchover.get('to')} is running")
-    if not is_true(obj, "Ready"):
-        lines.append(f"why         {condition(obj, 'Ready').get('message', 'nothing is known yet')}")
-    lines += _warning_lines(state)
+    lines += advice_lines(assessment)
     return "\n".join(terminal.printable(line).rstrip() for line in lines)
 
 
@@ -247,17 +254,6 @@ def _instance_line(instance: Object, state: Object, now: datetime, *, stale: boo
     if instance.get("message"):
         parts.append(instance["message"])
     return "   ".join(parts)
-
-
-def _warning_lines(state: Object) -> list[str]:
-    in_headline = ("Ready", "Reconciling", "Stalled", stale_status.CONDITION)
-    lines: list[str] = []
-    for entry in state.get("conditions") or ():
-        kind = entry["type"]
-        problem_status = "True" if kind in PROBLEM_WHEN_TRUE else "False"
-        if kind not in in_headline and entry.get("status") == problem_status:
-            lines.append(f"warning     {kind}: {entry.get('message', '')}")
-    return lines
 
 
 def lag_age(status: Object, now: datetime) -> str:
@@ -307,12 +303,13 @@ def _recovery_lines(obj: Object, now: datetime) -> list[str]:
     return ["recovery    " + "   ".join(parts)] if parts else []
 
 
-def _backup_line(obj: Object, now: datetime) -> str:
+def _backup_line(obj: Object, assessment: Assessment, now: datetime) -> str:
     last = obj.get("status", {}).get("backup") or {}
-    healthy = condition(obj, "BackupHealthy")
-    health = {"True": "ok", "False": "NOT OK"}.get(healthy.get("status", ""), "unknown")
+    health = "ok" if is_true(obj, "BackupHealthy") else "unknown"
+    if assessment.has_critical("backups"):
+        health = "NOT OK"
     last_success = f"last {ago(last['lastSuccessAt'], now)}" if last.get("lastSuccessAt") else "none yet"
-    return f"{health}   {last_success}" + (f"   {healthy['message']}" if healthy.get("status") == "False" else "")
+    return f"{health}   {last_success}"
 
 
 def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:

@@ -8,9 +8,10 @@ import os
 import sys
 from datetime import UTC, datetime
 
-from matriarch.cli.kubernetes.cluster import call, get_current_cluster, render_status
+from matriarch.cli.kubernetes.cluster import call, get_current_cluster, render_status, status_document
 from matriarch.cli.terminal import note, printable, show
 from matriarch.common.errors import Unavailable
+from matriarch.decide.health.cluster import assess_cluster
 from matriarch.kube.client import Kube
 
 INTERVAL = 1.0  # seconds
@@ -45,9 +46,13 @@ async def watch_status(kube: Kube, namespace: str, name: str, *, as_json: bool, 
             # With a fixed time, the growing age of the last backup is not a change.
             state = json.dumps(cluster) if as_json else render_status(cluster, started)
             now = datetime.now(UTC)
+            state += str(assess_cluster(cluster, now).problems)  # A backup that does not start changes no field.
             if redraw or state != shown:
-                heading = f"{_CLEAR_SCREEN if redraw else ''}{now:%Y-%m-%d %H:%M:%S} UTC"
-                show(state if as_json else f"{heading}\n{render_status(cluster, now)}\n")
+                if as_json:
+                    show(json.dumps(status_document(cluster, now)))
+                else:
+                    heading = f"{_CLEAR_SCREEN if redraw else ''}{now:%Y-%m-%d %H:%M:%S} UTC"
+                    show(f"{heading}\n{render_status(cluster, now)}\n")
                 sys.stdout.flush()
             shown = state
         await asyncio.sleep(INTERVAL)

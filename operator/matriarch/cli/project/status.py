@@ -5,38 +5,49 @@ from __future__ import annotations
 from typing import Any
 
 from matriarch.cli import terminal
+from matriarch.cli.health_output import advice_lines, assessment_lines
 from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import Settings, read_settings
+from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError
-from matriarch.web.backend import Selection
+from matriarch.reports.health import Assessment
 
 
 def show_status(*, as_json: bool) -> None:
     status = terminal.run(_read(read_settings(ServeOptions())), line=lambda: "Reading the database and the stores")
-    available, backups, *problems = status["conditions"]
+    assessment: Assessment = status["assessment"]
+    available, backups, *_ = status["conditions"]
     rows = [
         ("Health", status["health"]),
-        *(("Database", condition["message"]) for condition in (available, *problems)),
-        ("Backups", backups["message"]),
+        ("Database", "unavailable" if available["problem"] else available["message"]),
+        ("Backups", "not healthy" if backups["problem"] else backups["message"]),
         *(("Store", address) for address in status["stores"]),
         *(("Migrations", migration["message"]) for migration in status["migrations"]),
     ]
-    terminal.show_result(status, terminal.table(rows[0], rows[1:]), as_json=as_json)
+    lines = [*assessment_lines(assessment), "", terminal.table(rows[0], rows[1:]), *advice_lines(assessment)]
+    terminal.show_result(to_document(status), "\n".join(lines), as_json=as_json)
     if backups["reason"] in ("NoBackup", "Overdue"):
         terminal.note("Run `matriarch backup` now, and keep `matriarch serve` running for the scheduled ones.")
-    if status["health"] != "healthy":
+    is_ready = all(problem.area != "database" for problem in assessment.problems)
+    if not is_ready or assessment.is_data_at_risk:
         raise SystemExit(terminal.Exit.DEGRADED)
 
 
 async def _read(settings: Settings) -> dict[str, Any]:
     async with local_backend(settings, samples=False) as backend:
-        overview = await backend.overview(Selection())
+        current = overview(backend.name, backend.health.database, await backend.health.read(may_be_stale=False))
         migrations: list[Any] = []
         try:
-            if overview["summary"]["health"] != "unavailable":
-                migrations = (await backend.migrations(Selection()))["migrations"]
+            if current["summary"]["health"] != "unavailable":
+                migrations = await backend.health.migrations.get()
         except MatriarchError as error:
             terminal.warn(str(error))
-        stores = [store.address for store in backend.repository.stores]
-        return {**overview["summary"], "conditions": overview["conditions"], "stores": stores, "migrations": migrations}
+        return {
+            "assessment": current["assessment"],
+            **current["summary"],
+            "conditions": current["conditions"],
+            "stores": [store.address for store in backend.repository.stores],
+            "migrations": migrations,
+        }

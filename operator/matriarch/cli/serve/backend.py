@@ -15,12 +15,11 @@ from matriarch.cli.serve import responses
 from matriarch.cli.serve.backups import SCHEDULE, Backups
 from matriarch.cli.serve.continuous import ContinuousBackup
 from matriarch.cli.serve.database import Database
+from matriarch.cli.serve.health import HealthReader
 from matriarch.cli.serve.operations import Operation
-from matriarch.cli.serve.overview import overview
+from matriarch.cli.serve.overview import backup_health, overview
 from matriarch.cli.serve.responses import NAMESPACE
 from matriarch.cli.serve.settings import Settings
-from matriarch.cli.serve.store_reader import STORE_TIMEOUT, StoreContents, StoreReader
-from matriarch.cli.settings.stores import NO_STORE
 from matriarch.common.cache import Cached
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.text_limits import MAX_ECHOED_INPUT
@@ -30,6 +29,7 @@ from matriarch.migrations.plan import read_plan
 from matriarch.migrations.source import read_migrations
 from matriarch.reports.activity import QUERY_RANGES, Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.reports.forecast import Forecasts
+from matriarch.reports.health import Assessment
 from matriarch.reports.insights import History, Inspection, Report, Topic
 from matriarch.web import models
 from matriarch.web.backend import NodeAction, Selection
@@ -40,6 +40,7 @@ T = TypeVar("T")
 STATE_MAX_AGE = 1.0  # seconds
 ANALYSIS_MAX_AGE = 5.0  # seconds
 FORECAST_MAX_AGE = 300.0  # seconds
+CHECK_PAUSES = 100  # An integrity check is followed by a pause of this many times its duration.
 READ_TIMEOUT = 60.0  # seconds; a shared read may outlast the request that started it
 _MAX_NAME_LENGTH = 40
 
@@ -60,8 +61,17 @@ class LocalBackend:
         self._database = database
         self._source = source
         self._operations = self.repository.operations
-        self._probe = self._cached_read(database.probe, STATE_MAX_AGE)
         self._migrations = self._cached_read(self._read_migrations, STATE_MAX_AGE)
+        self.health = HealthReader(
+            settings,
+            database,
+            self.repository,
+            self.continuous,
+            probe=self._cached_read(database.probe, STATE_MAX_AGE),
+            damage=Cached(lambda: self.read_database(database.find_damage), STATE_MAX_AGE, idle_factor=CHECK_PAUSES),
+            migrations=self._migrations,
+        )
+        self.repository.assess = self.assess
         self._report = self._cached_read(source.report, ANALYSIS_MAX_AGE)
         self._forecasts = Cached(source.forecast, FORECAST_MAX_AGE, idle_factor=0)
         self._activity = self._cached_read(source.activity, STATE_MAX_AGE)
@@ -95,11 +105,10 @@ class LocalBackend:
 
     async def overview(self, selection: Selection) -> models.Overview:
         self._require_own_cluster(selection)
-        backups = await self._health(may_be_stale=True)
-        try:
-            return overview(self.name, self._database, await self._probe.get(), backups)
-        except MatriarchError as error:
-            return overview(self.name, self._database, error, backups)
+        return overview(self.name, self._database, await self.health.read(may_be_stale=True))
+
+    async def assess(self) -> Assessment:
+        return (await self.health.read(may_be_stale=False)).assessment
 
     async def events(self, selection: Selection, limit: int) -> models.Events:
         self._require_own_cluster(selection)
@@ -109,7 +118,13 @@ class LocalBackend:
         self._require_own_cluster(selection)
         migrations = await self._migrations.get()
         up_to_date = bool(migrations) and migrations[0]["upToDate"]
-        return {"upToDate": up_to_date, "cluster": self.name, "namespace": NAMESPACE, "migrations": migrations}
+        return {
+            "assessment": (await self.health.read(may_be_stale=True)).assessment,
+            "upToDate": up_to_date,
+            "cluster": self.name,
+            "namespace": NAMESPACE,
+            "migrations": migrations,
+        }
 
     async def backups(self, selection: Selection, limit: int) -> models.Backups:
         self._require_own_cluster(selection)
@@ -132,7 +147,8 @@ class LocalBackend:
 
     async def backup_health(self, selection: Selection) -> models.Health:
         self._require_own_cluster(selection)
-        return await self._health(may_be_stale=False)
+        state = await self.health.read(may_be_stale=False)
+        return backup_health(self.name, state, self._settings.backups, datetime.now(UTC))
 
     async def recovery(self, selection: Selection) -> models.Recovery:
         self._require_own_cluster(selection)
@@ -273,43 +289,6 @@ class LocalBackend:
         if operation is not None and operation.digest != request.digest:
             raise Refused("This Idempotency-Key was used by a different request: use a new key.", reason="KeyReused")
         return operation
-
-    async def _health(self, *, may_be_stale: bool) -> models.Health:
-        """Return the health of the worst store. With `may_be_stale`, a slow store reports its previous state."""
-        stores = self.repository.stores
-        policy = self._settings.backups
-        if not stores:
-            health = responses.backup_health(self.name, StoreContents(problem=NO_STORE), (), policy, datetime.now(UTC))
-            health["conditions"][0]["reason"] = "NoStore"
-            return health
-        by_store = await asyncio.gather(*(self._store_health(store, may_be_stale=may_be_stale) for store in stores))
-        # The advice for these two is to take a backup, which another store's problem may prevent.
-        minor = ("NoBackup", "Overdue")
-        return min(by_store, key=lambda health: (health["healthy"], health["conditions"][0]["reason"] in minor))
-
-    async def _store_health(self, store: StoreReader, *, may_be_stale: bool) -> models.Health:
-        contents = await (store.recent_contents() if may_be_stale else store.contents.get())
-        obstacle = await self._obstacle(store, may_be_stale=may_be_stale) if contents.readable else None
-        attempts = [
-            operation for operation in self._operations.of_kind("Backup") if store.address in operation.pending_stores
-        ]
-        policy = self._settings.backups
-        health = responses.backup_health(self.name, contents, attempts, policy, datetime.now(UTC), obstacle)
-        if not health["healthy"] and store.address not in health["message"]:
-            health["message"] = self.repository.labelled(store, health["message"])
-        return health
-
-    async def _obstacle(self, store: StoreReader, *, may_be_stale: bool) -> MatriarchError | None:
-        """Return the error that would stop the next backup to this store."""
-        try:
-            await self._probe.get()  # It gives up sooner on a database that does not respond.
-        except MatriarchError as error:
-            return error
-        preconditions = self.repository.preconditions[store]
-        errors = await preconditions.latest(STORE_TIMEOUT) if may_be_stale else None
-        if errors is None:
-            errors = await preconditions.get()
-        return next(iter(errors), None)
 
     async def _read_migrations(self) -> list[models.Migration]:
         if (directory := self._settings.migrations) is None:

@@ -19,7 +19,8 @@ from matriarch.cli.serve.settings import NO_KEY, Settings
 from matriarch.cli.serve.store_reader import StoreReader
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
-from matriarch.cli.standalone.backups.notification import BackupReport, Notifier
+from matriarch.cli.standalone.backups.notification import Assess, BackupReport, Notifier
+from matriarch.cli.standalone.backups.outcomes import record_failed_backup
 from matriarch.cli.standalone.backups.own_backups import own_backups
 from matriarch.cli.standalone.backups.own_folder import check_latest, folder_for_backup
 from matriarch.cli.standalone.backups.preconditions import check_next_backup
@@ -54,6 +55,7 @@ PRECONDITIONS_MAX_AGE = 30.0  # seconds; each run queries the catalogs, and trie
 class Backups:
     def __init__(self, settings: Settings, database: Database) -> None:
         self.operations = Operations(self._on_finished)
+        self.assess: Assess | None = None  # for notifications
         self._settings = settings
         self._database = database
         self._stop = StopFlag()
@@ -120,6 +122,7 @@ class Backups:
             backup_id=operation.manifest.body.file if operation.manifest else None,
             failed_stores=operation.pending_stores,
             messages=[operation.message],
+            assess=None if self._stop.is_set() else self.assess,
         )
         try:
             await notifier.send(report)
@@ -160,6 +163,7 @@ class Backups:
             if operation.emptied:
                 messages.append(operation.emptied)
             if operation.pending_stores:
+                record_failed_backup(self._settings.url, operation.pending_stores, " ".join(messages))
                 raise Unavailable(" ".join(messages))
             return " ".join(messages)
 

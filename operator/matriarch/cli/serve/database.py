@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from matriarch.cli.standalone.transfer import Transfer
-from matriarch.common.errors import Refused
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.assessment import Node
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.manifest import OpenedManifest
@@ -24,6 +26,9 @@ class Probe:
     storage: models.Storage
     mode: str = "alone"
     closed_by_import: bool = False
+    checksum_failures: int = 0
+    replication_faults: tuple[Condition, ...] = ()
+    replication_nodes: tuple[Node, ...] = ()
 
 
 class Database(Protocol):
@@ -36,6 +41,9 @@ class Database(Protocol):
         """Surround any other access to the database. Raises Refused while a restore needs it to itself."""
 
     async def probe(self) -> Probe: ...
+
+    async def find_damage(self) -> Corrupt | None:
+        """Check the data, where that is cheap. None means that no damage is known."""
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         """Complete the task with a request's options. Raises Refused if the engine lacks one of them."""

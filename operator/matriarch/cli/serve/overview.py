@@ -1,44 +1,38 @@
-"""Describe the database of `matriarch serve` with the conditions that a DatabaseCluster would have. Pure."""
+"""Convert the state of the database of `matriarch serve` into its overview and its backup health. Pure."""
 
 from __future__ import annotations
 
+from datetime import datetime
+
+from matriarch.cli.serve.backups import SCHEDULE
 from matriarch.cli.serve.database import Database, Probe
-from matriarch.cli.serve.responses import NAMESPACE
-from matriarch.common.errors import MatriarchError
+from matriarch.cli.serve.health import LocalState
+from matriarch.cli.serve.responses import NAMESPACE, finished
+from matriarch.cli.serve.settings import BackupPolicy
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.rules import rule_for
+from matriarch.decide.objects import parse_time
 from matriarch.web import health, models
+from matriarch.web.responses import occurrence, timestamp
 
 _NO_STORAGE: models.Storage = {"volumeBytes": None, "databaseBytes": None, "freeBytes": None}
-_CLOSED_BY_IMPORT = (
-    "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
-    "one on its own, run: SET default_transaction_read_only = off; and then CALL matriarch_import.reopen();"
-)
 
 
-def overview(name: str, database: Database, result: Probe | MatriarchError, backups: models.Health) -> models.Overview:
-    """`result` is the outcome of the latest probe."""
-    if isinstance(result, Probe):
-        probe = result
-        available = _condition("Available", "Responding", f"{database.address} responds.", ok=True)
-    else:
-        reason = getattr(result, "reason", "Unavailable")
-        probe = Probe("", [], _NO_STORAGE)
-        available = _condition("Available", reason, str(result), ok=False)
-    backed_up = _condition(
-        "BackupHealthy", backups["conditions"][0]["reason"], backups["message"], ok=backups["healthy"]
-    )
-    conditions = [available, backed_up]
-    if probe.closed_by_import:
-        conditions.append(_condition("Ready", "ClosedByImport", _CLOSED_BY_IMPORT, ok=False))
-    state, message = health.assess(conditions)
+def overview(name: str, database: Database, state: LocalState) -> models.Overview:
+    probe = state.probe or Probe("", [], _NO_STORAGE)
+    conditions = [_condition(condition) for condition in state.conditions]
+    overall, message = health.overall_health(conditions, state.assessment)
     primary = probe.nodes[0]["name"] if probe.nodes else None
+    good = state.worst_store.contents.good
     return {
+        "assessment": state.assessment,
         "summary": {
             "name": name,
             "namespace": NAMESPACE,
             "engine": database.engine,
             "version": probe.version or None,
-            "health": state,
-            "phase": "Ready" if probe.nodes else "Unavailable",
+            "health": overall,
+            "phase": "Unavailable" if overall == "unavailable" else "Ready",
             "message": message,
             "primary": primary,
             "instances": len(probe.nodes) or 1,
@@ -46,8 +40,8 @@ def overview(name: str, database: Database, result: Probe | MatriarchError, back
             "maxLagSeconds": max(
                 (lag for node in probe.nodes if (lag := node["lagSeconds"]) is not None), default=None
             ),
-            "backupsHealthy": backups["healthy"],
-            "lastBackupAt": backups["lastSuccess"]["at"] if backups["lastSuccess"] else None,
+            "backupsHealthy": not health.backup_faults(state.assessment),
+            "lastBackupAt": finished(good[0]) if good else None,
             "created": None,
         },
         "conditions": conditions,
@@ -68,5 +62,42 @@ def overview(name: str, database: Database, result: Probe | MatriarchError, back
     }
 
 
-def _condition(kind: str, reason: str, message: str, *, ok: bool) -> models.Condition:
-    return {"type": kind, "status": str(ok), "reason": reason, "message": message, "since": None, "problem": not ok}
+def backup_health(name: str, state: LocalState, policy: BackupPolicy, now: datetime) -> models.Health:
+    store = state.worst_store
+    conditions = [condition for condition in state.conditions if condition.type in health.BACKUP_TYPES]
+    faults = health.backup_faults(state.assessment)
+
+    newest = next(iter(store.contents.good), None)
+    success = occurrence(finished(newest), now) if newest else None
+    failures = [
+        store.failed_attempt.completed if store.failed_attempt else None,
+        parse_time(store.recorded_failure.finished) if store.recorded_failure else None,
+    ]
+    failed_at = max(filter(None, failures), default=None)
+    next_run = policy.next_run(now)
+    return {
+        "assessment": state.assessment,
+        "healthy": not faults,
+        "message": " ".join(faults) or conditions[0].message,
+        "cluster": name,
+        "namespace": NAMESPACE,
+        "lastSuccess": {**success, "backupId": newest.body.file} if success and newest else None,
+        "lastFailure": occurrence(timestamp(failed_at), now) if failed_at else None,
+        "nextRun": {"at": timestamp(next_run), "schedule": SCHEDULE} if next_run else None,
+        "walArchive": None,
+        "conditions": [
+            {"type": entry.type, "status": entry.status, "reason": entry.reason, "message": entry.message}
+            for entry in conditions
+        ],
+    }
+
+
+def _condition(condition: Condition) -> models.Condition:
+    return {
+        "type": condition.type,
+        "status": condition.status,
+        "reason": condition.reason,
+        "message": condition.message,
+        "since": None,
+        "problem": rule_for(condition.type, condition.status, condition.reason) is not None,
+    }

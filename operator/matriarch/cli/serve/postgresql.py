@@ -11,7 +11,9 @@ from typing import Any
 import asyncpg
 
 from matriarch.cli.serve.database import Probe, node, refuse_options
+from matriarch.cli.standalone.replication_state import ReplicationState, read_replication
 from matriarch.cli.standalone.transfer import Transfer, require_application_restored, selected_databases
+from matriarch.common.cache import Cached
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.result import RestoreResult
@@ -21,11 +23,15 @@ from matriarch.sql.server import Server
 from matriarch.web import models
 
 PROBE_TIMEOUT = 5.0  # seconds
+REPLICATION_MAX_AGE = 1.0  # seconds
 MAX_JOBS = 16
 
 _SERVER = """
     SELECT split_part(current_setting('server_version'), ' ', 1) AS version, pg_is_in_recovery() AS standby,
            pg_database_size(current_database()) AS size,
+           (SELECT checksum_failures FROM pg_stat_database WHERE datname = current_database()) AS checksum_failures,
+           EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active)
+               OR current_setting('synchronous_standby_names') <> '' AS expects_replicas,
            EXISTS (SELECT FROM pg_sequences
                    WHERE schemaname = 'matriarch_import' AND sequencename = 'closed' AND last_value = 1) AS closed,
            (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END)::text AS lsn
@@ -47,6 +53,7 @@ class PostgresDatabase:
         self.address = f"{server.address}/{self.name}"
         self._server = server
         self._is_project = is_project
+        self._replication = Cached(lambda: read_replication(server), REPLICATION_MAX_AGE)
         self._databases = databases or selected_databases(server)
 
     def reading(self) -> AbstractAsyncContextManager[None]:
@@ -72,7 +79,22 @@ class PostgresDatabase:
         if any(instance["voter"] for instance in nodes):
             mode = "quorum"
         storage: models.Storage = {"volumeBytes": None, "databaseBytes": server["size"], "freeBytes": None}
-        return Probe(server["version"], nodes, storage, "follow" if server["standby"] else mode, server["closed"])
+        replication = ReplicationState()
+        if replicas or server["standby"] or server["expects_replicas"]:
+            replication = await self._replication.get()
+        return Probe(
+            version=server["version"],
+            nodes=nodes,
+            storage=storage,
+            mode="follow" if server["standby"] else mode,
+            closed_by_import=server["closed"],
+            checksum_failures=server["checksum_failures"] or 0,
+            replication_faults=replication.faults,
+            replication_nodes=replication.nodes,
+        )
+
+    async def find_damage(self) -> None:
+        """PostgreSQL checks each page that it reads, and `probe` reports the failures."""
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         refuse_options(options, ("method", "format", "jobs"))

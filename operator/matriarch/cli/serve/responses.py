@@ -2,25 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from urllib.parse import quote
 
-from matriarch.cli.serve.backups import SCHEDULE
 from matriarch.cli.serve.operations import Operation
-from matriarch.cli.serve.settings import NO_KEY, BackupPolicy
-from matriarch.cli.serve.store_reader import StoreContents
-from matriarch.cli.standalone.backups.shrinking import (
-    describe_problem,
-)
-from matriarch.common.errors import MatriarchError
-from matriarch.decide.backup import emptied
 from matriarch.migrations.plan import Plan
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.names import parse_timestamp
 from matriarch.web import models
-from matriarch.web.responses import OVERDUE_AFTER, occurrence, timestamp
+from matriarch.web.responses import timestamp
 from matriarch.web.routes import BACKUPS, RESTORES
 
 NAMESPACE = "local"
@@ -106,69 +97,6 @@ def _progress(operation: Operation) -> models.Progress | None:
         "step": status.get("step"),
         "percent": status.get("percent"),
         "estimatedCompletion": status.get("estimatedCompletion"),
-    }
-
-
-def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> bool:
-    """Return whether the store has no good backup from after the schedule was last due."""
-    due = policy.last_run(now)
-    is_current = due is None or any(parse_timestamp(newest.body.finished) >= due for newest in contents.good[:1])
-    return contents.readable and not is_current
-
-
-def backup_health(
-    cluster: str,
-    contents: StoreContents,
-    attempts: Sequence[Operation],
-    policy: BackupPolicy,
-    now: datetime,
-    obstacle: MatriarchError | None = None,
-) -> models.Health:
-    """`attempts` are this process's backups, newest first. `obstacle` would stop the next one."""
-    newest = next(iter(contents.good), None)
-    failure = next((attempt for attempt in attempts if attempt.state == "Failed"), None)
-    healthy = False
-    reason = "BackedUp"
-    message = ""
-    if contents.problem is not None:
-        reason = "StoreDamaged" if contents.readable else "StoreUnavailable"
-        message = contents.problem
-    elif policy.lacks_key:
-        reason = "KeyMissing"
-        message = NO_KEY
-    elif failure is not None and (newest is None or failure.started > parse_timestamp(newest.body.finished)):
-        reason = "LastBackupFailed"
-        message = failure.message
-    elif obstacle is not None:
-        reason = getattr(obstacle, "reason", "Unavailable")
-        message = f"The next backup would fail. {obstacle}"
-    elif newest is None and (contents.others or contents.foreign):
-        reason = "NoBackup"
-        message = "The store has only backups of another database. Take one of this database."
-    elif newest is None:
-        reason = "NoBackup"
-        message = "The store has no backup that `serve` can restore. Take one."
-    elif problem := describe_problem(contents.emptying, now):
-        reason = emptied.REASON
-        message = problem
-    elif is_overdue(contents, policy, now - OVERDUE_AFTER) and not (attempts and attempts[0].state == "Running"):
-        reason = "Overdue"
-        message = f"The newest backup, from {finished(newest)}, is older than the schedule allows."
-    else:
-        healthy = True
-        message = f"The newest backup is from {finished(newest)}."
-    success = occurrence(finished(newest), now) if newest else None
-    next_run = policy.next_run(now)
-    return {
-        "healthy": healthy,
-        "message": message,
-        "cluster": cluster,
-        "namespace": NAMESPACE,
-        "lastSuccess": {**success, "backupId": newest.body.file} if success and newest else None,
-        "lastFailure": occurrence(timestamp(failure.completed), now) if failure and failure.completed else None,
-        "nextRun": {"at": timestamp(next_run), "schedule": SCHEDULE} if next_run else None,
-        "walArchive": None,
-        "conditions": [{"type": "BackupHealthy", "status": str(healthy), "reason": reason, "message": message}],
     }
 
 

@@ -6,8 +6,8 @@ import asyncio
 from datetime import UTC, datetime, timedelta
 
 from matriarch.cli.serve.backups import Backups
+from matriarch.cli.serve.conditions import is_overdue
 from matriarch.cli.serve.operations import Operation
-from matriarch.cli.serve.responses import is_overdue
 from matriarch.cli.serve.settings import BackupPolicy
 from matriarch.common.backoff import backoff
 

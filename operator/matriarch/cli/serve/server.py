@@ -11,8 +11,9 @@ from matriarch.cli import terminal
 from matriarch.cli.serve.backend import LocalBackend
 from matriarch.cli.serve.database import Database
 from matriarch.cli.serve.loopback import only_local_callers, serving
+from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.schedule import run_schedule
-from matriarch.cli.serve.settings import NO_KEY, Settings
+from matriarch.cli.serve.settings import NO_KEY, Settings, read_settings
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.context import create_directory
 from matriarch.cli.standalone.insights import history_path, open_source
@@ -21,6 +22,7 @@ from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.plural import counted
 from matriarch.insights.source import Source
+from matriarch.reports.health import Assessment
 from matriarch.web.api import application
 
 SAMPLE_SECONDS = 10.0
@@ -58,6 +60,12 @@ async def local_backend(settings: Settings, *, samples: bool = True) -> AsyncIte
         if sampling is not None:
             sampling.cancel()
         await backend.repository.close()
+
+
+async def assess_once(options: ServeOptions) -> Assessment:
+    """Return what `serve` would report with these options. Raises Refused for an invalid setting."""
+    async with local_backend(read_settings(options), samples=False) as backend:
+        return await backend.assess()
 
 
 def _open_database(settings: Settings) -> Database:

@@ -15,14 +15,18 @@ import apsw
 from matriarch.cli.serve.database import Probe, node, refuse_options
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import in_thread
-from matriarch.common.errors import Refused
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.insights.sqlite.reader import Reader, sidecar_path
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.integrity import check_integrity, check_length
 from matriarch.web import models
 
 BUSY_TIMEOUT = 3.0  # seconds
+CHECK_TIMEOUT = 10.0  # seconds
+MAX_CHECKED_BYTES = 256 << 20  # A larger file is checked by its backups and by `maintain`.
 READERS_TIMEOUT = 30.0  # seconds; longer than any request
 
 
@@ -35,6 +39,8 @@ class SqliteDatabase:
         self._path = path
         self._readers = 0
         self._replacing = False
+        self._checked_version: object = None
+        self._damage: Corrupt | None = None
 
     @asynccontextmanager
     async def reading(self) -> AsyncIterator[None]:
@@ -56,6 +62,38 @@ class SqliteDatabase:
             volume = shutil.disk_usage(self._path)
         storage: models.Storage = {"volumeBytes": volume.total, "databaseBytes": size, "freeBytes": volume.free}
         return Probe(apsw.sqlite_lib_version(), [node(self._path.name, "master-1", "primary")], storage)
+
+    async def find_damage(self) -> Corrupt | None:
+        """Check the pages if the file has changed. This blocks no writer."""
+        reader = Reader(self._path, CHECK_TIMEOUT)
+        try:
+            return await asyncio.to_thread(self._find_damage, reader)
+        finally:
+            reader.stop.set()
+
+    def _find_damage(self, reader: Reader) -> Corrupt | None:
+        try:
+            files = [path.stat() for path in (self._path, sidecar_path(self._path, "-wal")) if path.exists()]
+        except OSError:
+            return None
+        version = [(file.st_ino, file.st_size, file.st_mtime_ns) for file in files]
+        if version == self._checked_version:
+            return self._damage
+        try:
+            faults: tuple[str, ...] = ()
+            if sum(file.st_size for file in files) <= MAX_CHECKED_BYTES:
+                faults = reader.read(self._check_pages, is_bad=bool)
+            self._damage = database.damaged(self._path, "; ".join(faults[:3])) if faults else None
+        except Corrupt as error:
+            self._damage = error
+        except MatriarchError:  # The file is busy, so the next poll tries again.
+            return self._damage
+        self._checked_version = version
+        return self._damage
+
+    def _check_pages(self, connection: apsw.Connection) -> tuple[str, ...]:
+        check_length(connection, self._path)
+        return check_integrity(connection, quick=True).faults
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         refuse_options(options, ("method",))

@@ -15,11 +15,14 @@ from pathlib import Path
 from matriarch.backup.postgresql.owner.limits import RestoreLimits, read_restore_limits
 from matriarch.backup.postgresql.wal_archive.overview import read_recent
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
-from matriarch.cli.doctor.check import Area, Check, Problem, listed
+from matriarch.cli.doctor.check import Area, Check, Diagnosis, Fault, listed
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
-from matriarch.cli.doctor.replication import check_replication
+from matriarch.cli.doctor.problems import checks_of, with_problems
+from matriarch.cli.doctor.replication import ReplicationFacts, check_replication
 from matriarch.cli.project.stale_database import require_current_database
+from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.serve.server import assess_once
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import choose_stores, is_on, read_keys, unused_settings
 from matriarch.cli.standalone.backups.own_backups import own_backups, subject_of
@@ -32,9 +35,11 @@ from matriarch.cli.standalone.context import STORE_OUTAGE
 from matriarch.cli.standalone.insights import open_source
 from matriarch.cli.standalone.replication_state import read_replication
 from matriarch.common.database_url import is_sqlite_url
-from matriarch.common.errors import MatriarchError
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup import emptied
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.assessment import find_problems, node_conditions
 from matriarch.insights.postgresql.reader import ERRORS
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
@@ -43,6 +48,7 @@ from matriarch.migrations.plan import Plan, read_plan
 from matriarch.migrations.project_tool import detect_tools, why_no_files
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Tool, read_migrations
+from matriarch.reports.health import Assessment, Problem
 from matriarch.repository import ownership
 from matriarch.repository.catalog import BackupFilter, every_backup
 from matriarch.repository.crypto.keys import Kek
@@ -69,35 +75,72 @@ class Subject:
     is_project: bool = False  # `url` comes from the settings
 
 
-async def diagnose(subject: Subject, areas: Sequence[Area]) -> dict[Area, list[Check]]:
+async def diagnose(subject: Subject, areas: Sequence[Area]) -> Diagnosis:
+    assessment = await _assess_project(subject)
     stores = []
     if (subject.store or subject.uses_configured_stores) and not {"backups", "migrations"}.isdisjoint(areas):
         project = Project.find() if subject.uses_configured_stores else Project.find().beside_flags()
         specs = choose_stores(project, subject.store, subject.endpoint)
         stores = [await _store_facts(subject, spec, project) for spec in specs]
-    return {area: await _check_area(subject, area, stores, named=len(areas) == 1) for area in areas}
+    problems = (*assessment.problems, *assessment.advice) if assessment else None
+    checks = {area: await _check_area(subject, area, stores, problems, named=len(areas) == 1) for area in areas}
+    return Diagnosis(checks, assessment)
 
 
-async def _check_area(subject: Subject, area: Area, stores: Sequence[BackupFacts], *, named: bool) -> list[Check]:
+async def _assess_project(subject: Subject) -> Assessment | None:
+    if not subject.is_project or subject.url is None:
+        return None
+    try:
+        return await assess_once(ServeOptions(endpoint=subject.endpoint, migrations=subject.migrations))
+    except Refused:  # A setting is invalid. The checks report it, if it concerns them.
+        return None
+
+
+async def _check_area(
+    subject: Subject, area: Area, stores: Sequence[BackupFacts], problems: Sequence[Problem] | None, *, named: bool
+) -> list[Check]:
+    """`problems` are those of the project. Without them, each area finds its own."""
     url = subject.url
-    store = next(iter(stores), None)
     if area == "backups":
-        if store is None:
-            return [Check("store", "skip", "No store was given.", "Add --store.")]
-        unused = unused_settings(Project.find()) if subject.uses_configured_stores else []
-        checks = list(dict.fromkeys(check for facts in stores for check in check_backups(facts)))
-        if url and not is_sqlite_url(url):
-            checks += await _lock_checks(url)
-        return checks + [Check("settings", "warn", message, "Correct or remove it.") for message in unused]
+        return await _backup_checks(subject, stores, problems)
     if url is None:
         return [Check("connectivity", "skip", "No database was given.", "Add --url, or export DATABASE_URL.")]
-    if area == "performance":
-        return check_performance(await _performance_facts(url))
     if area == "replication":
-        if is_sqlite_url(url):
-            return [Check("nodes", "skip", "A SQLite file has no replicas.")]
-        return check_replication(await read_replication(url))
-    return await _migration_checks(subject, url, store, named=named)
+        return await _replication_checks(url, problems)
+    if area == "performance":
+        checks = check_performance(await _performance_facts(url))
+    else:
+        checks = await _migration_checks(subject, url, next(iter(stores), None), named=named)
+    return with_problems(checks, problems or (), area)
+
+
+async def _backup_checks(
+    subject: Subject, stores: Sequence[BackupFacts], problems: Sequence[Problem] | None
+) -> list[Check]:
+    if not stores:
+        return [Check("store", "skip", "No store was given.", "Add --store.")]
+    checks: list[Check] = []
+    for facts in stores:
+        own = find_problems(Condition("BackupHealthy", "False", *fault) for fault in facts.faults)
+        checks += check_backups(facts, own if problems is None else problems)
+    if subject.url and not is_sqlite_url(subject.url):
+        checks += await _lock_checks(subject.url)
+    unused = unused_settings(Project.find()) if subject.uses_configured_stores else []
+    checks += [Check("settings", "warn", message, "Correct or remove it.") for message in unused]
+    return list(dict.fromkeys(checks))
+
+
+async def _replication_checks(url: str, problems: Sequence[Problem] | None) -> list[Check]:
+    if is_sqlite_url(url):
+        return checks_of(problems or (), "replication") or [Check("nodes", "skip", "A SQLite file has no replicas.")]
+    try:
+        state = await read_replication(Server.from_url(url))
+    except MatriarchError as error:
+        unreachable = Condition("Available", "False", "Unreachable", str(error))
+        return check_replication(ReplicationFacts(), find_problems([unreachable]))
+    own = find_problems([*state.faults, *node_conditions(state.nodes)])
+    facts = ReplicationFacts(nodes=state.nodes, pending_restart=state.pending_restart)
+    return list(dict.fromkeys(check_replication(facts, [*(problems or ()), *own])))
 
 
 async def _migration_checks(subject: Subject, url: str, store: BackupFacts | None, *, named: bool) -> list[Check]:
@@ -156,20 +199,20 @@ async def _migration_facts(url: str, directory: Path, tool: Tool) -> MigrationFa
         source = read_migrations(directory, tool, environment=os.environ)
         source.check_engine("sqlite" if is_sqlite_url(url) else "postgresql")
     except MatriarchError as error:
-        facts = MigrationFacts(files=Problem.of(error))
+        facts = MigrationFacts(files=Fault.of(error))
         source = None
     try:
         await open_source(url).inspect("connections")  # Unlike the migration driver, this refuses a missing file.
         if source is not None:
             async with asyncio.timeout(HISTORY_TIMEOUT), open_database(url) as database:
                 plan = await read_plan(database, source)
-            files = Problem(MigrationReason.BAD_SOURCE, plan.refusals[0]) if plan.refusals else None
+            files = Fault(MigrationReason.BAD_SOURCE, plan.refusals[0]) if plan.refusals else None
             facts = replace(facts, history=_history(plan), files=files)
     except MatriarchError as error:
-        return replace(facts, connection=Problem.of(error))
+        return replace(facts, connection=Fault.of(error))
     except TimeoutError:
         message = f"Reading the history took over {HISTORY_TIMEOUT} s. `matriarch insights` shows blocking sessions."
-        return replace(facts, connection=Problem(Reason.TIMED_OUT, message))
+        return replace(facts, connection=Fault(Reason.TIMED_OUT, message))
     return facts
 
 
@@ -209,7 +252,7 @@ async def _store_facts(subject: Subject, spec: StoreSpec, project: Project) -> B
         task = BackupTask(databases=subject.databases, encryption=encrypts)
         await check_next_backup(spec, open_folder, subject.url, task, read_keys(project, [], required=encrypts))
     except MatriarchError as error:
-        return replace(facts, problems=(Problem.of(error), *facts.problems), is_writable=False)
+        return replace(facts, faults=(Fault.of(error), *facts.faults), is_writable=False)
     return facts
 
 
@@ -230,30 +273,30 @@ def _read_store(subject: Subject, root: StoreSpec, spec: StoreSpec, project: Pro
         catalog, restorable = read_recent(store, keys, _own_filter(subject, store, keys))
         if not catalog.manifests and not catalog.broken and (folders := ownership.folders(store)):
             message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
-            return BackupFacts(problems=(Problem(Reason.BACKUP_NOT_FOUND, message),))
+            return BackupFacts(faults=(Fault(Reason.BACKUP_NOT_FOUND, message),))
         warnings = [*clock_warnings(store), *(str(broken.error) for broken in catalog.broken)]
     except MatriarchError as error:
-        return BackupFacts(problems=(Problem.of(error),))
+        return BackupFacts(faults=(Fault.of(error),))
 
     facts = BackupFacts(store=store.address)
-    problems = list[Problem]()
+    faults = list[Fault]()
     good = next((backup.manifest.body for backup in restorable.backups if backup.is_good), None)
     if restorable.backups and not restorable.backups[0].is_good:
         alternative = f" The newest good backup is {good.name}." if good is not None else ""
-        problems.append(Problem("LastBackupUnrestorable", restorable.backups[0].problem + alternative))
+        faults.append(Fault("LastBackupUnrestorable", restorable.backups[0].problem + alternative))
     if subject.url and restorable.backups:
         newest = restorable.backups[0].manifest
         open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
         if problem := check_new_backup(newest, subject_of(subject.url, subject.databases), root, open_folder, keys):
-            problems.append(Problem(emptied.REASON, problem))
+            faults.append(Fault(emptied.REASON, problem))
     if keys and good is not None and good.encryption:
         opens = any(backup.opens for backup in restorable.backups if backup.id == good.id)
         if not opens:
-            problems.append(Problem(Reason.WRONG_KEY, f"The configured key does not open {good.name}."))
+            faults.append(Fault(Reason.WRONG_KEY, f"The configured key does not open {good.name}."))
     if catalog.broken and all(manifest.body.sequence < catalog.newest_sequence for manifest in catalog.manifests):
-        problems.append(Problem("LastBackupUnrestorable", "The manifest of the newest backup cannot be read."))
+        faults.append(Fault("LastBackupUnrestorable", "The manifest of the newest backup cannot be read."))
     if restorable.open_gap is not None:
-        problems.append(Problem("WalGap", restorable.archive_problem))
+        faults.append(Fault("WalGap", restorable.archive_problem))
     elif restorable.archive_problem:
         warnings.append(restorable.archive_problem)
 
@@ -266,11 +309,9 @@ def _read_store(subject: Subject, root: StoreSpec, spec: StoreSpec, project: Pro
     if spec.local is not None:
         writable = os.access(spec.local.path, os.W_OK | os.X_OK)
         if not writable:
-            problems.append(Problem(Reason.PERMISSION_DENIED, f"{spec.local.path} is not writable."))
+            faults.append(Fault(Reason.PERMISSION_DENIED, f"{spec.local.path} is not writable."))
         facts = replace(facts, is_writable=writable, free_bytes=shutil.disk_usage(spec.local.path).free)
-    return replace(
-        facts, problems=tuple(problems), warnings=tuple(Problem("", text) for text in warnings[:_MAX_LISTED])
-    )
+    return replace(facts, faults=tuple(faults), warnings=tuple(warnings[:_MAX_LISTED]))
 
 
 async def _performance_facts(url: str) -> PerformanceFacts:
@@ -283,4 +324,4 @@ async def _performance_facts(url: str) -> PerformanceFacts:
         history = await source.history(60)
         return PerformanceFacts(report, history.points[-1] if history.points else None)
     except MatriarchError as error:
-        return PerformanceFacts(Problem.of(error))
+        return PerformanceFacts(Fault.of(error))

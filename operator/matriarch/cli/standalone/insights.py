@@ -71,8 +71,10 @@ async def forecast_database(url: str) -> Forecasts:
 
 def postgresql_server(url: str) -> Server:
     """Return the server of `url`. Only the URL's database is analyzed, or all if it names none."""
-    target = postgresql.Server.from_url(url)
+    return analyzed_server(postgresql.Server.from_url(url))
 
+
+def analyzed_server(target: postgresql.Server) -> Server:
     async def connect(database: str) -> asyncpg.Connection[Any]:
         return await _connect(target, database)
 

@@ -97,7 +97,8 @@ async def _health(url: str, options: Options) -> TaskResult:
     """Check the replication and the backups as `matriarch doctor` does."""
     result = TaskResult("health")
     areas: tuple[Area, ...] = ("replication", "backups")
-    for area, checks in (await diagnose(Subject(url, options.store, options.endpoint, None, "prisma"), areas)).items():
+    diagnosis = await diagnose(Subject(url, options.store, options.endpoint, None, "prisma"), areas)
+    for area, checks in diagnosis.checks.items():
         for check in checks:
             if check.result in ("fail", "warn"):
                 severity: Severity = "critical" if check.result == "fail" else "warning"

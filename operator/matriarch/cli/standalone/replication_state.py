@@ -1,16 +1,17 @@
-"""Read the physical replication state of one PostgreSQL server, for `matriarch doctor replication --url`."""
+"""Read the physical replication state of one PostgreSQL server outside Kubernetes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any
 
-from matriarch.cli.doctor.check import Problem
-from matriarch.cli.doctor.replication import Node, ReplicationFacts
-from matriarch.cli.standalone.insights import postgresql_server
-from matriarch.common.errors import MatriarchError
+from matriarch.cli.standalone.insights import analyzed_server
 from matriarch.common.plural import counted
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.assessment import Node
 from matriarch.insights.postgresql.reader import open_reader
+from matriarch.sql.server import Server
 
 _SERVER = """
     SELECT pg_is_in_recovery() AS standby, pg_has_role('pg_read_all_stats', 'USAGE') AS sees_details,
@@ -36,15 +37,20 @@ _UNUSED_SLOTS = """
 """
 
 
-async def read_replication(url: str) -> ReplicationFacts:
-    try:
-        server = postgresql_server(url)
-        async with open_reader(server.connect, server.statistics_database, []) as reader:
-            (state,) = await reader.fetch(_SERVER)
-            replicas = await reader.fetch(_REPLICAS)
-            slots = await reader.fetch(_UNUSED_SLOTS)
-    except MatriarchError as error:
-        return ReplicationFacts(conditions={"Available": Problem("Unreachable", str(error))})
+@dataclass(frozen=True, slots=True)
+class ReplicationState:
+    nodes: tuple[Node, ...] = ()
+    faults: tuple[Condition, ...] = ()
+    pending_restart: tuple[str, ...] = ()
+
+
+async def read_replication(target: Server) -> ReplicationState:
+    """Raises MatriarchError."""
+    server = analyzed_server(target)
+    async with open_reader(server.connect, server.statistics_database, []) as reader:
+        (state,) = await reader.fetch(_SERVER)
+        replicas = await reader.fetch(_REPLICAS)
+        slots = await reader.fetch(_UNUSED_SLOTS)
     itself = Node(
         server.instance,
         is_replica=state["standby"],
@@ -58,20 +64,20 @@ async def read_replication(url: str) -> ReplicationFacts:
         *(Node(row["name"], lag_bytes=row["lag_bytes"], lag_seconds=row["lag_seconds"]) for row in replicas),
         *(Node(f"the replica of slot {name}", connected=False) for (name,) in slots),
     )
-    return ReplicationFacts(None, nodes, tuple(state["pending_restart"]), dict(_faults(state, replicas)))
+    return ReplicationState(nodes, tuple(_faults(state, replicas)), tuple(state["pending_restart"]))
 
 
-def _faults(state: Any, replicas: list[Any]) -> Iterator[tuple[str, Problem]]:
+def _faults(state: Any, replicas: list[Any]) -> Iterator[Condition]:
     if state["standby"] and not state["streaming"]:
-        yield "FollowsSource", Problem("NoStream", "This standby is not streaming from a primary.")
+        yield Condition("FollowsSource", "False", "NoStream", "This standby is not streaming from a primary.")
     if not state["can_send"]:
-        yield "Advice", Problem("NoSenders", "wal_level or max_wal_senders allows no replica to connect.")
+        yield Condition("Advice", "True", "NoSenders", "wal_level or max_wal_senders allows no replica to connect.")
     if replicas and not state["sees_details"]:
-        yield "InstanceWarnings", Problem("Hidden", "The replicas' lag is hidden, because this role lacks pg_monitor.")
+        yield Condition("Advice", "True", "Hidden", "The replicas' lag is hidden, because this role lacks pg_monitor.")
     elif not state["standby"] and (names := state["synchronous_names"]):
         first, *others = names.upper().replace("(", " (").removeprefix("ANY ").removeprefix("FIRST ").split() or [""]
         needed = int(first) if first.isdecimal() and others and others[0].startswith("(") else 1
         connected = sum(row["sync_state"] in ("sync", "quorum") for row in replicas)
         if connected < needed:
             message = f"synchronous_standby_names needs {counted(needed, 'replica')}, with {connected} connected."
-            yield "SyncDegraded", Problem("TooFewReplicas", message)
+            yield Condition("SyncDegraded", "True", "TooFewReplicas", message)

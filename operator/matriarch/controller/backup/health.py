@@ -196,10 +196,23 @@ def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
         "coveredUntil": rfc3339(objectives.objective_facts(context).covered_until),
         "lastSuccessAt": rfc3339(success),
         "lastFailureAt": rfc3339(failure),
+        "nextRun": _next_run(context),
+        "restoreProvedAt": _last_passed_drill(context),
         "store": (status.get("store") or {}).get("name"),
         "keyId": keys.ids.get(location.store.name) if location is not None else None,
     }
     return without_none(fields)
+
+
+def _next_run(context: BackupContext) -> str | None:
+    active = [schedule for schedule in context.schedules if not schedule["spec"].get("suspend")]
+    times = [status_of(schedule).get("nextRun") for schedule in active]
+    return None if context.hibernates else min(filter(None, times), default=None)
+
+
+def _last_passed_drill(context: BackupContext) -> str | None:
+    drills = [drill for schedule in context.schedules for drill in status_of(schedule).get("drills") or ()]
+    return max((drill["finishedAt"] for drill in drills if drill["result"] == "Passed"), default=None)
 
 
 def _newest(context: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:

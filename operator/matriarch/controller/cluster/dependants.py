@@ -1,4 +1,4 @@
-"""Repeat the faults of a cluster's Databases and MaintenanceSchedules, and the state of its Import, as conditions.
+"""Repeat the faults of the resources that refer to a cluster, and the state of its Import, as its conditions.
 
 `matriarch status`, the dashboard and the alerts read only the cluster. This reconciler runs only while there is a
 fault. It then polls, because a deleted resource no longer names its cluster.
@@ -12,7 +12,14 @@ from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.writes import report_part
-from matriarch.decide.cluster.dependants import maintenance_fault, merge_faults, protection_fault
+from matriarch.decide.cluster.dependants import (
+    drill_fault,
+    maintenance_fault,
+    merge_faults,
+    migration_fault,
+    protection_fault,
+    search_fault,
+)
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import condition_of
 from matriarch.decide.online_import import holds
@@ -24,8 +31,21 @@ KIND = "DependantsOfCluster"
 MANAGER = "matriarch-dependants"
 INTERVAL = 30.0  # seconds
 
-_FAULTS = {"Database": protection_fault, "MaintenanceSchedule": maintenance_fault}
-_CONDITIONS = ("TablesProtected", "Maintained", holds.CONDITION)
+_FAULTS = {
+    "Database": protection_fault,
+    "MaintenanceSchedule": maintenance_fault,
+    "BackupSchedule": drill_fault,
+    "Migration": migration_fault,
+    "SearchIndex": search_fault,
+}
+_CONDITIONS = (
+    "TablesProtected",
+    "Maintained",
+    "Restorable",
+    "MigrationsApplied",
+    "SearchIndexesCurrent",
+    holds.CONDITION,
+)
 
 
 def notify(env: Env, dependant: Object, new_status: Object) -> None:

@@ -45,6 +45,7 @@ def with_report(gathered: Gathered, run: MaintenanceRun, report: RunReport) -> M
             name=task.name,
             outcome=task.outcome,
             findings=sum(finding.severity != "info" for finding in task.findings),
+            damage=task.has_found_damage or None,
             config_map=name,
             completed_on=(run.window if task.is_complete else None) or earlier,
         )
@@ -87,6 +88,9 @@ def status_document(gathered: Gathered, status: MaintenanceScheduleStatus, verdi
 def _maintained_condition(gathered: Gathered, status: MaintenanceScheduleStatus) -> Condition:
     """Judge the latest run of every task, so that a clean daily run does not hide the findings of an audit."""
     tasks = [task for task in status.tasks if gathered.periods.get(task.name) in PERIODS]
+    if damaged := next((task for task in status.tasks if task.damage), None):
+        message = f"The integrity check has found damage. See ConfigMap {damaged.config_map}."
+        return Condition("Maintained", "False", "DamageFound", message)
     if (day := _missed_window(gathered, status)) is not None:
         return Condition("Maintained", "False", "WindowMissed", f"The window of {day} had no run.")
     for reason, problem, affected in (

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from matriarch.api.migration import Migration
 from matriarch.controller.backup.restorability import record_attempt
+from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, expire_soon
 from matriarch.controller.metrics.registry import METRICS, forget
@@ -117,9 +118,12 @@ async def _record(env: Env, resource: Object, gathered: Gathered, plan: Migratio
     status = migration_status(resource, gathered.facts, plan, gathered.report, resolve=resolve)
     METRICS.migrations[metadata["namespace"], resource["spec"]["cluster"], metadata["name"]] = migration_gauges(status)
     if status == previous:
+        dependants.notify(env, resource, status)
         return resource
     # The precondition keeps a plan from being recorded for a spec that has changed meanwhile.
+    before = resource
     resource = await apply_status(env, resource, status, if_same="resourceVersion")
+    dependants.notify(env, before, status)
     if _position(gathered.facts) != _position(plan) or status["phase"] != previous.get("phase"):
         await record_verdict(env, resource, plan.verdict)
     return resource

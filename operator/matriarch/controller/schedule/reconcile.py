@@ -23,6 +23,7 @@ from matriarch.controller.backup.context import (
 )
 from matriarch.controller.backup.restorability import record_attempt
 from matriarch.controller.bootstrap.state import is_searching
+from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import clean_up, create_if_absent
 from matriarch.controller.metrics.registry import METRICS
@@ -350,9 +351,13 @@ async def _report(
         **drills,
     }
     status = without_none(status)
+    if status != previous:
+        # A drill must begin and end only once.
+        await apply_status(env, resource, status, if_same="resourceVersion" if exclusive else None)
+    dependants.notify(env, resource, status)
     if status == previous:
         return
-    # A drill must begin and end only once.
-    await apply_status(env, resource, status, if_same="resourceVersion" if exclusive else None)
+    if any(status.get(key) != previous.get(key) for key in ("nextRun", "lastDrill")):
+        env.enqueue(OF_CLUSTER, context.namespace, context.name)  # The cluster's status repeats these.
     if plan.verdict.readiness is Readiness.STALLED:
         await env.recorder.record(resource, plan.verdict.reason, plan.verdict.message, kind="Warning")

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from matriarch.api.search import RECOPY, SearchIndex
+from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.writes import apply_status
@@ -51,6 +52,7 @@ async def report(env: Env, found: Object, observed: Observed) -> Verdict:
             is_warning = condition["type"] in ("Stalled", "SlotDropped", "DocumentsRejected", "LossyMapping")
             if is_warning and (condition["type"], condition["reason"]) not in before:
                 await env.recorder.record(found, condition["reason"], condition["message"], kind="Warning")
+    dependants.notify(env, found, status)
     return verdict
 
 

@@ -10,38 +10,21 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from matriarch.decide.cluster.actions import RecordEvent
+from matriarch.decide.health.rules import RULES
 from matriarch.decide.objects import Manifest, condition_of
 
 StoredCondition = Mapping[str, Any]  # empty if the condition is absent
 
-# WritersConsistent, PredecessorFound and WritesNotRestored have Events of their own.
+_WITH_OWN_EVENTS = ("Ready", "Restoring", "WritersConsistent", "PredecessorFound", "WritesNotRestored")
 _BAD_STATUS = {
-    "ArchivingWal": "False",
+    **{
+        kind: rule.fault_status
+        for kind, rule in RULES.items()
+        if rule.severity != "info" and kind not in _WITH_OWN_EVENTS
+    },
+    # These are only advice, but an Event records when they began.
     "Autoscaling": "False",
-    "Available": "False",
-    "BackupHealthy": "False",
-    "BackupKeysPresent": "False",
-    "CacheAvailable": "False",
-    "FollowsSource": "False",
-    "ImportHealthy": "False",
     "InstancesSpread": "False",
-    "InstanceWarnings": "True",
-    "Maintained": "False",
-    "ObjectivesMet": "False",
-    "OwnCertificate": "False",
-    "PoolerAvailable": "False",
-    "PossibleLoss": "True",
-    "PrimarySlow": "True",
-    "ReplicasHealthy": "False",
-    "Shipping": "False",
-    "Stalled": "True",
-    "StoreIntact": "False",
-    "SyncDegraded": "True",
-    "TablesProtected": "False",
-    "VolumePressure": "True",
-    "VolumesExpanded": "False",
-    "WalContinuous": "False",
-    "WalExpiry": "False",
 }
 _BAD_WHILE_STARTING = frozenset({"Available", "CacheAvailable", "FollowsSource", "PoolerAvailable", "SyncDegraded"})
 _REQUESTED = frozenset(

@@ -7,19 +7,20 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
 
-from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.progress import duration
+from matriarch.decide.health.assessment import find_problems
+from matriarch.decide.health.cluster import conditions_of
 from matriarch.decide.maintenance.report import TaskResult
 from matriarch.decide.objects import annotations_of, status_of
-from matriarch.reports.insights import Finding, Severity
+from matriarch.reports.health import Problem
+from matriarch.reports.insights import Finding
 
 Object = Mapping[str, Any]
 
 RECENT_DRILL = timedelta(days=6)
 """A scheduled run accepts a passed drill of this age, because the BackupSchedule may have drills of its own."""
 
-_CRITICAL = {"Available", "Stalled", "BackupHealthy", "StoreIntact", "BackupKeysPresent", "WalContinuous"}
-_NOT_HEALTH = {"Ready", "Reconciling", "Hibernated", "Maintained", "BackupsEncrypted", "BackupKeySaved"}
+_NOT_HEALTH = {"Ready", "Maintained", "BackupsEncrypted", "BackupKeySaved"}
 
 
 def check_cluster(name: str, cluster: Object) -> TaskResult | None:
@@ -34,12 +35,12 @@ def check_cluster(name: str, cluster: Object) -> TaskResult | None:
 
 def _faults(status: Object, types: Iterable[str] | None = None) -> tuple[Finding, ...]:
     """Return a finding for each bad condition of these types. The default is all that concern the cluster's health."""
-    conditions = status.get("conditions") or ()
+    conditions = conditions_of({"status": status})
     if types is None:
-        selected = [condition for condition in conditions if condition["type"] not in _NOT_HEALTH]
+        selected = [condition for condition in conditions if condition.type not in _NOT_HEALTH]
     else:
-        selected = [condition for condition in conditions if condition["type"] in types]
-    return tuple(_finding(condition) for condition in selected if _is_fault(condition))
+        selected = [condition for condition in conditions if condition.type in types]
+    return tuple(map(_finding, find_problems(selected)))
 
 
 def _messages(status: Object, condition_type: str) -> tuple[str, ...]:
@@ -47,24 +48,13 @@ def _messages(status: Object, condition_type: str) -> tuple[str, ...]:
     return tuple(condition["message"] for condition in conditions if condition["type"] == condition_type)
 
 
-def _is_fault(condition: Object) -> bool:
-    bad_status = "True" if condition["type"] in PROBLEM_WHEN_TRUE else "False"
-    return bool(condition["status"] == bad_status and condition["reason"] != "NotEnabled")
-
-
-def _finding(condition: Object) -> Finding:
-    kind = condition["type"]
-    severity: Severity = "warning"
-    if kind in _CRITICAL:
-        severity = "critical"
-    elif kind == "Advice":
-        severity = "info"
+def _finding(problem: Problem) -> Finding:
     return Finding(
         id="condition",
-        severity=severity,
-        subject=kind,
-        title=f"{kind} is {condition['status']} ({condition['reason']})",
-        fix=condition.get("message") or "Run `matriarch doctor`.",
+        severity=problem.severity,
+        subject=problem.type,
+        title=f"{problem.type} reports {problem.reason}",
+        fix=f"{problem.message} {problem.next_step}",
     )
 
 

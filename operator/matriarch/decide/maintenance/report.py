@@ -56,6 +56,10 @@ class TaskResult:
     def is_complete(self) -> bool:
         return self.outcome in ("done", "skipped")
 
+    @property
+    def has_found_damage(self) -> bool:
+        return self.name == "integrity" and any(finding.severity == "critical" for finding in self.findings)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunReport:

@@ -131,7 +131,7 @@ class KubernetesBackend:
 
     async def migrations(self, selection: Selection) -> models.Migrations:
         async with self._listing(selection) as (kube, namespace, name):
-            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            cluster = await lookup.get_current_cluster(kube, namespace, name)
             return responses.migrations(cluster, await lookup.list_of_cluster(kube, "Migration", namespace, name))
 
     async def backups(self, selection: Selection, limit: int) -> models.Backups:
@@ -144,7 +144,7 @@ class KubernetesBackend:
     async def backup_health(self, selection: Selection) -> models.Health:
         async with self._listing(selection) as (kube, namespace, name):
             schedules = await lookup.list_of_cluster(kube, "BackupSchedule", namespace, name)
-            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            cluster = await lookup.get_current_cluster(kube, namespace, name)
         return responses.health(cluster, schedules, datetime.now(UTC))
 
     async def recovery(self, selection: Selection) -> models.Recovery:

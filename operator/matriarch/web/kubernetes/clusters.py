@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from typing import Any
 
-from matriarch.common.condition_types import PROBLEM_WHEN_TRUE
 from matriarch.common.units import parse_size
+from matriarch.decide.health.cluster import assess_cluster
+from matriarch.decide.health.rules import rule_for
 from matriarch.kube.client import Object
+from matriarch.reports.health import Assessment
 from matriarch.repository.records import status as status_of
 from matriarch.resources.members import total_instances
 from matriarch.web import health, models
@@ -57,25 +60,25 @@ def conditions(cluster: Object) -> list[models.Condition]:
             "reason": each["reason"],
             "message": each.get("message"),
             "since": each.get("lastTransitionTime"),
-            "problem": _is_problem(each),
+            "problem": rule_for(each["type"], each["status"], each["reason"]) is not None,
         }
         for each in status_of(cluster).get("conditions") or ()
     ]
 
 
-def _is_problem(condition: Mapping[str, Any]) -> bool:
-    if condition["type"] == "Reconciling" or condition["reason"] == "ReplicaCluster":  # read-only on purpose
-        return False
-    return bool(condition["status"] == ("True" if condition["type"] in PROBLEM_WHEN_TRUE else "False"))
-
-
 def summary(cluster: Object) -> models.ClusterSummary:
+    return _summary(cluster, assess_cluster(cluster, datetime.now(UTC)))
+
+
+def _summary(cluster: Object, assessment: Assessment) -> models.ClusterSummary:
     metadata = cluster["metadata"]
     spec = cluster["spec"]
     status = status_of(cluster)
     by_type = conditions(cluster)
-    state, message = health.assess(by_type)
+    state, message = health.overall_health(by_type, assessment)
     backups = next((each["status"] for each in by_type if each["type"] == "BackupHealthy"), "Unknown")
+    if health.backup_faults(assessment):
+        backups = "False"
     lags = [node["lagSeconds"] for node in nodes(cluster) if node["role"] == "replica"]
     return {
         "name": metadata["name"],
@@ -186,8 +189,10 @@ def _switchover(status: Mapping[str, Any]) -> models.Switchover:
 def overview(cluster: Object) -> models.Overview:
     status = status_of(cluster)
     file = status.get("sqlite") or {}
+    assessment = assess_cluster(cluster, datetime.now(UTC))
     return {
-        "summary": summary(cluster),
+        "assessment": assessment,
+        "summary": _summary(cluster, assessment),
         "conditions": conditions(cluster),
         "replication": replication(cluster),
         "storage": {

@@ -78,7 +78,7 @@ def find_member(cluster: Object, node_id: str) -> str:
 
 def plan(cluster: Object, action: NodeAction, node_id: str, milliseconds: int) -> NodeRequest:
     """Return the request to submit. Raises Refused if the cluster's status already shows that it cannot succeed."""
-    health.require_replication(clusters.summary(cluster))
+    health.require_replication(cluster["metadata"]["name"], cluster["spec"].get("engine"))
     node = find_node(cluster, node_id)
     if action == "promote":
         _check_promotable(cluster, node)

@@ -82,9 +82,10 @@ async def test_connections_to_a_former_home_are_closed(monkeypatch):
         assert await reader.read() == b""
 
 
-def test_status_begins_with_the_address_of_each_home():
+def test_status_shows_the_address_of_each_home():
     cluster = writers("w2", tables=["w1", "w2"])
-    lines = [line.replace(",", "").split() for line in render_status(cluster, datetime.now(UTC)).splitlines()]
+    _, _, details = render_status(cluster, datetime.now(UTC)).partition("\n\n")
+    lines = [line.replace(",", "").split() for line in details.splitlines()]
     assert {"home", "shop-w2", "shop-home.default.svc", "shop-app", "home-uri"} <= set(lines[1])
     assert {"home", "shop-w1", "shop-w1-rw.default.svc", "shop-w1-app", "uri"} <= set(lines[2])
     assert lines[3][0] == "writer"

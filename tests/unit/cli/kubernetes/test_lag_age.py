@@ -20,4 +20,4 @@ def test_an_old_lag_shows_its_age(seconds: int, is_old: bool) -> None:
     }
     cluster = {"metadata": {"name": "orders", "namespace": "prod"}, "spec": {"instances": 2}, "status": status}
     assert ("as of" in render_status(cluster, now)) == is_old
-    assert ("as of" in repr(check_replication(replication_facts(cluster)))) == is_old
+    assert ("as of" in repr(check_replication(replication_facts(cluster), ()))) == is_old

@@ -43,11 +43,14 @@ SERVES = ("Available", "True", "PrimaryServes")
         ((("Available", "False", "ReplicaCluster"), ("FollowsSource", "False", "SourceAway")), "degraded"),
         ((SERVES, ("SyncDegraded", "True", "Alone")), "degraded"),
         ((SERVES, ("BackupHealthy", "False", "Overdue")), "degraded"),
-        ((SERVES, ("BackupHealthy", "Unknown", "NoBackupYet"), ("Advice", "True", "CpuLimited")), "healthy"),
+        ((SERVES, ("BackupHealthy", "Unknown", "NoBackupYet")), "degraded"),
+        ((SERVES, ("MigrationsApplied", "False", "MigrationFailed")), "degraded"),
+        ((SERVES, ("Shipping", "False", "NotEnabled"), ("Advice", "True", "CpuLimited")), "healthy"),
+        ((("Available", "False", "Hibernated"), ("Hibernated", "True", "Hibernated")), "unavailable"),
     ],
 )
 def test_health(conditions: Any, expected: str) -> None:
-    found = health.database_health(clusters.overview(cluster(*conditions)))
+    found = health.database_health(clusters.overview(cluster(*conditions, instanceStatuses=[])))
     assert (found["status"], found["healthy"]) == (expected, expected != "unavailable")
 
 

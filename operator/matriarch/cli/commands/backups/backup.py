@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import replace
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -16,6 +17,7 @@ from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.standalone.backups.notification import BackupReport, reporting, send_test
 from matriarch.cli.terminal import Exit, show_result, usage, warn
 from matriarch.common.errors import Refused
+from matriarch.reports.health import Assessment
 
 
 def backup(context: typer.Context, options: BackupOptions) -> None:
@@ -75,11 +77,26 @@ def _back_up(context: typer.Context, options: BackupOptions, report: BackupRepor
         return
     from matriarch.cli.standalone.backups.create import back_up
 
+    report.assess = partial(_assess, options)
     back_up(url, options, report, is_compress_given=modes.given(context, "compress"))
     if is_project:
         _report_stale_database(url)
     if options.store is None and not modes.is_sqlite(url):
         _warn_of_other_server(DatabaseChoice(url))
+
+
+async def _assess(options: BackupOptions) -> Assessment:
+    from matriarch.cli.serve.options import ServeOptions
+    from matriarch.cli.serve.server import assess_once
+
+    same_backups = ServeOptions(
+        url=options.url,
+        store=options.store,
+        endpoint=options.endpoint,
+        key_file=options.key_file,
+        unencrypted=options.unencrypted,
+    )
+    return await assess_once(same_backups)
 
 
 def _warn_of_other_server(source: DatabaseChoice) -> None:

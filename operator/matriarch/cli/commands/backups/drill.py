@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import tempfile
 import time
 from collections.abc import Mapping
@@ -17,6 +18,8 @@ from matriarch.backup.sqlite import drill as sqlite_engine
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.kubernetes.cluster import call, poll
+from matriarch.cli.settings.project import Project
+from matriarch.cli.standalone.backups.outcomes import recording_drill
 from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.terminal import Exit, ProgressNotes, note, show_result, warn
 from matriarch.common.cancellation import in_thread
@@ -88,6 +91,8 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     """Run a drill locally. Each --query acts like a drill query without `expect`."""
     databases = [options.database] if modes.given(context, "database") else None
     access = StoreAccess.for_reading(options, options.backup_id, databases=databases, only_own=databases is None)
+    is_own_newest = options.store is None and options.backup_id == "latest" and databases is None
+    own_url = _project_url() if is_own_newest else None
     clock = engine.Clock()
     keys = access.keys
     stop = access.stop
@@ -111,16 +116,16 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
             timeout=MAX_RUN_SECONDS if options.timeout is None else options.timeout,
             allow_unencrypted=options.allow_unencrypted,
         )
-        if opened.body.sqlite is not None:
-            modes.refuse(context, modes.DRILL_SQLITE)
-            result = await in_thread(lambda: sqlite_engine.drill(task, store, keys, clock, stop))
-            return result, sqlite_engine.summarize_drill(result)
-        # A drill writes nothing to the store, so it needs no identity.
-        job_spec = JobSpec(
-            task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=access.cluster_spec, drill=task
-        )
-        result = await engine.drill(job_spec, task, store, keys, clock, stop)
-        return result, summarize_drill(result, task.method)
+        with recording_drill(own_url, opened.body.name):
+            if opened.body.sqlite is not None:
+                modes.refuse(context, modes.DRILL_SQLITE)
+                result = await in_thread(lambda: sqlite_engine.drill(task, store, keys, clock, stop))
+                return result, sqlite_engine.summarize_drill(result)
+            # A drill writes nothing to the store, so it needs no identity.
+            identity = ClusterIdentity(namespace="", name="", uid="")
+            job_spec = JobSpec(task="drill", cluster=identity, store=access.cluster_spec, drill=task)
+            result = await engine.drill(job_spec, task, store, keys, clock, stop)
+            return result, summarize_drill(result, task.method)
 
     async def limited() -> tuple[DrillResult, str]:
         if options.timeout is not None:
@@ -134,3 +139,10 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     result, summary = terminal.run(limited(), line=lambda: format_progress(clock), stop=stop.set)
     warn(*clock.warnings)
     show_result(encode(result), terminal.printable(summary), as_json=options.as_json)
+
+
+def _project_url() -> str | None:
+    with contextlib.suppress(Refused):  # A drill needs no database.
+        if database := Project.find().database(None, quiet=True):
+            return database.url
+    return None

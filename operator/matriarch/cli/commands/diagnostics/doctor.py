@@ -84,11 +84,11 @@ def doctor(
         )
         diagnosis = out.read(diagnose(subject, areas), "Running the checks")
 
-    checks = [
-        {"area": checked_area, **to_document(check)} for checked_area, results in diagnosis.items() for check in results
-    ]
+    checks = []
+    for checked_area, results in diagnosis.checks.items():
+        checks += [{"area": checked_area, **to_document(check)} for check in results]
     healthy = all(check["result"] != "fail" for check in checks)
-    document = {"healthy": healthy, "checks": checks}
+    document = {"assessment": to_document(diagnosis.assessment), "healthy": healthy, "checks": checks}
     out.show_report(document, out.format_diagnosis(diagnosis), ok=healthy, as_json=as_json)
 
 

@@ -8,15 +8,19 @@ from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.settings.project import DatabaseChoice
 from matriarch.cli.settings.stores import address
 from matriarch.cli.standalone.backups.notification import BackupReport
+from matriarch.cli.standalone.backups.outcomes import record_failed_backup
 from matriarch.cli.standalone.backups.own_backups import subject_of
 from matriarch.cli.standalone.backups.shrinking import (
     check_new_backup,
 )
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import warn
+from matriarch.cli.terminal import Exit, warn
 from matriarch.common.database_url import is_sqlite_url
+from matriarch.common.errors import MatriarchError
 from matriarch.common.progress import size
 from matriarch.repository.manifest import Manifest
+
+_NOT_ATTEMPTED = (Exit.USAGE, Exit.INTERRUPTED)
 
 
 def back_up(url: str, options: BackupOptions, report: BackupReport, *, is_compress_given: bool = False) -> None:
@@ -35,6 +39,8 @@ def _back_up_to(access: StoreAccess, url: str, options: BackupOptions, report: B
     except BaseException as error:
         report.failed_stores.append(address(access.spec))
         report.add_failure(error)
+        if isinstance(error, MatriarchError) or (isinstance(error, SystemExit) and error.code not in _NOT_ATTEMPTED):
+            record_failed_backup(url, report.failed_stores, " ".join(report.messages[-1:]))
         raise
     body = manifest.body
     report.backup_id = report.backup_id or body.file

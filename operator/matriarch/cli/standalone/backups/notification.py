@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
@@ -13,8 +13,13 @@ from typing import Any
 from matriarch.cli import terminal
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.variables import bad_value
+from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.reports.health import Assessment
 
+Assess = Callable[[], Awaitable[Assessment]]
+
+ASSESSMENT_TIMEOUT = 30.0  # seconds
 TIMEOUT = 10.0  # seconds for each attempt
 PAUSES = (0.0, 1.0, 3.0)  # seconds before each attempt
 _MAX_TEXT_BYTES = 2000  # Discord rejects more characters, and ntfy twice as many bytes.
@@ -34,6 +39,9 @@ class BackupReport:
     backup_id: str | None = None
     failed_stores: list[str] = field(default_factory=list)
     messages: list[str] = field(default_factory=list)
+    assess: Assess | None = None
+    """Reads the database's problems. That takes time, so it is called only if a notification may be sent."""
+    assessment: Assessment | None = None
 
     @property
     def ok(self) -> bool:
@@ -48,7 +56,19 @@ class BackupReport:
             outcome = "failed"
         elif self.is_emptied:
             outcome = "needs attention"
-        return " ".join([f"The backup of {self.database} {outcome}.", *self.messages])
+        result = " ".join([f"The backup of {self.database} {outcome}.", *self.messages])
+        if self.assessment is None:
+            return result
+        lines = [self.assessment.summary, result]
+        for problem in self.assessment.problems:
+            is_repeated = any(message in problem.message for message in self.messages if message) and not self.ok
+            cause = "" if is_repeated else f"{problem.severity.capitalize()}: {problem.message} "
+            lines.append(f"{cause}Next: {problem.next_step}")
+        return "\n".join(lines)
+
+    @property
+    def needs_attention(self) -> bool:
+        return not self.ok or (self.assessment is not None and self.assessment.is_data_at_risk)
 
     def add_failure(self, error: BaseException) -> None:
         self.is_complete = False
@@ -59,6 +79,7 @@ class BackupReport:
     def to_json(self) -> dict[str, Any]:
         text = self.text.encode(errors="replace")[:_MAX_TEXT_BYTES].decode(errors="ignore")
         return {
+            "assessment": to_document(self.assessment),
             "ok": self.ok,
             "state": "Complete" if self.is_complete else "Failed",
             "database": self.database,
@@ -78,7 +99,10 @@ class Notifier:
 
     async def send(self, report: BackupReport) -> None:
         """Raises Unavailable (NotificationFailed)."""
-        if self.only_failures and report.ok and not report.is_test:
+        if report.assess is not None:
+            with contextlib.suppress(MatriarchError, TimeoutError):  # The result of the backup must still be sent.
+                report.assessment = await asyncio.wait_for(report.assess(), ASSESSMENT_TIMEOUT)
+        if self.only_failures and not report.needs_attention and not report.is_test:
             return
         import aiohttp  # It is slow to load, and most backups do not need it.
 

@@ -1,6 +1,7 @@
 // One cluster at a glance: its problems, key figures, topology, worst findings and charts.
 
 import * as api from "../api.js";
+import { assessmentSummary, problemList } from "../components/assessment.js";
 import { badge, card, describeHealth, notice, stats, table, time } from "../components/basics.js";
 import { findingSummary, noFindings } from "../components/finding.js";
 import { icon } from "../components/icons.js";
@@ -20,7 +21,6 @@ const MODES = {
   alone: "Single instance",
   follow: "Replica cluster",
 };
-const URGENT = ["PossibleLoss", "Stalled", "Restoring"]; // conditions that matter even while the cluster is healthy
 const CONDITION_COLUMNS = [
   { title: "Condition", class: "nowrap", cell: (c) => c.type },
   { title: "Status", cell: (c) => badge(c.problem ? "warning" : "neutral", [c.status, c.problem && ": review"]) },
@@ -51,17 +51,16 @@ export function overviewPage({ cluster, overview, params, session }) {
   ];
 }
 
-function problems({ summary, conditions }) {
-  const urgent = conditions.filter(
-    ({ type, problem, message }) => problem && URGENT.includes(type) && message !== summary.message,
-  );
+function problems({ assessment, summary, conditions }) {
   const [tone, label] = describeHealth(summary);
+  const isExplained = assessment.problems.length > 0 && summary.phase !== "Hibernated";
   const message = summary.message.startsWith(label) ? [summary.message] : [`${label}.`, summary.message];
-  const imported = conditions.find(({ type, message }) => type === "ImportHealthy" && message !== summary.message);
+  const imported = conditions.find(({ type, problem }) => type === "ImportHealthy" && !problem);
   return [
-    tone !== "good" && notice(tone, ...message),
-    urgent.map((condition) => notice("warning", `${format.words(condition.type)}.`, condition.message)),
-    imported && notice(imported.problem ? "warning" : "info", "Import.", imported.message),
+    assessmentSummary(assessment),
+    tone !== "good" && !isExplained && notice(tone, ...message),
+    problemList(assessment),
+    imported && notice("info", "Import.", imported.message),
   ];
 }
 

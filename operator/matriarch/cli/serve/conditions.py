@@ -1,0 +1,168 @@
+"""Describe the database of `matriarch serve` with the conditions that a DatabaseCluster would have. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+
+from matriarch.cli.serve.database import Probe
+from matriarch.cli.serve.operations import Operation
+from matriarch.cli.serve.settings import NO_KEY, BackupPolicy
+from matriarch.cli.serve.store_reader import StoreContents
+from matriarch.cli.standalone.backups.outcomes import FailedBackup, LastDrill
+from matriarch.cli.standalone.backups.shrinking import describe_problem
+from matriarch.common.errors import MatriarchError
+from matriarch.common.plural import counted
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup import emptied
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.cluster import NEXT_RUN_GRACE
+from matriarch.decide.maintenance.report import RunReport
+from matriarch.decide.objects import rfc3339
+from matriarch.repository.inventory import StoredBackup
+from matriarch.repository.names import parse_timestamp
+from matriarch.web import models
+
+_CLOSED_BY_IMPORT = (
+    "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
+    "one on its own, run: SET default_transaction_read_only = off; and then CALL matriarch_import.reopen();"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class StoreFacts:
+    contents: StoreContents
+    attempts: Sequence[Operation] = ()
+    """The backups of this process that the store has not received, newest first."""
+    obstacle: MatriarchError | None = None
+    """What would stop the next backup."""
+    recorded_failure: FailedBackup | None = None
+    """The last failed backup of any process."""
+
+    @property
+    def failed_attempt(self) -> Operation | None:
+        return next((attempt for attempt in self.attempts if attempt.state == "Failed"), None)
+
+
+def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> bool:
+    """Return whether the store has no good backup from after the schedule was last due."""
+    due = policy.last_run(now)
+    is_current = due is None or any(parse_timestamp(newest.body.finished) >= due for newest in contents.good[:1])
+    return contents.readable and not is_current
+
+
+def backup_condition(store: StoreFacts, policy: BackupPolicy, now: datetime) -> Condition:
+    if (fault := _backup_fault(store, policy, now)) is not None:
+        reason, message = fault
+        return Condition("BackupHealthy", "False", reason, message)
+    finished = rfc3339(parse_timestamp(store.contents.good[0].body.finished))
+    return Condition("BackupHealthy", "True", "BackedUp", f"The newest backup is from {finished}.")
+
+
+def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tuple[str, str] | None:
+    """Return the reason and the message of the first fault that applies."""
+    contents = store.contents
+    newest = parse_timestamp(contents.good[0].body.finished) if contents.good else None
+    if contents.problem is not None:
+        return "StoreDamaged" if contents.readable else "StoreUnavailable", contents.problem
+    if policy.lacks_key:
+        return Reason.KEY_MISSING, NO_KEY
+
+    if (attempt := store.failed_attempt) and (newest is None or attempt.started > newest):
+        return "LastBackupFailed", attempt.message
+    if store.obstacle is not None:
+        return getattr(store.obstacle, "reason", "Unavailable"), f"The next backup would fail. {store.obstacle}"
+    if (failure := store.recorded_failure) and (newest is None or datetime.fromisoformat(failure.finished) > newest):
+        return "LastBackupFailed", f"The backup at {rfc3339(failure.finished)} failed. {failure.message}"
+
+    if contents.backups and _is_locked(contents.backups[0], contents):
+        return Reason.WRONG_KEY, f"The configured key does not open {contents.backups[0].manifest.body.name}."
+    if newest is None and (contents.others or contents.foreign):
+        return "NoBackup", "The store has only backups of another database. Take one of this database."
+    if newest is None:
+        return "NoBackup", "The store has no backup that `serve` can restore. Take one."
+    if message := describe_problem(contents.emptying, now):
+        return emptied.REASON, message
+
+    is_running = bool(store.attempts) and store.attempts[0].state == "Running"
+    if is_overdue(contents, policy, now - NEXT_RUN_GRACE) and not is_running:
+        return "Overdue", f"The newest backup, from {rfc3339(newest)}, is older than the schedule allows."
+    return None
+
+
+def _is_locked(backup: StoredBackup, contents: StoreContents) -> bool:
+    return contents.has_key and backup.manifest.body.encryption is not None and not backup.opens
+
+
+def key_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: datetime) -> Iterator[Condition]:
+    """Report the earlier backups that today's key does not open, for as long as retention is meant to keep them."""
+    kept_since = now - timedelta(days=min(policy.retention_days, 36_500))
+    locked = [
+        backup
+        for contents in stores
+        for backup in contents.backups
+        if _is_locked(backup, contents) and parse_timestamp(backup.manifest.body.finished) > kept_since
+    ]
+    if locked and any(contents.good for contents in stores):  # Otherwise, BackupHealthy reports it.
+        message = f"The key was replaced, and does not open {counted(len(locked), 'earlier backup')}."
+        yield Condition("BackupKeysPresent", "False", "EarlierKeyMissing", message)
+
+
+def backed_up_until(stores: Sequence[StoreContents]) -> datetime | None:
+    """Return when the newest backup began that is good and can be decrypted. It lacks the later commits."""
+    starts = [
+        parse_timestamp(backup.manifest.body.started)
+        for contents in stores
+        for backup in contents.backups
+        if backup.is_good and (backup.opens or (backup.manifest.body.encryption is None and not contents.has_key))
+    ]
+    return max(starts, default=None)
+
+
+def availability_condition(address: str, result: Probe | MatriarchError) -> Condition:
+    if isinstance(result, Probe):
+        return Condition("Available", "True", "Responding", f"{address} responds.")
+    return Condition("Available", "False", getattr(result, "reason", "Unavailable"), str(result))
+
+
+def probe_conditions(probe: Probe) -> Iterator[Condition]:
+    if probe.closed_by_import:
+        yield Condition("Ready", "False", "ClosedByImport", _CLOSED_BY_IMPORT)
+    if probe.checksum_failures:
+        message = (
+            f"PostgreSQL has read {counted(probe.checksum_failures, 'page')} with a wrong checksum in this database. "
+            "After a repair, pg_stat_reset() clears this."
+        )
+        yield Condition("DataIntact", "False", "ChecksumFailure", message)
+
+
+def drill_conditions(drill: LastDrill) -> Iterator[Condition]:
+    if drill.reason is not None:
+        yield Condition("Restorable", "False", drill.reason, drill.message)
+
+
+def migration_conditions(migrations: Sequence[models.Migration]) -> Iterator[Condition]:
+    """Pending migrations are no fault: in a project, they are part of the next release."""
+    for migration in migrations:
+        for reason, text, names in (
+            ("MigrationFailed", "These migrations have failed", migration["failed"]),
+            ("MigrationChanged", "These migrations were changed after they were applied", migration["changed"]),
+            ("MigrationMissing", "These applied migrations have no file", migration["missing"]),
+            ("InvalidIndexes", "Queries cannot use these indexes", migration["invalidIndexes"]),
+        ):
+            if names:
+                yield Condition("MigrationsApplied", "False", reason, f"{text}: {', '.join(names[:5])}.")
+                break
+
+
+def maintenance_conditions(report: RunReport | None) -> Iterator[Condition]:
+    if report is None:
+        return
+    run = f"The maintenance run of {report.finished_at}"
+    for task in report.tasks:
+        if task.has_found_damage:
+            yield Condition("Maintained", "False", "DamageFound", f"{run} found damage. {task.findings[0].title}.")
+            return
+    if failed := [task.name for task in report.tasks if task.outcome == "failed"]:
+        yield Condition("Maintained", "False", "LastRunFailed", f"{run} failed in these tasks: {', '.join(failed)}.")

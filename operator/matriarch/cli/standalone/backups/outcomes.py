@@ -1,0 +1,74 @@
+"""Record how the backups and drills of a database ended, so that `status`, `doctor` and `serve` can report them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import TypeVar
+
+from matriarch.cli.standalone import last_results
+from matriarch.common.documents import from_document, to_document
+from matriarch.common.errors import Corrupt, MatriarchError
+from matriarch.common.reasons import Reason
+
+T = TypeVar("T")
+
+_FAILED_BACKUP = "failed-backup"
+_DRILL = "drill"
+
+
+@dataclass(frozen=True, slots=True)
+class FailedBackup:
+    """It counts against a store until that has a newer backup."""
+
+    finished: str
+    stores: tuple[str, ...]
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
+class LastDrill:
+    passed_at: str | None = None
+    """The last success, even if a later drill has failed."""
+    reason: str | None = None
+    """Set if the latest drill failed."""
+    message: str = ""
+
+
+def record_failed_backup(url: str, stores: Sequence[str], message: str) -> None:
+    failure = FailedBackup(datetime.now(UTC).isoformat(), tuple(stores), message)
+    last_results.save(url, _FAILED_BACKUP, to_document(failure))
+
+
+def last_failed_backup(url: str) -> FailedBackup | None:
+    return load_result(url, _FAILED_BACKUP, FailedBackup)
+
+
+def last_drill(url: str) -> LastDrill:
+    return load_result(url, _DRILL, LastDrill) or LastDrill()
+
+
+@contextlib.contextmanager
+def recording_drill(url: str | None, backup: str) -> Iterator[None]:
+    """Surround a drill of the newest backup of the database at `url`. None stands for any other drill."""
+    try:
+        yield
+    except MatriarchError as error:
+        if url is not None and getattr(error, "reason", "") != Reason.CANCELLED:
+            # A drill also fails for lack of disk space or programs, which says nothing about the backup.
+            reason = error.reason if isinstance(error, Corrupt) else "DrillNotCompleted"
+            drill = LastDrill(last_drill(url).passed_at, reason, f"The drill of {backup} failed: {error}")
+            last_results.save(url, _DRILL, to_document(drill))
+        raise
+    if url is not None:
+        last_results.save(url, _DRILL, to_document(LastDrill(datetime.now(UTC).isoformat())))
+
+
+def load_result(url: str, name: str, kind: type[T]) -> T | None:
+    """Return None if no such result was saved, or if it cannot be read."""
+    document = last_results.load(url, name)
+    with contextlib.suppress(ValueError):
+        return from_document(kind, document) if document else None
+    return None

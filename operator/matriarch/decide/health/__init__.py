@@ -1,0 +1,1 @@
+"""The one list of a database's problems, with and without Kubernetes."""

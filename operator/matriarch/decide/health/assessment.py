@@ -1,0 +1,120 @@
+"""Turn a database's facts into its list of problems, and say how much would be lost now. Pure.
+
+`status`, `doctor`, the REST API, the dashboard and notifications all show the result. Kubernetes and a single server
+differ only in how they gather the facts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from datetime import datetime
+
+from matriarch.common.progress import duration, size
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.rules import RULES, rule_for
+from matriarch.decide.objects import rfc3339
+from matriarch.reports.health import Assessment, Problem
+
+MAX_LAG_BYTES = 256 << 20
+MAX_LAG_SECONDS = 60.0
+_DAY = 86_400
+_ORDER = {kind: position for position, kind in enumerate(RULES)}
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    name: str
+    is_replica: bool = True
+    connected: bool = True
+    fault: str | None = None  # why it is not ready
+    lag_bytes: int | None = None
+    lag_seconds: float | None = None
+    delayed: bool = False  # on purpose
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthFacts:
+    now: datetime
+    conditions: tuple[Condition, ...]
+    nodes: tuple[Node, ...] = ()
+    cluster: str | None = None  # its name in Kubernetes
+    recoverable_until: datetime | None = None
+    is_continuous: bool = False
+    """Whether the changes between two backups are meant to be stored too."""
+    restore_proved_at: datetime | None = None
+
+
+def assess(facts: HealthFacts) -> Assessment:
+    found = find_problems([*facts.conditions, *node_conditions(facts.nodes)], facts.cluster)
+    until = facts.recoverable_until
+    return Assessment(
+        summary=f"{_describe_loss(facts)} {_describe_proof(facts)}",
+        recoverable_until=rfc3339(until),
+        loss_seconds=_age(until, facts.now) if until else None,
+        restore_proved_at=rfc3339(facts.restore_proved_at),
+        problems=tuple(problem for problem in found if problem.severity != "info"),
+        advice=tuple(problem for problem in found if problem.severity == "info"),
+    )
+
+
+def find_problems(conditions: Iterable[Condition], cluster: str | None = None) -> list[Problem]:
+    """Return the faults that these conditions report, including advice. Critical ones come first."""
+    problems = []
+    for condition in conditions:
+        if (rule := rule_for(condition.type, condition.status, condition.reason)) is None:
+            continue
+        problem = Problem(
+            severity=rule.severity,
+            area=rule.area,
+            type=condition.type,
+            reason=condition.reason,
+            message=condition.message or condition.reason,
+            next_step=rule.next_step.format(name=f" {cluster}" if cluster else ""),
+        )
+        problems.append(problem)
+    problems.sort(key=lambda problem: (problem.severity != "critical", _ORDER.get(problem.type, len(_ORDER))))
+
+    # Available, Stalled and Ready often repeat one cause.
+    distinct: dict[tuple[str, str], Problem] = {}
+    for problem in problems:
+        distinct.setdefault((problem.area, problem.message), problem)
+    return list(distinct.values())
+
+
+def node_conditions(nodes: Iterable[Node]) -> Iterator[Condition]:
+    for node in nodes:
+        if not node.connected:
+            yield Condition("InstanceReady", "False", "NotConnected", f"{node.name} is not connected.")
+        elif node.fault is not None:
+            yield Condition("InstanceReady", "False", "NotReady", f"{node.name} is not ready: {node.fault}.")
+
+        # The time alone proves nothing, because it also grows while the primary is idle.
+        lag_bytes = node.lag_bytes or 0
+        is_late = lag_bytes > 0 and (node.lag_seconds or 0) >= MAX_LAG_SECONDS
+        if not node.delayed and (lag_bytes >= MAX_LAG_BYTES or is_late):
+            seconds = f" and {duration(node.lag_seconds)}" if node.lag_seconds else ""
+            yield Condition("ReplicaCurrent", "False", "Lagging", f"{node.name} is {size(lag_bytes)}{seconds} behind.")
+
+
+def _describe_loss(facts: HealthFacts) -> str:
+    until = facts.recoverable_until
+    if until is None:
+        return "All data could be lost now: no backup is known to be restorable."
+    source = "it is recoverable" if facts.is_continuous else "it has only backups, which are recoverable"
+    lost = _period(_age(until, facts.now))
+    return f"Losing the database now would lose at most {lost} of writes: {source} up to {rfc3339(until)}."
+
+
+def _describe_proof(facts: HealthFacts) -> str:
+    if facts.restore_proved_at is None:
+        return "No drill has proved a restore yet."
+    return f"A restore was last proved {_period(_age(facts.restore_proved_at, facts.now))} ago."
+
+
+def _age(time: datetime, now: datetime) -> int:
+    return max(0, round((now - time).total_seconds()))
+
+
+def _period(seconds: int) -> str:
+    return duration(seconds) if seconds < 2 * _DAY else f"{seconds / _DAY:.0f} days"

@@ -1,0 +1,102 @@
+"""Gather the health facts of a DatabaseCluster from its status. Pure.
+
+The operator repeats there the faults of everything that refers to the cluster. So one read suffices, also for a whole
+fleet, and for a caller who may read nothing else.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from matriarch.decide.backup import recovery_point
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.assessment import HealthFacts, Node, assess
+from matriarch.decide.objects import Manifest, condition_of, parse_time, status_of
+from matriarch.reports.health import Assessment
+
+NEXT_RUN_GRACE = timedelta(minutes=15)
+"""How far the next scheduled run may be in the past. The operator advances it whenever it starts a run."""
+
+_UNREADABLE_STORE = frozenset({
+    "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured",
+    "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",
+})  # fmt: skip
+_NOT_REPORTED = Condition("Ready", "False", "NotReported", "The operator has not reported a state yet.")
+_NOT_CONTINUOUS = ("NotEnabled", "ArchiveGivenUp")
+
+
+def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
+    backup = status_of(cluster).get("backup") or {}
+    conditions = conditions_of(cluster) or [_NOT_REPORTED]
+    facts = HealthFacts(
+        now=now,
+        conditions=(*conditions, *_missed_run(parse_time(backup.get("nextRun")), now)),
+        nodes=nodes_of(cluster),
+        cluster=cluster["metadata"]["name"],
+        recoverable_until=_recoverable_until(cluster),
+        is_continuous=_is_continuous(cluster),
+        restore_proved_at=parse_time(backup.get("restoreProvedAt")),
+    )
+    return assess(facts)
+
+
+def conditions_of(cluster: Manifest) -> list[Condition]:
+    return [
+        Condition(entry["type"], entry.get("status", "Unknown"), entry.get("reason", ""), entry.get("message") or "")
+        for entry in status_of(cluster).get("conditions") or ()
+    ]
+
+
+def nodes_of(cluster: Manifest) -> tuple[Node, ...]:
+    """Return the instances that should be running."""
+    status = status_of(cluster)
+    if condition_of(cluster, "Hibernated"):
+        return ()
+    replication = cluster.get("spec", {}).get("replication") or {}
+    delayed = {replica["instance"] for replica in replication.get("delayed") or ()}
+    nodes = []
+    for instance in status.get("instanceStatuses") or ():
+        fault = (instance.get("message") or instance.get("state") or "unknown").rstrip(".")
+        node = Node(
+            name=instance["name"],
+            is_replica=instance.get("role") != "primary" and instance["name"] != status.get("primary"),
+            connected=instance.get("state") != "unreachable",
+            fault=None if instance.get("ready") else fault,
+            lag_bytes=instance.get("lagBytes"),
+            lag_seconds=instance.get("lagSeconds"),
+            delayed=instance["name"] in delayed,
+        )
+        nodes.append(node)
+    return tuple(nodes)
+
+
+def _missed_run(next_run: datetime | None, now: datetime) -> Iterator[Condition]:
+    """A stopped operator leaves every condition as it was, so only the clock reveals that backups have stopped."""
+    if next_run is not None and next_run + NEXT_RUN_GRACE < now:
+        message = f"The backup of {next_run:%Y-%m-%dT%H:%M:%SZ} has not started: check that the operator is running."
+        yield Condition("BackupHealthy", "False", "Overdue", message)
+
+
+def _recoverable_until(cluster: Manifest) -> datetime | None:
+    """The status says what the stores hold. That counts only while they and the key can be read."""
+    status = status_of(cluster)
+    for kind in ("BackupHealthy", "ArchivingWal", "Shipping"):
+        if condition_of(cluster, kind).get("reason") in _UNREADABLE_STORE:
+            return None
+    backup = status.get("backup") or {}
+    if condition_of(cluster, "BackupKeysPresent").get("reason") == "KeyGone" and "keyId" not in backup:
+        return None
+    # Another reconciler derives `recoverableUntil` from the backups, so it learns of a change a little later.
+    continuous_until = status.get("recoverableUntil") if _is_continuous(cluster) else None
+    return parse_time(recovery_point.latest(backup.get("coveredUntil"), continuous_until))
+
+
+def _is_continuous(cluster: Manifest) -> bool:
+    for kind in ("ArchivingWal", "Shipping"):
+        if (condition := condition_of(cluster, kind)) and condition.get("reason") not in _NOT_CONTINUOUS:
+            return True
+    # A cluster with members has neither condition.
+    status = status_of(cluster)
+    backed_up_until = (status.get("backup") or {}).get("coveredUntil", "")
+    return "topology" in status and status.get("recoverableUntil", "") > backed_up_until

@@ -1,0 +1,40 @@
+"""The answer to "is my database all right, and what would I lose?", which every surface shows."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Literal, TypeAlias
+
+Severity: TypeAlias = Literal["critical", "warning", "info"]
+Area: TypeAlias = Literal[
+    "database", "data", "replication", "backups", "storage", "migrations", "maintenance", "search", "security"
+]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Problem:
+    severity: Severity
+    area: Area
+    type: Annotated[str, "The type of the condition that reports it, such as `BackupHealthy`."]
+    reason: Annotated[str, "A machine-readable code."]
+    message: str
+    next_step: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Assessment:
+    summary: Annotated[str, "How much would be lost now, and when a restore was last proved."]
+    recoverable_until: Annotated[
+        str | None, "A restore with today's settings and key returns every write before this RFC 3339 time."
+    ]
+    loss_seconds: Annotated[int | None, "The age of `recoverableUntil`. Null if no restore is known to work."]
+    restore_proved_at: Annotated[str | None, "When a drill last passed."]
+    problems: Annotated[tuple[Problem, ...], "Critical ones first."]
+    advice: Annotated[tuple[Problem, ...], "Choices and settings to review, which are no problems."]
+
+    def has_critical(self, *areas: Area) -> bool:
+        return any(problem.severity == "critical" and problem.area in areas for problem in self.problems)
+
+    @property
+    def is_data_at_risk(self) -> bool:
+        return self.has_critical("backups", "data")
