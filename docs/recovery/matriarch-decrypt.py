@@ -2,7 +2,7 @@
 """Decrypt and restore a downloaded Matriarch store. This script needs the key, but no other part of Matriarch.
 
     pip install cryptography zstandard
-    aws s3 sync s3://BUCKET/PREFIX/CLUSTER store        # manifests, logical, physical, wal, keys, owner.json
+    aws s3 sync s3://BUCKET/PREFIX/CLUSTER store        # manifests, logical, physical, wal, pages, keys, …
 
     python3 matriarch-decrypt.py list    KEY store                     check manifests and list backups, newest first
     python3 matriarch-decrypt.py verify  KEY store                     read and check all data; write nothing
@@ -11,7 +11,8 @@
                                                                            directory format OUT/before.sql
                                                                            and OUT/DATABASE/
                                                                          physical → OUT is a data directory
-                                                                         SQLite   → OUT/backup.db
+                                                                         SQLite   → OUT/backup.db, with the changes
+                                                                           since, or up to --time, unless --id is given
     python3 matriarch-decrypt.py wal     KEY store OUT                 extract the WAL archive into OUT
     python3 matriarch-decrypt.py object  KEY FILE  > plain             decrypt one object without decompressing it
     python3 matriarch-decrypt.py bundle  BUNDLE                        show the contents of a recovery bundle
@@ -44,12 +45,14 @@ import hmac
 import io
 import json
 import os
+import re
 import shlex
 import shutil
 import struct
 import sys
 import unicodedata
 import zlib
+from datetime import datetime
 from pathlib import Path
 from urllib.parse import quote
 
@@ -445,6 +448,93 @@ def restore_logical(store, manifest, out):
             frame = copy_frame(part)
             size += write_object(store, manifest, part["object"], folder and folder / f"{number}.sql", *frame)
     return size
+
+
+CHANGE_SET = re.compile(r"(\d{10})-(\d{8}T\d{6}\.\d{3}Z)-\d+-\d+\.pages\.gz(\.enc)?")
+
+
+def page_chains(store, manifest):
+    """Return the chains of changed pages after a SQLite backup, each a list of (sequence, time, key)."""
+    chains = []
+    for folder in listed(store.path(f"pages/{manifest['body']['id']}"), "*"):
+        names = filter(None, (CHANGE_SET.fullmatch(path.name) for path in listed(folder, "*")))
+        prefix = f"pages/{manifest['body']['id']}/{folder.name}"
+        chains.append([(int(name[1]), datetime.fromisoformat(name[2]), f"{prefix}/{name[0]}") for name in names])
+    return [change_sets for change_sets in chains if change_sets]
+
+
+def choose_state(store, found, newest, target):
+    """Return the manifest and the change sets of the last state up to `target`, for the file of the backup `newest`."""
+    states = []
+    for manifest in found:
+        body = manifest["body"]
+        if not body or (body.get("sqlite") or {}).get("path") != newest["body"]["sqlite"]["path"]:
+            continue
+        started = datetime.fromisoformat(body["started"])
+        if target is None or datetime.fromisoformat(body["finished"]) <= target or started == target:
+            states.append((started, manifest, []))
+        for change_sets in page_chains(store, manifest):
+            early = [entry for entry in change_sets if target is None or entry[1] <= target]
+            if early:
+                states.append((early[-1][1], manifest, early))
+    need(states, "the store has no state from that time or earlier")
+    time, manifest, change_sets = max(states, key=lambda state: state[0])
+    need(manifest["error"] is None, f"manifests/{manifest['name']}: {manifest['error']}")
+    print(f"restoring the state of {time.isoformat(timespec='milliseconds')}")
+    return manifest, change_sets
+
+
+def apply_pages(store, manifest, change_sets, path):
+    """Apply the change sets to the restored backup at `path`. If that is None, only verify them."""
+    previous, reached = sha256(manifest["raw"]), manifest["body"]["started"]
+    with (path or Path(os.devnull)).open("r+b") as database:
+        for expected, (sequence, time, key) in enumerate(change_sets, 1):
+            try:
+                need(sequence == expected, f"{key.rpartition('/')[0]}/{expected:010d} is missing")
+                head = apply_change_set(store, manifest, key, previous, database)
+            except Bad as error:
+                raise Bad(f"{error}; the last state before it is at --time {reached}") from None
+            previous, reached = head["digest"], time.isoformat(timespec="milliseconds")
+            if path is not None:
+                database.truncate(head["page_count"] * head["page_size"])
+        if path is not None and change_sets:
+            database.seek(0)
+            digest = hashlib.sha256()
+            while page := database.read(head["page_size"]):
+                digest.update(hashlib.sha256(page).digest()[:16])
+            need(digest.hexdigest() == head["digest"], f"the restored pages do not match the digest in {key}")
+            os.fsync(database.fileno())
+
+
+def apply_change_set(store, manifest, key, previous, database):
+    body = manifest["body"]
+    with store.path(key).open("rb") as file:
+        if manifest["dek"] is None:
+            pieces = iter(lambda: file.read(1 << 20), b"")
+        else:
+            context = {
+                "format": 1, "cluster": body["origin"]["cluster_uid"], "system": body["origin"]["system_identifier"],
+                "backup": body["id"], "role": "pages", "path": key, "codec": "gzip",
+            }  # fmt: skip
+            pieces = store.opened(file, key, manifest["dek"], body["encryption"]["dek"], context)
+            next(pieces)
+        plain = Pieces(inflate(pieces, "gzip", key))
+
+        def take(size):
+            data = b""
+            while len(data) < size and (part := plain.read(size - len(data))):
+                data += part
+            return data
+
+        head = json.loads(take(int.from_bytes(take(4), "big")))
+        need(head["format"] == 1, f"{key}: unsupported format {head['format']}")
+        need(head["previous"] == previous, f"{key} does not follow the change set before it")
+        while field := take(4):
+            number, page = int.from_bytes(field, "big"), take(head["page_size"])
+            need(len(page) == head["page_size"] and 1 <= number <= head["page_count"], f"{key} is damaged")
+            database.seek((number - 1) * head["page_size"])
+            database.write(page)
+    return head
 
 
 def copy_frame(part):
@@ -892,10 +982,21 @@ def run(given):
             state = manifest["error"] or ("authentic, Suspect: damaged pages" if suspect(manifest) else "authentic")
             kind = "sqlite" if body.get("sqlite") else body["kind"]
             print(f"{body['finished']}  {kind:8}  {body['name']}  {state}")
+            for change_sets in page_chains(store, manifest) if kind == "sqlite" else ():
+                first, last = (change_sets[end][1].isoformat(timespec="milliseconds") for end in (0, -1))
+                print(f"  {len(change_sets)} change sets from {first} to {last}")
     elif given.what == "backup":
         manifest = choose(found, given.id, given.accept_suspect)
+        change_sets = []
+        if manifest["body"].get("sqlite") and (given.id is None or given.time):
+            manifest, change_sets = choose_state(store, [manifest] if given.id else found, manifest, given.time)
+        else:
+            need(given.time is None, "--time applies only to SQLite")
         try:
             size = one_backup(store, manifest, found, out, given.wal)
+            if change_sets:
+                apply_pages(store, manifest, change_sets, out / "backup.db")
+                size = (out / "backup.db").stat().st_size
         except BaseException:
             for path in out.iterdir():  # OUT was empty before, so this deletes only our own output
                 shutil.rmtree(path) if path.is_dir() else path.unlink()
@@ -929,6 +1030,8 @@ def run(given):
                 try:
                     size = one_backup(store, manifest, found, None, None)
                     need(not suspect(manifest), "the backup contains damaged pages")
+                    for change_sets in page_chains(store, manifest):
+                        apply_pages(store, manifest, change_sets, None)
                     print(f"{name}: {size} bytes, well")
                 except Bad as error:
                     bad.append(f"{name}: {error}")
@@ -950,6 +1053,7 @@ def main():
     parser.add_argument("store", nargs="?")
     parser.add_argument("out", nargs="?")
     parser.add_argument("--id", help="the backup to restore (default: the newest)")
+    parser.add_argument("--time", type=datetime.fromisoformat, help="for SQLite, such as 2026-03-01T14:05:00Z")
     parser.add_argument("--accept-suspect", action="store_true", help="allow a backup with damaged pages")
     parser.add_argument("--wal", help="directory with the WAL to replay after a physical backup")
     parser.add_argument("--private", help="private key that opens a recovery bundle")
@@ -957,6 +1061,8 @@ def main():
     os.umask(0o077)  # only the owner may read the decrypted data
     if given.what != "bundle" and given.store is None:
         parser.error("the store argument is required")
+    if given.time is not None and given.time.tzinfo is None:
+        parser.error("--time needs a zone, as in 2026-03-01T14:05:00Z")
     try:
         run(given)
     except (Bad, InvalidTag, OSError, ValueError, KeyError, TypeError, struct.error, UnicodeError) as error:

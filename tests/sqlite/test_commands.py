@@ -62,7 +62,7 @@ def test_missing_file_is_not_created_and_prismas_file_is_named(project: Project)
     [
         ("backup", "--url", URL, "--method", "physical"),
         ("backup", "--url", URL, "--jobs", "4"),
-        ("restore", "--to", URL, "--target-time", "2026-03-01T02:00:00Z"),
+        ("restore", "--to", URL, "--target-lsn", "0/3000148"),
         ("restore", "--to", URL, "--database", "app"),
         ("drill", "--wal-archive"),
         ("expire", "--window-days", "7"),

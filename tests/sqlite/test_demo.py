@@ -85,7 +85,7 @@ def test_the_shown_commands_can_be_repeated(start: Start, tmp_path: Path) -> Non
     output = demo.communicate(timeout=120)[0]
     assert demo.returncode == 0, output
     (folder,) = (tmp_path / "tmp").iterdir()
-    assert count_orders(folder) == shop.ORDERS
+    assert count_orders(folder) == shop.ORDERS + 1  # The last order was in no backup.
     commands = [shlex.split(line) for line in re.findall(r"\$ matriarch (.*)", output)]
     assert [command[0] for command in commands] == ["migrate", "backup", "migrate", "restore"]
 
@@ -93,7 +93,7 @@ def test_the_shown_commands_can_be_repeated(start: Start, tmp_path: Path) -> Non
     matriarch(*commands[2], "--allow-destructive", "002_add_order_country", cwd=folder)
     assert count_orders(folder) == shop.ORDERS * 7 // 8
     matriarch(*commands[3], cwd=folder)
-    assert count_orders(folder) == shop.ORDERS
+    assert count_orders(folder) == shop.ORDERS + 1
     shutil.rmtree(folder)
 
 

@@ -181,8 +181,8 @@ RESTORE_SQLITE: Mapping[str, str] = {
         "reuse",
     ),
     **_not_for_sqlite(
-        "without Kubernetes there is no point-in-time recovery; choose a backup with --backup",
-        *_TARGETS,
+        "choose a time with --target-time, or a backup with --backup",
+        *(name for name in _TARGETS if name != "target_time"),
         "restore_command",
     ),
     **{name: RESTORE_TO[name] for name in ("new", "skip_safety_backup", "application")},
@@ -192,7 +192,7 @@ RESTORE_SQLITE: Mapping[str, str] = {
 
 DRILL_SQLITE: Mapping[str, str] = {
     **_ONE_DATABASE,
-    **_not_for_sqlite("a drill restores only the backup", "wal_archive"),
+    **_not_for_sqlite("a drill of the latest backup includes its changes", "wal_archive"),
     **_not_for_sqlite("a drill always compares every index with its table", "heapallindexed"),
 }
 """Options that `matriarch drill --store S` rejects for a SQLite backup."""

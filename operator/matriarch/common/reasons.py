@@ -47,6 +47,7 @@ class Reason(enum.StrEnum):
     TABLE_NOT_FOUND = "TableNotFound"  # the backup has no table of that name
     UNSUPPORTED_TABLE = "UnsupportedTable"  # such as a view, or a table whose rows the backup lacks
     DATABASE_IN_USE = "DatabaseInUse"  # a process has the SQLite file open, so it cannot be replaced
+    WAL_MODE_REQUIRED = "WalModeRequired"  # a scan of the SQLite file would block its writers for too long
     WRONG_ENGINE = "WrongEngine"  # a SQLite backup was given to PostgreSQL, or the reverse
     TARGET_IS_REPLICA = "TargetIsReplica"
     # the target admits clients while its data would be replaced, so the Restore was abandoned

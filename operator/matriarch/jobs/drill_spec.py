@@ -7,8 +7,10 @@ only the standard library.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
+
+from matriarch.common.jsonclass import LEFT_OUT
 
 Amcheck = Literal["heapallindexed", "structure"]
 
@@ -64,6 +66,7 @@ class DrillResult:
     age: float  # the age of that transaction when the drill began
     lsn: str | None = None  # physical only: where replay ended
     timeline: int | None = None
+    change_sets: int = field(default=0, metadata=LEFT_OUT)  # SQLite: those that were applied to the backup
 
     @property
     def recovery(self) -> float:

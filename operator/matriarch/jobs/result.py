@@ -108,6 +108,7 @@ class RestoreResult:
     roles_without_password: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # created by this restore
     schemas: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # without a superuser: the restored schemas
     kept_schemas: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # without a superuser: the replaced rows
+    state_time: str | None = field(default=None, metadata=LEFT_OUT)  # SQLite: of the state that was reached, RFC 3339
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

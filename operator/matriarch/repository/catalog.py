@@ -18,7 +18,7 @@ from typing import Literal
 
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.repository import names
+from matriarch.repository import names, page_chains
 from matriarch.repository.manifest import FullManifest, Manifest
 from matriarch.repository.manifest_index import NEIGHBORS, BrokenManifest, ManifestIndex, id_in_key, sequence_in_key
 from matriarch.repository.stores.base import ObjectExists, Store, delete_all
@@ -287,6 +287,8 @@ def delete_backup(store: Store, manifest: Manifest, recheck: Callable[[], None] 
     if any(e.key.endswith(f"-{manifest.body.id}.json") for e in store.list("manifests")):
         return  # another manifest has the same ID; the data is deleted with the last one
     store.delete(manifest.body.object.path)
+    if manifest.body.sqlite is not None:
+        page_chains.delete_chains(store, manifest.body.id)
     if manifest.body.beside is not None:
         delete_all(store, [entry.key for entry in store.list(_folder(manifest))])
     if store.size(check_key(manifest)) is not None:  # a versioned bucket would keep a marker for every deletion
@@ -357,7 +359,9 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
 
     for upload in uploads:
         age = now - upload.begun
-        if is_abandoned(_backup_of(upload.key), age) or (_is_record(upload.key) and age > STALE_AFTER):
+        is_stale_record = _is_record(upload.key) and age > STALE_AFTER
+        is_stale_change_set = page_chains.is_chain_key(upload.key) and age > ORPHAN_AFTER
+        if is_abandoned(_backup_of(upload.key), age) or is_stale_record or is_stale_change_set:
             store.discard(upload)
             deleted.append(f"upload of {upload.key}")
     leftovers = []

@@ -7,14 +7,14 @@ all retention on hold, because the backup it described is unknown.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.chain import restorable_backups
 from matriarch.decide.backup.retention import BackupFact, RetentionPlan, RetentionPolicy, plan_expiry, plan_retention
-from matriarch.repository import catalog, integrity, lineage, names, ownership, sharing
+from matriarch.repository import catalog, integrity, lineage, names, ownership, page_expiry, sharing
 from matriarch.repository.catalog import BackupFilter, Catalog, every_backup
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
@@ -93,6 +93,9 @@ def _plan(
 ) -> RetentionPlan:
     if (cause := _hold_reason(store, store_catalog, rules, now, uid)) is not None:
         return RetentionPlan({m.body.id: (cause,) for m in store_catalog.manifests}, (), frozen=cause)
+    if rules.window_days and _holds_sqlite(store_catalog):
+        needed = page_expiry.bases_in_window(store, store_catalog, now - timedelta(days=rules.window_days))
+        facts = [replace(fact, pinned=True) if fact.id in needed else fact for fact in facts]
     policy = RetentionPolicy(
         days=rules.days,
         count=rules.count,
@@ -107,6 +110,10 @@ def _plan(
         asked=None if rules.asked is None else names.parse_timestamp(rules.asked),
     )
     return plan_retention(facts, policy, now)
+
+
+def _holds_sqlite(store_catalog: Catalog) -> bool:
+    return any(manifest.body.sqlite is not None for manifest in store_catalog.manifests)
 
 
 def _hold_reason(store: Store, store_catalog: Catalog, rules: Retention, now: datetime, uid: str) -> str | None:
@@ -174,6 +181,10 @@ def retain(
         deleted.append(backup_id)
         if grace:
             store.delete(_mark_key(rules, backup_id))
+    if planned.frozen is None and not rules.dry_run and _holds_sqlite(store_catalog):
+        days = rules.window_days or rules.days
+        good = {backup.id for backup in backups if backup.is_good and backup.opens} - {*deleted, *rules.unrestorable}
+        page_expiry.expire_chains(store, store_catalog, good, now - timedelta(days=days) if days else None)
     waiting = {by_id[backup_id].body.file: after for backup_id, after in expiry.waiting.items()}
     return Expired(tuple(deleted), len(store_catalog.manifests) - len(deleted), planned.frozen or refusal, waiting)
 

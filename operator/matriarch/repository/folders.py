@@ -17,6 +17,7 @@ _BULK = re.compile(
       | (?:manifests|tombstones)/\d{10}-
       | physical/[a-z0-9]+/(?!owner\.json)[^/]+$
       | logical/backup-\d{4}-\d\d-\d\dT
+      | pages/[a-z0-9]+/[a-z0-9]+/\d{10}-
       | restore-points/\d{8}T
       | keys/[0-9a-f]{32}/
     )""",

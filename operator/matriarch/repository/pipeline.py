@@ -227,9 +227,9 @@ def unpack(store: Store, expected: DataObject, dek: Dek | None, context: dict[st
             yield opener.finish()
             assert opener.header is not None
             if opener.header.object_id != expected.object_id:
-                raise _corrupt(expected, "its object ID does not match the manifest")
+                raise _corrupt(expected.path, "its object ID does not match the manifest")
 
-    plain = _inflate(pieces(), expected) if expected.codec == "gzip" else pieces()
+    plain = inflate(pieces(), expected.path) if expected.codec == "gzip" else pieces()
     try:
         for piece in plain:
             text.update(piece)
@@ -241,14 +241,14 @@ def unpack(store: Store, expected: DataObject, dek: Dek | None, context: dict[st
         if isinstance(error, Refused) and error.reason not in (Reason.WRONG_KEY, Reason.VERSION_UNSUPPORTED):
             raise  # an error from the store
         # The manifest is authentic and has the right key and version, so the object must have been altered.
-        raise _corrupt(expected, str(error)) from error
+        raise _corrupt(expected.path, str(error)) from error
 
     if stored_size != expected.stored_size:
-        raise _corrupt(expected, f"it has {stored_size} bytes instead of {expected.stored_size}")
+        raise _corrupt(expected.path, f"it has {stored_size} bytes instead of {expected.stored_size}")
     if stored.hexdigest() != expected.stored_sha256:
-        raise _corrupt(expected, "its SHA-256 does not match the manifest")
+        raise _corrupt(expected.path, "its SHA-256 does not match the manifest")
     if text_size != expected.text_size or text.hexdigest() != (expected.text_root or expected.text_sha256):
-        raise _corrupt(expected, "its content does not match the manifest")
+        raise _corrupt(expected.path, "its content does not match the manifest")
 
 
 def is_whole(store: Store, expected: DataObject) -> bool:
@@ -276,26 +276,27 @@ def _wrong_digest(path: str) -> Corrupt:
     return Corrupt(f"The SHA-256 of the object {path} does not match the manifest.", reason=Reason.OBJECT_CORRUPT)
 
 
-def _inflate(packed: Iterator[bytes], expected: DataObject) -> Iterator[bytes]:
-    inflate = isal_zlib.decompressobj(wbits=_GZIP_WBITS)
+def inflate(packed: Iterator[bytes], path: str) -> Iterator[bytes]:
+    """Decompress one gzip member in pieces of bounded size. Raises Corrupt (ObjectCorrupt), naming `path`."""
+    stream = isal_zlib.decompressobj(wbits=_GZIP_WBITS)
     try:
         for piece in packed:
-            if inflate.eof and piece:
-                raise _corrupt(expected, "there is extra data after the end of its gzip stream")
+            if stream.eof and piece:
+                raise _corrupt(path, "there is extra data after the end of its gzip stream")
             data = piece
             while data:
-                if out := inflate.decompress(data, _PIECE_BYTES):
+                if out := stream.decompress(data, _PIECE_BYTES):
                     yield out
-                data = inflate.unconsumed_tail
-            if inflate.unused_data:
-                raise _corrupt(expected, "there is extra data after the end of its gzip stream")
-        while out := inflate.flush():
+                data = stream.unconsumed_tail
+            if stream.unused_data:
+                raise _corrupt(path, "there is extra data after the end of its gzip stream")
+        while out := stream.flush():
             yield out
     except isal_zlib.error as error:  # type: ignore[misc] # the stub does not declare it as a class
-        raise _corrupt(expected, f"its gzip stream is corrupt ({error})") from None
-    if not inflate.eof:
-        raise _corrupt(expected, "its gzip stream is truncated")
+        raise _corrupt(path, f"its gzip stream is corrupt ({error})") from None
+    if not stream.eof:
+        raise _corrupt(path, "its gzip stream is truncated")
 
 
-def _corrupt(expected: DataObject, cause: str) -> Corrupt:
-    return Corrupt(f"{expected.path}: {cause}", reason=Reason.OBJECT_CORRUPT)
+def _corrupt(path: str, cause: str) -> Corrupt:
+    return Corrupt(f"{path}: {cause}", reason=Reason.OBJECT_CORRUPT)

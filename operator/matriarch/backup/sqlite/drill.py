@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from datetime import UTC, datetime
@@ -10,6 +11,8 @@ from pathlib import Path
 import apsw
 
 from matriarch.backup.sqlite import restore
+from matriarch.backup.sqlite.pages.recovery import apply_changes, count_restored
+from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
@@ -30,14 +33,22 @@ _STEPS_BETWEEN_POLLS = 10_000
 
 
 def drill(
-    task: DrillTask, store: Store, keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
+    task: DrillTask,
+    store: Store,
+    keys: tuple[Kek, ...],
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    state: StoredState | None = None,
 ) -> DrillResult:
-    """Run the drill. Raises MatriarchError for a fault in the backup. `DrillQuery.database` is ignored."""
+    """Run the drill. Raises MatriarchError for a fault in the backup. `DrillQuery.database` is ignored.
+
+    `state` is a later state than that of `task.backup`, which is its base.
+    """
     deadline = time.monotonic() + task.timeout
     timer = threading.Timer(min(task.timeout, threading.TIMEOUT_MAX), stop.set)
     timer.start()
     try:
-        return _drill(task, store, keys, tracker, stop)
+        return _drill(task, store, keys, tracker, stop, state if state and state.change_sets else None)
     except MatriarchError as error:
         if time.monotonic() < deadline:
             raise
@@ -51,57 +62,82 @@ def drill(
 
 def summarize_drill(result: DrillResult) -> str:
     queries = counted(result.queries, "query", plural="queries")
+    changes = f" with the changes up to {result.newest_transaction}" if result.change_sets else ""
     return (
-        f"{result.backup_name} was restored in {duration(result.recovery)}. It has {counted(result.tables, 'table')}; "
+        f"{result.backup_name} was restored{changes} in {duration(result.recovery)}. "
+        f"It has {counted(result.tables, 'table')}; "
         f"the integrity check, the row counts and {queries} found no fault."
     )
 
 
 def _drill(
-    task: DrillTask, store: Store, keys: tuple[Kek, ...], tracker: ProgressTracker, stop: StopFlag
+    task: DrillTask,
+    store: Store,
+    keys: tuple[Kek, ...],
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    state: StoredState | None,
 ) -> DrillResult:
     started = datetime.now(UTC)
     start = time.monotonic()
     tracker.step("Checking")
     opened = restore.find_backup(store, task.backup, keys, task.allow_unencrypted, task.manifest_sha256)
     body = opened.body
-    if body.tables == 0:
-        raise Corrupt(
-            f"{body.name} contains no tables: the database was empty or had already lost its data when it was "
-            "backed up. Check the database and its earlier backups.",
-            reason=Reason.EMPTY_BACKUP,
-        )
+    what = f"{body.name} with its changes" if state else body.name
+    tables = body.tables
+    if state is None:
+        _require_tables(what, tables)
     with scratch_database(Path(task.folder)) as copy:
         require_scratch(Path(task.folder), body.size)
         restore.download(store, opened, copy.file, tracker, stop)
         downloaded = time.monotonic()
+        if state is not None:
+            apply_changes(state, opened, copy.file, tracker, stop)
+        replayed = time.monotonic() if state else downloaded
         tracker.step("Comparing")
-        with failed_checks.recording(store, opened.manifest, Depth.DRILL), database.translate_errors(body.name):
+        # A later state says nothing about the base, in either direction.
+        recording = contextlib.nullcontext() if state else failed_checks.recording(store, opened.manifest, Depth.DRILL)
+        with recording, database.translate_errors(what):
             connection = copy.open(stop)
-            if require_intact(connection, body.name).incomplete_reason:
+            if require_intact(connection, what).incomplete_reason:
                 tracker.warnings.append(
                     "The integrity check was incomplete, because the schema needs functions, collations or "
                     "tokenizers that only the application has."
                 )
-            restore.check_counts(connection, opened)
+            if state is None:
+                restore.check_counts(connection, opened)
+            else:
+                tables, _ = count_restored(connection, state)
+                _require_tables(what, tables)
         tracker.step("Querying")
         connection.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # ATTACH and VACUUM INTO would reach other files
         for query in task.queries:
             _run_query(connection, query, stop)
+    state_time = state.time if state else names.parse_timestamp(body.started)
     return DrillResult(
         backup_id=body.id,
         backup_name=body.file,
         started=names.timestamp(started),
         download=round(downloaded - start, 3),
-        replay=0.0,
-        checks=round(time.monotonic() - downloaded, 3),
+        replay=round(replayed - downloaded, 3),
+        checks=round(time.monotonic() - replayed, 3),
         size=body.size,
         databases=1,
-        tables=body.tables,
+        tables=tables,
         queries=len(task.queries),
-        newest_transaction=body.started,
-        age=round(max((started - names.parse_timestamp(body.started)).total_seconds(), 0.0), 3),
+        newest_transaction=names.timestamp(state_time),
+        age=round(max((started - state_time).total_seconds(), 0.0), 3),
+        change_sets=len(state.change_sets) if state else 0,
     )
+
+
+def _require_tables(what: str, tables: int) -> None:
+    if tables == 0:
+        raise Corrupt(
+            f"{what} contains no tables: the database was empty or had already lost its data when it was "
+            "backed up. Check the database and its earlier backups.",
+            reason=Reason.EMPTY_BACKUP,
+        )
 
 
 def _run_query(connection: apsw.Connection, query: DrillQuery, stop: StopFlag) -> None:

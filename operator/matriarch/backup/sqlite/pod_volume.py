@@ -47,7 +47,7 @@ def share(path: Path) -> None:
 
 @contextlib.contextmanager
 def maintenance_lock(path: Path, stop: StopFlag, timeout: float) -> Iterator[None]:
-    """Keep the Pod's integrity check and a restore apart, because a restore refuses a file that is open.
+    """Keep a restore apart from integrity checks and scans for changes, because it refuses a file that is open.
 
     Raises Unavailable if the lock is not free within `timeout` seconds.
     """
@@ -62,6 +62,15 @@ def maintenance_lock(path: Path, stop: StopFlag, timeout: float) -> Iterator[Non
                     message = f"{path} is still being checked or restored after {timeout:g} s."
                     raise Unavailable(message, reason=Reason.DATABASE_IN_USE) from None
                 stop.sleep(0.2)
+        yield
+
+
+@contextlib.contextmanager
+def undisturbed(path: Path, stop: StopFlag, timeout: float) -> Iterator[None]:
+    """Hold the maintenance lock where that is possible: the directory may be missing, unreadable or on NFS."""
+    with contextlib.ExitStack() as lock:
+        with contextlib.suppress(OSError):
+            lock.enter_context(maintenance_lock(path.resolve(), stop, timeout))
         yield
 
 

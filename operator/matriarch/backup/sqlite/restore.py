@@ -14,6 +14,8 @@ from typing import IO
 import apsw
 
 from matriarch.backup.sqlite import in_use
+from matriarch.backup.sqlite.pages.recovery import apply_changes, count_restored
+from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.sqlite.replace import replace_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
@@ -21,6 +23,7 @@ from matriarch.common.folder_owner import make_folder
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
+from matriarch.decide.sqlite.pages import format_time
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository import failed_checks, manifest_reader
@@ -41,6 +44,7 @@ class RestoreRequest:
     path: Path
     keys: tuple[Kek, ...]
     task: RestoreTask
+    state: StoredState | None = None  # a later state than that of `task.backup`, which is its base
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
 
@@ -54,7 +58,7 @@ def restore(request: RestoreRequest) -> RestoreResult:
     check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")
     check_target(path, task)
     with staging_file(path) as (staged, file):
-        _fill(request.store, opened, staged, file, request.tracker, request.stop)
+        tables, rows = _fill(request.store, opened, request.state, staged, file, request.tracker, request.stop)
         request.stop.check()
         request.tracker.step("Switching")
         check_target(path, task)
@@ -63,11 +67,12 @@ def restore(request: RestoreRequest) -> RestoreResult:
         backup_id=opened.body.id,
         backup_name=opened.body.file,
         databases=(path.name,),
-        tables=opened.body.tables,
-        rows=opened.body.rows,
+        tables=tables,
+        rows=rows,
         sequences=0,
         amcheck=False,
         kept=() if kept_path is None else (str(kept_path),),
+        state_time=format_time(request.state.time) if request.state else None,
     )
 
 
@@ -86,11 +91,21 @@ def find_backup(
     return opened
 
 
-def unpack_checked(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressTracker, stop: StopFlag) -> None:
-    """Unpack a backup into the new file `path`, with mode 0600, and check it. On failure the file is removed."""
-    with database.translate_errors(path), open(path, "xb", opener=lambda p, flags: os.open(p, flags, 0o600)) as file:
+def unpack_checked(
+    store: Store,
+    opened: OpenedManifest,
+    path: Path,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    state: StoredState | None = None,
+) -> tuple[int, int]:
+    """Unpack a backup or a later state into the new file `path`, with mode 0600, and check it.
+
+    Return the numbers of tables and rows. On failure the file is removed.
+    """
+    with database.translate_errors(path), open(path, "x+b", opener=lambda p, flags: os.open(p, flags, 0o600)) as file:
         try:
-            _fill(store, opened, path, file, tracker, stop)
+            return _fill(store, opened, state, path, file, tracker, stop)
         except BaseException:
             path.unlink()
             raise
@@ -98,15 +113,21 @@ def unpack_checked(store: Store, opened: OpenedManifest, path: Path, tracker: Pr
 
 def download(store: Store, opened: OpenedManifest, file: IO[bytes], tracker: ProgressTracker, stop: StopFlag) -> None:
     """Write the database to `file`, checking every byte against the manifest. Raises Corrupt."""
+    tracker.step("Restoring", bytes_total=opened.body.size)
+    for chunk in read_backup(store, opened, stop):
+        file.write(chunk)
+        tracker.add(len(chunk))
+    file.flush()
+
+
+def read_backup(store: Store, opened: OpenedManifest, stop: StopFlag) -> Iterator[bytes]:
+    """Yield the database file in pieces. Raises Corrupt, and records that in the store."""
     body = opened.body
     context = object_context(origin=body.origin, backup_id=body.id, path=body.object.path, codec=body.object.codec)
-    tracker.step("Restoring", bytes_total=body.size)
     with failed_checks.recording(store, opened.manifest, Depth.READ):
         for chunk in unpack(store, body.object, opened.dek, context):
             stop.check()
-            file.write(chunk)
-            tracker.add(len(chunk))
-    file.flush()
+            yield chunk
 
 
 def check_counts(connection: apsw.Connection, opened: OpenedManifest) -> None:
@@ -122,9 +143,19 @@ def check_counts(connection: apsw.Connection, opened: OpenedManifest) -> None:
 
 
 def _fill(
-    store: Store, opened: OpenedManifest, path: Path, file: IO[bytes], tracker: ProgressTracker, stop: StopFlag
-) -> None:
+    store: Store,
+    opened: OpenedManifest,
+    state: StoredState | None,
+    path: Path,
+    file: IO[bytes],
+    tracker: ProgressTracker,
+    stop: StopFlag,
+) -> tuple[int, int]:
     download(store, opened, file, tracker, stop)
+    if state is not None and state.change_sets:
+        apply_changes(state, opened, file, tracker, stop)
+        tracker.step("Comparing")
+        return _check_state(state, path, stop)
     tracker.step("Comparing")
     with (
         failed_checks.recording(store, opened.manifest, Depth.RESTORE),
@@ -139,6 +170,16 @@ def _fill(
                 raise
             tracker.warnings.append(str(error))  # It was stored like this, and may be the only copy of its rows.
         check_counts(connection, opened)
+    return opened.body.tables, opened.body.rows
+
+
+def _check_state(state: StoredState, path: Path, stop: StopFlag) -> tuple[int, int]:
+    """A fault is not recorded against the base: a scan copies a database faithfully, even after it was damaged."""
+    what = f"The state of {format_time(state.time)}"
+    with database.translate_errors(what), contextlib.closing(database.open_copy(path, stop)) as connection:
+        connection.drop_modules(None)
+        require_intact(connection, what, quick=True)
+        return count_restored(connection, state)
 
 
 def check_target(path: Path, task: RestoreTask) -> None:
@@ -170,7 +211,7 @@ def staging_file(path: Path) -> Iterator[tuple[Path, IO[bytes]]]:
                 leftover.unlink()
         descriptor, name = tempfile.mkstemp(prefix=prefix, dir=path.parent)
         try:
-            with os.fdopen(descriptor, "wb") as staged:
+            with os.fdopen(descriptor, "w+b") as staged:
                 fcntl.flock(staged, fcntl.LOCK_EX)
                 yield Path(name), staged
         finally:

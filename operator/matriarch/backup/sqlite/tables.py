@@ -17,6 +17,7 @@ from tempfile import TemporaryDirectory
 
 import apsw
 
+from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.sqlite.pod_volume import maintenance_lock
 from matriarch.backup.sqlite.restore import find_backup, unpack_checked
 from matriarch.common.cancellation import StopFlag
@@ -60,15 +61,22 @@ class _Batch(RowSum):
 
 
 def restore_tables(
-    store: Store, keys: tuple[Kek, ...], path: Path, task: TablesTask, tracker: ProgressTracker, stop: StopFlag
+    store: Store,
+    keys: tuple[Kek, ...],
+    path: Path,
+    task: TablesTask,
+    tracker: ProgressTracker,
+    stop: StopFlag,
+    state: StoredState | None = None,
 ) -> TablesResult:
-    """Copy tables of a backup into the database at `path`. Raises MatriarchError, leaving no copy."""
+    """Copy tables of a backup or a later state into the database at `path`. Raises MatriarchError, leaving no copy."""
     tracker.step("Checking")
     opened = find_backup(store, task.backup, keys, task.allow_unencrypted, task.manifest_sha256)
     check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
     with temporary_file(task) as restored:
-        unpack_checked(store, opened, restored, tracker, stop)
-        return TablesResult(origin=opened.body.file, tables=copy_tables(restored, path, task, tracker, stop))
+        unpack_checked(store, opened, restored, tracker, stop, state)
+        origin = state.description if state and state.change_sets else opened.body.file
+        return TablesResult(origin=origin, tables=copy_tables(restored, path, task, tracker, stop))
 
 
 @contextlib.contextmanager

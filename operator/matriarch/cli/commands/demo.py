@@ -13,7 +13,7 @@ def demo(
     ] = True,
     keep: Annotated[bool, typer.Option("--keep", help="Keep the sample's folder, to repeat the commands.")] = False,
 ) -> None:
-    """Try a backup, a rehearsed migration, a restore and the dashboard on a sample SQLite database.
+    """Try a backup, a rehearsed migration, point-in-time recovery and the dashboard on a sample SQLite database.
 
     The demo shows each command that it runs. It works in a temporary folder, and uses none of your databases, keys or
     settings.

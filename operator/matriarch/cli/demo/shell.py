@@ -50,21 +50,22 @@ class Shell:
             return process.wait(), output
 
     @contextlib.contextmanager
-    def start(self, arguments: str) -> Iterator[subprocess.Popen[str]]:
+    def start(self, arguments: str, **variables: str) -> Iterator[subprocess.Popen[str]]:
         """Start a command, and kill it at the end of the block. It works only on disposable data."""
-        print_line(f"$ matriarch {arguments}", indent=3)
+        assignments = "".join(f"{name}={value} " for name, value in variables.items())
+        print_line(f"$ {assignments}matriarch {arguments}", indent=3)
         with contextlib.ExitStack() as stack:
             with signals.deferred():
-                process = stack.enter_context(self._spawn(arguments))
+                process = stack.enter_context(self._spawn(arguments, variables))
                 stack.callback(process.wait)
                 stack.callback(process.kill)
             yield process
 
-    def _spawn(self, arguments: str) -> subprocess.Popen[str]:
+    def _spawn(self, arguments: str, variables: Mapping[str, str]) -> subprocess.Popen[str]:
         return subprocess.Popen(
             [sys.executable, "-P", "-m", "matriarch.cli.main", *shlex.split(arguments)],
             cwd=self.folder,
-            env=environment(os.environ, self.folder),
+            env={**environment(os.environ, self.folder), **variables},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -13,6 +13,7 @@ from matriarch.common.errors import Refused
 
 CUSTOMERS = 500
 ORDERS = 5000
+BUSY_TIMEOUT_MILLISECONDS = 30_000
 _COUNTRIES = ("BR", "DE", "IN", "JP", "NG", "US")
 
 CREATE_SHOP = """\
@@ -46,6 +47,7 @@ DROP TABLE orders;
 ALTER TABLE new_orders RENAME TO orders;
 """
 
+NEW_ORDER = "INSERT INTO orders (placed_on, total_cents) VALUES ('2026-01-01', 1999)"
 ACCIDENT = "DELETE FROM orders"
 
 Rows = dict[str, list[tuple[object, ...]]]
@@ -54,8 +56,10 @@ Rows = dict[str, list[tuple[object, ...]]]
 @contextlib.contextmanager
 def _transaction(path: Path) -> Iterator[apsw.Connection]:
     try:
-        with contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as connection, connection:
-            yield connection
+        with contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as connection:
+            connection.set_busy_timeout(BUSY_TIMEOUT_MILLISECONDS)  # A backup may be reading the file.
+            with connection:
+                yield connection
     except apsw.Error as error:
         raise Refused(f"Cannot use the sample database {path}: {error}.", reason="DemoFailed") from error
 

@@ -7,13 +7,17 @@ import secrets
 import shlex
 import shutil
 import socket
+import subprocess
 import tempfile
+import time
+from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.cli.demo import shop, signals
 from matriarch.cli.demo.shell import Shell, deadline, print_line, relay
 from matriarch.cli.terminal import Exit, note
 from matriarch.common.errors import Refused
+from matriarch.decide.sqlite.pages import format_time
 
 PORT = 3001
 _DATABASE = "shop.db"
@@ -89,12 +93,32 @@ def rehearse_harmful_migration(shell: Shell, rows: shop.Rows) -> None:
 
 
 def restore_after_accident(shell: Shell, rows: shop.Rows) -> None:
-    print_line("\n4. Delete the orders by accident, and restore them")
-    shop.execute(shell.folder / _DATABASE, shop.ACCIDENT)
-    print_line(f"Ran `{shop.ACCIDENT}`, which left {_describe(shop.read_rows(shell.folder / _DATABASE))}.", indent=3)
-    _run_successfully(shell, f"restore --to {_URL} {_STORE} --yes")
+    print_line("\n4. Back up continuously, delete the orders by accident, and go back to just before that")
+    database = shell.folder / _DATABASE
+    arguments = f"serve --continuous --url {_URL} {_STORE} --port 0"
+    with shell.start(arguments, REPLICATION_SYNC_INTERVAL="1000") as server, deadline(server):
+        _wait_for_change_sets(shell, server, 1)
+        shop.execute(database, shop.NEW_ORDER)
+        rows = {**rows, "orders": [*rows["orders"], shop.read_rows(database)["orders"][-1]]}
+        _wait_for_change_sets(shell, server, 2)
+        print_line("A new order has arrived. It is in no backup, but its changed pages are stored.", indent=3)
+        time.sleep(0.1)  # The target must fall between the two states, also when it is cut to milliseconds.
+        before = format_time(datetime.now(UTC))
+        shop.execute(database, shop.ACCIDENT)
+        print_line(f"Ran `{shop.ACCIDENT}`, which left {_describe(shop.read_rows(database))}.", indent=3)
+        _wait_for_change_sets(shell, server, 3)
+    _run_successfully(shell, f"restore --to {_URL} {_STORE} --target-time {before} --yes")
     _require_rows(shell, rows)
     print_line(f"Checked: all {_describe(rows)} have their original values.", indent=3)
+
+
+def _wait_for_change_sets(shell: Shell, server: subprocess.Popen[str], count: int) -> None:
+    while len(list(shell.folder.glob("backups/pages/*/*/*.enc"))) < count:
+        if server.poll() is not None:
+            for _ in relay(server):
+                pass
+            raise _failed("the server has stopped")
+        time.sleep(0.05)
 
 
 def serve_dashboard(shell: Shell) -> None:

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any
 
+from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.survivors import checked_retention
 from matriarch.cli.project.handover import hand_over
 from matriarch.cli.project.stale_database import require_current_database
@@ -29,6 +30,7 @@ from matriarch.cli.standalone.backups.shrinking import (
     describe_problem,
     refuse_if_emptied,
 )
+from matriarch.cli.standalone.backups.sqlite_states import newest_state, refuse_emptied_state
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread
@@ -39,7 +41,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository import expire, generations, names
 from matriarch.repository.catalog import only_other_databases
-from matriarch.repository.history import merge
+from matriarch.repository.history import History, Located, merge
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import Retention
@@ -225,10 +227,22 @@ class Backups:
                 operation.tracker.warnings += await check_latest(store.spec, open_folder, url, store.own.includes)
             folder = await in_thread(lambda: generations.locate(store.spec, open_folder, task.backup))
             transfer = self._transfer(operation, open_folder(store.spec.below(folder or "")))
-            result = await self._database.restore(task, target, transfer)
+            state = None
+            if manifest.body.sqlite is not None and options["backupId"] == "latest":
+                state = await in_thread(lambda: self._newest_state(store, (transfer.store, manifest)))
+            if state is None:
+                result = await self._database.restore(task, target, transfer, None)
+            else:
+                base = state.manifest
+                operation.manifest = base
+                transfer = self._transfer(operation, state.store)
+                later = replace(task, backup=base.body.name, manifest_sha256=base.sha256)
+                result = await self._database.restore(later, target, transfer, state)
             if target is None and self._settings.is_project:
                 operation.tracker.warnings += await hand_over(Project.find(), self._settings.stores, url, manifest)
-            restored = f"Restored {result.backup_name} to {', '.join(result.databases)}."
+            restored = (
+                f"Restored {state.description if state else result.backup_name} to {', '.join(result.databases)}."
+            )
             notes = [f"The replaced database is kept as {name}." for name in result.kept]
             notes += [f"The replaced rows are kept in the schema {name}." for name in result.kept_schemas]
             return " ".join([restored, *notes, *operation.tracker.warnings])
@@ -236,6 +250,15 @@ class Backups:
         if target is None and (running := self.operations.running) is not None and running.is_scheduled:
             await self.operations.cancel()  # A recovery script cannot know the schedule, which retries later.
         return self.operations.start(operation, work)
+
+    def _newest_state(self, store: StoreReader, newest: Located) -> StoredState | None:
+        """Return the state that a continuous backup of SQLite stored after the newest backup, in any store."""
+        history = [
+            located for located in History(self._settings.stores, store.open_folder) if store.own.includes(*located)
+        ]
+        if (state := newest_state(newest, history)) is not None:
+            refuse_emptied_state(state, (manifest for _, manifest in history), "backupId or `restore --target-time`")
+        return state
 
     def _transfer(self, operation: Operation, store: Store) -> Transfer:
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)

@@ -34,6 +34,10 @@ class Worker(Protocol):
 
 def _create_worker(settings: Settings, database: Database, backups: Backups) -> Worker:
     """Load only the engine that the database needs."""
+    if database.engine == "sqlite":
+        from matriarch.cli.serve.sqlite_continuous import PagesWorker
+
+        return PagesWorker(settings, backups)
     raise Refused(f"Continuous backups are not available for {database.engine}.", reason="Unsupported")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.errors import Corrupt, Refused
@@ -15,6 +15,9 @@ from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.web import models
+
+if TYPE_CHECKING:
+    from matriarch.backup.sqlite.pages.states import StoredState
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +56,10 @@ class Database(Protocol):
     def check_copy(self, target: str) -> None:
         """Raise Refused unless a backup can be restored to a copy with this name."""
 
-    async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult: ...
+    async def restore(
+        self, task: RestoreTask, target: str | None, transfer: Transfer, state: StoredState | None
+    ) -> RestoreResult:
+        """`state` is a later state of a SQLite database than that of the task's backup."""
 
 
 def refuse_options(options: Mapping[str, Any], supported: tuple[str, ...]) -> None:

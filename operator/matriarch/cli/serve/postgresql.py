@@ -115,7 +115,9 @@ class PostgresDatabase:
             reason="Unsupported",
         )
 
-    async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
+    async def restore(
+        self, task: RestoreTask, target: str | None, transfer: Transfer, state: object = None
+    ) -> RestoreResult:
         task = replace(task, databases=self._databases)
         result = await transfer.restore_server(self._server, task, into_postgres=self._is_project)
         if self._is_project:

@@ -12,6 +12,7 @@ from typing import Any
 
 import apsw
 
+from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.cli.serve.database import Probe, node, refuse_options
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import in_thread
@@ -112,7 +113,9 @@ class SqliteDatabase:
     def _copy_path(self, target: str) -> Path:
         return self._path.with_name(f"{target}.db")
 
-    async def restore(self, task: RestoreTask, target: str | None, transfer: Transfer) -> RestoreResult:
+    async def restore(
+        self, task: RestoreTask, target: str | None, transfer: Transfer, state: StoredState | None
+    ) -> RestoreResult:
         path = self._path if target is None else self._copy_path(target)
         self._replacing = target is None
         try:
@@ -120,6 +123,6 @@ class SqliteDatabase:
                 if not (self._replacing and self._readers):
                     break
                 await asyncio.sleep(0.1)
-            return await transfer.restore_file(path, task)
+            return await transfer.restore_file(path, task, state)
         finally:
             self._replacing = False

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-LOCKED = frozenset(("owner.json", "logical", "physical", "manifests", "keys", "tombstones", "wal"))
+LOCKED = frozenset(("owner.json", "logical", "physical", "manifests", "keys", "tombstones", "wal", "pages"))
 """Top-level names whose objects are written once and get Object Lock. Markers must stay writable."""
 IN_FLIGHT = 2  # parts being sent while the next one fills
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
@@ -103,7 +103,7 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
     def protection(self, key: str) -> dict[str, Any]:
         """Return the Object Lock and server-side encryption arguments of a request that creates the object."""
         arguments: dict[str, Any] = {}
-        if (lock := self._spec.lock) is not None and key.partition("/")[0] in LOCKED:
+        if (lock := self._spec.lock) is not None and key.partition("/")[0] in LOCKED and not key.endswith("/idle.json"):
             until = datetime.now(UTC) + timedelta(days=lock.days)
             arguments |= {"ObjectLockMode": lock.mode, "ObjectLockRetainUntilDate": until}
         if (encryption := self._spec.encryption) is not None:

@@ -7,6 +7,7 @@ import contextlib
 import tempfile
 import time
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.kubernetes.cluster import call, poll
 from matriarch.cli.settings.project import Project
+from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.outcomes import recording_drill
 from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.terminal import Exit, ProgressNotes, note, show_result, warn
@@ -100,6 +102,14 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     async def work() -> tuple[DrillResult, str]:
         store = await asyncio.to_thread(access.open_cluster)
         opened = await asyncio.to_thread(access.find_backup, None, allow_unencrypted=options.allow_unencrypted)
+        state = None
+        if opened.body.sqlite is not None and access.backup_id == "latest":
+            newest = (store, opened.manifest)
+            state = await in_thread(lambda: sqlite_states.newest_state(newest, sqlite_states.own_history(access)))
+        if state is not None:
+            store = state.store
+            open_base = partial(sqlite_states.open_base, access, state, allow_unencrypted=options.allow_unencrypted)
+            opened = await in_thread(open_base)
         names = [entry.name for entry in opened.details.databases]
         database = names[0] if len(names) == 1 and not modes.given(context, "database") else options.database
         task = DrillTask(
@@ -119,7 +129,7 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
         with recording_drill(own_url, opened.body.name):
             if opened.body.sqlite is not None:
                 modes.refuse(context, modes.DRILL_SQLITE)
-                result = await in_thread(lambda: sqlite_engine.drill(task, store, keys, clock, stop))
+                result = await in_thread(lambda: sqlite_engine.drill(task, store, keys, clock, stop, state))
                 return result, sqlite_engine.summarize_drill(result)
             # A drill writes nothing to the store, so it needs no identity.
             identity = ClusterIdentity(namespace="", name="", uid="")

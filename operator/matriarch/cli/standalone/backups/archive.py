@@ -7,13 +7,12 @@ from functools import partial
 
 from matriarch.backup.postgresql.wal_archive import expire as engine
 from matriarch.backup.postgresql.wal_archive.overview import read_everything
-from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, note, show, show_json
-from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.postgres.lsn import format_lsn
@@ -81,17 +80,11 @@ def _describe_step(action: ExpiryAction, *, dry_run: bool) -> str:
 
 def show_recovery(options: StoreOptions) -> None:
     access = StoreAccess(options)
-
-    def work() -> Restorable:
-        store = access.open_cluster()
-        if holds_sqlite(store):
-            raise Refused(
-                "--recovery applies only to PostgreSQL's WAL archive. `matriarch backups` lists the SQLite backups.",
-                reason="Usage",
-            )
-        return read_everything(store, access.keys)[1]
-
-    recovery = access.call(work, "inspecting the WAL archive")
+    store = access.call(access.open_cluster, "inspecting the store")
+    if access.call(lambda: holds_sqlite(store), "inspecting the store"):
+        sqlite_states.show_chains(access, store, as_json=options.as_json)
+        return
+    recovery = access.call(lambda: read_everything(store, access.keys)[1], "inspecting the WAL archive")
     if options.as_json:
         show_json(recovery_json(recovery))
     else:

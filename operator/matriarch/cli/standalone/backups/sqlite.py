@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.sqlite import identity, in_use
+from matriarch.backup.sqlite.pages.states import StoredState
+from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
 from matriarch.cli.project.files import warn_unless_ignored
 from matriarch.cli.project.handover import continue_backups
 from matriarch.cli.restore_preview import show_preview
+from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.own_backups import check_other_file
 from matriarch.cli.standalone.backups.own_folder import check_latest
 from matriarch.cli.standalone.context import StoreAccess, describe
+from matriarch.cli.standalone.transfer import SCAN_TIMEOUT
 from matriarch.cli.terminal import note, printable, show, show_json, warn
 from matriarch.common.database_url import require_file, sqlite_path
 from matriarch.common.errors import Corrupt, Refused
@@ -20,6 +25,7 @@ from matriarch.common.jsonclass import encode
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
+from matriarch.decide.sqlite.pages import format_time
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.manifest import Manifest, OpenedManifest
@@ -61,24 +67,27 @@ def backup(url: str, access: StoreAccess, options: BackupOptions) -> Manifest:
 def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> None:
     path = sqlite_path(url)
     access = StoreAccess.for_reading(options, options.backup_id, options.max_rate, url=url)
+    target = datetime.fromisoformat(options.recovery_target().value) if options.target_time is not None else None
 
-    def prepare() -> tuple[Store, OpenedManifest, bool]:
-        opened = access.find_backup(None, allow_unencrypted=options.allow_unencrypted)
-        require_engine(opened, sqlite=True)
-        access.check_before_restore(opened.manifest)
-        return access.open_cluster(), opened, _replaces_data(opened, path, in_place=options.in_place)
+    def prepare() -> tuple[Store, OpenedManifest, StoredState | None, bool]:
+        opened, state = _choose(access, target, allow_unencrypted=options.allow_unencrypted)
+        with undisturbed(path, access.stop, SCAN_TIMEOUT):
+            replaces = _replaces_data(opened, path, in_place=options.in_place)
+        return state.store if state else access.open_cluster(), opened, state, replaces
 
-    store, opened, replaces = access.call(prepare, "reading manifests")
+    store, opened, state, replaces = access.call(prepare, "reading manifests")
+    source = state.description if state else opened.body.name
     if options.backup_id == "latest":
         warn(*access.run(check_latest(access.spec, access.open_folder, url, access.among), "reading manifests"))
         if is_project and options.store is None and not replaces:
             warn(*check_other_file(opened.manifest, path, store))
     if options.dry_run:
-        show_preview(opened.body.name, str(path), options, replaces=replaces)
+        state_time = format_time(state.time) if state else None
+        show_preview(opened.body.name, str(path), options, replaces=replaces, state_time=state_time)
         return
     if replaces:
         outcome = "deleted" if options.drop_old else "kept beside it"
-        terminal.confirm(f"Replace {path} with {opened.body.name}? The current file is {outcome}.", yes=options.yes)
+        terminal.confirm(f"Replace {path} with {source}? The current file is {outcome}.", yes=options.yes)
     task = RestoreTask(
         backup=opened.body.name,  # pin the name, because another backup may become the latest
         mode="in-place" if replaces else "new",
@@ -88,7 +97,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
         allow_unencrypted=options.allow_unencrypted,
     )
     interrupted = "the database is either unchanged or completely restored"
-    done = access.run(access.transfer(store).restore_file(path, task), interrupted=interrupted)
+    done = access.run(access.transfer(store).restore_file(path, task, state), interrupted=interrupted)
     if not replaces:
         warn_unless_ignored(path)
     warn(*access.tracker.warnings)
@@ -100,12 +109,29 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
         continue_backups(url, opened.manifest, options.endpoint)
 
 
+def _choose(
+    access: StoreAccess, target: datetime | None, *, allow_unencrypted: bool
+) -> tuple[OpenedManifest, StoredState | None]:
+    """Return the backup to restore, and the state to reach unless that is simply the backup."""
+    if target is not None:
+        return sqlite_states.state_at(access, target, allow_unencrypted=allow_unencrypted)
+    opened = access.find_backup(None, allow_unencrypted=allow_unencrypted)
+    require_engine(opened, sqlite=True)
+    state = None
+    if access.backup_id == "latest":
+        state = sqlite_states.newest_state((access.open_cluster(), opened.manifest), sqlite_states.own_history(access))
+    if state is None:
+        access.check_before_restore(opened.manifest)
+        return opened, None
+    backups = (manifest for _, manifest in sqlite_states.own_history(access))
+    sqlite_states.refuse_emptied_state(state, backups, "--target-time or --backup")
+    return sqlite_states.open_base(access, state, allow_unencrypted=allow_unencrypted), state
+
+
 def _show_restored(done: RestoreResult, path: Path) -> None:
+    source = f"The state of {done.state_time}" if done.state_time else done.backup_name
     show(
-        printable(
-            f"{done.backup_name} is restored to {path}: "
-            f"{counted(done.tables, 'table')} with {counted(done.rows, 'row')}."
-        )
+        printable(f"{source} is restored to {path}: {counted(done.tables, 'table')} with {counted(done.rows, 'row')}.")
     )
     for kept in done.kept:
         note(printable(f"the replaced database is kept as {kept}; delete it when you no longer need it"))

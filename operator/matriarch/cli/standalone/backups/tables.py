@@ -6,12 +6,14 @@ import asyncio
 import contextlib
 import tempfile
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.tables.restore import restore_tables
 from matriarch.backup.sqlite import tables as sqlite_tables
 from matriarch.cli.backup_options import RestoreOptions
+from matriarch.cli.standalone.backups.sqlite_states import state_at
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import printable, show_result, warn
 from matriarch.common.cancellation import in_thread
@@ -45,7 +47,12 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
     tracker = access.tracker
     scratch = (options.folder or Path(tempfile.gettempdir())).absolute()
     backup = options.backup_id
-    if backup == "latest" and target is None:  # A recovery target chooses its own base backup.
+    state = None
+    if target is not None and is_sqlite_url(to):
+        time = datetime.fromisoformat(target.value)
+        opened, state = access.call(lambda: state_at(access, time, allow_unencrypted=options.allow_unencrypted))
+        backup = opened.body.name
+    elif backup == "latest" and target is None:  # A recovery target chooses its own base backup.
         opened = access.call(lambda: access.find_backup(None, allow_unencrypted=options.allow_unencrypted))
         access.call(lambda: access.check_before_restore(opened.manifest, is_whole_database=False))
         backup = opened.body.name
@@ -64,7 +71,8 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
         store = await asyncio.to_thread(access.open_cluster)
         if is_sqlite_url(to):
             path = sqlite_path(to)
-            return await in_thread(lambda: sqlite_tables.restore_tables(store, keys, path, task, tracker, stop))
+            store = state.store if state else store
+            return await in_thread(lambda: sqlite_tables.restore_tables(store, keys, path, task, tracker, stop, state))
         live = Server.from_url(to)
         # As in a whole restore, --database selects from the backup, and the URL may name another destination.
         into = (live.database if live.database != "postgres" else None) or database or "postgres"

@@ -10,6 +10,7 @@ from matriarch.backup.postgresql.verify import BackupVerification, read_all, sys
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.restorable import restorable
 from matriarch.backup.postgresql.wal_archive.verify import ArchiveVerification, verify_files
+from matriarch.backup.sqlite.pages.verify import verify_chains
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import VerifyOptions
 from matriarch.cli.standalone.backups.verify_report import StoreVerification, print_report, report_json
@@ -43,6 +44,8 @@ class _Verifier:
             damaged_metadata[ownership.OWNER] = fault
         backups = tuple(self._verify_backups(store, contents))
         self.progress_prefix = f"{store.address}: "
+        intact = [backup.manifest for backup in backups if backup.whole]
+        chains = tuple(verify_chains(store, intact, self.keys, self.tracker, self.stop))
         wal = self._verify_wal(store, system)
         self.tracker.step("Checking the WAL")
         damaged_ids = {backup.manifest.body.id for backup in backups if backup.fault is not None}
@@ -57,6 +60,7 @@ class _Verifier:
             backups=backups[::-1],
             broken=contents.broken,
             damaged_metadata=damaged_metadata,
+            chains=chains,
             wal=wal,
             restorable=recovery,
             failures=failures,

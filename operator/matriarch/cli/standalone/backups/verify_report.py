@@ -11,13 +11,16 @@ from matriarch.backup.postgresql.verify import BackupVerification
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.backup.postgresql.wal_archive.verify import ArchiveVerification
+from matriarch.backup.sqlite.pages.verify import ChainVerification
 from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.recovery_window import describe_loss, print_recovery, recovery_json
+from matriarch.cli.standalone.backups.sqlite_states import chain_json, print_chains
 from matriarch.cli.standalone.context import describe
 from matriarch.cli.terminal import note, show
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.decide.backup.failed_checks import FailedCheck
+from matriarch.decide.sqlite.pages import format_time
 from matriarch.repository.manifest_index import BrokenManifest
 from matriarch.repository.ownership import OWNER
 
@@ -30,6 +33,7 @@ class StoreVerification:
     backups: tuple[BackupVerification, ...]
     broken: tuple[BrokenManifest, ...]
     damaged_metadata: Mapping[str, str]  # errors, by the key of the object
+    chains: tuple[ChainVerification, ...] = ()  # of SQLite's changed pages
     wal: ArchiveVerification
     restorable: Restorable
     failures: Mapping[str, FailedCheck]
@@ -40,6 +44,7 @@ class StoreVerification:
         if (
             self.broken
             or self.damaged_metadata
+            or any(chain.fault for chain in self.chains)
             or self.wal.damaged
             or self.wal.unopened
             or self.restorable.recovery.gaps
@@ -62,6 +67,11 @@ def print_report(verification: StoreVerification, *, named: bool) -> None:
         read = size(sum(result.manifest.body.stored_size for result in intact))
         total = len(verification.backups) + len(verification.broken)
         show(f"{len(intact)} of {total} backups are intact: verified every byte of them, {read}.")
+    if verification.chains:
+        print_chains(_chains_json(verification))
+        verified = sum(result.verified for result in verification.chains)
+        listed = sum(len(result.chain.change_sets) for result in verification.chains)
+        show(f"{verified} of {listed} change sets can be restored: verified every byte of them.")
     if verification.wal.files:
         intact_files = verification.wal.files - len(verification.wal.damaged.keys() | verification.wal.unopened.keys())
         show(f"{intact_files} of {verification.wal.files} WAL files are intact: verified every byte of them.")
@@ -111,7 +121,16 @@ def _damaged(verification: StoreVerification) -> list[tuple[str, str, str]]:
     for key, reason in sorted(verification.wal.damaged.items()):
         name = _wal_name(key)
         objects.append((key, _sentence(reason), describe_loss(name, verification.restorable)))
+    for result in verification.chains:
+        if result.bad_key is not None and result.fault is not None:
+            until = result.restorable_until
+            impact = f"its chain can be restored only up to {format_time(until)}" if until else "its chain is lost"
+            objects.append((result.bad_key, result.fault, f"{impact}; take a backup to start a new one"))
     return objects
+
+
+def _chains_json(verification: StoreVerification) -> list[dict[str, Any]]:
+    return [chain_json(result.backup, result.chain, result.restorable_until) for result in verification.chains]
 
 
 def _wal_name(key: str) -> WalName:
@@ -153,6 +172,7 @@ def report_json(verification: StoreVerification) -> dict[str, Any]:
         "backups": [_backup_json(result, verification) for result in verification.backups],
         "damaged": [{"manifest": broken.key, "error": str(broken.error)} for broken in verification.broken],
         "objects": [{"key": key, "error": reason, "means": impact} for key, reason, impact in _damaged(verification)],
+        **({"chains": _chains_json(verification)} if verification.chains else {}),
         "wal": {
             "files": verification.wal.files,
             "damaged": sorted(verification.wal.damaged),

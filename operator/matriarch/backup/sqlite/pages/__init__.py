@@ -1,0 +1,1 @@
+"""Continuous backups of a SQLite file as changed pages. `decide/sqlite/pages.py` explains the terms."""

@@ -1,0 +1,105 @@
+"""Start a chain at a backup, and append change sets to it."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from itertools import islice
+from pathlib import Path
+from typing import IO
+
+from matriarch.backup.sqlite import restore
+from matriarch.backup.sqlite.identity import has_same_path
+from matriarch.backup.sqlite.pages import change_set
+from matriarch.backup.sqlite.pages.hashes import PageHashes
+from matriarch.backup.sqlite.pages.scan import Scan
+from matriarch.backup.sqlite.pages.states import is_good_base
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Corrupt, Refused
+from matriarch.decide.sqlite.pages import IdleRecord
+from matriarch.repository import catalog, page_chains
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
+from matriarch.repository.manifest_reader import KEY_REASONS
+from matriarch.repository.stores.base import ObjectExists, Store
+
+
+def find_base(store: Store, path: Path, key: Kek | None) -> OpenedManifest | None:
+    """Return the newest good backup of the file that was made with this key, or without one for None.
+
+    A slot that a rotation added does not count, because the old key would also open the new changes.
+    """
+    own = (manifest for manifest in ManifestIndex(store).walk() if has_same_path(manifest, path))
+    for manifest in islice(own, NEIGHBORS):
+        if (manifest.body.encryption is None) != (key is None) or not is_good_base(store, manifest):
+            continue
+        try:
+            return catalog.load_full_manifest(store, manifest).open([key] if key else [])
+        except Corrupt:
+            continue
+        except Refused as error:
+            if error.reason not in KEY_REASONS:
+                raise
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class PendingChangeSet:
+    key: str
+    time: datetime
+    scan: Scan
+    pages: IO[bytes]
+
+
+class ChainWriter:
+    """A new chain. An earlier one is never continued, because its writer may still be running."""
+
+    def __init__(self, store: Store, base: OpenedManifest, stop: StopFlag) -> None:
+        """Download the base to hash its pages. Raises Corrupt if it is damaged, and records that in the store."""
+        self.base = base
+        self.hashes = PageHashes.of_file(restore.read_backup(store, base, stop))
+        self.length = 0
+        self._folder = page_chains.new_chain_folder(base.body.id)
+        self._previous = base.manifest.sha256
+        self._time = datetime.fromisoformat(base.body.finished)
+
+    def prepare(self, scan: Scan, pages: IO[bytes]) -> PendingChangeSet | None:
+        """Return None if nothing has changed. The first change set is always stored: it shows that the chain began."""
+        if self.length and scan.hashes.digest() == self._previous:
+            return None
+        time = max(scan.time, self._time + timedelta(milliseconds=1))  # The clock may have been set back.
+        key = page_chains.change_set_key(
+            self._folder,
+            sequence=self.length + 1,
+            time=time,
+            rows=scan.rows,
+            bookkeeping_rows=scan.bookkeeping_rows,
+            encrypted=self.base.dek is not None,
+        )
+        return PendingChangeSet(key, time, scan, pages)
+
+    def append(self, store: Store, pending: PendingChangeSet, stop: StopFlag) -> None:
+        """After a failure, call this again with the same change set: the store may have received it."""
+        scan = pending.scan
+        head = change_set.Head(
+            format=change_set.FORMAT,
+            previous=self._previous,
+            digest=scan.hashes.digest(),
+            page_size=scan.page_size,
+            page_count=len(scan.hashes),
+        )
+        with contextlib.suppress(ObjectExists):
+            change_set.write(store, self.base, pending.key, head, pending.pages, stop)
+        self.hashes = scan.hashes
+        self.length += 1
+        self._previous = head.digest
+        self._time = pending.time
+
+    def record_idle(self, store: Store, until: datetime) -> None:
+        page_chains.write_idle_record(store, self._folder, IdleRecord(self.length, until))
+
+    def is_listed_in_full(self, store: Store) -> bool:
+        listed = sum(len(chain.intact) for chain in page_chains.read_chains(store, self._folder))
+        return listed == self.length

@@ -1,0 +1,126 @@
+"""Find the states of a database in its stores. This reads listings and needs no key."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from itertools import islice
+
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.emptied import RowCount
+from matriarch.decide.sqlite.pages import Base, ChangeSet, State, choose_state, format_time, last_reachable
+from matriarch.repository import catalog, failed_checks, names, page_chains
+from matriarch.repository.history import Located
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_index import NEIGHBORS
+from matriarch.repository.stores.base import Store
+
+_MAX_BACKUPS = 4 * NEIGHBORS  # of all stores together
+_BASES_WITH_CHAINS = 2  # of each store: a chain goes on for a moment after the next backup has begun
+
+
+@dataclass(frozen=True, slots=True)
+class StoredState:
+    """A state, and where to read it."""
+
+    store: Store
+    manifest: Manifest
+    state: State
+    bases: tuple[Base, ...]  # all that were considered
+
+    @property
+    def time(self) -> datetime:
+        return self.state.time
+
+    @property
+    def change_sets(self) -> tuple[ChangeSet, ...]:
+        return self.state.change_sets
+
+    @property
+    def description(self) -> str:
+        return f"the state of {format_time(self.time)}" if self.change_sets else self.manifest.body.name
+
+    def reachable_before(self, position: int) -> datetime | None:
+        """Return the time of the last state that does without the change set at `position`."""
+        if position:
+            return self.change_sets[position - 1].time
+        return last_reachable(self.bases, self.change_sets[0].time - timedelta(milliseconds=1))
+
+    def row_counts(self) -> list[RowCount]:
+        """Return the rows of this state and of the earlier change sets in its store, newest first."""
+        chains = [chain for base in self.bases if base.store == self.state.base.store for chain in base.chains]
+        counts = [
+            RowCount(
+                backup=f"the state of {format_time(change_set.time)}",
+                finished=change_set.time,
+                rows=change_set.rows,
+                bookkeeping_rows=change_set.bookkeeping_rows,
+            )
+            for chain in chains
+            for change_set in chain.intact
+            if change_set.time <= self.time
+        ]
+        return sorted(counts, key=lambda count: count.finished, reverse=True)
+
+
+def find_state(newest_first: Iterable[Located], target: datetime | None) -> StoredState:
+    """Return the last state at or before `target`, or the newest for None. Raises as `choose_state` does.
+
+    `newest_first` has the backups of one database, from any number of stores.
+    """
+    located = _read_bases(newest_first, target)
+    if not located and target is None:
+        raise Refused("The store holds no complete backup.", reason=Reason.BACKUP_NOT_FOUND)
+    bases = tuple(base for base, _ in located)
+    state = choose_state(bases, target)
+    store, manifest = next(place for base, place in located if base is state.base)
+    return StoredState(store, manifest, state, bases)
+
+
+def restorable_until(store: Store, newest_first: Iterable[Manifest]) -> datetime | None:
+    """Return the time up to which the newest chain can be restored, or None if no recent backup has a chain.
+
+    `newest_first` has the backups of one database in this store. While the database is idle, the result is about a
+    minute behind its writer's own recovery point.
+    """
+    if not page_chains.has_chains(store):
+        return None
+    for manifest in islice(newest_first, NEIGHBORS):
+        chains = page_chains.read_base(store, manifest).chains
+        times = [until for chain in chains if (until := chain.restorable_until) is not None]
+        if times and is_good_base(store, manifest):
+            return max(times)
+    return None
+
+
+def _read_bases(newest_first: Iterable[Located], target: datetime | None) -> list[tuple[Base, Located]]:
+    def is_early_enough(manifest: Manifest) -> bool:
+        return target is None or names.parse_timestamp(manifest.body.started) <= target
+
+    candidates = (place for place in newest_first if place[1].body.sqlite is not None and is_early_enough(place[1]))
+    bases: list[tuple[Base, Located]] = []
+    has_chains: dict[str, bool] = {}
+    with_chains = Counter[str]()
+    path = None
+    for store, manifest in islice(candidates, _MAX_BACKUPS):
+        assert manifest.body.sqlite is not None
+        path = path or manifest.body.sqlite.path
+        if manifest.body.sqlite.path != path or with_chains[store.address] >= _BASES_WITH_CHAINS:
+            continue
+        if store.address not in has_chains:
+            has_chains[store.address] = page_chains.has_chains(store)
+        base = page_chains.read_base(store, manifest, with_chains=has_chains[store.address])
+        # If the first backup is bad, the restore reports that. Another one may win over it only while it is good.
+        may_win = bool(bases) and (bool(base.chains) or base.started > bases[0][0].started)
+        if may_win and not is_good_base(store, manifest):
+            continue
+        bases.append((base, (store, manifest)))
+        with_chains[store.address] += bool(base.chains)
+    return bases
+
+
+def is_good_base(store: Store, manifest: Manifest) -> bool:
+    return catalog.is_complete(store, manifest) and failed_checks.read_failure(store, manifest) is None

@@ -1,0 +1,127 @@
+"""Choose the state of a SQLite database that a restore or a drill reads, and report the states in a store."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from typing import Any
+
+from matriarch.backup.sqlite.pages.states import StoredState, find_state
+from matriarch.cli import terminal
+from matriarch.cli.standalone.backups.shrinking import SEARCHED_BACKUPS
+from matriarch.cli.standalone.context import StoreAccess
+from matriarch.common.errors import Refused
+from matriarch.common.plural import counted
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.emptied import RowCount, find_emptyings
+from matriarch.decide.sqlite.pages import Chain, format_time
+from matriarch.repository import page_chains
+from matriarch.repository.history import History, Located
+from matriarch.repository.manifest import Manifest, OpenedManifest
+from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.manifest_reader import find_trusted, require_engine
+from matriarch.repository.stores.base import Store
+
+
+def own_history(access: StoreAccess) -> Iterable[Located]:
+    """Return the backups of which `latest` is the newest, from all stores."""
+    is_below = next(iter(access.history), None) is None  # A cluster's folder may be further down in the store.
+    history = History([access.cluster_spec], access.open_folder) if is_below else access.history
+    return (located for located in history if access.among(*located))
+
+
+def newest_state(newest: Located, history: Iterable[Located]) -> StoredState | None:
+    """Return the newest state, or None if that is the backup `newest` itself."""
+    place = (newest[0].address, newest[1].key)
+    others = ((store, manifest) for store, manifest in history if (store.address, manifest.key) != place)
+    state = find_state(itertools.chain([newest], others), None)
+    return state if state.change_sets else None
+
+
+def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) -> tuple[OpenedManifest, StoredState]:
+    """Return the last state up to `target` and its base. With --backup, only that backup's chains count."""
+    if access.backup_id == "latest":
+        state = find_state(own_history(access), target)
+    else:
+        named = access.find_backup(None, allow_unencrypted=allow_unencrypted)
+        require_engine(named, sqlite=True)
+        state = find_state([(access.open_cluster(), named.manifest)], target)
+    if state.state.watched_until < target:
+        terminal.warn(
+            f"Changes after {format_time(state.state.watched_until)} were not stored until the target time, so any "
+            "writes in between are missing."
+        )
+    return open_base(access, state, allow_unencrypted=allow_unencrypted), state
+
+
+def open_base(access: StoreAccess, state: StoredState, *, allow_unencrypted: bool) -> OpenedManifest:
+    return find_trusted(state.store, state.manifest.body.name, access.keys, allow_unencrypted)
+
+
+def refuse_emptied_state(state: StoredState, backups: Iterable[Manifest], options: str) -> None:
+    """Apply the rule for a database that suddenly is empty. Only the user knows whether the rows were lost."""
+    of_changes = state.row_counts()
+    of_backups = [
+        count
+        for manifest in itertools.islice(backups, SEARCHED_BACKUPS)
+        if (count := manifest.row_count) is not None and count.finished < state.time
+    ]
+    of_all = sorted([*of_changes, *of_backups], key=lambda count: count.finished, reverse=True)
+    # The first list finds the exact step. The second finds a loss that took several scans.
+    for counts in (of_all, [of_changes[0], *of_backups]):
+        if (with_data := _last_with_data(counts)) is not None:
+            raise Refused(
+                f"The database has become empty: {state.description} has {counted(of_changes[0].rows, 'row')}, and "
+                f"{with_data.backup} has {counted(with_data.rows, 'row')}. Choose one with {options}.",
+                reason=Reason.BACKUP_AMBIGUOUS,
+            )
+
+
+def _last_with_data(newest_first: Sequence[RowCount]) -> RowCount | None:
+    current = [emptying for emptying in find_emptyings(newest_first) if emptying.is_current]
+    return current[-1].last_with_data if current else None
+
+
+def show_chains(access: StoreAccess, store: Store, *, as_json: bool) -> None:
+    """Print the times that can be restored, from the listing alone. Exit with 1 if a change set is missing."""
+
+    def read() -> list[tuple[str, Chain]]:
+        index = ManifestIndex(store)
+        manifests = filter(None, map(index.get, page_chains.backups_with_chains(store)))
+        return [(base.body.name, each) for base in manifests for each in page_chains.read_base(store, base).chains]
+
+    chains = sorted(access.call(read, "listing the changes"), key=lambda pair: pair[1].start)
+    if not chains:
+        raise Refused(
+            "--recovery shows the changes that `matriarch serve --continuous` stores, and this store has none. "
+            "`matriarch backups` lists the SQLite backups.",
+            reason="Usage",
+        )
+    documents = [chain_json(backup, each, each.restorable_until) for backup, each in chains]
+    missing = [each.missing for _, each in chains if each.missing]
+    if as_json:
+        terminal.show_json({"chains": documents, "gaps": missing})
+    else:
+        print_chains(documents)
+        for key in missing:
+            terminal.note(f"gap: the change set {key} is missing")
+    if missing:
+        raise SystemExit(terminal.Exit.DEGRADED)
+
+
+def chain_json(backup: str, chain: Chain, until: datetime | None) -> dict[str, Any]:
+    return {
+        "backup": backup,
+        "folder": chain.folder,
+        "changeSets": len(chain.change_sets),
+        "from": format_time(chain.start),
+        "to": format_time(until) if until else None,
+    }
+
+
+def print_chains(chains: Sequence[dict[str, Any]]) -> None:
+    """Print the results of `chain_json`."""
+    if chains:
+        rows = [(row["backup"], str(row["changeSets"]), row["from"], row["to"] or "-") for row in chains]
+        terminal.show(terminal.table(("CHANGES AFTER", "CHANGE SETS", "FROM", "RESTORABLE TO"), rows))
