@@ -630,6 +630,10 @@ spec:
                 rows:
                   format: int64
                   type: integer
+                bookkeepingRows:
+                  description: Those of `rows` that every new database has, such as the migration history.
+                  format: int64
+                  type: integer
                 physical:
                   description: Details of a physical backup, which is consistent from `status.lsn`.
                   type: object

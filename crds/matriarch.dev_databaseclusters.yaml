@@ -4815,6 +4815,9 @@ spec:
                             type: integer
                           error:
                             type: string
+                          accessError:
+                            description: Why the store cannot be accessed, until a check or a backup succeeds.
+                            type: string
                           lookedAt:
                             description: Last successful check.
                             format: date-time

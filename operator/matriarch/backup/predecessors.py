@@ -26,6 +26,7 @@ from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job, reason_of
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
 from matriarch.postgres.timeline import WalPosition
+from matriarch.repository.emptied import require_not_emptied
 from matriarch.repository.folders import folders_of_name, summarize
 from matriarch.repository.inventory import Inspector, StoredBackup
 from matriarch.repository.manifest import Manifest
@@ -256,6 +257,8 @@ def _require_usable(job: Job, task: PredecessorTask, contents: _Contents, manife
     if opened.dek is None and task.key_secret is not None:
         raise Refused("it is not encrypted, but spec.backup asks for encryption.", reason=Reason.UNENCRYPTED)
     require_engine(opened, sqlite=False)
+    advice = "Delete this DatabaseCluster, and create a Restore with source.store.backupId."
+    require_not_emptied(contents.store, contents.index, manifest, job.keys, advice)
     databases = [database.name for database in opened.details.databases]
     # A physical backup lists only its largest databases.
     if opened.body.physical is None and databases and task.database not in databases:

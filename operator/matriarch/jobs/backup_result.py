@@ -37,6 +37,7 @@ def describe(store: Store, opened: OpenedManifest) -> BackupResult:
         databases=_largest_databases(opened),
         tables=body.tables,
         rows=body.rows,
+        bookkeeping_rows=opened.manifest.bookkeeping_rows,
         physical=PhysicalResult(
             start_lsn=physical.start_lsn,
             files=physical.files,

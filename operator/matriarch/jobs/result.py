@@ -79,6 +79,7 @@ class BackupResult:
     databases: tuple[DatabaseResult, ...]
     tables: int
     rows: int
+    bookkeeping_rows: int = field(default=0, metadata=LEFT_OUT)  # those of `rows` that every new database has
     physical: PhysicalResult | None = None
     folder: str | None = field(default=None, metadata=LEFT_OUT)  # set by a check: the cluster's folder in the store
     database_count: int | None = field(default=None, metadata=LEFT_OUT)  # exact, whereas `databases` can be cut

@@ -11,6 +11,7 @@ from typing import Any
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.emptied_cluster import emptying_of
 from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.jobs import Phase
 from matriarch.decide.restore.backup_resource_choice import PhysicalBackup
@@ -39,11 +40,12 @@ def physical_backup(backup: Record, cluster_status: Record) -> PhysicalBackup:
     )
 
 
-def find_backup(selector: str, backups: Iterable[Record]) -> Record:
+def find_backup(selector: str, backups: Iterable[Record], *, has_recovery_target: bool = False) -> Record:
     """Return the Backup that `selector` names.
 
     A resource name matches in any phase. The other forms of `names.find` match only complete Backups. Raises Refused
-    (BackupNotFound, or BackupAmbiguous with the candidates).
+    (BackupNotFound, or BackupAmbiguous with the candidates). `latest` is ambiguous after the database was emptied,
+    unless a recovery target decides which data is restored.
     """
     by_name = {backup["metadata"]["name"]: backup for backup in backups}
     if selector in by_name:
@@ -58,7 +60,10 @@ def find_backup(selector: str, backups: Iterable[Record]) -> Record:
             reason=Reason.BACKUP_NOT_FOUND,
         )
     chosen = names.find(selector, [names.BackupCandidate(file, name) for name, file in files.items()])
-    return next(by_name[name] for name, file in files.items() if file == chosen)
+    backup = next(by_name[name] for name, file in files.items() if file == chosen)
+    if selector == "latest" and not has_recovery_target and (emptying := emptying_of(backup, by_name.values())):
+        raise Refused(f"{emptying.message} Name the Backup to restore.", reason=Reason.BACKUP_AMBIGUOUS)
+    return backup
 
 
 def verified_backup_ids(

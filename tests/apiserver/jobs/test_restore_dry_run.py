@@ -115,6 +115,8 @@ AT_THREE = "--target-time 2026-03-01T03:00:00Z"
         (COPY, partial(create_restore_hold, name="again", uid="earlier"), "TargetHasData"),
         (COPY, start_another_restore, "AnotherRestore"),
         (f"{COPY} --wal-archive", archive_to_second_store, "ArchiveElsewhere"),
+        (f"orders --backup local --as again {AT_THREE}", archive_to_second_store, "ArchiveElsewhere"),
+        (f"{COPY} {AT_THREE}", archive_to_second_store, None),
         (f"{COPY} --database shop", None, "BadSpec"),
         ("orders --backup failed --as again", None, "BackupFailed"),
         ("orders --backup suspect --as again", None, "Suspect"),

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import base64
+from datetime import timedelta
 from typing import Any
 
 import pytest
 
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.objects import rfc3339
 from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import S3, World, failed_result, status_and_reason, task_of
 from tests.apiserver.jobs.restores import change_store, rename_secret
 from tests.apiserver.recovery_world import create_physical_backup, create_source_cluster
 
+HEALTHY = ("True", "BackedUpByHand")
+INACCESSIBLE = ("False", "StoreInaccessible")
 OLD_KEY_ID = "0123456789abcdef"
 NEW_KEY = base64.b64encode(bytes(range(100, 132))).decode()
 
@@ -122,17 +126,55 @@ async def test_changed_store_and_its_repair_are_both_checked(world: World, setti
     await let_change_settle(world)
     (job,) = await running_checks(world)
     await world.fail_job(job, failed_result("tend", Reason.CREDENTIALS_REFUSED, "Access is denied."))
-    assert status_and_reason(await poll(world), "StoreIntact") == ("Unknown", "NotChecked")
+    cluster = await poll(world)
+    assert status_and_reason(cluster, "StoreIntact") == ("Unknown", "NotChecked")
+    assert status_and_reason(cluster, "BackupHealthy") == INACCESSIBLE
 
     await change_secret(world, "s3", SECRET_ACCESS_KEY="c")
     await let_change_settle(world)
-    assert status_and_reason(await complete_check(world), "StoreIntact") == ("True", "Intact")
+    cluster = await complete_check(world)
+    assert status_and_reason(cluster, "StoreIntact") == ("True", "Intact")
+    assert status_and_reason(cluster, "BackupHealthy") == HEALTHY
 
 
-async def test_deleted_secret_is_reported_without_a_job(world: World) -> None:
+async def health_after_failed_check(world: World, reason: str, *, after: float) -> tuple[str, str] | None:
+    await poll(world, after=after)
+    (job,) = await running_checks(world)
+    await world.fail_job(job, failed_result("tend", reason, "It failed."))
+    return status_and_reason(await poll(world), "BackupHealthy")
+
+
+async def test_outage_counts_from_the_second_check_until_the_store_responds(world: World) -> None:
     await create_checked_cluster(world)
-    await world.kube.delete("Secret", world.namespace, "s3")
-    assert status_and_reason(await let_change_settle(world), "StoreIntact") == ("Unknown", "NotChecked")
+    assert await health_after_failed_check(world, Reason.STORE_UNAVAILABLE, after=86_400) == HEALTHY
+    for _ in range(2):
+        assert await health_after_failed_check(world, Reason.STORE_UNAVAILABLE, after=900) == INACCESSIBLE
+    await poll(world, after=900)
+    assert status_and_reason(await complete_check(world), "BackupHealthy") == HEALTHY
+
+
+@pytest.mark.parametrize("reason", ["ExpiryFailed", Reason.INTERNAL])
+async def test_failure_that_a_restore_would_not_meet_leaves_backups_healthy(world: World, reason: str) -> None:
+    await create_checked_cluster(world)
+    for _ in range(3):
+        assert await health_after_failed_check(world, reason, after=86_400) == HEALTHY
+
+
+async def test_later_backup_shows_that_the_store_is_accessible(world: World) -> None:
+    await create_checked_cluster(world)
+    assert await health_after_failed_check(world, Reason.CREDENTIALS_REFUSED, after=86_400) == INACCESSIBLE
+    started_at = rfc3339(world.env.now() + timedelta(seconds=5))
+    await create_physical_backup(world, "new", 3, method="logical", startedAt=started_at)
+    assert status_and_reason(await poll(world), "BackupHealthy") == HEALTHY
+
+
+@pytest.mark.parametrize("secret", ["s3", "orders-backup-key"])
+async def test_deleted_secret_is_reported_without_a_job(world: World, secret: str) -> None:
+    await create_checked_cluster(world)
+    await world.kube.delete("Secret", world.namespace, secret)
+    cluster = await let_change_settle(world)
+    assert status_and_reason(cluster, "StoreIntact") == ("Unknown", "NotChecked")
+    assert status_and_reason(cluster, "BackupHealthy") == INACCESSIBLE
     assert await running_checks(world) == []
 
 

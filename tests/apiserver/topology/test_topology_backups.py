@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 
-from matriarch.controller.backup.context import is_pinned
+from matriarch.controller.backup import base_backup
+from matriarch.controller.backup.context import OF_CLUSTER, gather, is_pinned
+from matriarch.controller.backup.reconcile import reconcile_cluster_backups
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.reconcile import reconcile_restore
 from matriarch.controller.schedule.reconcile import reconcile_schedule
+from matriarch.controller.writes import report_part
+from matriarch.decide.backup import unreadable
+from matriarch.decide.backup.outcome import UNRESTORABLE
+from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import condition_of
+from matriarch.kube.listing import backups_of
 from tests.apiserver.cluster_world import cluster_world
 from tests.apiserver.topology.scripted import BUCKET, DONE, SHARDED, WRITERS, back_up, create, engine, settle
 
@@ -77,3 +87,44 @@ async def test_every_member_gets_a_copy_of_the_schedule_with_its_retention(clust
     await reconcile_schedule(Key("BackupSchedule", cluster_world.namespace, "daily"), cluster_world.env)
     copies = {m: (await cluster_world.get("BackupSchedule", f"daily-{m}"))["spec"] for m in ("co", "s1", "s2")}
     assert copies["s2"] == {"cluster": "orders-s2", "cron": "@daily", "retention": {"count": 3}, "method": "physical"}
+
+
+async def mark_unreadable(world, name, mark=unreadable.MARK):
+    await world.kube.patch("Backup", world.namespace, name, {"metadata": {"annotations": {UNRESTORABLE: mark}}})
+
+
+async def backup_health(world):
+    for _ in range(2):
+        await reconcile_cluster_backups(Key(OF_CLUSTER, world.namespace, "orders"), world.env)
+    return condition_of(await world.get("DatabaseCluster", "orders"), "BackupHealthy")["reason"]
+
+
+async def test_a_backup_whose_parts_lost_their_key_is_reported_and_repeated(cluster_world, engine, monkeypatch):
+    await cluster_world.create(replication=WRITERS, backup=BUCKET)
+    await settle(cluster_world)
+    await back_up(cluster_world, "first", {"w1": DONE, "w2": DONE})
+    await mark_unreadable(cluster_world, "first-w1")
+    assert await backup_health(cluster_world) == "BackedUpByHand"
+
+    await mark_unreadable(cluster_world, "first-w2")
+    assert await backup_health(cluster_world) == "LastBackupUnrestorable"
+    assert len(await backups_of(cluster_world.kube, cluster_world.namespace, "orders")) == 1
+
+    monkeypatch.setattr(base_backup, "KEY_REFRESH_DELAY", timedelta())
+    monkeypatch.setattr(base_backup, "can_start", lambda _: True)  # No instance runs here.
+    await backup_health(cluster_world)
+    (repeated,) = (await gather(cluster_world.namespace, "orders", cluster_world.env)).open
+    assert (repeated["spec"]["method"], repeated["status"]["phase"]) == ("physical", "Running")
+
+    await mark_unreadable(cluster_world, "first-w2", None)
+    assert await backup_health(cluster_world) == "BackedUpByHand"
+
+
+async def test_a_parent_reports_the_store_that_a_member_cannot_access(cluster_world, engine):
+    await cluster_world.create(replication=WRITERS, backup=BUCKET)
+    await settle(cluster_world)
+    await back_up(cluster_world, "first", {"w1": DONE, "w2": DONE})
+    member = await cluster_world.get("DatabaseCluster", "orders-w2")
+    condition = Condition("BackupHealthy", "False", "StoreInaccessible", "Access is denied.")
+    await report_part(cluster_world.env, member, "matriarch-backup", ["BackupHealthy"], [condition])
+    assert await backup_health(cluster_world) == "StoreInaccessible"

@@ -8,14 +8,18 @@ from dataclasses import replace
 
 import pytest
 
+from matriarch.backup.postgresql.job_handlers import verify_backup
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import listing
 from matriarch.common.errors import Refused
 from matriarch.decide.restore.predecessor import BootstrapRequest, Choice, choose
 from matriarch.jobs.predecessor_spec import PredecessorTask
+from matriarch.jobs.runner import Job
+from matriarch.jobs.spec import JobSpec, VerifyTask
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from tests.unit.support.predecessors import PHYSICAL, History
-from tests.unit.support.stored_backups import KEY, fail_check
+from tests.unit.support.stored_backups import KEY, add_backup, fail_check
 
 REQUEST = BootstrapRequest(required=False, folder=None, major=17, volume_bytes=1 << 30)
 OTHER_KEY = Kek.of(b"x" * 32)
@@ -244,3 +248,30 @@ def test_the_choice_marks_data_that_was_replaced_in_place(store):
     assert store.name(2) in marked
     assert store.name(1) in entries[0]
     assert outcome(store, folder=store.name(2)) == store.name(2)
+
+
+def test_an_emptied_database_stops_the_bootstrap_and_names_both_backups(store):
+    full = store.back_up(1, "a", "logical", age_days=2, tables=1, rows=900)
+    empty = store.back_up(1, "a", "logical", age_days=1, tables=1, rows=0)
+    for requested in (None, store.name(1)):
+        verdict = search(store, folder=requested)
+        assert verdict.reason == "BackupAmbiguous"
+        assert all(part in verdict.message for part in (full.body.name, empty.body.name, "backupId"))
+
+
+def test_the_check_of_a_restore_accepts_an_emptied_database_only_by_name(store):
+    full = add_backup(store.folder(1, "a"), 2, tables=1, rows=900)
+    empty = add_backup(store.folder(1, "a"), 1, tables=1, rows=0)
+
+    def check(backup):
+        task = VerifyTask(backup=backup, method="logical")
+        location = StoreSpec(local=LocalStore(path=str(store.root), prefix=store.name(1)))
+        cluster = ClusterIdentity(namespace="prod", name="orders", uid="")
+        job = Job(JobSpec(task="verify", cluster=cluster, store=location, verify=task))
+        job.keys = (KEY,)
+        return verify_backup(job, task).backup.id
+
+    with pytest.raises(Refused, match=full.body.name) as refusal:
+        check("latest")
+    assert refusal.value.reason == "BackupAmbiguous"
+    assert [check(manifest.body.id) for manifest in (full, empty)] == [full.body.id, empty.body.id]

@@ -136,6 +136,8 @@ class BackupStatus(Status):
     databases: int | None = None
     tables: int | None = None
     rows: Int64 | None = None
+    bookkeeping_rows: Int64 | None = None
+    """Those of `rows` that every new database has, such as the migration history."""
     physical: PhysicalBackup | None = None
     members: Annotated[list[MemberBackup], Field(max_length=33, json_schema_extra=LIST_ATOMIC)] | None = None
     restore_point: RestorePoint | None = None

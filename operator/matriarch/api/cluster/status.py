@@ -232,6 +232,8 @@ class StoreStatus(Model):
     finished_at: Time | None = None
     failures: int | None = None
     error: str | None = None
+    access_error: str | None = None
+    """Why the store cannot be accessed, until a check or a backup succeeds."""
     looked_at: Time | None = None
     """Last successful check."""
     backups: int | None = None

@@ -24,8 +24,10 @@ from matriarch.jobs.runner import Job, failure, reason_of
 from matriarch.jobs.spec import BackupTask, RestoreTask, VerifyTask
 from matriarch.postgres.member_address import read_member_address
 from matriarch.repository import catalog, expire, integrity, names
+from matriarch.repository.emptied import require_not_emptied
 from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.names import timestamp
 from matriarch.repository.ownership import OWNER
@@ -177,6 +179,9 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
     store, folder = job.find_cluster(task.backup)
     opened = find_trusted(store, task.backup, job.keys, task.allow_unencrypted, task.method)
     check_before_restore(store, opened.manifest, is_latest=task.backup == "latest")
+    if task.backup == "latest":
+        advice = "Choose one with source.store.backupId in a new Restore."
+        require_not_emptied(store, ManifestIndex(store), opened.manifest, job.keys, advice)
     subject = opened.body.name
     if opened.body.physical is None:
         check_object(store, opened, job.tracker, job.stop)

@@ -435,7 +435,7 @@ def make_restore(
         if await kube.get("Backup", current_namespace, wanted) is None:
             source = await parent_or_self(kube, current_namespace, cluster) if options.in_place else cluster
             backups = [b for b in await kube.list("Backup", current_namespace) if b["spec"].get("cluster") == source]
-            chosen = records.find_backup(wanted, backups)["metadata"]["name"]
+            chosen = records.find_backup(wanted, backups, has_recovery_target=target is not None)["metadata"]["name"]
             obj["spec"]["source"]["backup"]["name"] = chosen
             note(f"{wanted} is Backup {chosen}")
         if tables:

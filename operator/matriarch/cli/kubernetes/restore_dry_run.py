@@ -251,7 +251,8 @@ async def _check_access(kube: Kube, request: _Request, backup: Object) -> None:
         chosen = store or await present_store(kube, backup, cluster)
         if isinstance(chosen, Verdict):
             raise Refused(chosen.message, reason=chosen.reason)
-        if request.spec.get("recoveryTarget") == {"to": "latest"} and not request.is_shipped:
+        target = request.spec.get("recoveryTarget", {})
+        if refusals.needs_current_archive(target, is_local="local" in chosen) and not request.is_shipped:
             _refuse(_check_archive(backup, chosen, cluster))
         _refuse(await check_store(kube, backup, chosen))
         if not request.is_shipped:
@@ -261,7 +262,8 @@ async def _check_access(kube: Kube, request: _Request, backup: Object) -> None:
 def _check_archive(backup: Object, store: Manifest, cluster: Object | None) -> Verdict | None:
     for archive in stores_of(cluster):
         if archive["name"] == archive_store(status_of(cluster)) and not is_same_bucket_folder(archive, store):
-            return refusals.archive_elsewhere(backup["metadata"]["name"], store["name"], archive["name"])
+            name = backup["metadata"]["name"]
+            return refusals.archive_elsewhere(name, store["name"], archive["name"], is_local="local" in store)
     return None
 
 

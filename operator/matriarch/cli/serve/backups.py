@@ -26,7 +26,6 @@ from matriarch.cli.standalone.backups.own_backups import own_backups
 from matriarch.cli.standalone.backups.own_folder import check_latest, folder_for_backup
 from matriarch.cli.standalone.backups.preconditions import check_next_backup
 from matriarch.cli.standalone.backups.shrinking import (
-    current_emptying,
     describe_problem,
     refuse_if_emptied,
 )
@@ -41,6 +40,7 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository import expire, generations, names
 from matriarch.repository.catalog import only_other_databases
+from matriarch.repository.emptied import current_emptying
 from matriarch.repository.history import History, Located, merge
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest_index import ManifestIndex

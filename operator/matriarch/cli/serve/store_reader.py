@@ -13,15 +13,13 @@ from matriarch.cli.serve.settings import BackupPolicy, Settings
 from matriarch.cli.settings.stores import address
 from matriarch.cli.standalone.backups.own_backups import own_backups
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup
-from matriarch.cli.standalone.backups.shrinking import (
-    current_emptying,
-)
 from matriarch.cli.standalone.context import STORE_OUTAGE
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.backup.emptied import Emptying
 from matriarch.repository import catalog
+from matriarch.repository.emptied import current_emptying
 from matriarch.repository.generations import OpenStore, list_generations
 from matriarch.repository.history import merge
 from matriarch.repository.inventory import (

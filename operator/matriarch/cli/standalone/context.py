@@ -18,12 +18,7 @@ from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private
 from matriarch.cli.settings.variables import BOOLEANS
 from matriarch.cli.standalone.backups.own_backups import Subject, own_backups, subject_of
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup, shared_prefix_warnings
-from matriarch.cli.standalone.backups.shrinking import (
-    SEARCHED_BACKUPS,
-    read_emptying,
-    refuse_if_emptied,
-    warn_if_shrunk,
-)
+from matriarch.cli.standalone.backups.shrinking import refuse_if_emptied, warn_if_shrunk
 from matriarch.cli.standalone.store_choice import choose_store
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.cli.terminal import note, warn
@@ -36,6 +31,7 @@ from matriarch.common.throttle import Throttle
 from matriarch.repository import generations
 from matriarch.repository.catalog import BackupFilter, Kind, every_backup
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.emptied import SEARCHED_BACKUPS, read_emptying
 from matriarch.repository.generations import OpenStore
 from matriarch.repository.history import History
 from matriarch.repository.inventory import check_before_restore

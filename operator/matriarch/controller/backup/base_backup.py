@@ -22,7 +22,7 @@ from matriarch.decide.backup.base_backup import Attempt, next_attempt
 from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.backup.unreadable import backup_to_repeat
 from matriarch.decide.jobs import Phase
-from matriarch.decide.objects import Manifest, annotations_of, parse_time, status_of, status_time
+from matriarch.decide.objects import Manifest, annotations_of, condition_of, parse_time, status_of, status_time
 from matriarch.decide.restore.facts import RestoreStep, StepState
 from matriarch.kube.client import Object
 from matriarch.resources.backup import RESTORE, backup_resource
@@ -90,10 +90,17 @@ def _unreadable_backups(context: BackupContext) -> dict[str, Manifest]:
     """Return, by store name, the Backup that has to be taken again because its key was replaced."""
     found = {}
     for store in context.stores:
-        backups = [b for b in context.own if status_of(b).get("store", {}).get("name") == store.name]
+        backups = [backup for backup in context.own if _store_of(context, backup) == store.name]
         if (backup := backup_to_repeat(backups)) is not None and not _is_suspended(context, store.name):
             found[store.name] = backup
     return found
+
+
+def _store_of(context: BackupContext, backup: Object) -> str | None:
+    if context.has_members:  # Only the parts of such a Backup record their store.
+        return str(backup["spec"].get("store") or context.stores[0].name)
+    name: str | None = status_of(backup).get("store", {}).get("name")
+    return name
 
 
 async def _repeat_with_new_key(env: Env, context: BackupContext, store: str, unreadable: Manifest) -> bool:
@@ -101,7 +108,7 @@ async def _repeat_with_new_key(env: Env, context: BackupContext, store: str, unr
     number = next_attempt(_attempts(context, series), context.now)
     if number is None or context.open or _may_archive_with_old_key(context, store):
         return False
-    method = _method_of(unreadable)
+    method = "physical" if context.has_members else _method_of(unreadable)
     name = f"{context.name}-base-{series}-{number}"
     spec = {key: value for key, value in unreadable["spec"].items() if key in ("format", "jobs", "target", "maxRate")}
     spec |= {"cluster": context.name, "store": store, "method": method}
@@ -111,6 +118,10 @@ async def _repeat_with_new_key(env: Env, context: BackupContext, store: str, unr
 
 
 def _may_archive_with_old_key(context: BackupContext, store: str) -> bool:
+    if context.has_members:  # A parent has no store check. Its health changes once those of its members have ended.
+        healthy = condition_of(context.cluster_object, "BackupHealthy")
+        since = parse_time(healthy.get("lastTransitionTime")) if healthy.get("status") == "False" else None
+        return since is None or abs(context.now - since) < KEY_REFRESH_DELAY
     if context.archive is None or context.archive.name != store:
         return False
     for entry in status_of(context.cluster_object).get("backup", {}).get("stores", ()):

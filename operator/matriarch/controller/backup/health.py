@@ -5,6 +5,7 @@ These fields have their own field manager, so they never conflict with the field
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -29,14 +30,17 @@ from matriarch.controller.schedule import cron
 from matriarch.controller.topology.recovery.objectives import parent_facts
 from matriarch.controller.writes import report_part
 from matriarch.decide.backup import encryption
-from matriarch.decide.backup.health import OVERDUE_AFTER, HealthFacts, backup_health, newest
-from matriarch.decide.backup.outcome import backup_defect, is_good_backup, is_unrestorable
+from matriarch.decide.backup.emptied import Emptying
+from matriarch.decide.backup.emptied_cluster import current_emptying
+from matriarch.decide.backup.health import OVERDUE_AFTER, STORE_INACCESSIBLE, HealthFacts, backup_health, newest
+from matriarch.decide.backup.outcome import backup_defect, can_attempt_restore, is_good_backup, is_unrestorable
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import condition_of, labels_of, rfc3339, status_of, status_time, without_none
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 from matriarch.resources.backup import SCHEDULE_LABEL
+from matriarch.resources.members import members
 
 MANAGER = "matriarch-backup"
 CHECK_INTERVAL = 60.0
@@ -75,11 +79,11 @@ async def report(env: Env, context: BackupContext) -> None:
     if (location := cluster_store_location(context, None)) is not None and not context.has_members:
         await prepare(env, context, location)
     keys = await store_keys.read_store_keys(env, context)
-    healthy = _healthy_condition(context)
     # A parent has no store folder or archive. Its members report those themselves.
     with_data = replace(context, cluster=None, defaults=None) if context.has_members else context
     aims = objectives.evaluate_objectives(context, await parent_facts(context, env) if context.has_members else None)
     maintenance = await store_maintenance.maintain_stores(env, with_data)
+    healthy = _healthy_condition(context, await _store_problem(env, context, maintenance.stores))
     gone = await store_keys.missing_key_condition(env, context, keys, maintenance.stores)
     desired = [
         healthy,
@@ -128,7 +132,29 @@ async def report(env: Env, context: BackupContext) -> None:
         env.enqueue(OF_CLUSTER, context.namespace, context.name)
 
 
-def _healthy_condition(context: BackupContext) -> Condition:
+async def _store_problem(env: Env, context: BackupContext, stores: Iterable[Mapping[str, Any]]) -> str | None:
+    """Return why a store with backups cannot be accessed. The members of a parent check its stores."""
+    in_use = {status_of(backup).get("store", {}).get("name") for backup in filter(can_attempt_restore, context.own)}
+    for entry in stores:
+        if entry.get("accessError") and (entry["name"] in in_use or entry.get("backups")):
+            return f"Store {entry['name']} cannot be accessed with its present settings: {entry['accessError']}"
+    for member in members(context.cluster_object or {}):
+        cluster = await env.kube.get("DatabaseCluster", context.namespace, member["cluster"])
+        if (healthy := condition_of(cluster, "BackupHealthy")).get("reason") == STORE_INACCESSIBLE:
+            return str(healthy["message"])
+    return None
+
+
+def _unrestored_emptying(context: BackupContext) -> Emptying | None:
+    """A Restore may be followed only by a physical backup, which counts no rows."""
+    if (emptying := current_emptying(context.own)) is None:
+        return None
+    complete = [restore for restore in context.restores if status_of(restore).get("phase") == Phase.COMPLETE]
+    restored_at = newest(status_time(restore, "finishedAt") for restore in complete)
+    return emptying if restored_at is None or restored_at < emptying.last_empty.finished else None
+
+
+def _healthy_condition(context: BackupContext, store_problem: str | None = None) -> Condition:
     failed = _newest(context, Phase.FAILED)
     complete = _newest(context, Phase.COMPLETE)
     suspect = _newest(context, Phase.COMPLETE, suspect=True)
@@ -153,6 +179,8 @@ def _healthy_condition(context: BackupContext) -> Condition:
             archive_trouble=auto_archive.abandon_reason(context.cluster) if context.cluster is not None else "",
             replaced=base_backup.is_missing(context),
             archive_problem=base_backup.archive_problem(context),
+            store_problem=store_problem,
+            emptying=_unrestored_emptying(context),
             running_name=context.open[0]["metadata"]["name"] if context.open else "",
         )
     )

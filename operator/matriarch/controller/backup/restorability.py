@@ -15,7 +15,13 @@ from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.backup.store import StoreLocation, can_decrypt, read_key
 from matriarch.controller.env import Env
 from matriarch.decide.backup import unreadable
-from matriarch.decide.backup.outcome import UNRESTORABLE, backup_chain, blames_backup, is_unrestorable
+from matriarch.decide.backup.outcome import (
+    UNRESTORABLE,
+    backup_chain,
+    blames_backup,
+    can_attempt_restore,
+    is_unrestorable,
+)
 from matriarch.jobs.result import MAX_DEFECTS, Result
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
@@ -68,10 +74,28 @@ async def record_missing_keys(
         return  # Restores from a write-only store use a private key that the cluster never has.
     for backup in backups:
         lacks_key = backup["metadata"]["name"] in unopened and not await _has_earlier_key(env, backup, location)
-        if lacks_key and not is_unrestorable(backup):
-            await _annotate(env, [backup], unreadable.MARK)
-        elif not lacks_key and unreadable.is_unreadable(backup):
-            await _annotate(env, [backup], None)
+        await _set_unreadable(env, backup, lacks_key=lacks_key)
+
+
+async def record_unreadable_parts(env: Env, namespace: str, backups: Iterable[Object], *, needs_all: bool) -> None:
+    """Mark a parent's Backups whose parts cannot be decrypted. Only its members have store checks."""
+    unreadable_parts = await env.kube.list("Backup", namespace, keep=_name_if_unreadable)
+    names = {part["metadata"]["name"] for part in unreadable_parts}
+    for backup in filter(can_attempt_restore, backups):
+        parts = [entry["backup"] in names for entry in backup["status"].get("members") or ()]
+        lacks_key = any(parts) and (needs_all or all(parts))
+        await _set_unreadable(env, backup, lacks_key=lacks_key)
+
+
+def _name_if_unreadable(backup: Object) -> Object | None:
+    return {"metadata": {"name": backup["metadata"]["name"]}} if unreadable.is_unreadable(backup) else None
+
+
+async def _set_unreadable(env: Env, backup: Object, *, lacks_key: bool) -> None:
+    if lacks_key and not is_unrestorable(backup):
+        await _annotate(env, [backup], unreadable.MARK)
+    elif not lacks_key and unreadable.is_unreadable(backup):
+        await _annotate(env, [backup], None)
 
 
 async def _has_earlier_key(env: Env, backup: Object, location: StoreLocation) -> bool:

@@ -101,6 +101,7 @@ def result_fields(backup: result.BackupResult) -> dict[str, Any]:
         "databases": backup.database_count or len(backup.databases) or None,
         "tables": backup.tables if backup.physical is None else None,
         "rows": backup.rows if backup.physical is None else None,
+        "bookkeepingRows": backup.bookkeeping_rows or None,
         "physical": _physical(backup.physical) if backup.physical is not None else None,
     }
     if is_sqlite_backup(backup.name):

@@ -92,7 +92,8 @@ async def _maintain_store(
         await record_inspection(env, resources, job_status.report)
         await record_missing_keys(env, context.namespace, location, resources, job_status.report)
         await clean_up(env, job_status)
-        entry = store_status.with_job_result(entry, job_status, context.now)
+        has_other = backup_store.has_delete_credentials(location)
+        entry = store_status.with_job_result(entry, job_status, context.now, with_other_credentials=has_other)
         if not entry.get("finishedAt"):
             problem = await backup_store.missing_prerequisite(env.kube, context.namespace, location)
             if problem:
@@ -101,21 +102,26 @@ async def _maintain_store(
             if checks_change and (is_idle or entry.get("error")):  # The earlier settings may be why it is stuck.
                 await clean_up(env, job_status, delete=True)
                 entry["finishedAt"] = rfc3339(context.now)
+    if _has_backup_since_check(entry, backups):
+        entry.pop("accessError", None)
     if not due(_facts(context, store, entry, backups)):
         return entry
 
     entry.pop("changedAt", None)
     if checks_change:
         await prepare(env, context, location)
-        if problem := await _missing_prerequisite(env, context, location):  # A Job would only wait for it.
-            return store_status.failed(entry | {"startedAt": rfc3339(context.now)}, problem, context.now)
+        # A Job would only wait for what is missing. With `deleteCredentials`, it needs other Secrets than a restore.
+        for_restores = await backup_store.missing_prerequisite(env.kube, context.namespace, location, deleting=False)
+        if problem := for_restores or await backup_store.missing_prerequisite(env.kube, context.namespace, location):
+            entry["startedAt"] = rfc3339(context.now)
+            return store_status.failed(entry, problem, context.now, no_access=bool(for_restores))
     return await _start(env, context, location, entry, backups, may_delete=not (checks_change and _busy(context)))
 
 
-async def _missing_prerequisite(env: Env, context: BackupContext, location: StoreLocation) -> str:
-    """Name what a restore or a check lacks. They use different Secrets if the store has `deleteCredentials`."""
-    for_restores = await backup_store.missing_prerequisite(env.kube, context.namespace, location, deleting=False)
-    return for_restores or await backup_store.missing_prerequisite(env.kube, context.namespace, location)
+def _has_backup_since_check(entry: Mapping[str, Any], backups: list[Backup]) -> bool:
+    checked_at = parse_time(entry.get("finishedAt"))
+    started_at = newest(parse_time(backup.status.started_at) for backup in backups)
+    return checked_at is not None and started_at is not None and started_at > checked_at
 
 
 def _facts(
@@ -130,6 +136,7 @@ def _facts(
             finished=parse_time(entry.get("finishedAt")),
             again=parse_time(wal.get("nextAt")),
             failures=int(entry.get("failures") or 0),
+            inaccessible="accessError" in entry,
             gap=any(not gap.get("until") for gap in wal.get("gaps") or ()),
         )
     return MaintenanceFacts(

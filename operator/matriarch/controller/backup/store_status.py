@@ -15,7 +15,7 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.schedule.cron import kept_days
 from matriarch.decide.backup.retention import MIN_DAYS
-from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict
+from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict, shows_no_access
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import parse_time, rfc3339, without_none
 from matriarch.decide.restore import wal_gaps
@@ -28,7 +28,9 @@ ACCEPT = "matriarch.dev/accept-store"
 """The cluster annotation with which a user acknowledges a store's data loss. Its value is `<store>@<lostSince>`."""
 
 
-def with_job_result(entry: dict[str, Any], job_status: JobStatus, now: datetime) -> dict[str, Any]:
+def with_job_result(
+    entry: dict[str, Any], job_status: JobStatus, now: datetime, *, with_other_credentials: bool = False
+) -> dict[str, Any]:
     """Return the store's status entry, updated with the state of its maintenance Job."""
     job = job_status.outcome("store check", now)
     report = job_status.report
@@ -37,11 +39,15 @@ def with_job_result(entry: dict[str, Any], job_status: JobStatus, now: datetime)
     if job.state is WaitState.RUNNING:
         return entry | {"error": job.message[:MAX_STATUS_TEXT]} if job.message else entry
     if job.state is WaitState.FAILED or report is None or report.tend is None:
-        return failed(entry, job.message, now)
+        earlier_failures = int(entry.get("failures") or 0)
+        no_access = shows_no_access(job.reason, earlier_failures, with_other_credentials=with_other_credentials)
+        return failed(entry, job.message, now, no_access=no_access)
     return _succeeded(entry, report.tend, now)
 
 
-def failed(entry: dict[str, Any], reason: str, now: datetime) -> dict[str, Any]:
+def failed(entry: dict[str, Any], reason: str, now: datetime, *, no_access: bool = False) -> dict[str, Any]:
+    if no_access:
+        entry = entry | {"accessError": reason[:MAX_STATUS_TEXT]}
     return entry | {
         "finishedAt": rfc3339(now),
         "failures": int(entry.get("failures") or 0) + 1,
@@ -51,7 +57,7 @@ def failed(entry: dict[str, Any], reason: str, now: datetime) -> dict[str, Any]:
 
 def _succeeded(entry: dict[str, Any], report: result.MaintenanceResult, now: datetime) -> dict[str, Any]:
     finished_at = rfc3339(now)
-    updated = {k: v for k, v in entry.items() if k not in ("failures", "error", "lost", "otherKeys")}
+    updated = {k: v for k, v in entry.items() if k not in ("failures", "error", "accessError", "lost", "otherKeys")}
     updated |= {"finishedAt": finished_at, "lookedAt": finished_at, "backups": report.backups}
     if report.other_keys:
         updated["otherKeys"] = [{"keyId": key, "backups": count} for key, count in report.other_keys.items()]

@@ -11,6 +11,7 @@ from matriarch.api.backup.stores import BackupStore, source_store
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import RecoveryTarget, Restore
+from matriarch.common.reasons import Reason
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import (
@@ -22,6 +23,7 @@ from matriarch.controller.backup.store import (
 )
 from matriarch.controller.env import Env
 from matriarch.controller.sqlite.litestream import shipping_location
+from matriarch.decide.backup.emptied_cluster import emptying_of
 from matriarch.decide.backup.outcome import can_attempt_restore, is_good_backup
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import labels_of, parse_time, status_of
@@ -30,6 +32,7 @@ from matriarch.decide.restore.facts import RestoreStep, StepState
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
+from matriarch.kube.listing import backups_of
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.backup import SCHEDULE_LABEL
@@ -177,9 +180,20 @@ async def _choose_scheduled(restore: Restore, name: str, backups: list[Object], 
     is_ambiguous = target is not None and target.time is None and target.to != "immediate"
     if source.verdict is None and not has_started and is_ambiguous:
         source = replace(source, verdict=_replaced_since(newest, source.cluster))
+    if source.verdict is None and chosen is None and target is None:
+        source = replace(source, verdict=await _emptied(newest, env))
     if job_chooses:  # It may choose a different backup, so the size is unknown until the check reports it.
         return replace(source, backup=chosen or "latest", manifest_sha256=None, size=0)
     return source
+
+
+async def _emptied(newest: Object, env: Env) -> Verdict | None:
+    """Only the user knows whether the rows were lost or deleted."""
+    backups = await backups_of(env.kube, newest["metadata"]["namespace"], newest["spec"]["cluster"])
+    if (emptying := emptying_of(newest, backups)) is None:
+        return None
+    message = f"{emptying.message} Choose one with source.backup in a new Restore."
+    return Verdict.stalled(Reason.BACKUP_AMBIGUOUS, message)
 
 
 def _already_chosen(restore: Restore, backups: list[Object]) -> list[Object]:
@@ -339,13 +353,15 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
 def archive_elsewhere(
     restore: Restore, backup: str, location: StoreLocation, cluster: DatabaseCluster | None
 ) -> Verdict | None:
-    """Refuse `to: latest` from a Backup whose store does not get the cluster's WAL."""
+    """Refuse a recovery target whose WAL cannot be in the Backup's store."""
     desired = restore.spec.recovery_target
-    if desired is None or desired.to != "latest":  # other targets may predate the archive's move
+    target = desired.model_dump(exclude_none=True) if desired is not None else {}
+    is_local = location.store.local is not None
+    if not refusals.needs_current_archive(target, is_local=is_local):
         return None
     archive = _archive(cluster)
     if archive is not None and _are_different_stores(archive, location):
-        return refusals.archive_elsewhere(backup, location.store.name, archive.name)
+        return refusals.archive_elsewhere(backup, location.store.name, archive.name, is_local=is_local)
     return None
 
 

@@ -35,6 +35,7 @@ from matriarch.controller.schedule import retention as schedule_retention
 from matriarch.controller.schedule.retention import RetentionState
 from matriarch.controller.topology import schedules as member_schedules
 from matriarch.controller.writes import apply_status
+from matriarch.decide.backup.emptied_cluster import current_emptying
 from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
 from matriarch.decide.backup.schedule import (
     CLUSTER_POLL,
@@ -183,6 +184,7 @@ def _facts(
         refusal = refusal or unsupported.message
     own = [b for b in context.backups if _belongs_to_schedule(b, schedule.metadata.name)]
     drilled = status.drill.active.backup if status.drill is not None and status.drill.active is not None else None
+    needed = {drilled, *_around_emptying(context)}
     return ScheduleFacts(
         name=schedule.metadata.name,
         cluster=spec.cluster,
@@ -200,7 +202,7 @@ def _facts(
             replace(
                 run,
                 proven=run.backup_id in context.proven,
-                pinned=run.pinned or run.backup_id in context.read or run.name == drilled,
+                pinned=run.pinned or run.backup_id in context.read or run.name in needed,
             )
             for run in map(_run, own)
         ),
@@ -238,6 +240,12 @@ def _missing(schedule: Object, context: BackupContext) -> timedelta | None:
     ready = condition_of(schedule, "Ready")
     since = parse_time(ready["lastTransitionTime"]) if ready.get("reason") == "MissingCluster" else None
     return context.now - (since or context.now)
+
+
+def _around_emptying(context: BackupContext) -> tuple[str, ...]:
+    """Return the Backups by which health and Restores recognize an emptied database, until retention deletes them."""
+    emptying = current_emptying(context.backups)
+    return (emptying.last_with_data.backup, emptying.first_empty.backup) if emptying is not None else ()
 
 
 def _or(value: int | None, otherwise: int) -> int:

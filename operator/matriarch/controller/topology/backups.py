@@ -20,6 +20,7 @@ from matriarch.controller.backup.context import (
     is_pinned,
 )
 from matriarch.controller.backup.queue import holder_of
+from matriarch.controller.backup.restorability import record_unreadable_parts
 from matriarch.controller.backup.status import one_shot_status
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
@@ -50,6 +51,7 @@ async def reconcile_backups(context: BackupContext, env: Env) -> float | None:
     """Move the unfinished Backups on, and return the seconds until the next reconcile."""
     await _pin_members_backups(context, env)
     await _delete_orphaned_parts(context, env)
+    await record_unreadable_parts(env, context.namespace, context.own, needs_all=_is_sharded(context))
     for backup in context.open:
         await _advance(await run_once.mark_started(env, backup), context, env)
     return POLL if context.open else None

@@ -67,6 +67,12 @@ def find_emptyings(newest_first: Sequence[RowCount]) -> list[Emptying]:
     return emptyings
 
 
+def find_current_emptying(newest_first: Sequence[RowCount]) -> Emptying | None:
+    """Return the emptying that the newest backup belongs to."""
+    # The earliest has the real data. A later one concerns only the few rows that were added since.
+    return next((emptying for emptying in reversed(find_emptyings(newest_first)) if emptying.is_current), None)
+
+
 def _empty_successors(before: RowCount, later: list[RowCount]) -> list[RowCount]:
     def is_empty(after: RowCount) -> bool:
         # Older manifests do not count bookkeeping rows, so a database that never had data must not seem to lose any.

@@ -7,7 +7,11 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Literal
 
+from matriarch.decide.backup import emptied
+from matriarch.decide.backup.emptied import Emptying
 from matriarch.decide.objects import rfc3339
+
+STORE_INACCESSIBLE = "StoreInaccessible"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +43,10 @@ class HealthFacts:
     """Whether the data was restored or upgraded, and no good backup leads to it yet."""
     archive_problem: str | None = None
     """A sentence on why the WAL archive has no usable base backup."""
+    store_problem: str | None = None
+    """A sentence on why a store with backups cannot be accessed."""
+    emptying: Emptying | None = None
+    """The newest logical backup is of an emptied database, and no Restore has followed it."""
     running_name: str = ""
     broken: Mapping[str, str] = field(default_factory=dict)
     """For each schedule that is not suspended but can never make a backup, a sentence that explains why."""
@@ -73,6 +81,9 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
             ),
         )
 
+    if facts.store_problem is not None:
+        return "False", STORE_INACCESSIBLE, facts.store_problem
+
     # No backup leads to the current data.
     if facts.replaced:
         until = f"Backup {facts.running_name} is complete" if facts.running_name else "there is a new Backup"
@@ -84,6 +95,10 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
     if facts.archive_problem is not None:
         until = f"Backup {facts.running_name} is complete" if facts.running_name else "there is a new physical Backup"
         return "False", "NoBaseBackup", f"{facts.archive_problem} New writes cannot be restored until {until}."
+
+    if facts.emptying is not None and facts.emptying.is_problem(facts.now):
+        advice = f"If the data was lost, restore Backup {facts.emptying.last_with_data.backup}."
+        return "False", emptied.REASON, f"{facts.emptying.message} {advice}"
 
     # A schedule does not produce its backups.
     late = sorted(

@@ -14,6 +14,7 @@ from datetime import datetime, timedelta
 from typing import Literal
 
 from matriarch.common.backoff import backoff
+from matriarch.common.reasons import Reason
 
 CHANGE_DELAY = timedelta(minutes=1)
 """Lets a change in several steps finish: a spec and its new Secret, or a new key and `matriarch keys rotate`."""
@@ -41,6 +42,7 @@ class LastRun:
     """The number of consecutive failures."""
     gap: bool = False
     """Whether it found that no backup can be recovered up to the current WAL."""
+    inaccessible: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,6 +62,15 @@ class MaintenanceFacts:
     asked: bool = False
     """Whether a user made a request that only a new run can act on."""
     last: LastRun | None = None
+
+
+def shows_no_access(reason: str, earlier_failures: int, *, with_other_credentials: bool) -> bool:
+    """Return whether a failed check shows that a restore would fail too. A Job that could not run shows nothing."""
+    if reason in (Reason.CREDENTIALS_MISSING, Reason.CREDENTIALS_REFUSED):
+        return not with_other_credentials
+    if reason == Reason.STORE_UNAVAILABLE:
+        return earlier_failures > 0  # A single outage may already be over.
+    return reason in (Reason.BUCKET_MISSING, Reason.STORE_REFUSED, Reason.KEY_MISSING, Reason.BAD_KEY)
 
 
 def _is_changing(facts: MaintenanceFacts) -> bool:
@@ -84,7 +95,9 @@ def due(facts: MaintenanceFacts) -> bool:
     if facts.busy and facts.now - last.finished < OVERDUE_AFTER:
         return False
     if last.failures:
-        return facts.now - last.finished >= backoff(last.failures, FIRST_PAUSE, MAX_PAUSE)
+        # The cluster is unhealthy while its store is inaccessible, so the end of an outage must be noticed soon.
+        pause = FIRST_PAUSE if last.inaccessible else backoff(last.failures, FIRST_PAUSE, MAX_PAUSE)
+        return facts.now - last.finished >= pause
     return (
         facts.asked
         or (facts.newest_backup is not None and facts.newest_backup > last.started)

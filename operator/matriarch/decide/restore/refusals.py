@@ -49,11 +49,17 @@ def check_backup(backup: Manifest, *, has_recovery_target: bool) -> Verdict | No
     return None
 
 
-def archive_elsewhere(backup: str, store: str, archive_store: str) -> Verdict:
+def needs_current_archive(recovery_target: Manifest, *, is_local: bool) -> bool:
+    """Return whether the target can be reached only from a Backup beside the cluster's present WAL archive."""
+    # A time may predate the archive's move from the Backup's bucket. A local store never had an archive.
+    return recovery_target.get("to") == "latest" or (is_local and "time" in recovery_target)
+
+
+def archive_elsewhere(backup: str, store: str, archive_store: str, *, is_local: bool) -> Verdict:
+    alternative = "without a recoveryTarget" if is_local else "to a `time` before the archive was moved there"
     message = (
         f"Backup {backup} is in store {store} and the WAL archive is in {archive_store}, but recovery reads only one "
-        f"store. Create a new Restore from a Backup in {archive_store}, or to a `time` before the archive was moved "
-        "there."
+        f"store. Create a new Restore from a Backup in {archive_store}, or {alternative}."
     )
     return Verdict.stalled("ArchiveElsewhere", message)
 

@@ -54,4 +54,5 @@ async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cl
     if backup_id == "latest" and "recoveryTarget" in request.given:
         source = await kube.get("DatabaseCluster", namespace, cluster)
         backup_id = latest_for_target(source, backups, request.given["recoveryTarget"])
-    return requests.restore_for(request, cluster, records.find_backup(backup_id, backups)["metadata"]["name"])
+    backup = records.find_backup(backup_id, backups, has_recovery_target="recoveryTarget" in request.given)
+    return requests.restore_for(request, cluster, backup["metadata"]["name"])

@@ -6,6 +6,8 @@ cluster's status. A run can be killed at any time, and it deletes nothing while 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime, timedelta
 from itertools import islice
@@ -14,6 +16,7 @@ from matriarch.backup.postgresql.wal_archive import expire
 from matriarch.backup.postgresql.wal_archive.expire import ArchiveSnapshot
 from matriarch.backup.postgresql.wal_archive.point_records import expire_records
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable, base_of, restorable
+from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
@@ -66,9 +69,10 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
     )
     contents = restorable(store, keys, listing=snapshot.listing, backups=snapshot.backups)
     contents = _without_locked_bases(contents)
-    action = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
-    if task.delete and snapshot.plan.frozen is None:
-        expire_records(store, snapshot.known)
+    with _deleting():
+        action = expire.apply_expiry(store, snapshot) if task.delete else snapshot.turn
+        if task.delete and snapshot.plan.frozen is None:
+            expire_records(store, snapshot.known)
     return MaintenanceResult(
         backups=len(snapshot.known.manifests),
         head=integrity.head(store, snapshot.known, task.expected.head),
@@ -77,6 +81,15 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
         other_keys=manifest_reader.count_missing_keys(store, snapshot.known, keys),
         defects=_defects(contents.backups, task.expected),
     )
+
+
+@contextmanager
+def _deleting() -> Iterator[None]:
+    """Give a refusal its own reason, because the backups in a store that only forbids deletions can be restored."""
+    try:
+        yield
+    except Refused as error:
+        raise Refused(str(error), reason="ExpiryFailed") from error
 
 
 def _without_locked_bases(contents: Restorable) -> Restorable:
@@ -202,5 +215,6 @@ def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
         ownership.check_owner(store, owner, system)
     outcome = maintain_store(store, job.keys, task, job.spec.cluster.uid)
     if task.sweep and owner is not None and not outcome.lost:
-        catalog.sweep(store, integrity.make_loss_check(store, task.expected))
+        with _deleting():
+            catalog.sweep(store, integrity.make_loss_check(store, task.expected))
     return job.completed(summarize_maintenance(outcome), tend=outcome, backups=outcome.backups)

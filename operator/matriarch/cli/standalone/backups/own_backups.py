@@ -19,6 +19,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.own_files import BackedUpFile, are_alike, continues, find_current_files
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.emptied import read_tags
 from matriarch.repository.history import Located
 from matriarch.repository.manifest import Manifest, database_tags
 from matriarch.repository.manifest_body import Details
@@ -44,14 +45,6 @@ def read_details(store: Store, manifest: Manifest, keys: tuple[Kek, ...]) -> Det
         return open_manifest(store, manifest, keys).details
     except (Refused, Corrupt):
         return None
-
-
-def read_tags(store: Store, manifest: Manifest, keys: tuple[Kek, ...]) -> frozenset[str] | None:
-    """Return the tags of a backup's databases. Before 0.7, they are known only with the backup's key."""
-    if manifest.databases is not None:
-        return manifest.databases
-    details = read_details(store, manifest, keys)
-    return database_tags(database.name for database in details.databases) if details else None
 
 
 class ServerBackups:

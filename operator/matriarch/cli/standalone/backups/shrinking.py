@@ -3,32 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import islice
 
-from matriarch.cli.standalone.backups.own_backups import Subject, own_backups, read_tags
+from matriarch.cli.standalone.backups.own_backups import Subject, own_backups
 from matriarch.cli.terminal import ago, warn
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.emptied import Emptying, find_emptyings
+from matriarch.decide.backup.emptied import Emptying
 from matriarch.repository.catalog import BackupFilter
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.emptied import read_emptying
 from matriarch.repository.generations import OpenStore
 from matriarch.repository.history import History, Located
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.spec import StoreSpec
 
-SEARCHED_BACKUPS = 1000  # before a restore
 RECENT_BACKUPS = 200  # after every backup: a week of hourly ones
-
-
-def current_emptying(newest_first: Iterable[Manifest]) -> Emptying | None:
-    counts = [count for manifest in newest_first if (count := manifest.row_count)]
-    # The earliest has the real data. A later one concerns only the few rows that were added since.
-    return next((emptying for emptying in reversed(find_emptyings(counts)) if emptying.is_current), None)
 
 
 def describe_problem(emptying: Emptying | None, now: datetime) -> str | None:
@@ -44,24 +37,6 @@ def refuse_if_emptied(emptying: Emptying | None, option: str = "--backup") -> No
     """Only the user knows whether the rows were lost or deleted."""
     if emptying is not None:
         raise Refused(f"{emptying.message} Choose one with {option}.", reason=Reason.BACKUP_AMBIGUOUS)
-
-
-def read_emptying(
-    newest: Manifest, history: Iterable[Located], among: BackupFilter, keys: tuple[Kek, ...], limit: int
-) -> Emptying | None:
-    """Return the emptying that `newest` is a backup of, if it lies within `limit` backups."""
-    if newest.body.kind != "logical":
-        return None
-    backups: list[Located] = []
-    for store, manifest in islice((located for located in history if among(*located)), limit):
-        if backups or manifest.sha256 == newest.sha256:
-            backups.append((store, manifest))
-    if current_emptying(manifest for _, manifest in backups) is None:
-        return None
-    # The larger backup may be of other databases. Older manifests must be downloaded again to show that.
-    return current_emptying(
-        replace(manifest, databases=read_tags(store, manifest, keys)) for store, manifest in backups
-    )
 
 
 def check_new_backup(

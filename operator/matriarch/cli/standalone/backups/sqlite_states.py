@@ -9,7 +9,6 @@ from typing import Any
 
 from matriarch.backup.sqlite.pages.states import StoredState, find_state
 from matriarch.cli import terminal
-from matriarch.cli.standalone.backups.shrinking import SEARCHED_BACKUPS
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
@@ -17,6 +16,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.backup.emptied import RowCount, find_emptyings
 from matriarch.decide.sqlite.pages import Chain, format_time
 from matriarch.repository import page_chains
+from matriarch.repository.emptied import SEARCHED_BACKUPS
 from matriarch.repository.history import History, Located
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex

@@ -1,0 +1,48 @@
+"""Apply `emptied.py` to the Backup resources of one cluster. Pure.
+
+The results name Backups, not files. A schedule does not prune the two Backups that show an emptying.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from matriarch.decide.backup.emptied import Emptying, RowCount, find_current_emptying
+from matriarch.decide.backup.outcome import can_attempt_restore
+from matriarch.decide.objects import Manifest, status_of
+
+
+def current_emptying(backups: Iterable[Manifest]) -> Emptying | None:
+    """Return the emptying that the newest logical Backup belongs to."""
+    return find_current_emptying(_row_counts(backups))
+
+
+def emptying_of(chosen: Manifest, backups: Iterable[Manifest]) -> Emptying | None:
+    """Return the emptying that this Backup belongs to.
+
+    `backups` should include those of an earlier cluster of the same name, whose loss may be why this one is empty.
+    """
+    counts = _row_counts(backups)
+    for position, count in enumerate(counts):
+        if count.backup == chosen["metadata"]["name"]:
+            return find_current_emptying(counts[position:])
+    return None
+
+
+def _row_counts(backups: Iterable[Manifest]) -> list[RowCount]:
+    counts = []
+    for backup in filter(can_attempt_restore, backups):
+        status = status_of(backup)
+        if "rows" not in status or "finishedAt" not in status:
+            continue
+        count = RowCount(
+            backup=backup["metadata"]["name"],
+            finished=datetime.fromisoformat(status["finishedAt"]),
+            rows=status["rows"],
+            bookkeeping_rows=status.get("bookkeepingRows", 0),
+            # The status has only their number. That still tells a deleted Database from an emptied one.
+            databases=frozenset(map(str, range(status.get("databases", 0)))),
+        )
+        counts.append(count)
+    return sorted(counts, key=lambda count: (count.finished, count.backup), reverse=True)
